@@ -1,19 +1,24 @@
-"""Campaigns: run after run, on hosts and in the simulator side by side, and the report in the morning.
+"""Campaigns: many runs, on hosts and in the simulator in parallel, with one report at the end.
 
-    plan.py        what a campaign is made of, as one TOML file
-    rotation.py    which run comes next: a function of the plan and a number
-    journal.py     what was planned, begun, ended and counted; all that `--resume` needs
-    tally.py       the journal, added up: counts, groups of failures, the verdict
-    controller.py  hands out runs, ends what hangs, keeps the disk from filling
-    child.py       a process with deadlines
-    work.py        what a child does: simulate seeds, judge a run, write the report
-    batch.py       simulated runs, random or guided, each written down when it is done
-    host_run.py    a run on hosts that has ended is judged, and made small
-    outcome.py     what one run, or a batch of simulated ones, leaves to be counted
-    coverage.py    what a history reached
-    signature.py   when two failures are the same one
-    report.py      the morning report, summary.json and junit.xml
+    plan, template     the campaign's TOML file
+    rotation           which target, size and fault set a worker runs next
+    host_check         checks every ensemble of hosts before the campaign starts
+    controller         assigns jobs to workers, and stops children that hang
+    child, deadlines   a child process, and the deadline of each of its phases
+    journal            `campaign.jsonl`: what was planned, started, finished and counted; all that `--resume` needs
+    totals             the journal, added up
+    state              the journal and its totals, kept in step; plans new jobs and limits disk use
+    batch, host_run    what a child does: simulate a batch of seeds, or judge a run on hosts
+    outcome, coverage  what a job leaves to be counted
+    follow_up          replays and shrinks the first failure of each group
+    verdict            valid, invalid or unknown
+    metrics            coverage and election times of the whole campaign
+    report, junit, markdown, webhook    the outputs
+    compare            two campaigns side by side
 
-The controller stays small: whatever reads a history, simulates or renders does so in a child process, which may hang or
-die without harm.
+The controller stays small. Anything that reads a history, simulates or renders runs in a child process, which may hang
+or die without harm.
+
+A campaign's own files (`campaign.jsonl`, `job.json`, `outcome.json`) keep the keys of version 0.1, so any later version
+can resume it. That is why some fields have another `name` on disk.
 """

@@ -1,16 +1,16 @@
 """A batch of simulated runs: random seeds, or a guided search.
 
-The model.  A batch has a range of the campaign's seeds, and makes one run for each.  A random batch simulates that very
-seed.  A guided batch begins a search (`harness.simulator.guided`) with its first seed, and each further seed stands for
-the search's next run.  The rules:
+A batch has a range of the campaign's seeds, and makes one run for each. A random batch simulates that very seed. A
+guided batch starts a search (`harness.simulator.guided`) with its first seed, and each further seed stands for the
+search's next run. The rules:
 
-1.  `runs/<id>/seeds.jsonl` has two lines a seed: `{"seed": 7}` before its run, and `{"seed": 7, "outcome": {...}}`
-    when that is judged.  When all are done, their sum is `outcome.json`, and the file of seeds goes.
-2.  A batch that was killed goes on after the seeds that have an outcome.  The run that was under way is made again.
-    A search is a function of its seed, so it gets there by repeating its earlier runs, which are not counted again.
-3.  A run that was begun `TRIES` times and never ended kills its process, or hangs.  It is unknown, and is left out.
-4.  A search ends with a run that is not valid.  The next seed begins a new one.
-5.  A short run of a search does not follow from its own seed.  So it is kept even if it is only unknown, and its
+1.  `runs/<id>/seeds.jsonl` has two lines per seed: `{"seed": 7}` before the run, and `{"seed": 7, "outcome": {...}}`
+    after it is judged. When all are done, their sum is saved as `outcome.json`, and `seeds.jsonl` is removed.
+2.  A batch that was killed resumes after the last seed that has an outcome. A search is a function of its seed, so it
+    catches up by repeating its earlier runs, which are not counted again.
+3.  A run that was started `TRIES` times and never finished must crash or hang. It counts as unknown, and is skipped.
+4.  A search ends with a run that is not valid. The next seed starts a new search.
+5.  A short run of a search does not follow from its own seed. So it is saved even if it is only unknown, and its
     elections are not measured: the report could not say how to repeat a slow one.
 """
 
@@ -49,178 +49,182 @@ _UNKNOWN = "unknown"
 
 
 class SeedRecord(msgspec.Struct, omit_defaults=True):
-    """Of the file of seeds."""
+    """A line of `seeds.jsonl`."""
 
     seed: int
     outcome: JobOutcome | None = None
     before: int = 0
-    """Number of runs that its search made before it."""
+    """Number of earlier runs in the same search."""
 
 
 def simulate(campaign: Path, folder: Path) -> None:
-    """Does what is left of the batch in this folder.  Raises OSError."""
+    """Run the remaining seeds of the batch in this folder.  Raises OSError."""
     spec = read_spec(folder)
     job = spec.job
-    total, done, begun = _so_far(folder / SEEDS)
-    batch = _Batch(read_plan(campaign / PLAN), job, campaign, folder, dict(spec.kept))
+    total, done, attempts = _read_progress(folder / SEEDS)
+    batch = _Batch(read_plan(campaign / PLAN), job, campaign, folder, dict(spec.saved))
     for failure in total.failures:
-        batch.kept[failure.signature.key] = batch.kept.get(failure.signature.key, 0) + bool(failure.folder)
-    batch.kept[_UNKNOWN] = sum(bool(trouble.folder) for trouble in total.unknowns)
+        batch.saved[failure.signature.key] = batch.saved.get(failure.signature.key, 0) + bool(failure.folder)
+    batch.saved[_UNKNOWN] = sum(bool(problem.folder) for problem in total.unknowns)
     with (folder / SEEDS).open("ab", buffering=0) as file:
         for seed in range(job.seed + done, job.seed + job.seeds):
-            if len(begun) >= TRIES:
-                trouble = _trouble(f"its process died or hung, {TRIES} times", job, begun[-1])
-                one = JobOutcome(unknown=1, harness=[trouble])
+            if len(attempts) >= TRIES:
+                problem = _problem(f"its process died or hung, {TRIES} times", job, attempts[-1])
+                outcome = JobOutcome(unknown=1, harness=[problem])
             else:
-                if begun:
-                    batch.catch_up(begun[-1])
-                _append(file, SeedRecord(seed, before=batch.made))
-                one = batch.next(seed)
-            _append(file, SeedRecord(seed, one))
-            total.add(one)
-            begun = []
+                if attempts:
+                    batch.catch_up(attempts[-1])
+                _append(file, SeedRecord(seed, before=batch.search_runs))
+                outcome = batch.next(seed)
+            _append(file, SeedRecord(seed, outcome))
+            total.add(outcome)
+            attempts = []
     total.bytes = outcomes.size_of(folder)
     outcomes.save(total, folder)
     (folder / SEEDS).unlink()
 
 
-def abandon(folder: Path, job: Job, trouble: JobProblem) -> JobOutcome:
-    """What a batch that cannot go on has found.  Its other runs are unknown."""
+def abandon(folder: Path, job: Job, problem: JobProblem) -> JobOutcome:
+    """The outcome of a batch that cannot continue. Its remaining runs count as unknown."""
     try:
-        total, _, _ = _so_far(folder / SEEDS)
+        total, _, _ = _read_progress(folder / SEEDS)
     except (OSError, msgspec.DecodeError):
         total = JobOutcome()
     total.unknown += job.seeds - total.runs
-    total.harness.append(trouble)
+    total.harness.append(problem)
     with contextlib.suppress(OSError):  # it is counted all the same
         outcomes.save(total, folder)
     return total
 
 
-def _trouble(why: str, job: Job, line: SeedRecord) -> JobProblem:
+def _problem(why: str, job: Job, record: SeedRecord) -> JobProblem:
     if not job.guided:
-        return JobProblem(why, line.seed)
-    return JobProblem(f"in run {line.before + 1} of this seed's search: {why}", line.seed - line.before)
+        return JobProblem(why, record.seed)
+    return JobProblem(f"in run {record.before + 1} of this seed's search: {why}", record.seed - record.before)
 
 
-def _append(file: io.FileIO, line: SeedRecord) -> None:
-    """Raises OSError.  What is written of a line then is taken away when the batch goes on."""
-    left = memoryview(msgspec.json.encode(line) + b"\n")
-    while left:
-        left = left[file.write(left) or 0 :]
+def _append(file: io.FileIO, record: SeedRecord) -> None:
+    """Raises OSError. A partly written line is removed when the batch resumes."""
+    remaining = memoryview(msgspec.json.encode(record) + b"\n")
+    while remaining:
+        remaining = remaining[file.write(remaining) or 0 :]
 
 
-def _so_far(path: Path) -> tuple[JobOutcome, int, list[SeedRecord]]:
-    """The sum of the seeds that are done, their number, and a line for each time that the next one was begun."""
+def _read_progress(path: Path) -> tuple[JobOutcome, int, list[SeedRecord]]:
+    """The sum of the finished seeds, their number, and a record for each attempt at the next seed."""
     total, done = JobOutcome(), 0
-    begun: list[SeedRecord] = []
+    attempts: list[SeedRecord] = []
     if not path.exists():
-        return total, done, begun
-    whole = 0
+        return total, done, attempts
+    complete_bytes = 0
     decoder = msgspec.json.Decoder(SeedRecord)
     with path.open("rb") as file:
         for text in file:
             if not text.endswith(b"\n"):
-                break  # cut by a kill
-            whole += len(text)
-            line = decoder.decode(text)
-            if line.outcome is None:
-                begun.append(line)
+                break  # torn by a kill
+            complete_bytes += len(text)
+            record = decoder.decode(text)
+            if record.outcome is None:
+                attempts.append(record)
             else:
-                done, begun = done + 1, []
-                total.add(line.outcome)
-    os.truncate(path, whole)
-    return total, done, begun
+                done, attempts = done + 1, []
+                total.add(record.outcome)
+    os.truncate(path, complete_bytes)
+    return total, done, attempts
 
 
 class _Batch:
-    """Makes the runs.  `kept` is the number of folders that there are of each signature."""
+    """Simulates seeds one by one. `saved` is the number of saved folders, by the key of a signature."""
 
-    def __init__(self, plan: CampaignPlan, job: Job, campaign: Path, folder: Path, kept: dict[str, int]) -> None:
+    def __init__(self, plan: CampaignPlan, job: Job, campaign: Path, folder: Path, saved: dict[str, int]) -> None:
         self._plan, self._job = plan, job
         self._campaign, self._folder = campaign, folder
-        self.kept = kept
+        self.saved = saved
         self._runs: Iterator[tuple[RunRecipe, SimulatedRun]] = iter(())
-        self.made = 0
-        """Number of runs that the present search has made."""
+        self.search_runs = 0
+        """Number of runs in the current search so far."""
 
-    def catch_up(self, line: SeedRecord) -> None:
-        """Repeats the search of a line up to its run."""
-        for seed in range(line.seed - line.before, line.seed):
+    def catch_up(self, record: SeedRecord) -> None:
+        """Repeat a search up to the run of this record."""
+        for seed in range(record.seed - record.before, record.seed):
             self._run(seed)
-            (self._folder / SEEDS).touch()  # for the controller, which would take it for hung
+            (self._folder / SEEDS).touch()  # or the controller would think that it hangs
 
     def next(self, seed: int) -> JobOutcome:
-        """Raises OSError: there is no room, so the batch ends here, and goes on when there is some."""
-        found, line = JobOutcome(), SeedRecord(seed, before=self.made)
+        """Run one seed. Raises OSError if the disk is full; the batch can resume later."""
+        outcome, record = JobOutcome(), SeedRecord(seed, before=self.search_runs)
         try:
-            self._count(*self._run(seed), found)
+            self._count(*self._run(seed), outcome)
         except OSError:
             raise
-        except Exception as error:  # noqa: BLE001 - a defect of ours must name its seed, and lose no other
+        except Exception as error:  # noqa: BLE001 - a bug of ours must name its seed, and lose no other seed
             traceback.print_exc()
-            if not found.invalid:
-                found = JobOutcome(unknown=1)
-            found.harness.append(_trouble(f"the simulator failed: {describe_unexpected(error)}", self._job, line))
-        if not found.valid:
-            self._runs, self.made = iter(()), 0
-        return found
+            if not outcome.invalid:
+                outcome = JobOutcome(unknown=1)
+            outcome.harness.append(_problem(f"the simulator failed: {describe_unexpected(error)}", self._job, record))
+        if not outcome.valid:
+            self._runs, self.search_runs = iter(()), 0
+        return outcome
 
     def _run(self, seed: int) -> tuple[RunRecipe, SimulatedRun]:
         plan, job = self._plan, self._job
-        kinds = plan.mixes[job.mix]
+        kinds = plan.fault_sets[job.fault_set]
         recipe = RunRecipe(
-            seed, job.servers, None, job.bug, simulator_settings(plan, plan.setting(job.setting), job.servers)
+            seed, job.servers, None, job.bug, simulator_settings(plan, plan.target(job.target), job.servers)
         )
         if not job.guided:
             recipe = recipe._replace(parameters=draw_parameters(seed, kinds))
             return recipe, recipe.run()
-        made = next(self._runs, None)
-        if made is None:
-            self._runs, self.made = search.runs(recipe, kinds=kinds), 0
-            made = next(self._runs)
-        self.made += 1
-        return made
+        step = next(self._runs, None)
+        if step is None:
+            self._runs, self.search_runs = search.runs(recipe, kinds=kinds), 0
+            step = next(self._runs)
+        self.search_runs += 1
+        return step
 
-    def _count(self, recipe: RunRecipe, run: SimulatedRun, found: JobOutcome) -> None:
+    def _count(self, recipe: RunRecipe, run: SimulatedRun, outcome: JobOutcome) -> None:
         job, short = self._job, recipe.schedule is not None
-        found.seconds, found.ops, found.marks = run.seconds, len(run.ops), {} if job.bug else run.reached
-        core = run.failures[0].strip().splitlines()[-1] if run.failures else ""
-        found.judged("unknown" if run.valid is True and core else run.valid)
+        outcome.seconds, outcome.ops, outcome.coverage_points = (
+            run.seconds,
+            len(run.ops),
+            {} if job.bug else run.reached,
+        )
+        crash = run.failures[0].strip().splitlines()[-1] if run.failures else ""
+        outcome.judged("unknown" if run.valid is True and crash else run.valid)
         if run.verdict.violations:
-            failure = failure_of(run.verdict, self._plan.setting(job.setting), job.bug, run.seed)
-            found.failed(failure)
-            failure.folder = "" if job.canary else self._keep(recipe, failure.signature.key)
-        elif not found.valid:
-            kept = self._keep(recipe, _UNKNOWN) if short else ""
-            found.unknowns.append(JobProblem(core or run.verdict.summary, run.seed, kept))
+            failure = failure_of(run.verdict, self._plan.target(job.target), job.bug, run.seed)
+            outcome.failed(failure)
+            failure.folder = "" if job.canary else self._save(recipe, failure.signature.key)
+        elif not outcome.valid:
+            folder = self._save(recipe, _UNKNOWN) if short else ""
+            outcome.unknowns.append(JobProblem(crash or run.verdict.summary, run.seed, folder))
         if not job.bug:
-            found.longest = run.verdict.longest
+            outcome.longest = run.verdict.longest
             with warn_on_error(f"the coverage of seed {run.seed} cannot be counted"):
-                found.coverage = coverage_of(run.ops, job, run.seed)
+                outcome.coverage = coverage_of(run.ops, job, run.seed)
             if short:
-                found.coverage.elections, found.coverage.slowest = {}, []
+                outcome.coverage.elections, outcome.coverage.slowest = {}, []
 
-    def _keep(self, recipe: RunRecipe, key: str) -> str:
-        """The run's folder, in the campaign's; "" if there are enough of its kind.
+    def _save(self, recipe: RunRecipe, key: str) -> str:
+        """Save the run, and return its folder relative to the campaign; "" if enough of its kind are saved.
 
-        Another process makes it, since what is kept is the sources' doing (`harness.simulator.compiled`).
+        Another process does it, so that saved runs come from the sources and not from `harness.simulator.compiled`.
         """
         folder = self._folder / str(recipe.seed)
         shutil.rmtree(folder, ignore_errors=True)  # half of it may be there, from before a kill
-        if self.kept.get(key, 0) >= self._plan.retention.failing_seeds:
+        if self.saved.get(key, 0) >= self._plan.retention.failing_seeds:
             return ""
         folder.mkdir()
-        words = [sys.executable, "-P", "-m", "onethrone.harness.cli.worker", str(os.getpid()), "keep", str(folder)]
-        said = subprocess.run(words, input=pickle.dumps(recipe), stdout=subprocess.PIPE, check=True).stdout
-        if said:
-            raise pickle.loads(said)
-        self.kept[key] = self.kept.get(key, 0) + 1
+        argv = [sys.executable, "-P", "-m", "onethrone.harness.cli.worker", str(os.getpid()), "save", str(folder)]
+        error = subprocess.run(argv, input=pickle.dumps(recipe), stdout=subprocess.PIPE, check=True).stdout
+        if error:
+            raise pickle.loads(error)
+        self.saved[key] = self.saved.get(key, 0) + 1
         return str(folder.relative_to(self._campaign))
 
 
 def save_run(folder: Path) -> None:
-    """Runs the recipe on standard input into the folder.  An OSError goes to standard output."""
+    """Run the pickled recipe on standard input into the folder. An OSError is pickled to standard output."""
     try:
         pickle.load(sys.stdin.buffer).run(save_to=folder)
     except OSError as error:
@@ -228,9 +232,9 @@ def save_run(folder: Path) -> None:
 
 
 def coverage_of(ops: list[Op], job: Job, seed: int) -> coverage.Coverage:
-    """What the simulated run of this seed reached."""
-    found = coverage.of([msgspec.structs.replace(op) for op in ops if op.process.__class__ is not int])
-    for stretch in found.slowest:
-        stretch.run, stretch.seed = f"seed {seed}", seed
-        stretch.setting, stretch.mix, stretch.servers = job.setting, job.mix, job.servers
-    return found
+    """The coverage of one simulated run."""
+    covered = coverage.of([msgspec.structs.replace(op) for op in ops if op.process.__class__ is not int])
+    for election in covered.slowest:
+        election.run, election.seed = f"seed {seed}", seed
+        election.target, election.fault_set, election.servers = job.target, job.fault_set, job.servers
+    return covered

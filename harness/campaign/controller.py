@@ -1,23 +1,21 @@
-"""The controller of a campaign: hands out runs, ends what hangs, counts what ended, and keeps the disk from filling.
+"""The controller of a campaign: assigns jobs, stops children that hang, counts results, and watches the disk.
 
-The model.  A *place* is where one job is done at a time: each ensemble of hosts is one, each process of the simulator
-is one.  The controller looks at every place a few times a second: is its child gone, is its time up, what comes next?
-It holds no history and no outcome for longer than it takes to count it, and waits for nothing.
+A *worker* runs one job at a time: each ensemble of hosts is a worker, and so is each simulator process. The controller
+polls every worker a few times a second. It never blocks, and keeps no history or outcome after counting it.
 
-A run on hosts goes through two children: the run itself (`onethrone run`), and then its judgement, which also finds
-what a run left that hung or was killed.  A batch of seeds is one child, which goes on where it was when it is started
-again.  What follows a failure (replaying, shrinking) is done by the simulator's processes, before the next batch.
+A run on hosts takes two children: the run itself (`onethrone run`), and then its judge, which also handles a run that
+hung or was killed. A batch of seeds is one child, which resumes when it is restarted. The follow-ups of a failure
+(replay, shrink) run on the simulator's workers, before their next batch.
 
 The rules:
 
-1.  Everything is in the journal before it is begun, and counted in the journal once (`harness.campaign.journal`).
-2.  A run that fails in the harness is a run, and the next one is begun; a place whose runs fail so one after the other
-    rests in between, longer each time, up to `REST_MAX_S`.
-3.  No run is begun when the disk is too full for one as large as the largest so far.  When the disk is full all the
-    same, everything is ended, and the room that was kept for it (`BALLAST`) is used to write down what there is.
-4.  When the time is up no run is begun that would not be over by then; repeats, and what follows failures, have
-    `AFTER_S` more.
-5.  A run that is unknown because of its hosts is repeated once, with the same seed.  The repeat counts in its place.
+1.  Every job is in the journal before it starts, and is counted there once (`harness.campaign.journal`).
+2.  A run in which the harness fails counts as a run. A worker whose runs keep failing like that backs off, longer each
+    time, up to `BACKOFF_MAX_S`.
+3.  No run starts unless the disk has room for the largest so far. If the disk fills up anyway, all children are
+    stopped, and the reserved space (`BALLAST`) is released for the last entries of the journal.
+4.  No run starts that would not finish in time. Repeats and follow-ups have `OVERTIME_S` more.
+5.  A run that is unknown because of its hosts is repeated once, with the same seed. The repeat counts instead.
 """
 
 from __future__ import annotations
@@ -40,22 +38,22 @@ from onethrone.harness.campaign.batch import abandon
 from onethrone.harness.campaign.child import Child, stop_orphans
 from onethrone.harness.campaign.deadlines import BatchDeadlines, RunDeadlines
 from onethrone.harness.campaign.host_run import run_folder
-from onethrone.harness.campaign.journal import SEEDS, SPEC, Job, JobSpec
-from onethrone.harness.campaign.notifier import Notifier
+from onethrone.harness.campaign.journal import SEEDS, SIMULATOR, SPEC, Job, JobSpec
 from onethrone.harness.campaign.outcome import JobOutcome
-from onethrone.harness.campaign.plan import SIMULATOR, CampaignPlan, hosts_of, run_lengths_s, run_plan, spec_of
+from onethrone.harness.campaign.plan import CampaignPlan, hosts_of, run_lengths_s, run_plan, spec_of
 from onethrone.harness.campaign.state import BALLAST_BYTES, MB, CampaignState
 from onethrone.harness.campaign.totals import TIME_UP, PendingJob, Totals, quantity
+from onethrone.harness.campaign.webhook import Notifier
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.plan import trust
 
-LOOK_S = 0.1
-ALIVE_S = 30.0
-REST_S, REST_MAX_S = 2.0, 300.0
-AFTER_S = 900.0
-"""For repeats and for what follows failures, after the time is up."""
+POLL_S = 0.1
+HEARTBEAT_S = 30.0
+BACKOFF_S, BACKOFF_MAX_S = 2.0, 300.0
+OVERTIME_S = 900.0
+"""Extra seconds for repeats and follow-ups after the time is up."""
 REPORT_S = 300.0
-"""For the report to be written."""
+"""Deadline for writing the report."""
 TRIES = 3
 """Maximum number of times that a batch is started without finishing a seed."""
 INTERRUPTED = "interrupted"
@@ -65,423 +63,430 @@ JUDGE_OUT = "judge.out"
 
 @dataclass
 class Worker:
-    """Where one job is done at a time."""
+    """Runs one job at a time."""
 
     name: str
     kind: str
-    """"hosts", "simulate", or "follow": only what follows failures, where nothing is simulated."""
+    """Its jobs: "hosts", "simulate", or "follow" (only follow-ups, in a plan that simulates nothing)."""
     child: Child | None = None
-    watch: RunDeadlines | BatchDeadlines | None = None
-    open: PendingJob | None = None
+    deadlines: RunDeadlines | BatchDeadlines | None = None
+    pending: PendingJob | None = None
     judging: bool = False
-    began: float = 0.0
+    started_at: float = 0.0
     longest_s: float = 0.0
-    """The longest that a run took here; in the simulator, what the last one took."""
-    rest_until: float = 0.0
-    failed: int = 0
-    """Runs that failed in the harness, one after the other."""
+    """On hosts, the longest run so far. In the simulator, the length of the last job."""
+    backoff_until: float = 0.0
+    failures_in_a_row: int = 0
+    """Number of consecutive runs in which the harness failed."""
     tries: int = 0
-    done: int = -1
-    """Bytes of the file of seeds when its batch was started last."""
+    progress_bytes: int = -1
+    """Size of `seeds.jsonl` when its batch was last started."""
 
 
 class Controller:
     """One session of a campaign.  `run` returns when the time is up, or it has to stop."""
 
-    def __init__(self, folder: Path, plan: CampaignPlan, length_s: float, say: Callable[[str], None]) -> None:
-        """`length_s`: how long to go on once it runs.  UsageError: another controller is at it."""
+    def __init__(self, folder: Path, plan: CampaignPlan, length_s: float, log: Callable[[str], None]) -> None:
+        """Lock the campaign for a session of `length_s` seconds. Raises UsageError if another controller has it."""
         self.folder = folder
         self.plan = plan
-        self._say = say
+        self._log = log
         self._length_s = length_s
         self._run_lengths_s = run_lengths_s(plan)
-        self.books = CampaignState(folder, plan, say)
-        self.books.on_full = self._disk_is_full
-        self._notifier = Notifier(self.books, say)
-        self._began = time.monotonic()
-        self._stop = ""
-        """Why nothing more is begun; empty is not yet."""
+        self.state = CampaignState(folder, plan, log)
+        self.state.on_full = self._on_disk_full
+        self._notifier = Notifier(self.state, log)
+        self._started_at = time.monotonic()
+        self._stop_reason = ""
+        """Why no more runs start; empty while they do."""
         self._signals = self._signals_seen = 0
-        self._full = False
-        """Something could not be written: what is not counted now is left to the next session."""
-        self._alive_at = 0.0
+        self._disk_full = False
+        """The disk is full. The next session counts whatever this one cannot."""
+        self._heartbeat_at = 0.0
         self._report: Child | None = None
         self._report_at = time.monotonic() + plan.report_s
-        self.places = [Worker(ensemble, "hosts") for ensemble in plan.hosts.ensembles]
-        self.places += [Worker(SIMULATOR, "simulate") for _ in range(plan.simulator.processes)]
+        self.workers = [Worker(ensemble, "hosts") for ensemble in plan.hosts.ensembles]
+        self.workers += [Worker(SIMULATOR, "simulate") for _ in range(plan.simulator.processes)]
         if not plan.simulator.processes:
-            self.places.append(Worker(SIMULATOR, "follow"))
+            self.workers.append(Worker(SIMULATOR, "follow"))
 
     def run(self) -> Totals:
-        """Goes on until the time is up.  HarnessError: the journal cannot be written, even with the kept room."""
-        self._began = time.monotonic()
-        with self._signalled():
+        """Run until the time is up. Raises HarnessError if the journal cannot be written."""
+        self._started_at = time.monotonic()
+        with self._signals_handled():
             try:
-                self.books.note("session", pid=os.getpid(), length_s=self._length_s)
-                self._take_up()
-                while self._look():
-                    time.sleep(LOOK_S)
+                self.state.append("session", pid=os.getpid(), length_s=self._length_s)
+                self._recover()
+                while self._poll():
+                    time.sleep(POLL_S)
             except BaseException:  # Ctrl-C, too: no run may outlive us
                 self._kill_all()
                 raise
             finally:
-                self._end()
-        return self.books.tally
+                self._finish()
+        return self.state.totals
 
-    # ---- the round -------------------------------------------------------------------------------------------------
+    # ---- main loop -------------------------------------------------------------------------------------------------
 
-    def _look(self) -> bool:
-        """One look at everything; False when all is done."""
-        self._look_at_the_signals()
-        self._look_at_the_clock()
+    def _poll(self) -> bool:
+        """One round of the main loop. False when the session is done."""
+        self._handle_signals()
+        self._check_clock()
         self._stop_if_full("hosts" if self.plan.hosts.ensembles else "simulate")
-        for place in self.places:
-            if place.child is not None:
-                self._look_at(place)
-            if place.child is None:
-                self._next(place)
+        for worker in self.workers:
+            if worker.child is not None:
+                self._poll_child(worker)
+            if worker.child is None:
+                self._assign(worker)
         self._write_report()
-        self._notifier.look()
-        busy = any(place.child is not None for place in self.places)
-        return busy or not (self._stop and not self._follow_ups_left())
+        self._notifier.poll()
+        busy = any(worker.child is not None for worker in self.workers)
+        return busy or not (self._stop_reason and not self._follow_ups_left())
 
-    def _look_at_the_signals(self) -> None:
+    def _handle_signals(self) -> None:
         if self._signals > self._signals_seen:
             again, self._signals_seen = self._signals_seen > 0, self._signals
-            self._stop = INTERRUPTED
-            for place in self.places:
-                if place.child is not None and not place.judging:
+            self._stop_reason = INTERRUPTED
+            for worker in self.workers:
+                if worker.child is not None and not worker.judging:
                     if again:
-                        place.child.kill()
+                        worker.child.kill()
                     else:  # also for two signals at a time, such as SIGTERM and SIGHUP when a login session ends
-                        place.child.end(INTERRUPTED)
+                        worker.child.end(INTERRUPTED)
 
-    def _look_at_the_clock(self) -> None:
+    def _check_clock(self) -> None:
         now = time.monotonic()
-        if now - self._alive_at >= ALIVE_S:
-            self._alive_at = now
-            self.books.note("alive", rss_mb=_rss_mb(), free_mb=round(self.books.free() / MB))
-        if not self._stop and now - self._began >= self._length_s:
+        if now - self._heartbeat_at >= HEARTBEAT_S:
+            self._heartbeat_at = now
+            self.state.append("alive", rss_mb=_rss_mb(), free_mb=round(self.state.free() / MB))
+        if not self._stop_reason and now - self._started_at >= self._length_s:
             self._halt(TIME_UP)
-        if self._stop == TIME_UP and now - self._began >= self._length_s + AFTER_S:
-            for place in self.places:
-                if place.child is not None and place.open is not None and not place.open.job.is_run:
-                    place.child.end("the campaign's time is up")
+        if self._stop_reason == TIME_UP and now - self._started_at >= self._length_s + OVERTIME_S:
+            for worker in self.workers:
+                if worker.child is not None and worker.pending is not None and not worker.pending.job.is_run:
+                    worker.child.end("the campaign's time is up")
 
     def _stop_if_full(self, kind: str) -> None:
-        why = "" if self._stop else self.books.too_full(kind)
+        why = "" if self._stop_reason else self.state.too_full(kind)
         if why:
-            self._full = self._full or self.books.free() < BALLAST_BYTES
+            self._disk_full = self._disk_full or self.state.free() < BALLAST_BYTES
             self._halt(why)
 
-    def _look_at(self, place: Worker) -> None:
-        assert place.child is not None
-        if place.watch is not None:
-            place.watch.look()
-        code = place.child.poll()
+    def _poll_child(self, worker: Worker) -> None:
+        assert worker.child is not None
+        if worker.deadlines is not None:
+            worker.deadlines.poll()
+        code = worker.child.poll()
         if code is None:
             return
-        child, place.child, place.watch = place.child, None, None
-        self._ended(place, code, child.why)
+        child, worker.child, worker.deadlines = worker.child, None, None
+        self._on_exit(worker, code, child.why)
 
     def _halt(self, why: str) -> None:
-        """Begin nothing more."""
-        if not self._stop:
-            self._stop = why
-            self._say(f"no more runs are begun: {why}")
+        """Start no more runs."""
+        if not self._stop_reason:
+            self._stop_reason = why
+            self._log(f"starting no more runs: {why}")
 
     # ---- what comes next -------------------------------------------------------------------------------------------
 
-    def _next(self, place: Worker) -> None:
+    def _assign(self, worker: Worker) -> None:
         now = time.monotonic()
-        waiting = next((o for o in self.books.waiting if self._is_ready(o, place, now)), None)
+        waiting = next((pending for pending in self.state.waiting if self._is_ready(pending, worker, now)), None)
         if waiting is not None:
-            self.books.waiting.remove(waiting)
-            self._start(place, waiting)
-        elif not self._stop and now >= place.rest_until and place.kind != "follow":
-            if place.longest_s and now + place.longest_s > self._began + self._length_s:
+            self.state.waiting.remove(waiting)
+            self._start(worker, waiting)
+        elif not self._stop_reason and now >= worker.backoff_until and worker.kind != "follow":
+            if worker.longest_s and now + worker.longest_s > self._started_at + self._length_s:
                 return
-            kind = "hosts" if place.kind == "hosts" else "simulate"
+            kind = "hosts" if worker.kind == "hosts" else "simulate"
             self._stop_if_full(kind)
-            if not self._stop:
-                self._start(place, self.books.next_run(kind, place.name))
+            if not self._stop_reason:
+                self._start(worker, self.state.next_run(kind, worker.name))
 
-    def _is_ready(self, open_: PendingJob, place: Worker, now: float) -> bool:
-        """Whether this place may take up a job that waits."""
-        job = open_.job
+    def _is_ready(self, pending: PendingJob, worker: Worker, now: float) -> bool:
+        """Whether this worker may take a waiting job."""
+        job = pending.job
         if job.kind == "hosts":
-            here = place.kind == "hosts" and place.name == job.place
-            may_begin = not self._stop or (bool(job.repeats) and self._is_overtime())
-            return here and (open_.ended or (may_begin and now >= place.rest_until))
+            here = worker.kind == "hosts" and worker.name == job.worker
+            may_begin = not self._stop_reason or (bool(job.repeats) and self._is_overtime())
+            return here and (pending.exited or (may_begin and now >= worker.backoff_until))
         if job.kind == "simulate":
-            # One that has begun may hold violations, and they count only when it ends.
-            return place.kind == "simulate" and (not self._stop or (self._stop == TIME_UP and open_.begun))
-        return place.kind != "hosts" and self._stop in ("", TIME_UP)
+            # A batch that has started may hold violations, which count only when it finishes.
+            return worker.kind == "simulate" and (
+                not self._stop_reason or (self._stop_reason == TIME_UP and pending.started)
+            )
+        return worker.kind != "hosts" and self._stop_reason in ("", TIME_UP)
 
     def _follow_ups_left(self) -> bool:
-        return self._is_overtime() and any(o.job.repeats or not o.job.is_run for o in self.books.waiting)
+        return self._is_overtime() and any(
+            pending.job.repeats or not pending.job.is_run for pending in self.state.waiting
+        )
 
     def _is_overtime(self) -> bool:
-        """Whether the time is up, but not yet for repeats and for what follows failures."""
-        return self._stop == TIME_UP and time.monotonic() - self._began < self._length_s + AFTER_S
+        """Whether the time is up for new runs, but not yet for repeats and follow-ups."""
+        return self._stop_reason == TIME_UP and time.monotonic() - self._started_at < self._length_s + OVERTIME_S
 
     # ---- a job -----------------------------------------------------------------------------------------------------
 
-    def _start(self, place: Worker, open_: PendingJob, *, judge: bool = False) -> None:
-        """Starts a child for the job: the job itself, or the judgement on a run that has ended."""
-        job = open_.job
-        place.open, place.began, place.judging = open_, place.began if judge else time.monotonic(), judge
+    def _start(self, worker: Worker, pending: PendingJob, *, judge: bool = False) -> None:
+        """Start a child for the job: the job itself, or the judge of a run on hosts that has exited."""
+        job = pending.job
+        worker.pending = pending
+        worker.judging = judge or (pending.exited and job.kind == "hosts")
+        if not judge:
+            worker.started_at = time.monotonic()
         folder = self.folder / "runs" / job.id if job.is_run else self.folder / "failures" / job.group / job.kind
-        deadlines = self.plan.deadlines
         try:
             folder.mkdir(parents=True, exist_ok=True)
-            if judge or (open_.ended and job.kind == "hosts"):
-                place.judging = True
-                how = _how_it_ended(open_)
-                why = follow_up.exit_reason(open_.code, folder) if how == "failed" else open_.why
-                words = ["judge", str(self.folder), job.id, how, why]
-            elif job.kind == "hosts":
-                words = self._run_on_hosts(job, folder)
-            elif job.kind == "simulate":
-                self._save_spec(job, folder)
-                words = ["simulate", str(self.folder), job.id]
-            else:
-                shutil.rmtree(follow_up.shrunk_folder(self.folder, job), ignore_errors=True)
-                words = follow_up.arguments(job, self.folder, deadlines.shrink_s)
-            place.child = Child(words, folder, deadlines.end_s, JUDGE_OUT if place.judging else "out")
+            argv = self._judge_arguments(pending, folder) if worker.judging else self._prepare(job, folder)
+            worker.child = Child(argv, folder, self.plan.deadlines.end_s, JUDGE_OUT if worker.judging else "out")
         except OSError as error:
-            self.books.no_room(error)
-            if self._full:
-                place.open = None  # it is planned: the next session takes it up
-                return
-            open_.ended, open_.code, open_.why = (
-                True,
-                exit_codes.HARNESS_FAILED,
-                f"no process could be started: {error.strerror}",
-            )
-            self._count(place, JobOutcome(unknown=1, harness=[self._trouble(job, open_.why)]))
+            self._failed_to_start(worker, pending, error)
             return
-        if place.judging:
-            place.child.allow(deadlines.judge_s, "judging")
-            return
-        self.books.note("begin", id=job.id, pid=place.child.pid)
-        if job.kind == "hosts":
-            place.watch = RunDeadlines(folder, self.plan, self._run_lengths_s[job.setting], place.child)
-        elif job.kind == "simulate":
-            place.watch = BatchDeadlines(folder, self.plan, place.child)
+        if worker.judging:
+            worker.child.allow(self.plan.deadlines.judge_s, "judging")
         else:
-            # What was made small is explained and written after the search.
-            seconds = deadlines.replay_s if job.kind == "replay" else deadlines.shrink_s + 2 * deadlines.slack_s
-            place.child.allow(seconds, job.kind)
+            self.state.append("begin", id=job.id, pid=worker.child.pid)
+            worker.deadlines = self._set_deadlines(job, folder, worker.child)
+
+    def _judge_arguments(self, pending: PendingJob, folder: Path) -> list[str]:
+        ending = _ending(pending)
+        why = follow_up.exit_reason(pending.code, folder) if ending == "failed" else pending.why
+        return ["judge", str(self.folder), pending.job.id, ending, why]
+
+    def _prepare(self, job: Job, folder: Path) -> list[str]:
+        """Write the files that the job's child needs, and return its arguments.  Raises OSError."""
+        if not job.is_run:
+            shutil.rmtree(follow_up.shrunk_folder(self.folder, job), ignore_errors=True)
+            return follow_up.arguments(job, self.folder, self.plan.deadlines.shrink_s)
+        self._save_spec(job, folder)
+        return self._run_on_hosts(job, folder) if job.kind == "hosts" else ["simulate", str(self.folder), job.id]
+
+    def _failed_to_start(self, worker: Worker, pending: PendingJob, error: OSError) -> None:
+        self.state.on_write_error(error)
+        if self._disk_full:
+            worker.pending = None  # it stays planned, so the next session runs it
+            return
+        pending.exited, pending.code = True, exit_codes.HARNESS_FAILED
+        pending.why = f"no process could be started: {error.strerror}"
+        self._count(worker, JobOutcome(unknown=1, harness=[self._problem(pending.job, pending.why)]))
+
+    def _set_deadlines(self, job: Job, folder: Path, child: Child) -> RunDeadlines | BatchDeadlines | None:
+        """Set the child's first deadline, and return the object that sets its later ones, if it has any."""
+        if job.kind == "hosts":
+            return RunDeadlines(folder, self.plan, self._run_lengths_s[job.target], child)
+        if job.kind == "simulate":
+            return BatchDeadlines(folder, self.plan, child)
+        limits = self.plan.deadlines
+        # After its search, `shrink` still has to explain and save the result.
+        child.allow(limits.replay_s if job.kind == "replay" else limits.shrink_s + 2 * limits.slack_s, job.kind)
+        return None
 
     def _run_on_hosts(self, job: Job, folder: Path) -> list[str]:
-        self._save_spec(job, folder)
         plan = self.plan
-        hosts = hosts_of(plan, job.place, job.servers)
-        run = run_plan(plan, hosts, plan.setting(job.setting), job.mix, job.seed, job.id)
+        hosts = hosts_of(plan, job.worker, job.servers)
+        run = run_plan(plan, hosts, plan.target(job.target), job.fault_set, job.seed, job.id)
         run = run.replace(ensemble=msgspec.structs.replace(run.ensemble, bug=job.bug))
         trust.write(folder / "plan.toml", run.to_toml())
         return ["command", "run", "--plan", str(folder / "plan.toml"), "--results", str(folder), "--json"]
 
     def _save_spec(self, job: Job, folder: Path) -> None:
-        kept = {key: group.kept for key, group in self.books.tally.groups.items()}
-        (folder / SPEC).write_bytes(msgspec.json.encode(JobSpec(job, kept)))
+        saved = {key: group.saved for key, group in self.state.totals.groups.items()}
+        (folder / SPEC).write_bytes(msgspec.json.encode(JobSpec(job, saved)))
 
-    def _ended(self, place: Worker, code: int, why: str) -> None:
-        """A place's child is gone."""
-        open_ = place.open
-        assert open_ is not None
-        job = open_.job
+    def _on_exit(self, worker: Worker, code: int, why: str) -> None:
+        """Handle the exit of a worker's child."""
+        pending = worker.pending
+        assert pending is not None
+        job = pending.job
         folder = self.folder / "runs" / job.id
-        took_s = time.monotonic() - place.began
-        place.longest_s = max(place.longest_s, took_s) if job.kind == "hosts" else took_s
-        if place.judging:
-            found = outcomes.load(folder)
-            if found is None and self._full:
-                place.open = None
+        took_s = time.monotonic() - worker.started_at
+        worker.longest_s = max(worker.longest_s, took_s) if job.kind == "hosts" else took_s
+        if worker.judging:
+            outcome = outcomes.load(folder)
+            if outcome is None and self._disk_full:
+                worker.pending = None
                 return
-            if found is None:
-                because = why or follow_up.exit_reason(code, folder, JUDGE_OUT)
-                found = JobOutcome(unknown=1, harness=[self._trouble(job, f"it could not be judged: {because}")])
-            self._count(place, found)
+            if outcome is None:
+                reason = why or follow_up.exit_reason(code, folder, JUDGE_OUT)
+                outcome = JobOutcome(unknown=1, harness=[self._problem(job, f"it could not be judged: {reason}")])
+            self._count(worker, outcome)
         elif job.kind == "hosts":
-            self.books.note("end", id=job.id, code=code, why=why)
-            if code < 0 and not spec_of(self.plan, job.place).provisioned:
+            self.state.append("end", id=job.id, code=code, why=why)
+            if code < 0 and not spec_of(self.plan, job.worker).provisioned:
                 # Its injectors heal their hosts when the lease is over, and stop the servers after a second one.
-                place.rest_until = time.monotonic() + 2 * self.plan.lease_s + REST_S
-            self._start(place, open_, judge=True)
+                worker.backoff_until = time.monotonic() + 2 * self.plan.lease_s + BACKOFF_S
+            self._start(worker, pending, judge=True)
         elif job.kind == "simulate":
-            self._batch_ended(place, open_, folder, code, why)
+            self._on_batch_exit(worker, pending, folder, code, why)
         else:
-            self.books.note("end", id=job.id, code=code, why=why)
-            self._followed(place, job, code, why)
+            self.state.append("end", id=job.id, code=code, why=why)
+            worker.pending = None
+            if why != INTERRUPTED:  # otherwise the next session starts it again
+                self.state.count_follow_up(job, code, why)
 
-    def _batch_ended(self, place: Worker, open_: PendingJob, folder: Path, code: int, why: str) -> None:
-        found = outcomes.load(folder) if code == 0 else None
-        if found is None and why == INTERRUPTED:
-            place.open = None  # it goes on where it was when the campaign does
+    def _on_batch_exit(self, worker: Worker, pending: PendingJob, folder: Path, code: int, why: str) -> None:
+        outcome = outcomes.load(folder) if code == 0 else None
+        if outcome is None and why == INTERRUPTED:
+            worker.pending = None  # it resumes with the campaign
             return
-        if found is None:
-            done = _bytes_of(folder / SEEDS)
-            place.tries = place.tries + 1 if done == place.done else 1
-            place.done = done
-            if place.tries < TRIES and self._stop in ("", TIME_UP):
-                self._start(place, open_)
+        if outcome is None:
+            progress_bytes = _file_size(folder / SEEDS)
+            worker.tries = worker.tries + 1 if progress_bytes == worker.progress_bytes else 1
+            worker.progress_bytes = progress_bytes
+            if worker.tries < TRIES and self._stop_reason in ("", TIME_UP):
+                self._start(worker, pending)
                 return
-            if self._stop and self._stop != TIME_UP:
-                place.open = None
+            if self._stop_reason and self._stop_reason != TIME_UP:
+                worker.pending = None
                 return
             reason = why or follow_up.exit_reason(code, folder)
-            found = abandon(folder, open_.job, self._trouble(open_.job, reason))
-        place.tries, place.done = 0, -1
-        self.books.note("end", id=open_.job.id, code=code, why=why)
-        self._count(place, found)
-        for name in ("out", "log", SPEC):  # a night has thousands of batches
+            outcome = abandon(folder, pending.job, self._problem(pending.job, reason))
+        worker.tries, worker.progress_bytes = 0, -1
+        self.state.append("end", id=pending.job.id, code=code, why=why)
+        self._count(worker, outcome)
+        for name in ("out", "log", SPEC):  # a campaign has thousands of batches
             path = folder / name
-            if name == SPEC or not _bytes_of(path):
+            if name == SPEC or not _file_size(path):
                 path.unlink(missing_ok=True)
 
-    def _count(self, place: Worker, found: JobOutcome) -> None:
-        """Counts a run that is over, and lets its hosts rest if the harness failed there."""
-        open_, place.open = place.open, None
-        assert open_ is not None
-        self.books.count(open_.job, found)
-        if open_.job.kind == "hosts":
-            failed = bool(found.harness) and not found.invalid
-            place.failed = place.failed + 1 if failed else 0
-            if failed and open_.why != INTERRUPTED:
-                rest = min(REST_MAX_S, REST_S * 2 ** min(place.failed, 10))
-                place.rest_until = max(place.rest_until, time.monotonic() + rest)
+    def _count(self, worker: Worker, outcome: JobOutcome) -> None:
+        """Count a finished run, and back off if the harness failed in it."""
+        pending, worker.pending = worker.pending, None
+        assert pending is not None
+        self.state.count(pending.job, outcome)
+        if pending.job.kind == "hosts":
+            failed = bool(outcome.harness) and not outcome.invalid
+            worker.failures_in_a_row = worker.failures_in_a_row + 1 if failed else 0
+            if failed and pending.why != INTERRUPTED:
+                backoff_s = min(BACKOFF_MAX_S, BACKOFF_S * 2 ** min(worker.failures_in_a_row, 10))
+                worker.backoff_until = max(worker.backoff_until, time.monotonic() + backoff_s)
 
-    # ---- what follows a failure ------------------------------------------------------------------------------------
+    # ---- the disk --------------------------------------------------------------------------------------------------
 
-    def _followed(self, place: Worker, job: Job, code: int, why: str) -> None:
-        place.open = None
-        if why != INTERRUPTED:  # else it is begun again by the next session
-            self.books.followed(job, code, why)
-
-    # ---- retention and the disk ------------------------------------------------------------------------------------
-
-    def _disk_is_full(self) -> None:
-        """End everything: what is not counted now is counted by the next session."""
-        self._full = True
+    def _on_disk_full(self) -> None:
+        """Stop all children. The next session counts whatever this one cannot."""
+        self._disk_full = True
         self._halt("the disk is full")
-        self._stop = "the disk is full"
-        for place in self.places:
-            if place.child is not None and not place.judging:
-                place.child.end(INTERRUPTED)
+        self._stop_reason = "the disk is full"
+        for worker in self.workers:
+            if worker.child is not None and not worker.judging:
+                worker.child.end(INTERRUPTED)
 
-    # ---- beginning and end -----------------------------------------------------------------------------------------
+    # ---- start and finish ------------------------------------------------------------------------------------------
 
-    def _take_up(self) -> None:
-        """What the controller before left: its children are ended, its jobs are judged, gone on with, or begun."""
-        self.books.open()
-        left = stop_orphans(self.folder, self.plan.deadlines.end_s)
-        if left:
-            self._say(f"{quantity(left, 'process of', 'processes of')} the controller before ended")
-        for open_ in list(self.books.tally.open.values()):
-            self._take_up_job(open_)
-        for group in self.books.tally.groups.values():  # a kill between counting a failure and planning what follows it
-            if not group.said and not any(o.job.group == group.id for o in self.books.tally.open.values()):
-                self.books.follow_up(group)
-        self.books.plan_repeats()
+    def _recover(self) -> None:
+        """Take over from the previous controller: stop its children, and judge, resume or start its jobs."""
+        self.state.open()
+        orphans = stop_orphans(self.folder, self.plan.deadlines.end_s)
+        if orphans:
+            self._log(f"{quantity(orphans, 'process', 'processes')} of the previous controller stopped")
+        for pending in list(self.state.totals.pending.values()):
+            self._recover_job(pending)
+        for group in self.state.totals.groups.values():  # killed before the follow-ups were planned
+            if not group.follow_ups and not any(
+                pending.job.group == group.id for pending in self.state.totals.pending.values()
+            ):
+                self.state.follow_up(group)
+        self.state.plan_repeats()
 
-    def _take_up_job(self, open_: PendingJob) -> None:
-        job = open_.job
+    def _recover_job(self, pending: PendingJob) -> None:
+        job = pending.job
         folder = self.folder / "runs" / job.id
-        if job.is_run and (found := outcomes.load(folder)) is not None:
-            if not open_.ended:
-                self.books.note("end", id=job.id, code=0, why="")
-            self.books.count(job, found)
+        if job.is_run and (outcome := outcomes.load(folder)) is not None:
+            if not pending.exited:
+                self.state.append("end", id=job.id, code=0, why="")
+            self.state.count(job, outcome)
             return
-        if job.kind == "hosts" and not open_.ended:
+        if job.kind == "hosts" and not pending.exited:
             run = run_folder(folder)
             if run is not None and (run / "history.jsonl").exists():
-                self.books.note("end", id=job.id, code=-1, why=INTERRUPTED)
-                if not spec_of(self.plan, job.place).provisioned:
-                    self._rest_after(job, run)
+                self.state.append("end", id=job.id, code=-1, why=INTERRUPTED)
+                if not spec_of(self.plan, job.worker).provisioned:
+                    self._wait_for_healing(job, run)
             elif run is not None:
                 shutil.rmtree(folder, ignore_errors=True)  # nothing had happened yet
-        self.books.waiting.append(open_)
+        self.state.waiting.append(pending)
 
-    def _rest_after(self, job: Job, run: Path) -> None:
-        """Hosts whose run died without a word: the next waits until they have healed themselves."""
+    def _wait_for_healing(self, job: Job, run: Path) -> None:
+        """Let the hosts of a killed run heal themselves before the next run starts."""
         silent_s = max(0.0, time.time() - (run / "history.jsonl").stat().st_mtime)
-        rest = max(0.0, 2 * self.plan.lease_s + REST_S - silent_s)
-        for place in self.places:
-            if place.name == job.place:
-                place.rest_until = time.monotonic() + rest
+        backoff_s = max(0.0, 2 * self.plan.lease_s + BACKOFF_S - silent_s)
+        for worker in self.workers:
+            if worker.name == job.worker:
+                worker.backoff_until = time.monotonic() + backoff_s
 
     def _write_report(self) -> None:
         now = time.monotonic()
         if self._report is not None:
             if self._report.poll() is not None:
                 self._report = None
-        elif self.books.counted and now >= self._report_at:
-            self._report_at, self.books.counted = now + self.plan.report_s, False
-            self._begin_report()
+        elif self.state.counted and now >= self._report_at:
+            self._report_at, self.state.counted = now + self.plan.report_s, False
+            self._start_report()
 
-    def _begin_report(self) -> None:
+    def _start_report(self) -> None:
         try:
             (self.folder / ".report").mkdir(exist_ok=True)
             self._report = Child(["report", str(self.folder)], self.folder / ".report", self.plan.deadlines.end_s)
             self._report.allow(REPORT_S, "writing the report")
         except OSError as error:
-            self.books.no_room(error)
+            self.state.on_write_error(error)
 
-    def _end(self) -> None:
-        """The last words: why it ended, and the report."""
+    def _finish(self) -> None:
+        """Log why the session ended, write the report, and call the webhook."""
         with contextlib.suppress(OSError, HarnessError):
-            self.books.note("over", why=self._stop or "the controller failed")
+            self.state.append("over", why=self._stop_reason or "the controller failed")
         while self._report is not None and self._report.poll() is None:
-            time.sleep(LOOK_S)
-        self._begin_report()
+            time.sleep(POLL_S)
+        self._start_report()
         while self._report is not None and self._report.poll() is None:
-            time.sleep(LOOK_S)
+            time.sleep(POLL_S)
         self._notifier.finish()
-        self.books.close()
+        self.state.close()
 
     def _kill_all(self) -> None:
-        for place in self.places:
-            if place.child is not None:
-                place.child.end(INTERRUPTED)
+        for worker in self.workers:
+            if worker.child is not None:
+                worker.child.end(INTERRUPTED)
         until = time.monotonic() + self.plan.deadlines.end_s
-        for place in self.places:
-            while place.child is not None and place.child.poll() is None:
+        for worker in self.workers:
+            while worker.child is not None and worker.child.poll() is None:
                 if time.monotonic() > until:
-                    place.child.kill()
-                time.sleep(LOOK_S)
+                    worker.child.kill()
+                time.sleep(POLL_S)
 
-    def _trouble(self, job: Job, why: str) -> outcomes.JobProblem:
+    def _problem(self, job: Job, why: str) -> outcomes.JobProblem:
         folder = Path("runs") / job.id
         return outcomes.JobProblem(why, job.seed, str(folder), str(folder / "log"))
 
     @contextlib.contextmanager
-    def _signalled(self) -> Iterator[None]:
-        """SIGINT, SIGTERM, SIGHUP: everything is ended and judged.  A second one kills what is not ended yet."""
+    def _signals_handled(self) -> Iterator[None]:
+        """On SIGINT, SIGTERM or SIGHUP, stop and judge all runs. A second signal kills them."""
 
         def stop(number: int, _: FrameType | None) -> None:
             self._signals += 1
-            os.write(2, b"onethrone: ending what is under way; --resume goes on\n")
+            os.write(2, b"onethrone: stopping; continue later with --resume\n")
 
         with signals.handled(signals.TERMINATING, stop):
             yield
 
 
-def _how_it_ended(run: PendingJob) -> str:
+def _ending(run: PendingJob) -> str:
     """See `harness.campaign.host_run.judge`."""
     if run.why:
-        return "cut" if run.why == INTERRUPTED else "late"
-    return "whole" if run.code in exit_codes.JUDGED else "failed"
+        return "aborted" if run.why == INTERRUPTED else "late"
+    return "complete" if run.code in exit_codes.JUDGED else "failed"
 
 
 def _rss_mb() -> float:
-    """What this process has in memory."""
+    """The resident memory of this process."""
     pages = int(Path("/proc/self/statm").read_bytes().split()[1])
     return round(pages * os.sysconf("SC_PAGE_SIZE") / MB, 1)
 
 
-def _bytes_of(path: Path) -> int:
+def _file_size(path: Path) -> int:
     try:
         return path.stat().st_size
     except OSError:

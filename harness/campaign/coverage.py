@@ -1,29 +1,26 @@
-"""What a run reached: counted from its history, in one pass.
+"""What a run covered, counted from its history in one pass.
 
-The model.  A history is read once, in the order of time, beside the checkers' own picture of the ensemble
-(`checker.cluster_state.ClusterState`).  What is counted:
+The history is read in order of time, beside the checkers' own model of the ensemble. These are counted:
 
-*   `faults`      kind -> the word that it was aimed by -> how often it was verified to be in force;
-*   `refused`     kind -> how often it did not come into force, or nobody knows;
-*   `victims`     kind -> the state that a victim was in when the fault began -> how often;
-*   `partitions`  shape -> what it made of the links, and on which side the leader was -> how often;
+*   `faults`      kind -> its target ("leader", "follower", ...) -> how often it was verified;
+*   `refused`     kind -> how often it did not take effect, or was not verified;
+*   `victims`     kind -> the state of a server when the fault hit it -> how often;
+*   `partitions`  shape -> the links that remained, and the leader's side -> how often;
 *   `states`      an abstract state of the whole ensemble -> how often it was entered.
 
-An *abstract state* forgets who and which: it is how many servers are in which role and phase, how far each one's epoch
-is behind the highest (0, 1, or 2 and more), and what is left of the links:
+An *abstract state* ignores which server is which. It holds how many servers are in each role and phase, how far their
+epochs lag behind the highest (0, 1, or 2 and more), and the remaining links:
 
     1 leading broadcast, 2 following broadcast, 1 LOOKING -1, 1 down | clean 4+1
 
-*Elections.*  An election is a time in which there was a healthy majority and the group had no leader, by the account of
-time (`checker.time_account`).  It is put down to the last thing that the nemesis did before it began: "kill" (the fault came
-into force), "kill over" (it ended), or "start".  Lengths go into bins of a twentieth of a decade, so that a night of
-them is some hundred numbers; what a quantile gives is right within 6 %.
+An *election* is an interval in which there was a healthy majority and no leader, by the account of time
+(`checker.time_account`). It is attributed to the last action of the nemesis before it: "kill" (the fault started),
+"kill over" (it ended), or "start". Durations go into 20 bins per decade, so a whole campaign needs a few hundred
+numbers, and quantiles are accurate to 6 %.
 
-Where a run has many groups, the states and elections are those of one: the last that was made before the faults.
+In a run with many groups, states and elections are those of the last group that was created before the faults.
 
-Everything here adds up: `add` merges the figures of another run.
-
-Example: `read_history(path)` of a run in which the leader was killed once while it led:
+Example: `read_history(path)` of a run in which the leader was killed once:
 
     faults {"kill": {"leader": 1}}, victims {"kill": {"leading broadcast": 1}}
 """
@@ -51,7 +48,7 @@ from onethrone.nemesis.targets import TARGETS
 BINS_PER_DECADE = 20
 SLOWEST = 10
 STATES_MAX = 20_000
-"""Abstract states that are kept apart; the rest is counted together under `MORE`."""
+"""Maximum number of distinct abstract states. Any others are counted together under `MORE`."""
 MORE = "(more)"
 
 VICTIMS = (
@@ -64,10 +61,10 @@ VICTIMS = (
     "paused",
     "down",
 )
-"""The states of a victim that are looked for; an observer's are counted when they come."""
+"""The states in which faults should hit a server. An observer's states are counted only if they occur."""
 
 LINKS, SUBSTITUTE = "links", "a substitute"
-"""In place of a word: the shape needs no aim; the word fitted nobody just then."""
+"""Stand-ins for a target: the shape needs none; no server matched the target, so another was hit."""
 
 Counts = dict[str, Amount]
 Table = dict[str, Counts]
@@ -79,18 +76,18 @@ class SlowElection(msgspec.Struct, array_like=True):
     ms: Measure
     after: str
     at_s: Measure
-    """When it began, in seconds of the run."""
+    """When it started, in seconds of the run."""
     run: str = ""
-    """Where it was seen; filled in by who knows."""
-    setting: str = ""
-    mix: str = ""
+    """The run's folder, or its seed. The caller fills in this field and the following ones."""
+    target: str = ""
+    fault_set: str = ""
     servers: Amount = 0
     seed: int = 0
-    """Of a simulated run, which leaves no folder: with these it can be had again."""
+    """A simulated run leaves no folder, so the report repeats it from these fields."""
 
 
 class Histogram(msgspec.Struct):
-    """How long the stretches of one sort were: a histogram, with bins on a logarithmic scale of milliseconds."""
+    """Durations in milliseconds, in logarithmic bins."""
 
     count: Amount = 0
     total_ms: Measure = 0.0
@@ -101,12 +98,12 @@ class Histogram(msgspec.Struct):
         if self.count != sum(self.bins.values()):
             raise ValueError("the bins do not add up to the count")
 
-    def take(self, ms: float) -> None:
-        place = math.floor(BINS_PER_DECADE * math.log10(max(ms, 1.0)))
+    def record(self, ms: float) -> None:
+        index = math.floor(BINS_PER_DECADE * math.log10(max(ms, 1.0)))
         self.count += 1
         self.total_ms += ms
         self.max_ms = max(self.max_ms, ms)
-        self.bins[place] = self.bins.get(place, 0) + 1
+        self.bins[index] = self.bins.get(index, 0) + 1
 
     def add(self, other: Histogram) -> None:
         self.count += other.count
@@ -115,17 +112,17 @@ class Histogram(msgspec.Struct):
         _add(self.bins, other.bins)
 
     def quantile(self, share: float) -> float:
-        """In milliseconds, within 6 %; 0 of nothing."""
-        left = share * self.count
-        for place in sorted(self.bins):
-            left -= self.bins[place]
-            if left <= 0:
-                return min(self.max_ms, 10 ** ((place + 0.5) / BINS_PER_DECADE))
+        """In milliseconds, accurate to 6 %; 0 for an empty histogram."""
+        remaining = share * self.count
+        for index in sorted(self.bins):
+            remaining -= self.bins[index]
+            if remaining <= 0:
+                return min(self.max_ms, 10 ** ((index + 0.5) / BINS_PER_DECADE))
         return self.max_ms
 
 
 class Coverage(msgspec.Struct):
-    """The figures of one run, or of many."""
+    """The coverage of one run, or the sum of many."""
 
     faults: Table = {}
     refused: Counts = {}
@@ -139,14 +136,14 @@ class Coverage(msgspec.Struct):
 
     def add(self, other: Coverage) -> None:
         for name in ("faults", "victims", "partitions"):
-            mine: Table = getattr(self, name)
+            table: Table = getattr(self, name)
             for key, counts in getattr(other, name).items():
-                _add(mine.setdefault(key, {}), counts)
+                _add(table.setdefault(key, {}), counts)
         _add(self.refused, other.refused)
         for state, count in other.states.items():
             self.enter(state, count)
-        for after, lengths in other.elections.items():
-            self.elections.setdefault(after, Histogram()).add(lengths)
+        for after, histogram in other.elections.items():
+            self.elections.setdefault(after, Histogram()).add(histogram)
         self.slowest = sorted(self.slowest + other.slowest, key=lambda s: -s.ms)[:SLOWEST]
         self.epochs += other.epochs
 
@@ -156,44 +153,44 @@ class Coverage(msgspec.Struct):
         self.states[state] = self.states.get(state, 0) + count
 
     def verified(self) -> int:
-        return sum(sum(words.values()) for words in self.faults.values())
+        return sum(sum(targets.values()) for targets in self.faults.values())
 
 
 def read_history(path: Path) -> Coverage:
-    """Of the history at `path` (the file, or a run's folder).  Raises HistoryError, ValueProblem."""
+    """The coverage of a history file, or of a run's folder.  Raises HistoryError, InvalidValue."""
     return of(of_measured_group(read(path)))
 
 
 def of(ops: Iterable[Op]) -> Coverage:
-    """Of these ops, in the history's order; values of them are put in place of others.  Raises ValueProblem."""
-    reading = _Reading()
+    """The coverage of these ops.  Replaces their values with typed ones.  Raises InvalidValue."""
+    reader = _CoverageReader()
     order = ReorderBuffer()
     for op in ops:
         if op.process.__class__ is not int:
             order.push(op)
             for ready in order.pop_ready():
-                reading.feed(ready)
+                reader.feed(ready)
     for ready in order.pop_all():
-        reading.feed(ready)
-    return reading.finish()
+        reader.feed(ready)
+    return reader.coverage
 
 
-class _Reading:
+class _CoverageReader:
     """One pass over one history."""
 
     def __init__(self) -> None:
-        self.found = Coverage()
+        self.coverage = Coverage()
         self.run: RunOp | None = None
         self.world: ClusterState | None = None
         self._account: TimeAccount
-        self._asked: dict[str, tuple[list[str], str]] = {}
-        """Fault -> the states of its victims when it was asked for, and on which side of it the leader was."""
+        self._requested: dict[str, tuple[list[str], str]] = {}
+        """Fault -> the states of its victims when it was requested, and the leader's side of a partition."""
         self._after = self._verified = "start"
-        self._without: tuple[int, str] | None = None
-        """Since when a healthy majority has had no leader, and after what."""
+        self._leaderless: tuple[int, str] | None = None
+        """Since when a healthy majority has had no leader, and after which action of the nemesis."""
         self._state = ""
         self._links: tuple[int, str] = (-1, "")
-        self._reigns: dict[str, int] = {}
+        self._established: dict[str, int] = {}
 
     def feed(self, op: Op) -> None:
         raw = op.value
@@ -203,7 +200,7 @@ class _Reading:
         except InvalidValue:
             if self.run is None:
                 raise
-            return  # a line that no checker takes: they say so
+            return  # the checkers report malformed ops
         if isinstance(op.value, RunOp):
             self.run = op.value
             self.world = ClusterState(op.value)
@@ -212,27 +209,24 @@ class _Reading:
         world = self.world
         assert world is not None
         if op.process == "nemesis" and raw.get("step") == "start" and op.type == "invoke":
-            self._ask(raw)
+            self._on_request(raw)
         world.feed(op)
         self._account.feed(op)
         if op.process == "nemesis":
-            self._nemesis(op, raw)
+            self._on_nemesis(op, raw)
         elif isinstance(op.value, State):
-            self._reign(str(op.process), op.value)
+            self._count_epoch(str(op.process), op.value)
         elif not isinstance(op.value, Started | Stopped):
             return
-        self._elect(op)
+        self._track_election(op)
         state = self._abstract()
         if state != self._state:
             self._state = state
-            self.found.enter(state)
-
-    def finish(self) -> Coverage:
-        return self.found
+            self.coverage.enter(state)
 
     # ---- faults ----------------------------------------------------------------------------------------------------
 
-    def _ask(self, raw: dict[str, Any]) -> None:
+    def _on_request(self, raw: dict[str, Any]) -> None:
         world = self.world
         assert world is not None
         victims = [host for host in raw.get("targets") or raw.get("hosts") or () if host in world.running]
@@ -241,7 +235,7 @@ class _Reading:
         if isinstance(grudge, dict):
             drops = {(a, b) for a, others in grudge.items() for b in others}
             side = f"{links(world.voters, drops)}, {self._side(drops)}"
-        self._asked[str(raw.get("fault"))] = ([self._describe(host) for host in victims], side)
+        self._requested[str(raw.get("fault"))] = ([self._describe(host) for host in victims], side)
 
     def _side(self, drops: set[tuple[str, str]]) -> str:
         """Where the leader is when these links are cut."""
@@ -258,7 +252,7 @@ class _Reading:
             return "the leader alone"
         return f"the leader with {'a' if world.quorums.is_quorum(world.sids(near)) else 'no'} quorum"
 
-    def _nemesis(self, op: Op, raw: dict[str, Any]) -> None:
+    def _on_nemesis(self, op: Op, raw: dict[str, Any]) -> None:
         if raw.get("step") == "arm":
             return  # it waits for its event
         # From its `invoke` on: a killed server may report its end before the kill is verified.
@@ -267,16 +261,16 @@ class _Reading:
             self._verified = self._after
         if raw.get("step") != "start" or op.type == "invoke":
             return
-        states, side = self._asked.pop(str(raw.get("fault")), ([], ""))
+        states, side = self._requested.pop(str(raw.get("fault")), ([], ""))
         if op.type != "ok" or not raw.get("evidence"):
-            self.found.refused[op.f] = self.found.refused.get(op.f, 0) + 1
+            self.coverage.refused[op.f] = self.coverage.refused.get(op.f, 0) + 1
             return
-        aim = str(raw.get("reason") or LINKS)
-        _count(self.found.faults, op.f, aim if aim in TARGETS or aim == LINKS else SUBSTITUTE)
+        target = str(raw.get("reason") or LINKS)
+        _count(self.coverage.faults, op.f, target if target in TARGETS or target == LINKS else SUBSTITUTE)
         for state in states:
-            _count(self.found.victims, op.f, state)
+            _count(self.coverage.victims, op.f, state)
         if side and _cuts(op.f):
-            _count(self.found.partitions, str(raw.get("shape")), side)
+            _count(self.coverage.partitions, str(raw.get("shape")), side)
 
     # ---- the ensemble ----------------------------------------------------------------------------------------------
 
@@ -309,98 +303,104 @@ class _Reading:
         counts: Counts = {}
         for host in world.running:
             behind = min(2, highest - epochs[host]) if host in epochs else 0
-            words = f"{self._describe(host)}{f' -{behind}' if behind > 0 else ''}"
-            counts[words] = counts.get(words, 0) + 1
-        return f"{', '.join(f'{n} {words}' for words, n in sorted(counts.items()))} | {self._links[1]}"
+            label = f"{self._describe(host)}{f' -{behind}' if behind > 0 else ''}"
+            counts[label] = counts.get(label, 0) + 1
+        return f"{', '.join(f'{n} {label}' for label, n in sorted(counts.items()))} | {self._links[1]}"
 
-    def _reign(self, host: str, state: State) -> None:
+    def _count_epoch(self, host: str, state: State) -> None:
         if state.is_established and state.epoch is not None:
-            self.found.epochs += self._reigns.get(host) != state.epoch
-            self._reigns[host] = state.epoch
+            self.coverage.epochs += self._established.get(host) != state.epoch
+            self._established[host] = state.epoch
 
-    def _elect(self, op: Op) -> None:
+    def _track_election(self, op: Op) -> None:
         account = self._account
         running = account.cluster.majority is not None and account.state is not None
         led = running and account.leaderless_since is None
         if running and not led:
-            if self._without is None:
-                self._without = (op.time, self._after)
-        elif self._without is not None:
-            since, after = self._without
-            self._without = None
-            if led:  # a majority that was broken up before it had one tells nothing of how long it takes
-                self._elected((op.time - since) / 1e6, after, since / 1e9)
+            if self._leaderless is None:
+                self._leaderless = (op.time, self._after)
+        elif self._leaderless is not None:
+            since, after = self._leaderless
+            self._leaderless = None
+            if led:  # a majority that was broken up before it had one says nothing about election times
+                self._record_election((op.time - since) / 1e6, after, since / 1e9)
 
-    def _elected(self, ms: float, after: str, at_s: float) -> None:
-        self.found.elections.setdefault(after, Histogram()).take(ms)
-        self.found.slowest.append(SlowElection(round(ms, 3), after, round(at_s, 3)))
-        self.found.slowest.sort(key=lambda stretch: -stretch.ms)
-        del self.found.slowest[SLOWEST:]
+    def _record_election(self, ms: float, after: str, at_s: float) -> None:
+        self.coverage.elections.setdefault(after, Histogram()).record(ms)
+        self.coverage.slowest.append(SlowElection(round(ms, 3), after, round(at_s, 3)))
+        self.coverage.slowest.sort(key=lambda election: -election.ms)
+        del self.coverage.slowest[SLOWEST:]
 
 
 # ---- links -----------------------------------------------------------------------------------------------------------
 
 
 def links(servers: Iterable[str], drops: Collection[tuple[str, str]]) -> str:
-    """What these drops leave of the links between the servers.
+    """Describe the links that these drops leave between the servers.
 
-    "whole"; "clean 3+2" when each part is whole in itself and hears nothing of the others; "partial 5" when some links
-    are cut both ways and yet all that is connected is connected through others; "one-way 4+1" when a link is cut in one
-    direction.  The numbers are the sizes of the parts that are connected both ways.
+    "whole"; "clean 3+2" when each part is fully connected and cut off from the others; "partial 5" when some servers
+    reach each other only through others; "one-way 4+1" when a link is cut in one direction. The numbers are the sizes
+    of the parts that are connected both ways.
     """
     names = list(servers)
     pairs = [(a, b) for n, a in enumerate(names) for b in names[n + 1 :]]
     cut = {(a, b): ((a, b) in drops) + ((b, a) in drops) for a, b in pairs}
     if not any(cut.values()):
         return "whole"
-    part = {name: {name} for name in names}
-    for (a, b), directions in cut.items():
-        if not directions and part[a] is not part[b]:
-            part[a] |= part[b]
-            for name in part[b]:
-                part[name] = part[a]
-    parts = sorted({id(members): len(members) for members in part.values()}.values(), reverse=True)
-    sizes = "+".join(map(str, parts))
+    part = _components(names, [pair for pair, directions in cut.items() if not directions])
+    sizes = "+".join(map(str, sorted(map(len, set(part.values())), reverse=True)))
     if 1 in cut.values():
         return f"one-way {sizes}"
-    inside = any(directions for (a, b), directions in cut.items() if part[a] is part[b])
+    inside = any(directions for (a, b), directions in cut.items() if part[a] == part[b])
     return f"{'partial' if inside else 'clean'} {sizes}"
 
 
-# ---- what there is to reach ------------------------------------------------------------------------------------------
+def _components(servers: list[str], edges: Iterable[tuple[str, str]]) -> dict[str, frozenset[str]]:
+    """Each server's connected component."""
+    component = {server: frozenset([server]) for server in servers}
+    for a, b in edges:
+        if b not in component[a]:
+            joined = component[a] | component[b]
+            component.update(dict.fromkeys(joined, joined))
+    return component
+
+
+# ---- what can be covered ---------------------------------------------------------------------------------------------
 
 
 def reachable(kinds: Collection[str]) -> tuple[Table, Table, list[str]]:
-    """What a storm of these kinds may reach: faults by word, victims by state, shapes of partitions; all counted 0."""
-    cards = [card for card in (*storm.deposing(), *storm.others()) if card.kind in kinds]
+    """What a storm of these kinds can cover, with counts of 0: faults by target, victims by state, partition shapes."""
+    templates = [template for template in (*storm.deposing(), *storm.others()) if template.kind in kinds]
     faults: Table = {}
-    for card in cards:
-        faults.setdefault(card.kind, {})[card.targets or LINKS] = 0
+    for template in templates:
+        faults.setdefault(template.kind, {})[template.targets or LINKS] = 0
     cut = storm.ISOLATE.kind in kinds  # then nothing else holds the leader in act one
-    for card in storm.permanent():
-        if card.kind in kinds:
-            faults.setdefault(card.kind, {}).update({"follower": 0} if cut else {"leader": 0, "follower": 0})
+    for template in storm.permanent():
+        if template.kind in kinds:
+            faults.setdefault(template.kind, {}).update({"follower": 0} if cut else {"leader": 0, "follower": 0})
     order = [*TARGETS, LINKS]
-    faults = {kind: {word: 0 for word in order if word in faults[kind]} for kind in KINDS if kind in faults}
+    faults = {kind: {target: 0 for target in order if target in faults[kind]} for kind in KINDS if kind in faults}
     victims = {kind: dict.fromkeys(VICTIMS, 0) for kind in faults}
-    shapes = list(dict.fromkeys(card.shape for card in cards if _cuts(card.kind)))
+    shapes = list(dict.fromkeys(template.shape for template in templates if _cuts(template.kind)))
     return faults, victims, shapes
 
 
 def _cuts(kind: str) -> bool:
-    """Whether faults of this kind part the servers into sides."""
+    """Whether faults of this kind partition the servers."""
     return kind in KINDS and KINDS[kind].style == "cut"
 
 
-def unreached(found: Coverage, kinds: Collection[str]) -> dict[str, list[str]]:
-    """What a storm of these kinds may reach and none did."""
+def unreached(covered: Coverage, kinds: Collection[str]) -> dict[str, list[str]]:
+    """What a storm of these kinds can cover, and `covered` lacks."""
     faults, victims, shapes = reachable(kinds)
     return {
-        "faults": [f"{k} of {w}" for k, words in faults.items() for w in words if not found.faults.get(k, {}).get(w)],
-        "victims": [
-            f"{k} while {s}" for k, states in victims.items() for s in states if not found.victims.get(k, {}).get(s)
+        "faults": [
+            f"{k} of {w}" for k, targets in faults.items() for w in targets if not covered.faults.get(k, {}).get(w)
         ],
-        "partitions": [shape for shape in shapes if shape not in found.partitions],
+        "victims": [
+            f"{k} while {s}" for k, states in victims.items() for s in states if not covered.victims.get(k, {}).get(s)
+        ],
+        "partitions": [shape for shape in shapes if shape not in covered.partitions],
     }
 
 
@@ -409,6 +409,6 @@ def _count(table: Table, row: str, column: str) -> None:
     counts[column] = counts.get(column, 0) + 1
 
 
-def _add(mine: dict[Any, int], other: dict[Any, int]) -> None:
+def _add(counts: dict[Any, int], other: dict[Any, int]) -> None:
     for key, count in other.items():
-        mine[key] = mine.get(key, 0) + count
+        counts[key] = counts.get(key, 0) + count

@@ -1,4 +1,4 @@
-"""How far a child is, seen from outside: by what it writes.  Each step has its own deadline."""
+"""Tracks a child's progress from its output files, and sets the deadline of each phase."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ _CHUNK = 1 << 20
 
 
 class RunDeadlines:
-    """A run on hosts: its history says in which phase it is."""
+    """For a run on hosts, whose history shows its phase."""
 
     def __init__(self, folder: Path, plan: CampaignPlan, length_s: float, child: Child) -> None:
         self._folder = folder
         self._child = child
         self._history: Path | None = None
-        self._at = 0
+        self._offset = 0
         self._tail = b""
         deadlines, time = plan.deadlines, plan.time
         phase = b'"f":"phase","value":{"phase":"%s"'
@@ -32,36 +32,36 @@ class RunDeadlines:
             (phase % b"end", 2 * time.collect_s + deadlines.slack_s, "collecting"),
             (b'"f":"end","value":', deadlines.judge_s, "judging"),
         ]
-        child.allow(deadlines.hosts_s, "making and connecting the hosts")
+        child.allow(deadlines.hosts_s, "creating and connecting the hosts")
 
-    def look(self) -> None:
+    def poll(self) -> None:
         if self._history is None:
             run = run_folder(self._folder)
             if run is None or not (run / "history.jsonl").exists():
                 return
             self._history = run / "history.jsonl"
         while self._steps:
-            mark, seconds, doing = self._steps[0]
-            if mark and not self._seen(mark):
+            marker, seconds, step = self._steps[0]
+            if marker and not self._seen(marker):
                 return
-            self._child.allow(seconds, doing)
+            self._child.allow(seconds, step)
             self._steps.pop(0)
 
-    def _seen(self, mark: bytes) -> bool:
-        """Whether the mark is in what was written since; what stands after it is looked at again for the next."""
+    def _seen(self, marker: bytes) -> bool:
+        """Whether the marker was written since the last call.  The next call continues right after it."""
         assert self._history is not None
         try:
             with self._history.open("rb") as file:
-                file.seek(self._at)
+                file.seek(self._offset)
                 while True:
                     chunk = file.read(_CHUNK)
                     text = self._tail + chunk
-                    found = text.find(mark)
-                    if found >= 0:
-                        self._at += len(chunk) - (len(text) - found - len(mark))
+                    position = text.find(marker)
+                    if position >= 0:
+                        self._offset += len(chunk) - (len(text) - position - len(marker))
                         self._tail = b""
                         return True
-                    self._at += len(chunk)
+                    self._offset += len(chunk)
                     self._tail = text[-_OVERLAP:]
                     if not chunk:
                         return False
@@ -70,19 +70,19 @@ class RunDeadlines:
 
 
 class BatchDeadlines:
-    """A batch of seeds: its file of seeds grows, or is touched."""
+    """For a batch of seeds, whose `seeds.jsonl` grows or is touched with each run."""
 
     def __init__(self, folder: Path, plan: CampaignPlan, child: Child) -> None:
         self._path = folder / SEEDS
         self._seconds = plan.deadlines.seed_s
         self._child = child
         self._seen = (-1, -1)
-        self.look()
+        self.poll()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         try:
-            found = self._path.stat()
-            seen = found.st_size, found.st_mtime_ns
+            status = self._path.stat()
+            seen = status.st_size, status.st_mtime_ns
         except OSError:
             seen = 0, 0
         if seen != self._seen:

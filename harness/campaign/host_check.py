@@ -1,8 +1,7 @@
-"""The check of a campaign's places, before the night: can a run take place there at all?
+"""Checks a campaign's hosts before it starts, so that you learn of problems at once, and not the next morning.
 
-Each ensemble of hosts is made or connected as a run would, and looked at as a run would (`harness.runs.cluster`), once
-for each set of ports that the plan's settings use.  What keeps a place from giving runs is found in the evening, then,
-and not in the morning.  A place that is lost later makes the night unknown (`harness.campaign.verdict`).
+Each ensemble is created or connected and inspected as for a run, once for each set of ports that the plan's targets
+use. An ensemble that is lost later makes the campaign unknown (`harness.campaign.verdict`).
 """
 
 from __future__ import annotations
@@ -18,12 +17,12 @@ from onethrone.harness.runs.cluster import open_cluster
 from onethrone.harness.systems.base import ServerPort
 
 
-def check(plan: CampaignPlan, say: Callable[[str], None]) -> None:
-    """Raises UsageError with everything that keeps a place from giving runs, one problem a line."""
+def check(plan: CampaignPlan, log: Callable[[str], None]) -> None:
+    """Raise UsageError with everything that makes an ensemble unusable, one problem per line."""
     consent.check_all(hosts_of(plan, ensemble) for ensemble in plan.hosts.ensembles)
     problems, remedies = [], []
     for ensemble in plan.hosts.ensembles:
-        say(f"checking the hosts of {ensemble}")
+        log(f"checking the hosts of {ensemble}")
         for run in _runs(plan, ensemble):
             try:
                 with open_cluster(run, Progress(quiet=True)):
@@ -40,9 +39,9 @@ def check(plan: CampaignPlan, say: Callable[[str], None]) -> None:
 def _runs(plan: CampaignPlan, ensemble: str) -> Iterator[Plan]:
     """For each set of ports, a run that uses them."""
     seen: list[Sequence[ServerPort]] = []
-    for setting in plan.settings:
-        if runs_on(plan, setting, ensemble):
-            run = run_plan(plan, hosts_of(plan, ensemble), setting, fault_sets_of(plan, setting)[0], 0, plan.name)
+    for target in plan.targets:
+        if runs_on(plan, target, ensemble):
+            run = run_plan(plan, hosts_of(plan, ensemble), target, fault_sets_of(plan, target)[0], 0, plan.name)
             ports = system_of(run).profile().ports
             if ports not in seen:
                 seen.append(ports)

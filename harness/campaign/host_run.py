@@ -1,4 +1,4 @@
-"""A run on hosts that has ended: what there is of it is judged, and made small if it passed."""
+"""Judges a run on hosts after it has exited, and compacts its folder if it passed."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 
 COMPACT_FILES = ("results.json", "plan.toml", "schedule.json", "history.jsonl.gz")
-"""What is left of a passing run on hosts."""
+"""The files that remain of a passing run on hosts."""
 
 HOST_REASONS = frozenset({"starved", "hindered", "events-missing", "late-ops", "clock-error", "in-doubt"})
 """Codes of the reasons for which a run's hosts make it unknown."""
@@ -30,94 +30,98 @@ SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted"})
 """Codes of the reasons that point at the system under test.  A repeat that goes well must not hide them."""
 
 
-def judge(campaign: Path, folder: Path, how: str, why: str) -> None:
-    """Judges the run in a job's folder, and saves the outcome there.
+def judge(campaign: Path, folder: Path, ending: str, why: str) -> None:
+    """Judge the run in a job's folder, and save the outcome there.
 
-    `how` it ended: "whole"; "failed", in the harness, for the reason `why`; "late", at a deadline, which `why` names;
-    or "cut", by the campaign's own end.
+    Args:
+        ending: "complete"; "failed" if the harness failed; "late" if it missed a deadline; or "aborted" if the
+            campaign stopped it.
+        why: What failed, or which deadline it missed.
     """
     plan = read_plan(campaign / PLAN)
     job = read_spec(folder).job
     run = run_folder(folder)
     log = str((folder / "log").relative_to(campaign))
-    found = JobOutcome()
-    trouble = JobProblem(why, job.seed, "" if run is None else str(run.relative_to(campaign)), log)
+    outcome = JobOutcome()
+    problem = JobProblem(why, job.seed, "" if run is None else str(run.relative_to(campaign)), log)
     hosts_failed = follow_up.json_output(folder).get(HOSTS_FAILED) is True
     codes: set[str] = set()
     if run is None or not (run / "history.jsonl").exists():
-        trouble.why = why or "it left no history"
-        hosts_failed |= how == "late"  # before the history begins, a run waits for nothing but its hosts
-        found.judged("unknown", cut=how == "cut")
-        if how != "cut":
-            found.harness.append(trouble)
+        problem.why = why or "it left no history"
+        hosts_failed |= ending == "late"  # before the history begins, a run waits for nothing but its hosts
+        outcome.judged("unknown", aborted=ending == "aborted")
+        if ending != "aborted":
+            outcome.harness.append(problem)
     else:
-        found.folder = trouble.folder
+        outcome.folder = problem.folder
         try:
             verdict = check(run)
         except (HistoryError, InvalidValue) as error:
-            trouble.why = f"its history cannot be judged: {error}"
-            found.judged("unknown")
-            found.harness.append(trouble)
+            problem.why = f"its history cannot be judged: {error}"
+            outcome.judged("unknown")
+            outcome.harness.append(problem)
         else:
             codes = {reason.code for reason in verdict.unknown}
-            _count(verdict, plan, job, how, trouble, found)
-            _add_extras(run, verdict, job, found)
+            _count(verdict, plan, job, ending, problem, outcome)
+            _add_extras(run, verdict, job, outcome)
     by_hosts = (hosts_failed or bool(codes & HOST_REASONS)) and not codes & SYSTEM_REASONS
-    found.repeat = by_hosts and bool(found.unknown) and not (job.repeats or job.canary)
-    found.bytes = outcomes.size_of(folder)
-    outcomes.save(found, folder)
+    outcome.repeat = by_hosts and bool(outcome.unknown) and not (job.repeats or job.canary)
+    outcome.bytes = outcomes.size_of(folder)
+    outcomes.save(outcome, folder)
 
 
-def _count(verdict: Verdict, plan: CampaignPlan, job: Job, how: str, trouble: JobProblem, found: JobOutcome) -> None:
-    whole = how == "whole"
-    found.judged(verdict.valid if whole or verdict.valid is False else "unknown", cut=how == "cut")
-    found.summary = verdict.summary
+def _count(
+    verdict: Verdict, plan: CampaignPlan, job: Job, ending: str, problem: JobProblem, outcome: JobOutcome
+) -> None:
+    complete = ending == "complete"
+    outcome.judged(verdict.valid if complete or verdict.valid is False else "unknown", aborted=ending == "aborted")
+    outcome.summary = verdict.summary
     if not job.bug:
-        found.longest = verdict.longest
-    found.complaints = verdict.reported_errors
-    found.seconds, found.ops = verdict.run["length_s"], verdict.run["ops"]
+        outcome.longest = verdict.longest
+    outcome.reported_errors = verdict.reported_errors
+    outcome.seconds, outcome.ops = verdict.run["length_s"], verdict.run["ops"]
     if verdict.valid is False:
-        failure = failure_of(verdict, plan.setting(job.setting), job.bug, job.seed)
-        failure.folder = found.folder
-        found.failed(failure)
-    elif whole and verdict.valid == "unknown":
-        found.unknowns.append(msgspec.structs.replace(trouble, why=verdict.summary))
-    if how in ("failed", "late"):
-        found.harness.append(trouble)
+        failure = failure_of(verdict, plan.target(job.target), job.bug, job.seed)
+        failure.folder = outcome.folder
+        outcome.failed(failure)
+    elif complete and verdict.valid == "unknown":
+        outcome.unknowns.append(msgspec.structs.replace(problem, why=verdict.summary))
+    if ending in ("failed", "late"):
+        outcome.harness.append(problem)
 
 
-def _add_extras(run: Path, verdict: Verdict, job: Job, found: JobOutcome) -> None:
-    """Adds the coverage, writes a missing report, and makes a passing run small.  None of it can cost the verdict."""
+def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome) -> None:
+    """Add the coverage, write a missing report, and compact a passing run.  No error here changes the verdict."""
     from onethrone.harness.report.page import report_run, system_and_version
 
     with warn_on_error(f"{run}: its coverage cannot be counted"):
-        found.system = system_and_version(run)
+        outcome.system = system_and_version(run)
         if not job.bug:
-            found.coverage = coverage.read_history(run)
-            for stretch in found.coverage.slowest:
-                stretch.run = found.folder
+            outcome.coverage = coverage.read_history(run)
+            for election in outcome.coverage.slowest:
+                election.run = outcome.folder
     if not (run / "report.html").exists():
         with warn_on_error(f"{run}: the verdict cannot be written"):
             verdict_file.write(verdict, run / "results.json")
         report_run(run, verdict)
-    if found.valid and not job.bug and not found.complaints:
-        with warn_on_error(f"{run}: it cannot be made small"):
+    if outcome.valid and not job.bug and not outcome.reported_errors:
+        with warn_on_error(f"{run}: it cannot be compacted"):
             compact(run)
 
 
 def run_folder(folder: Path) -> Path | None:
     """The run's own folder below its job's: the newest, since a run that was refused may have left one behind."""
-    found = sorted(path for path in folder.glob("*/*Z*") if path.is_dir() and not path.is_symlink())
-    return found[-1] if found else None
+    runs = sorted(path for path in folder.glob("*/*Z*") if path.is_dir() and not path.is_symlink())
+    return runs[-1] if runs else None
 
 
 def compact(run: Path) -> None:
-    """Makes a passing run small: its history compressed, and without logs, journals and report."""
+    """Compress a passing run's history, and remove its logs, journals and report."""
     history = run / "history.jsonl"
-    half = run / ".history.half"
-    with history.open("rb") as plain, gzip.open(half, "wb", compresslevel=6) as packed:
+    partial = run / ".history.half"
+    with history.open("rb") as plain, gzip.open(partial, "wb", compresslevel=6) as packed:
         shutil.copyfileobj(plain, packed)
-    half.replace(run / "history.jsonl.gz")
+    partial.replace(run / "history.jsonl.gz")
     for path in run.iterdir():
         if path.name in COMPACT_FILES:
             continue

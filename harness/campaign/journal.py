@@ -1,18 +1,18 @@
-"""The journal of a campaign: what was planned, begun, ended and counted, so that a kill at any instant loses nothing.
+"""The journal of a campaign: what was planned, started, finished and counted, so that a kill loses nothing.
 
 The format
 ----------
 
-`campaign.jsonl` in the campaign's folder; one JSON object a line, `{"at": seconds since 1970, "what": ..., ...}`:
+`campaign.jsonl` in the campaign's folder has one JSON object per line: `{"at": Unix time, "what": ..., ...}`.
 
 =============  ========================================================================================================
-`session`      a controller began: `pid`, `length_s` (how long it means to go on)
-`plan`         a job was decided: `job` with all that it takes.  It has an id before anything of it is begun.
-`begin`        a process was started for it: `id`, `pid`
-`end`          that process is gone: `id`, `code`, and in `why` what the controller ended it for ("" is nothing)
-`count`        it is judged and counted, once: `id`, and `runs` (see `tally.Counted`) or, of what follows a run, `said`
+`session`      a controller started: `pid`, `length_s` (how long it intends to run)
+`plan`         a job was planned: `job`. So every job has an id before it starts.
+`begin`        its process started: `id`, `pid`
+`end`          its process exited: `id`, `code`, and `why` the controller stopped it ("" if it did not)
+`count`        it was counted: `id`, and `runs` (see `totals.RunCounts`) or, for a follow-up, its result in `said`
 `thin`         the folder of a passing run was removed: `id`
-`alive`        now and then: `rss_mb` of the controller, `free_mb` of the disk
+`alive`        a heartbeat: `rss_mb` of the controller, `free_mb` of the disk
 `announce`     the webhook is called for an `event`
 `over`         the session ended: `why`
 =============  ========================================================================================================
@@ -20,14 +20,12 @@ The format
 Crash rules
 -----------
 
-1.  A line is written whole, with one `write` to a file opened for appending.  `plan` is written before anything is
-    done, the others after it was done.
-2.  A write that fails half-way (the disk is full) is taken back; the error is raised.
-3.  A last line that is cut is what a crash leaves: the reader leaves it out, and a writer that goes on takes it away.
-4.  A job that was begun and not ended was under way when the controller died.  It is not begun again under its id:
-    what is there of it is judged (a run on hosts), or it goes on where it was (a batch of seeds, which has a file of
-    its own with a line a seed).
-5.  Only `count` counts, and there is one of an id: a second one is an error that names the line.
+1.  A line is appended with one `write`. `plan` is written before the action, all other entries after it.
+2.  A write that fails halfway (the disk is full) is undone, and the error is raised.
+3.  A crash may leave a torn last line. The reader skips it, and the next writer removes it.
+4.  A job with `begin` and no `end` was running when the controller died. It does not start over under its id: a run on
+    hosts is judged as far as it got, and a batch resumes from its own `seeds.jsonl`.
+5.  Only `count` counts, and each id has one. A second one is an error that names the line.
 """
 
 from __future__ import annotations
@@ -39,7 +37,6 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
-from msgspec import Meta
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
@@ -48,39 +45,49 @@ from onethrone.harness.common import files
 SPEC, SEEDS = "job.json", "seeds.jsonl"
 """In a job's folder: its `JobSpec`, and how far a batch has come."""
 
+HOSTS, SIMULATOR = "hosts", "simulator"
+BACKENDS = (HOSTS, SIMULATOR)
+"""Where runs take place."""
+
 FILE = "campaign.jsonl"
-REMEDY = "It was changed or damaged: put it back from a copy, or begin a new campaign; the runs that are there stay."
+REMEDY = "It was changed or damaged. Restore it from a copy, or start a new campaign; the existing runs are kept."
+
+# Readers refuse numbers outside these ranges, so sums and dates cannot overflow.
+Amount = Annotated[int, msgspec.Meta(ge=0, le=1 << 53)]
+RunsOfJob = Annotated[int, msgspec.Meta(ge=0, le=10**6)]
+Measure = Annotated[float, msgspec.Meta(ge=-1e15, le=1e15)]
+UnixTime = Annotated[float, msgspec.Meta(ge=0, le=1e11)]
 
 _encoder = msgspec.json.Encoder()
 _decoder = msgspec.json.Decoder(dict[str, Any])
 
-# A journal may be anybody's, and folders of these names are made and removed.
+# A journal may come from anybody, and we create and remove folders with these names.
 _Name = Annotated[str, msgspec.Meta(pattern=r"\A[\w-]*\Z")]
-_Below = Annotated[str, msgspec.Meta(pattern=r"\A(\w[\w.-]*(/\w[\w.-]*)*)?\Z")]
+_RelativePath = Annotated[str, msgspec.Meta(pattern=r"\A(\w[\w.-]*(/\w[\w.-]*)*)?\Z")]
 
 
 class Job(msgspec.Struct, omit_defaults=True):
-    """Something that a child process does."""
+    """The work of one child process."""
 
     id: _Name
     kind: _Name
-    """"hosts" or "simulate", which are runs; "replay" or "shrink", which follow a failing one."""
-    place: str
+    """Runs are "hosts" or "simulate". The follow-ups of a failure are "replay" or "shrink"."""
+    worker: str = msgspec.field(name="place")
     """An ensemble of hosts, or "simulator"."""
-    setting: str = ""
+    target: str = msgspec.field(default="", name="setting")
     servers: int = 0
-    mix: str = ""
+    fault_set: str = msgspec.field(default="", name="mix")
     seed: int = 0
-    """Of the run, or the first of the batch."""
+    """The run's seed, or the first of the batch."""
     seeds: int = 1
-    """How many of the batch."""
+    """Number of seeds in the batch."""
     system: str = ""
     bug: str = ""
     canary: bool = False
     group: _Name = ""
-    """Of failures; what it follows."""
-    run: _Below = ""
-    """The folder of the failing run that it follows, in the campaign's."""
+    """For a follow-up: the id of the failure group."""
+    run: _RelativePath = ""
+    """For a follow-up: the folder of the failing run, relative to the campaign."""
     guided: bool = False
     """The batch is a guided search."""
     repeats: str = ""
@@ -90,17 +97,21 @@ class Job(msgspec.Struct, omit_defaults=True):
     def is_run(self) -> bool:
         return self.kind in ("hosts", "simulate")
 
+    @property
+    def backend(self) -> str:
+        return HOSTS if self.kind == "hosts" else SIMULATOR
+
 
 class JobSpec(msgspec.Struct):
-    """What a job's child has to know."""
+    """What a job's child needs to know."""
 
     job: Job
-    kept: dict[str, int] = {}
-    """Key of a signature -> number of its runs' folders that are already kept."""
+    saved: dict[str, int] = msgspec.field(default_factory=dict, name="kept")
+    """Key of a signature -> number of its runs that are already saved."""
 
 
 def read_spec(folder: Path) -> JobSpec:
-    """Of the job with this folder."""
+    """Read `job.json` in a job's folder."""
     return msgspec.json.decode((folder / SPEC).read_bytes(), type=JobSpec)
 
 
@@ -111,16 +122,16 @@ class CampaignJournal:
         self.path = folder / FILE
         self._fd = os.open(self.path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o644)
         self._size = os.fstat(self._fd).st_size
-        self._take_away_a_cut_line()
+        self._truncate_torn_line()
 
-    def write(self, what: str, **about: Any) -> dict[str, Any]:
-        """One line; returns what it says.  Raises OSError, and then nothing of it is in the file."""
-        entry = {"at": round(time.time(), 3), "what": what, **about}
+    def write(self, kind: str, **fields: Any) -> dict[str, Any]:
+        """Append an entry, and return it.  Raises OSError, and then the file is unchanged."""
+        entry = {"at": round(time.time(), 3), "what": kind, **fields}
         line = _encoder.encode(entry) + b"\n"
         try:
-            left = memoryview(line)
-            while left:
-                left = left[os.write(self._fd, left) :]
+            remaining = memoryview(line)
+            while remaining:
+                remaining = remaining[os.write(self._fd, remaining) :]
         except OSError:
             os.ftruncate(self._fd, self._size)
             raise
@@ -133,21 +144,21 @@ class CampaignJournal:
     def close(self) -> None:
         os.close(self._fd)
 
-    def _take_away_a_cut_line(self) -> None:
+    def _truncate_torn_line(self) -> None:
         tail = b""
         at = self._size
         while at and b"\n" not in tail:
             step = min(at, 1 << 16)
             at -= step
             tail = os.pread(self._fd, step, at) + tail
-        whole = at + tail.rfind(b"\n") + 1
-        if whole < self._size:
-            os.ftruncate(self._fd, whole)
-            self._size = whole
+        complete_bytes = at + tail.rfind(b"\n") + 1
+        if complete_bytes < self._size:
+            os.ftruncate(self._fd, complete_bytes)
+            self._size = complete_bytes
 
 
 def read(folder: Path) -> Iterator[dict[str, Any]]:
-    """The entries of a journal, as a stream; a cut last line is left out.  Raises UsageError."""
+    """Stream the entries of a journal, without a torn last line.  Raises UsageError."""
     path = folder / FILE
     try:
         file = files.open_file(path, buffering=-1)
@@ -160,18 +171,9 @@ def read(folder: Path) -> Iterator[dict[str, Any]]:
             try:
                 yield _decoder.decode(line)
             except JSON_ERRORS:
-                what = "this line is not an entry of a campaign's journal, which is a JSON object"
-                raise UsageError(what, where=f"{path}:{number}", remedy=REMEDY) from None
+                message = "this line is not an entry of a campaign's journal, which is a JSON object"
+                raise UsageError(message, where=f"{path}:{number}", remedy=REMEDY) from None
 
 
 def job_of(entry: dict[str, Any]) -> Job:
     return msgspec.convert(entry["job"], Job)
-
-
-# The ranges of numbers in a campaign's files.  Readers refuse other numbers, so sums and dates cannot overflow.
-
-Amount = Annotated[int, Meta(ge=0, le=1 << 53)]
-RunsOfJob = Annotated[int, Meta(ge=0, le=10**6)]
-Measure = Annotated[float, Meta(ge=-1e15, le=1e15)]
-"""Seconds, milliseconds or megabytes."""
-UnixTime = Annotated[float, Meta(ge=0, le=1e11)]

@@ -1,15 +1,13 @@
-"""A campaign's figures, from its journal and from what its runs left: all that the morning report is made of.
+"""A campaign's metrics, from its journal and its jobs' outcomes: the input of the report.
 
-The journal is read anew each time, which is cheap.  What the runs left is not: it is added up once, and the sum is kept
-in `.report/sum.json` with the number of runs that are in it.  A sum that cannot be read is made again.
+The journal is cheap to read, so it is read in full each time. Outcomes are not: each is added once to an aggregate,
+which is cached in `.report/aggregate.json`. A cache that cannot be read is rebuilt.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
@@ -18,17 +16,16 @@ from onethrone.checker.reported_errors import ReportedError, describe_count
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.coverage import Coverage
-from onethrone.harness.campaign.journal import Amount, Job, Measure, UnixTime
+from onethrone.harness.campaign.journal import BACKENDS, Amount, Job, Measure, UnixTime
 from onethrone.harness.campaign.outcome import JobProblem
-from onethrone.harness.campaign.plan import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.campaign.totals import RunCounts, Totals, read_totals
 from onethrone.harness.common import files
 
-CACHE = ".report/sum.json"
+CACHE = ".report/aggregate.json"
 ROWS_MAX = 300
-TROUBLES_MAX = 200
+PROBLEMS_MAX = 200
 POINTS_MAX = 400
-COMPLAINTS_MAX = 200
+REPORTED_ERRORS_MAX = 200
 SYSTEMS_MAX = 50
 
 
@@ -37,12 +34,12 @@ class HostRunRow(msgspec.Struct):
 
     id: str
     at: UnixTime
-    setting: str
+    target: str
     servers: Amount
-    mix: str
+    fault_set: str
     seed: int
     word: str
-    """valid, invalid, unknown, cut; or repeated: it was unknown because of its hosts, and its repeat counts."""
+    """valid, invalid, unknown or aborted; or repeated: it was unknown because of its hosts, and its repeat counts."""
     bug: str
     canary: bool
     seconds: Measure
@@ -51,7 +48,7 @@ class HostRunRow(msgspec.Struct):
     summary: str
     folder: str
     harness: str
-    complaints: Amount = 0
+    reported_errors: Amount = 0
     """Errors that its servers themselves reported."""
     repeats: str = ""
     """The id of the run that it repeats."""
@@ -72,24 +69,24 @@ class ReportedErrorStats(msgspec.Struct):
     """One kind of error that servers themselves reported."""
 
     first: ReportedError
-    """Of the first run with it."""
+    """Its first occurrence."""
     run: str
     """The folder of that run."""
     count: Amount = 0
     runs: Amount = 0
 
     @property
-    def words(self) -> str:
+    def description(self) -> str:
         return describe_count(self.count, self.first.signature)
 
 
 class Aggregate(msgspec.Struct):
-    """What the runs left, added up."""
+    """The sum of the jobs' outcomes."""
 
     counted: Amount = 0
-    """Entries of the journal that are in it."""
-    coverage: dict[str, Coverage] = msgspec.field(default_factory=lambda: {world: Coverage() for world in BACKENDS})
-    marks: dict[str, Amount] = {}
+    """Number of jobs that it includes."""
+    coverage: dict[str, Coverage] = msgspec.field(default_factory=lambda: {backend: Coverage() for backend in BACKENDS})
+    coverage_points: dict[str, Amount] = {}
     rows: list[HostRunRow] = []
     rows_left_out: Amount = 0
     unknowns: list[RunProblem] = []
@@ -97,132 +94,145 @@ class Aggregate(msgspec.Struct):
     states: list[tuple[Amount, Amount]] = []
     """Runs so far, and abstract states of the ensemble seen so far."""
     runs: Amount = 0
-    complaints: dict[str, ReportedErrorStats] = {}
+    reported_errors: dict[str, ReportedErrorStats] = {}
     """By signature."""
     systems: set[str] = set()
     """The systems that ran, with their versions."""
 
     def __post_init__(self) -> None:
         if set(self.coverage) != set(BACKENDS):
-            raise ValueError("each world needs its coverage")
+            raise ValueError("each backend needs its coverage")
 
 
 class CampaignMetrics(msgspec.Struct):
-    """Everything."""
+    """Everything that is known about a campaign."""
 
-    tally: Any
-    sum: Aggregate
-    moments: list[tuple[float, str, RunCounts, bool]]
-    """When something was counted: time, world, what, and whether a bug was planted."""
-    alive: list[tuple[float, float]]
-    """Time, and MB that the controller had in memory."""
+    totals: Totals
+    aggregate: Aggregate
+    timeline: list[tuple[float, str, RunCounts, bool]]
+    """For each counted job: Unix time, backend, its runs, and whether a bug was planted."""
 
 
 def read(campaign: Path) -> CampaignMetrics:
-    """Raises UsageError."""
+    """Read the campaign in this folder.  Raises UsageError."""
     read_totals(campaign)  # refuses a damaged journal, and names the line
-    total = _load(campaign)
-    tally = Totals()
-    moments: list[tuple[float, str, RunCounts, bool]] = []
-    alive: deque[tuple[float, float]] = deque(maxlen=10_000)
+    aggregate = _load(campaign)
+    totals = Totals()
+    timeline: list[tuple[float, str, RunCounts, bool]] = []
     seen = 0
-    states = {state for coverage in total.coverage.values() for state in coverage.states}
+    states = {state for coverage in aggregate.coverage.values() for state in coverage.states}
     for entry in journal.read(campaign):
-        job = tally.under_way(entry).job if entry["what"] == "count" else None
-        tally.feed(entry)
-        if entry["what"] == "alive":
-            alive.append((entry["at"], entry["rss_mb"]))
+        job = totals.pending_job(entry).job if entry["what"] == "count" else None
+        totals.feed(entry)
         if job is None or not job.is_run:
             continue
         seen += 1
-        counted = msgspec.convert(entry["runs"], RunCounts)
+        counts = msgspec.convert(entry["runs"], RunCounts)
         if not job.canary:
-            moments.append((entry["at"], HOSTS if job.kind == "hosts" else SIMULATOR, counted, bool(job.bug)))
-        if seen > total.counted:
-            total.counted = seen
-            _add(total, campaign, job, counted, entry["at"], states)
-    for row in total.rows:
+            timeline.append((entry["at"], job.backend, counts, bool(job.bug)))
+        if seen > aggregate.counted:
+            aggregate.counted = seen
+            _add(aggregate, campaign, job, counts, entry["at"], states)
+    _forget_removed_folders(aggregate, campaign)
+    with suppress(OSError):  # the folder may be read-only
+        _save(aggregate, campaign)
+    return CampaignMetrics(totals, aggregate, timeline)
+
+
+def _forget_removed_folders(aggregate: Aggregate, campaign: Path) -> None:
+    """Retention removes passing runs, and the report must not link to them."""
+    for row in aggregate.rows:
         if row.folder and not (campaign / row.folder).is_dir():
-            row.folder = ""  # it was thinned out
-    for one in total.complaints.values():
-        if one.run and not (campaign / one.run).is_dir():
-            one.run = ""
-    with suppress(OSError):  # it is added up again next time; a night may be kept where nobody may write
-        _save(total, campaign)
-    return CampaignMetrics(tally, total, moments, list(alive))
+            row.folder = ""
+    for error in aggregate.reported_errors.values():
+        if error.run and not (campaign / error.run).is_dir():
+            error.run = ""
 
 
-def _add(total: Aggregate, campaign: Path, job: Job, counted: RunCounts, at: float, states: set[str]) -> None:
-    found = outcomes.load(campaign / "runs" / job.id) or outcomes.JobOutcome()
-    world = HOSTS if job.kind == "hosts" else SIMULATOR
-    for name in ("unknowns", "harness"):
-        if name == "harness" or not job.canary:
-            told: list[RunProblem] = getattr(total, name)
-            troubles: list[JobProblem] = getattr(found, name)
-            told += [
-                RunProblem(job.id, t.why, t.seed, t.folder, t.log, at) for t in troubles[: TROUBLES_MAX - len(told)]
-            ]
-    if counted.harness and not found.harness and len(total.harness) < TROUBLES_MAX:  # it left no outcome
-        total.harness.append(RunProblem(job.id, "what it left cannot be read", job.seed, f"runs/{job.id}", "", at))
+def _add(aggregate: Aggregate, campaign: Path, job: Job, counts: RunCounts, at: float, states: set[str]) -> None:
+    outcome = outcomes.load(campaign / "runs" / job.id) or outcomes.JobOutcome()
+    _add_problems(aggregate, job, counts, outcome, at)
     if not job.bug:
-        total.coverage[world].add(found.coverage)
-        for mark, count in found.marks.items():
-            total.marks[mark] = total.marks.get(mark, 0) + count
-        total.runs += counted.runs
-        if found.coverage.states:
-            states.update(found.coverage.states)
-            total.states.append((total.runs, len(states)))
-            if len(total.states) > POINTS_MAX:
-                total.states = total.states[::2]
-    for one in found.complaints if not job.canary else ():
-        if one.signature in total.complaints or len(total.complaints) < COMPLAINTS_MAX:
-            of_kind = total.complaints.setdefault(one.signature, ReportedErrorStats(one, found.folder))
-            of_kind.count += one.count
-            of_kind.runs += 1
-    if job.repeats and not counted.cut:
-        _withdraw(total, job.repeats)
+        _add_coverage(aggregate, job, counts, outcome, states)
+    if not job.canary:
+        _add_reported_errors(aggregate, outcome)
+    if job.repeats and not counts.aborted:
+        _withdraw(aggregate, job.repeats)
     if job.kind == "hosts":
-        _row(total, job, counted, found, at)
-    system = found.system if world == HOSTS else job.system
-    if system and len(total.systems) < SYSTEMS_MAX:
-        total.systems.add(system)
+        _add_row(aggregate, job, counts, outcome, at)
+    system = outcome.system if job.kind == "hosts" else job.system
+    if system and len(aggregate.systems) < SYSTEMS_MAX:
+        aggregate.systems.add(system)
 
 
-def _withdraw(total: Aggregate, name: str) -> None:
-    """The run with this id was repeated, so it is no longer among those that are unknown, or failed in the harness."""
-    total.unknowns = [told for told in total.unknowns if told.id != name]
-    total.harness = [told for told in total.harness if told.id != name]
-    for row in total.rows:
+def _add_problems(aggregate: Aggregate, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, at: float) -> None:
+    unknowns = [] if job.canary else outcome.unknowns
+    failures = outcome.harness
+    if counts.harness and not failures:
+        failures = [JobProblem("its outcome cannot be read", job.seed, f"runs/{job.id}")]
+    for problems, new in ((aggregate.unknowns, unknowns), (aggregate.harness, failures)):
+        problems += [
+            RunProblem(job.id, p.why, p.seed, p.folder, p.log, at) for p in new[: PROBLEMS_MAX - len(problems)]
+        ]
+
+
+def _add_coverage(
+    aggregate: Aggregate, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, states: set[str]
+) -> None:
+    aggregate.coverage[job.backend].add(outcome.coverage)
+    for point, count in outcome.coverage_points.items():
+        aggregate.coverage_points[point] = aggregate.coverage_points.get(point, 0) + count
+    aggregate.runs += counts.runs
+    if outcome.coverage.states:
+        states.update(outcome.coverage.states)
+        aggregate.states.append((aggregate.runs, len(states)))
+        if len(aggregate.states) > POINTS_MAX:
+            aggregate.states = aggregate.states[::2]
+
+
+def _add_reported_errors(aggregate: Aggregate, outcome: outcomes.JobOutcome) -> None:
+    for error in outcome.reported_errors:
+        if error.signature in aggregate.reported_errors or len(aggregate.reported_errors) < REPORTED_ERRORS_MAX:
+            stats = aggregate.reported_errors.setdefault(error.signature, ReportedErrorStats(error, outcome.folder))
+            stats.count += error.count
+            stats.runs += 1
+
+
+def _withdraw(aggregate: Aggregate, name: str) -> None:
+    """Remove a run that was repeated from the lists of problems."""
+    aggregate.unknowns = [problem for problem in aggregate.unknowns if problem.id != name]
+    aggregate.harness = [problem for problem in aggregate.harness if problem.id != name]
+    for row in aggregate.rows:
         if row.id == name:
             row.word = "repeated"
 
 
-def _row(total: Aggregate, job: Job, counted: RunCounts, found: outcomes.JobOutcome, at: float) -> None:
-    total.rows.append(
+def _add_row(aggregate: Aggregate, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, at: float) -> None:
+    aggregate.rows.append(
         HostRunRow(
             job.id,
             at,
-            job.setting,
+            job.target,
             job.servers,
-            job.mix,
+            job.fault_set,
             job.seed,
-            counted.word,
+            counts.word,
             job.bug,
             job.canary,
-            found.seconds,
-            found.coverage.epochs,
-            found.coverage.verified(),
-            found.summary,
-            found.folder,
-            found.harness[0].why if found.harness else "",
-            sum(one.count for one in found.complaints),
+            outcome.seconds,
+            outcome.coverage.epochs,
+            outcome.coverage.verified(),
+            outcome.summary,
+            outcome.folder,
+            outcome.harness[0].why if outcome.harness else "",
+            sum(error.count for error in outcome.reported_errors),
             job.repeats,
         )
     )
-    if len(total.rows) > ROWS_MAX:
-        plain = next((row for row in total.rows if row.word == "valid" and not row.repeats), total.rows[0])
-        total.rows.remove(plain)
-        total.rows_left_out += 1
+    if len(aggregate.rows) > ROWS_MAX:
+        plain = next((row for row in aggregate.rows if row.word == "valid" and not row.repeats), aggregate.rows[0])
+        aggregate.rows.remove(plain)
+        aggregate.rows_left_out += 1
 
 
 def _load(campaign: Path) -> Aggregate:
@@ -232,8 +242,8 @@ def _load(campaign: Path) -> Aggregate:
         return Aggregate()
 
 
-def _save(total: Aggregate, campaign: Path) -> None:
+def _save(aggregate: Aggregate, campaign: Path) -> None:
     path = campaign / CACHE
-    if not path.parent.is_symlink():  # the night may be anybody's
+    if not path.parent.is_symlink():  # the folder may come from anybody
         path.parent.mkdir(exist_ok=True)
-        files.write_atomically(path, msgspec.json.encode(total))
+        files.write_atomically(path, msgspec.json.encode(aggregate))

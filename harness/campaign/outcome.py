@@ -1,8 +1,11 @@
-"""What one run leaves to be counted; a batch of simulated runs leaves the sum of its seeds'.
+"""The outcome of a job: one run on hosts, or the sum of a batch of simulated runs.
 
-Each run is exactly one of: `valid`, `invalid`, `unknown`, or `cut`.  A run is *cut* when the campaign itself ended it
-(the controller was killed, or interrupted): what it broke until then counts, and what it did not show is held against
-nobody.  A run that the harness failed at, or that hung, is unknown, and says so in `harness`.
+Each run is exactly one of `valid`, `invalid`, `unknown` or `aborted`. A run is *aborted* when the campaign itself
+stopped it, because the controller was killed or interrupted. Its violations count, but what it failed to show does not.
+A run that hung, or in which the harness failed, is unknown and listed in `harness`.
+
+Failures are grouped by their `Signature`. So a planted bug is never mistaken for a failure of the correct server, and
+an expected failure never hides the same failure in a target that does not expect it.
 """
 
 from __future__ import annotations
@@ -24,7 +27,33 @@ from onethrone.harness.common import files
 
 FILE = "outcome.json"
 LISTED_MAX = 50
-"""Number of a batch's failing runs that are listed.  Later ones are if they are new or kept.  All are counted."""
+"""Number of a batch's failing runs to list.  Later ones are listed if they are new or saved.  All are counted."""
+
+
+class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What all failures of a group have in common."""
+
+    promise: str
+    code: str = ""
+    """A key of `checker.catalog.CODES`."""
+    system: str = ""
+    bug: str = ""
+    """The planted bug; empty for the correct server."""
+    expected: bool = False
+    """Whether the run's target expects a violation."""
+    shape: str = ""
+    """Versions before 0.3 had no codes, and grouped failures by the shape of the message instead."""
+
+    @property
+    def name(self) -> str:
+        """For people: "durability (lost-write)"."""
+        return f"{self.promise} ({self.code})" if self.code else self.promise
+
+    @property
+    def key(self) -> str:
+        """The name of the group in a journal."""
+        parts = (legacy_name(self.promise), self.code or self.shape, self.system, self.bug)
+        return "|".join([*parts, "expected"] if self.expected else parts)
 
 
 class Failure(msgspec.Struct, omit_defaults=True):
@@ -38,19 +67,19 @@ class Failure(msgspec.Struct, omit_defaults=True):
     also: list[str] = []
     """Other promises that it broke."""
     folder: str = ""
-    """The run's, in the campaign's folder; empty: it was not kept."""
+    """The run's folder, relative to the campaign; empty if it was not saved."""
 
 
-def failure_of(verdict: Verdict, setting: Target, bug: str, seed: int) -> Failure:
+def failure_of(verdict: Verdict, target: Target, bug: str, seed: int) -> Failure:
     """The failure of a run with a violation.  Its first violation decides the group; later ones may follow from it."""
     first = verdict.violations[0]
     also = sorted({violation.promise for violation in verdict.violations} - {first.promise})
-    signature = Signature(first.promise, first.code, setting.system_name, bug, setting.expect == VIOLATION)
+    signature = Signature(first.promise, first.code, target.system_name, bug, target.expect == VIOLATION)
     return Failure(signature, first.message, seed, round(first.time / 1e9, 3), also)
 
 
 class JobProblem(msgspec.Struct, omit_defaults=True):
-    """A run that is unknown, or that the harness failed at, and why."""
+    """Why a run is unknown, or what failed in the harness."""
 
     why: str
     seed: int
@@ -59,12 +88,12 @@ class JobProblem(msgspec.Struct, omit_defaults=True):
 
 
 class JobOutcome(msgspec.Struct, omit_defaults=True):
-    """What there is to count of a job."""
+    """What a job leaves to be counted: `outcome.json`."""
 
     valid: RunsOfJob = 0
     invalid: RunsOfJob = 0
     unknown: RunsOfJob = 0
-    cut: RunsOfJob = 0
+    aborted: RunsOfJob = msgspec.field(default=0, name="cut")
     groups: dict[str, RunsOfJob] = {}
     """Runs that broke a promise, by the key of their signature."""
     failures: list[Failure] = []
@@ -78,29 +107,29 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
     system: str = ""
     """Of a run on hosts, with its version if the history has one."""
     seconds: Measure = 0.0
-    """Of the runs: simulated ones, in the simulator."""
+    """Total length of the runs; simulated time in the simulator."""
     ops: Amount = 0
     bytes: Amount = 0
-    """What is kept of it."""
+    """Size of the job's folder."""
     coverage: Coverage = msgspec.field(default_factory=Coverage)
     longest: LongestTimes = LongestTimes()
     """Of the runs without a planted bug."""
-    marks: dict[str, Amount] = {}
-    complaints: list[ReportedError] = []
+    coverage_points: dict[str, Amount] = msgspec.field(default_factory=dict, name="marks")
+    reported_errors: list[ReportedError] = msgspec.field(default_factory=list, name="complaints")
     """What the servers of a run on hosts themselves reported as wrong."""
     repeat: bool = False
     """The run is unknown because of its hosts, so it is to be repeated."""
 
     @property
     def runs(self) -> int:
-        return self.valid + self.invalid + self.unknown + self.cut
+        return self.valid + self.invalid + self.unknown + self.aborted
 
-    def judged(self, valid: Valid, *, cut: bool = False) -> None:
-        """Counts a run with this verdict."""
+    def judged(self, valid: Valid, *, aborted: bool = False) -> None:
+        """Count a run with this verdict."""
         if valid is False:
             self.invalid += 1
-        elif cut:
-            self.cut += 1
+        elif aborted:
+            self.aborted += 1
         elif valid is True:
             self.valid += 1
         else:
@@ -112,30 +141,30 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
         self.failures.append(failure)
 
     def add(self, other: JobOutcome) -> None:
-        for name in ("valid", "invalid", "unknown", "cut", "seconds", "ops", "bytes"):
+        for name in ("valid", "invalid", "unknown", "aborted", "seconds", "ops", "bytes"):
             setattr(self, name, getattr(self, name) + getattr(other, name))
         for failure in other.failures:
             if len(self.failures) < LISTED_MAX or failure.folder or failure.signature.key not in self.groups:
                 self.failures.append(failure)
         for name in ("unknowns", "harness"):
-            mine = getattr(self, name)
-            mine += getattr(other, name)[: LISTED_MAX - len(mine)]
+            problems = getattr(self, name)
+            problems += getattr(other, name)[: LISTED_MAX - len(problems)]
         self.coverage.add(other.coverage)
         self.longest |= other.longest
-        for counts, others in ((self.marks, other.marks), (self.groups, other.groups)):
+        for counts, others in ((self.coverage_points, other.coverage_points), (self.groups, other.groups)):
             for name, count in others.items():
                 counts[name] = counts.get(name, 0) + count
 
 
 def save(outcome: JobOutcome, folder: Path) -> None:
-    """Whole or not at all.  Raises OSError."""
-    half = folder / f".{FILE}.half"
-    half.write_bytes(msgspec.json.encode(outcome))
-    half.replace(folder / FILE)
+    """Write `outcome.json` atomically.  Raises OSError."""
+    partial = folder / f".{FILE}.half"
+    partial.write_bytes(msgspec.json.encode(outcome))
+    partial.replace(folder / FILE)
 
 
 def load(folder: Path) -> JobOutcome | None:
-    """None where there is none, or none that can be read."""
+    """The outcome in a job's folder; None if it is missing or unreadable."""
     try:
         return msgspec.json.decode(files.read(folder / FILE), type=JobOutcome)
     except (OSError, *JSON_ERRORS):
@@ -143,39 +172,5 @@ def load(folder: Path) -> JobOutcome | None:
 
 
 def size_of(folder: Path) -> int:
-    """Bytes of all files below."""
+    """Total bytes of all files in the folder and below."""
     return sum(path.lstat().st_size for path in folder.rglob("*") if not path.is_dir())
-
-
-# When two failures are the same one: by the code of the first violation, the system, and the planted bug.
-#
-# What a planted bug broke is never taken for a failure of the correct server, and what a plan expects never hides the
-# same failure in a setting that does not expect it.
-#
-# Versions before 0.3 had no codes.  They grouped failures by the shape of the message, and their groups stay as they are.
-
-
-class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What all failures of a group have in common."""
-
-    promise: str
-    code: str = ""
-    """A key of `checker.catalog.CODES`."""
-    system: str = ""
-    bug: str = ""
-    """The planted one; empty is the correct server."""
-    expected: bool = False
-    """Whether the run's setting expects a violation."""
-    shape: str = ""
-    """In journals of versions before 0.3, it stands in place of the code."""
-
-    @property
-    def name(self) -> str:
-        """For people: "durability (lost-write)"."""
-        return f"{self.promise} ({self.code})" if self.code else self.promise
-
-    @property
-    def key(self) -> str:
-        """The name of the group in a journal."""
-        parts = (legacy_name(self.promise), self.code or self.shape, self.system, self.bug)
-        return "|".join([*parts, "expected"] if self.expected else parts)

@@ -1,16 +1,16 @@
-"""The plan of a campaign: what is run, where, for how long, and what is kept, as one TOML file.
+"""The plan of a campaign: what runs where, for how long, and what is kept, as one TOML file.
 
-A campaign plan names *settings* (a system under test and its ensembles), *mixes* (kinds of fault that storms are drawn
-from), and places (ensembles of hosts, processes of the simulator).  Every run takes one setting, one size, one mix and
-one seed; its own plan (`harness.plan.schema.Plan`) is put together from these.  Every key has a default.
+A plan names *targets* (a system under test and its ensembles), *fault sets* (kinds of fault to draw from), and workers
+(ensembles of hosts, simulator processes). Every run takes one target, one size, one fault set and one seed; its own
+plan (`harness.plan.schema.Plan`) is built from these. Every key has a default.
 
-    name = "night"
+    name = "nightly"
     length = "8h"
 
     [hosts]
-    ensembles = ["lab:5", "lab:3"]        # two ensembles, side by side
+    ensembles = ["lab:5", "lab:3"]        # two ensembles, in parallel
 
-    [[settings]]
+    [[targets]]
     name = "plain"
     servers = [5, 3]
 
@@ -30,6 +30,7 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.harness import UsageError
+from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.common import durations, toml
 from onethrone.harness.common.toml import KeyPath, Problem, did_you_mean
 from onethrone.harness.hosts.provision import registry as provisioners
@@ -66,28 +67,26 @@ from onethrone.node import bugs
 PLAN = "campaign.toml"
 """The plan in a campaign's folder."""
 
-HOSTS, SIMULATOR = "hosts", "simulator"
 VALID, VIOLATION = "valid", "violation"
-"""What a setting may expect."""
-BACKENDS = (HOSTS, SIMULATOR)
+"""What a target may expect."""
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
 _A_NAME = "a name of at most 40 letters, digits, '.', '_' and '-'"
 LENGTH_MAX_S = 30 * 86_400
 COMBINATIONS_MAX = 5000
-"""Of ensemble, setting, size and mix: each is checked before the campaign begins."""
+"""Maximum combinations of ensemble, target, size and fault set: each is checked before the campaign starts."""
 
 Deadline = Annotated[float, Meta(ge=0.1, le=DAY_S)]
 
 
 class HostsSection(msgspec.Struct, frozen=True):
-    """Where runs on hosts take place."""
+    """`[hosts]`: where runs on hosts take place."""
 
     ensembles: tuple[str, ...] = ("lab:5",)
-    """One for each ensemble, side by side: "lab:N", or the names of hosts with commas between; none: no such runs."""
+    """Ensembles that run in parallel: "lab:N", or host names separated by commas.  Empty: no runs on hosts."""
     ssh_config: str = ""
     allowed: tuple[str, ...] = ()
-    """The hosts that faults may hit though Onethrone did not make them."""
+    """Your own hosts that faults may hit."""
     allow_host_clock: bool = False
     """Whether faults may set the hosts' own clocks."""
     max_down: Annotated[int, Meta(ge=1, le=99)] | None = None
@@ -102,7 +101,7 @@ class HostsSection(msgspec.Struct, frozen=True):
 
 
 class SimulatorSection(msgspec.Struct, frozen=True):
-    """What is simulated beside them."""
+    """`[simulator]`: the simulated runs."""
 
     processes: Annotated[int, Meta(ge=0, le=1024)] = 1
     """Number of parallel processes; 0: nothing is simulated."""
@@ -110,54 +109,56 @@ class SimulatorSection(msgspec.Struct, frozen=True):
     batch: Annotated[int, Meta(ge=1, le=10_000)] = 1000
     """Runs of one process, one after the other.  A guided search needs hundreds to find a rare bug."""
     limit_s: Annotated[float, Meta(ge=20, le=DAY_S)] = 60.0
-    """Simulated seconds of a drawn storm and its acts."""
+    """Simulated seconds of a random seed's run."""
 
 
 class Target(msgspec.Struct, frozen=True):
-    """A system under test, and the ensembles that it forms."""
+    """`[[targets]]`: a system under test, and the ensembles that it forms."""
+
+    RENAMED: ClassVar = {"mixes": "fault_sets"}
 
     name: str = "plain"
     share: Annotated[int, Meta(ge=1, le=1000)] = 1
-    """How often it is taken, beside the shares of the others."""
+    """How often it runs, relative to the shares of other targets."""
     system: str = registry.DEFAULT
     system_settings: msgspec.Struct | None = None
-    """The system's own settings; None where all of them are its defaults."""
+    """The system's own settings; None if all have their defaults."""
     systems: dict[str, str] = msgspec.field(default_factory=dict)
     """By host, the system of its server, where that is not `system`."""
     on: tuple[str, ...] = BACKENDS
     servers: tuple[Annotated[int, Meta(ge=checks.MIN_PARTICIPANTS, le=HOSTS_MAX)], ...] = (5, 3)
     """Sizes of the ensemble; on hosts, those that an ensemble of hosts is large enough for."""
-    mixes: tuple[str, ...] = ()
-    """Names of mixes; empty is all of them."""
+    fault_sets: tuple[str, ...] = ()
+    """Names of fault sets; empty is all of them."""
     ensemble: EnsemblePlan = EnsemblePlan()
     workload: WorkloadPlan = WorkloadPlan()
     bounds: BoundsPlan = BoundsPlan()
     expect: str = VALID
-    """What its runs should come to: "valid", or "violation" where they are there to be found out."""
+    """The expected result of its runs: "valid", or "violation" if they are meant to fail."""
 
     @property
     def system_name(self) -> str:
-        """The name of its system, or of all of them: the simulator has none of that name."""
+        """The name of its system; of all of them, in a mixed ensemble."""
         return mixed.name({self.system, *self.systems.values()})
 
 
 class Canary(msgspec.Struct, frozen=True):
-    """A planted bug that has to be found, or the harness is blind and the verdict unknown."""
+    """A planted bug that tests the harness.  Until it is detected, the verdict is unknown at best."""
 
     bug: str = "half-quorum"
     system: ClassVar[str] = "onethrone"
     """The system whose servers can have it."""
     every: Annotated[int, Meta(ge=1, le=10**9)] = 100
-    """Number of runs between canaries in a place.  The canary also runs first, until it is found."""
+    """Number of runs between two canaries.  The canary also runs first, until it is detected."""
 
 
 class Deadlines(msgspec.Struct, frozen=True):
-    """After which a process is ended, in seconds."""
+    """Seconds after which a child process is stopped."""
 
     hosts_s: Deadline = 180.0
-    """For hosts to be made, looked at and connected."""
+    """To create, inspect and connect the hosts."""
     slack_s: Deadline = 60.0
-    """Beyond what the phases of a run are planned for."""
+    """Added to the planned length of each phase of a run."""
     end_s: Deadline = 60.0
     """From SIGTERM, after which a run heals its hosts and is judged, to SIGKILL."""
     seed_s: Deadline = 120.0
@@ -168,7 +169,7 @@ class Deadlines(msgspec.Struct, frozen=True):
 
 
 class Budget(msgspec.Struct, frozen=True):
-    """What a campaign may use."""
+    """Limits on disk use."""
 
     disk_mb: Annotated[float, Meta(ge=1, le=1e9)] = 20_000.0
     """For all that it keeps."""
@@ -198,15 +199,17 @@ class Notify(msgspec.Struct, frozen=True):
 
 
 class CampaignPlan(msgspec.Struct, frozen=True):
-    """A campaign, before it happens."""
+    """The plan of a campaign."""
+
+    RENAMED: ClassVar = {"settings": "targets", "mixes": "fault_sets", "fail_on_complaints": "fail_on_reported_errors"}
 
     name: str = "campaign"
     seed: Seed = 0
-    """The first; every run takes the next."""
+    """The first seed; each run takes the next."""
     length: str = "8h"
     hosts: HostsSection = HostsSection()
     simulator: SimulatorSection = SimulatorSection()
-    mixes: dict[str, tuple[str, ...]] = msgspec.field(
+    fault_sets: dict[str, tuple[str, ...]] = msgspec.field(
         default_factory=lambda: {
             "all": (),
             "crashes": ("kill", "stop", "host-kill", "pause"),
@@ -214,8 +217,8 @@ class CampaignPlan(msgspec.Struct, frozen=True):
             "time": ("clock", "pause", "kill"),
         }
     )
-    """Kinds of fault by the name of the mix; an empty list is every kind that the hosts can do."""
-    settings: tuple[Target, ...] = (Target(),)
+    """Kinds of fault by the name of the fault set; an empty list is every kind that the hosts can do."""
+    targets: tuple[Target, ...] = (Target(),)
     time: TimePlan = TimePlan()
     lease_s: Annotated[float, Meta(ge=1, le=DAY_S)] = 30.0
     triggers: Annotated[float, Meta(ge=0, le=1)] = 0.0
@@ -227,7 +230,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     notify: Notify = Notify()
     report_s: Annotated[float, Meta(ge=1, le=DAY_S)] = 60.0
     """Seconds between updates of the report while the campaign runs."""
-    fail_on_complaints: bool = False
+    fail_on_reported_errors: bool = False
     """Whether the campaign is invalid when servers themselves reported errors, though no promise was broken."""
 
     @property
@@ -237,17 +240,17 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     def to_toml(self) -> str:
         return document.dumps(self)
 
-    def setting(self, name: str) -> Target:
-        return next(setting for setting in self.settings if setting.name == name)
+    def target(self, name: str) -> Target:
+        return next(target for target in self.targets if target.name == name)
 
     def kinds(self) -> list[str]:
         """Every kind of fault that a run without a planted bug may draw."""
-        honest = [setting for setting in self.settings if not setting.ensemble.bug]
+        bug_free = [target for target in self.targets if not target.ensemble.bug]
         named = {
             k
-            for setting in honest
-            for mix in fault_sets_of(self, setting)
-            for k in (self.mixes[mix] or default_kinds())
+            for target in bug_free
+            for fault_set in fault_sets_of(self, target)
+            for k in (self.fault_sets[fault_set] or default_kinds())
         }
         return [kind for kind in KINDS if kind in named]
 
@@ -263,7 +266,7 @@ def seconds_of(text: str, where: str) -> float:
 def read(path: Path) -> CampaignPlan:
     """Read a plan as data, whoever wrote it: nothing is imported, downloaded or executed.  Raises UsageError.
 
-    Its systems are not checked.  A plan that is to be carried out comes from `load`.
+    Its systems are not checked.  A plan that is to be run comes from `load`.
     """
     unreadable: list[Problem] = []
     plan = document.decode(document.read(path, CampaignPlan, saved=True), CampaignPlan, unreadable, as_data=True)
@@ -272,7 +275,7 @@ def read(path: Path) -> CampaignPlan:
 
 
 def load(path: Path, trusted: trust.Trust = trust.NO_TRUST, *, resumed: Path | None = None) -> CampaignPlan:
-    """Read a plan to carry it out, and check it whole.  See `trust.admit` for the arguments.
+    """Read a plan in order to run it, and check all of it.  See `trust.admit` for the arguments.
 
     Raises UsageError with everything that is wrong, one problem a line.
     """
@@ -291,16 +294,16 @@ def load(path: Path, trusted: trust.Trust = trust.NO_TRUST, *, resumed: Path | N
 def hosts_of(plan: CampaignPlan, ensemble: str, servers: int = 0) -> HostsPlan:
     """The hosts of a run on this ensemble: the first `servers` of them (all, if 0)."""
     spec = spec_of(plan, ensemble)
-    given = plan.hosts
-    where = HostsPlan(
-        ssh=given.ssh,
-        directory=given.directory,
-        allowed=given.allowed,
-        network=given.network,
-        addresses=given.addresses,
+    section = plan.hosts
+    template = HostsPlan(
+        ssh=section.ssh,
+        directory=section.directory,
+        allowed=section.allowed,
+        network=section.network,
+        addresses=section.addresses,
     )
-    there = on_hosts(where, spec.first(servers) if servers else spec)
-    return msgspec.structs.replace(there, allow_host_clock=given.allow_host_clock)
+    hosts = on_hosts(template, spec.first(servers) if servers else spec)
+    return msgspec.structs.replace(hosts, allow_host_clock=section.allow_host_clock)
 
 
 def spec_of(plan: CampaignPlan, ensemble: str) -> HostSpec:
@@ -334,84 +337,86 @@ def capacity(plan: CampaignPlan, ensemble: str) -> int:
 
 
 def run_lengths_s(plan: CampaignPlan) -> dict[str, float]:
-    """By setting, the length of its runs on hosts: the plan's, or else its system's default."""
-    runs = {setting.name: _any_run(plan, setting) for setting in plan.settings}
+    """By target, the length of its runs on hosts: the plan's, or else its system's default."""
+    runs = {target.name: _any_run(plan, target) for target in plan.targets}
     return {name: time_limit_s(run, system_of(run)) for name, run in runs.items() if run is not None}
 
 
-def _any_run(plan: CampaignPlan, setting: Target) -> Plan | None:
-    """One of a setting's runs on hosts; None if it has none."""
+def _any_run(plan: CampaignPlan, target: Target) -> Plan | None:
+    """One of a target's runs on hosts; None if it has none."""
     for ensemble in plan.hosts.ensembles:
-        if runs_on(plan, setting, ensemble):
-            hosts = hosts_of(plan, ensemble, min(setting.servers))
-            return run_plan(plan, hosts, setting, fault_sets_of(plan, setting)[0], 0, plan.name)
+        if runs_on(plan, target, ensemble):
+            hosts = hosts_of(plan, ensemble, min(target.servers))
+            return run_plan(plan, hosts, target, fault_sets_of(plan, target)[0], 0, plan.name)
     return None
 
 
-def run_plan(plan: CampaignPlan, hosts: HostsPlan, setting: Target, mix: str, seed: int, name: str) -> Plan:
+def run_plan(plan: CampaignPlan, hosts: HostsPlan, target: Target, fault_set: str, seed: int, name: str) -> Plan:
     """The plan of one run on hosts."""
     return Plan(
         name=name,
         seed=seed,
-        system=setting.system,
-        system_settings=setting.system_settings,
-        hosts=msgspec.structs.replace(hosts, systems=setting.systems),
-        ensemble=setting.ensemble,
+        system=target.system,
+        system_settings=target.system_settings,
+        hosts=msgspec.structs.replace(hosts, systems=target.systems),
+        ensemble=target.ensemble,
         time=plan.time,
         nemesis=NemesisPlan(
-            kinds=plan.mixes[mix],
+            kinds=plan.fault_sets[fault_set],
             lease_s=plan.lease_s,
             triggers=plan.triggers,
             max_down=plan.hosts.max_down,
             never=tuple(name for name in plan.hosts.never if name in hosts.names),
         ),
-        workload=setting.workload,
-        bounds=setting.bounds,
+        workload=target.workload,
+        bounds=target.bounds,
     )
 
 
-def simulator_settings(plan: CampaignPlan, setting: Target, servers: int) -> SimulatorSettings:
+def simulator_settings(plan: CampaignPlan, target: Target, servers: int) -> SimulatorSettings:
     """The settings of a simulated run."""
-    run = run_plan(plan, HostsPlan(simulated=servers), setting, fault_sets_of(plan, setting)[0], 0, plan.name)
+    run = run_plan(plan, HostsPlan(simulated=servers), target, fault_sets_of(plan, target)[0], 0, plan.name)
     return msgspec.structs.replace(settings_from_plan(run), duration_s=plan.simulator.limit_s)
 
 
-def fault_sets_of(plan: CampaignPlan, setting: Target) -> tuple[str, ...]:
-    return setting.mixes or tuple(plan.mixes)
+def fault_sets_of(plan: CampaignPlan, target: Target) -> tuple[str, ...]:
+    return target.fault_sets or tuple(plan.fault_sets)
 
 
-# ---- what cannot be carried out --------------------------------------------------------------------------------------
+# ---- validation ------------------------------------------------------------------------------------------------------
 
 
 def _problems(plan: CampaignPlan, *, of_runs: bool = True) -> list[Problem]:
-    each = sum(max(1, len(setting.servers)) * max(1, len(fault_sets_of(plan, setting))) for setting in plan.settings)
-    combinations = max(1, len(plan.hosts.ensembles)) * max(1, each)
+    per_ensemble = sum(
+        max(1, len(target.servers)) * max(1, len(fault_sets_of(plan, target))) for target in plan.targets
+    )
+    combinations = max(1, len(plan.hosts.ensembles)) * max(1, per_ensemble)
     if combinations > COMBINATIONS_MAX:
         return [
             Problem(
                 "",
                 "",
-                f"[[settings]] {combinations} combinations of size, mix and ensemble; {COMBINATIONS_MAX} at most",
+                f"[[targets]] {combinations} combinations of size, fault set and ensemble; {COMBINATIONS_MAX} at most",
             )
         ]
-    problems = [*_wrong_words(plan), *toml.out_of_range(plan)]
-    for number, setting in enumerate(plan.settings, 1):
-        problems += _wrong_setting(plan, setting, number)
-    problems += _wrong_places(plan)
+    problems = [*_wrong_names(plan), *toml.out_of_range(plan)]
+    for number, target in enumerate(plan.targets, 1):
+        problems += _wrong_target(plan, target, number)
+    problems += _wrong_workers(plan)
     if not of_runs:
         return problems
-    for number, setting in enumerate(plan.settings, 1):
+    for number, target in enumerate(plan.targets, 1):
         named = {problem.key_path for problem in problems}
-        problems += [what for what in _wrong_runs(plan, setting, number) if not _is_named(what.key_path, named)]
-    return problems or [problem for setting in plan.settings for problem in _too_short(plan, setting)]
+        problems += [problem for problem in _wrong_runs(plan, target, number) if not _is_named(problem.key_path, named)]
+    return problems or [problem for target in plan.targets for problem in _too_short(plan, target)]
 
 
-def _is_named(place: KeyPath, named: Collection[KeyPath]) -> bool:
-    """Whether a problem of a setting's run is named already: for the setting, or for all settings."""
-    return place in named or place[1:] in named or place[1:] == ("nemesis", "lease_s")
+def _is_named(key_path: KeyPath, named: Collection[KeyPath]) -> bool:
+    """Whether a problem of a target's run is already reported: for this target, or for all."""
+    return key_path in named or key_path[1:] in named or key_path[1:] == ("nemesis", "lease_s")
 
 
-def _wrong_words(plan: CampaignPlan) -> list[Problem]:
+def _wrong_names(plan: CampaignPlan) -> list[Problem]:
     problems = []
     if not _NAME.fullmatch(plan.name) or plan.name in ("latest", "current"):
         problems.append(Problem("", "name", f"{plan.name!r} is not {_A_NAME}"))
@@ -419,20 +424,22 @@ def _wrong_words(plan: CampaignPlan) -> list[Problem]:
         seconds_of(plan.length, "")
     except UsageError as error:
         problems.append(Problem("", "length", str(error).lstrip()))
-    if not plan.mixes:
-        problems.append(Problem("mixes", "", "there is none; all = [] is every kind of fault"))
-    for mix, kinds in plan.mixes.items():
+    if not plan.fault_sets:
+        problems.append(Problem("fault_sets", "", "there is none; all = [] is every kind of fault"))
+    for fault_set, kinds in plan.fault_sets.items():
         problems += [
-            Problem("mixes", mix, f"there is no {k!r}{did_you_mean(k, KINDS)}") for k in kinds if k not in KINDS
+            Problem("fault_sets", fault_set, f"there is no {k!r}{did_you_mean(k, KINDS)}")
+            for k in kinds
+            if k not in KINDS
         ]
-    names = [setting.name for setting in plan.settings]
+    names = [target.name for target in plan.targets]
     problems += [
-        Problem(f"settings {number}", "name", f"another setting is named {name}, too")
+        Problem(f"targets {number}", "name", f"another target is named {name}, too")
         for number, name in enumerate(names, 1)
         if name in names[: number - 1]
     ]
     if not names:
-        problems.append(Problem("", "", "[[settings]] there is none"))
+        problems.append(Problem("", "", "[[targets]] there is none"))
     if plan.canary.bug not in bugs.names():
         problems.append(
             Problem("canary", "bug", f"there is no {plan.canary.bug!r}{did_you_mean(plan.canary.bug, bugs.names())}")
@@ -440,31 +447,31 @@ def _wrong_words(plan: CampaignPlan) -> list[Problem]:
     return problems
 
 
-def _wrong_setting(plan: CampaignPlan, setting: Target, number: int) -> list[Problem]:
-    here = f"settings {number}"
-    problems = toml.out_of_range(setting, here)
-    if not _NAME.fullmatch(setting.name):
-        problems.append(Problem(here, "name", f"{setting.name!r} is not {_A_NAME}"))
-    if not setting.on or not setting.servers:
-        problems.append(Problem(here, "on and servers", "at least one of each"))
-    if setting.expect not in (VALID, VIOLATION):
-        problems.append(Problem(here, "expect", f"{VALID!r} or {VIOLATION!r}, not {setting.expect!r}"))
+def _wrong_target(plan: CampaignPlan, target: Target, number: int) -> list[Problem]:
+    table = f"targets {number}"
+    problems = toml.out_of_range(target, table)
+    if not _NAME.fullmatch(target.name):
+        problems.append(Problem(table, "name", f"{target.name!r} is not {_A_NAME}"))
+    if not target.on or not target.servers:
+        problems.append(Problem(table, "on and servers", "at least one of each"))
+    if target.expect not in (VALID, VIOLATION):
+        problems.append(Problem(table, "expect", f"{VALID!r} or {VIOLATION!r}, not {target.expect!r}"))
     return [
         *problems,
         *(
-            Problem(here, "on", f"there is no {w!r}{did_you_mean(w, BACKENDS)}")
-            for w in setting.on
+            Problem(table, "on", f"there is no {w!r}{did_you_mean(w, BACKENDS)}")
+            for w in target.on
             if w not in BACKENDS
         ),
         *(
-            Problem(here, "mixes", f"there is no {m!r}{did_you_mean(m, plan.mixes)}")
-            for m in setting.mixes
-            if m not in plan.mixes
+            Problem(table, "fault_sets", f"there is no {m!r}{did_you_mean(m, plan.fault_sets)}")
+            for m in target.fault_sets
+            if m not in plan.fault_sets
         ),
     ]
 
 
-def _wrong_places(plan: CampaignPlan) -> list[Problem]:
+def _wrong_workers(plan: CampaignPlan) -> list[Problem]:
     problems: list[Problem] = []
     seen: list[str] = []
     for ensemble in plan.hosts.ensembles:
@@ -478,62 +485,68 @@ def _wrong_places(plan: CampaignPlan) -> list[Problem]:
                 Problem("hosts", "ensembles", f"{name} is in two of them") for name in spec.names if name in seen
             ]
             seen += spec.names
-        if not any(runs_on(plan, setting, ensemble) for setting in plan.settings):
+        if not any(runs_on(plan, target, ensemble) for target in plan.targets):
             problems.append(
-                Problem("hosts", "ensembles", f"{ensemble!r} is too small for every setting that is for hosts")
+                Problem("hosts", "ensembles", f"{ensemble!r} is too small for every target that runs on hosts")
             )
     problems += [
         Problem("hosts", "never", f"{name} is not one of the hosts") for name in plan.hosts.never if name not in seen
     ]
     problems += address_problems(plan.hosts.network, plan.hosts.addresses, seen)
     if not plan.hosts.ensembles and not plan.simulator.processes:
-        problems.append(Problem("hosts", "ensembles and [simulator] processes", "there is no place to run anything"))
-    if plan.simulator.processes and not any(SIMULATOR in setting.on for setting in plan.settings):
-        problems.append(Problem("simulator", "processes", "no setting is for the simulator; set it to 0"))
+        problems.append(Problem("hosts", "ensembles and [simulator] processes", "there is nowhere to run anything"))
+    if plan.simulator.processes and not any(SIMULATOR in target.on for target in plan.targets):
+        problems.append(Problem("simulator", "processes", "no target runs in the simulator; set it to 0"))
     return problems
 
 
-def runs_on(plan: CampaignPlan, setting: Target, ensemble: str) -> bool:
-    """Whether runs of this setting take place on this ensemble of hosts."""
-    return HOSTS in setting.on and any(servers <= capacity(plan, ensemble) for servers in setting.servers)
+def runs_on(plan: CampaignPlan, target: Target, ensemble: str) -> bool:
+    """Whether runs of this target take place on this ensemble of hosts."""
+    return HOSTS in target.on and any(servers <= capacity(plan, ensemble) for servers in target.servers)
 
 
-def _wrong_runs(plan: CampaignPlan, setting: Target, number: int) -> list[Problem]:
-    """What is wrong with the plans of a setting's runs, as far as its mixes and places can be understood."""
-    problems, places = [], []
+def _wrong_runs(plan: CampaignPlan, target: Target, number: int) -> list[Problem]:
+    """The problems in the plans of a target's runs, as far as its fault sets and hosts are valid."""
+    problems, host_plans = [], []
     for ensemble in plan.hosts.ensembles:
-        with suppress(UsageError):  # `_wrong_places` names it
+        with suppress(UsageError):  # `_wrong_workers` names it
             largest = capacity(plan, ensemble)
-            places += [hosts_of(plan, ensemble, servers) for servers in setting.servers if servers <= largest]
-    if SIMULATOR in setting.on and plan.simulator.processes:
-        places += [HostsPlan(simulated=servers) for servers in setting.servers]
-        if not registry.is_simulated(setting.system_name):
+            host_plans += [hosts_of(plan, ensemble, servers) for servers in target.servers if servers <= largest]
+    if SIMULATOR in target.on and plan.simulator.processes:
+        host_plans += [HostsPlan(simulated=servers) for servers in target.servers]
+        if not registry.is_simulated(target.system_name):
             problems.append(
-                Problem(f"settings {number}", "on", f"{setting.system_name} is not simulated; give on = ['hosts']")
+                Problem(f"targets {number}", "on", f"{target.system_name} is not simulated; give on = ['hosts']")
             )
-    named = {mix: plan.mixes[mix] for mix in fault_sets_of(plan, setting) if mix in plan.mixes}
-    known = {mix: kinds for mix, kinds in named.items() if all(kind in KINDS for kind in kinds)} or {"": ()}
-    of_mixes = msgspec.structs.replace(plan, mixes=known)
-    for hosts in places or [HostsPlan(simulated=servers) for servers in setting.servers]:
-        for mix in known:
-            run = run_plan(of_mixes, hosts, setting, mix, 0, plan.name)
-            problems += [what._replace(within=f"settings {number}") for what in checks.problems(run)]
+    named = {
+        fault_set: plan.fault_sets[fault_set]
+        for fault_set in fault_sets_of(plan, target)
+        if fault_set in plan.fault_sets
+    }
+    valid_sets = {fault_set: kinds for fault_set, kinds in named.items() if all(kind in KINDS for kind in kinds)} or {
+        "": ()
+    }
+    reduced = msgspec.structs.replace(plan, fault_sets=valid_sets)
+    for hosts in host_plans or [HostsPlan(simulated=servers) for servers in target.servers]:
+        for fault_set in valid_sets:
+            run = run_plan(reduced, hosts, target, fault_set, 0, plan.name)
+            problems += [problem._replace(within=f"targets {number}") for problem in checks.problems(run)]
     return problems
 
 
-def _too_short(plan: CampaignPlan, setting: Target) -> list[Problem]:
-    """A storm and two acts that could prove something need their time: the bound of `convergence` says how much."""
+def _too_short(plan: CampaignPlan, target: Target) -> list[Problem]:
+    """A run needs time for its faults and both recovery phases; the bound of `convergence` says how much."""
     problems = []
-    if (run := _any_run(plan, setting)) is not None:
+    if (run := _any_run(plan, target)) is not None:
         try:
             scheduling.draw(run.replace(nemesis=NemesisPlan()), system_of(run), {k.needs for k in KINDS.values()})
         except UsageError as error:
-            problems.append(Problem("time", f"limit_s, for setting {setting.name}", error.message))
-    if SIMULATOR in setting.on and plan.simulator.processes:
-        servers = min(setting.servers)
-        settings = simulator_settings(plan, setting, servers)
+            problems.append(Problem("time", f"limit_s, for target {target.name}", error.message))
+    if SIMULATOR in target.on and plan.simulator.processes:
+        servers = min(target.servers)
+        simulation = simulator_settings(plan, target, servers)
         try:
-            draw_schedule(0, servers, settings, SimulationParameters(), run_value(0, servers, "", settings))
+            draw_schedule(0, servers, simulation, SimulationParameters(), run_value(0, servers, "", simulation))
         except (ScheduleError, msgspec.ValidationError, ValueError) as error:
-            problems.append(Problem("simulator", f"limit_s, for setting {setting.name}", str(error)))
+            problems.append(Problem("simulator", f"limit_s, for target {target.name}", str(error)))
     return problems

@@ -1,7 +1,6 @@
-"""The morning report: `report.html`, `summary.json` and `junit.xml` in the campaign's folder.
+"""The report of a campaign: `report.html`, `summary.json` and `junit.xml` in its folder.
 
-They are made from the journal and from what the runs left (`harness.campaign.metrics`), each time whole, and put in
-their place whole: whoever looks early sees the campaign as far as it is.
+All three are built from `harness.campaign.metrics` and replaced atomically, so you can read them while it runs.
 """
 
 from __future__ import annotations
@@ -18,10 +17,11 @@ import msgspec
 from onethrone.checker.catalog import CODES
 from onethrone.harness.campaign import coverage, junit, metrics
 from onethrone.harness.campaign.coverage import Coverage, Histogram
+from onethrone.harness.campaign.journal import BACKENDS
 from onethrone.harness.campaign.metrics import CampaignMetrics
-from onethrone.harness.campaign.plan import BACKENDS, HOSTS, PLAN, SIMULATOR, CampaignPlan, simulator_settings
+from onethrone.harness.campaign.plan import PLAN, CampaignPlan, simulator_settings
 from onethrone.harness.campaign.plan import read as read_plan
-from onethrone.harness.campaign.totals import FailureGroup, RunCounts
+from onethrone.harness.campaign.totals import FailureGroup, RunCounts, Totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command
@@ -34,43 +34,49 @@ BUCKETS, BUCKET_S = 96, 20.0
 """Maximum number and minimum width of the bars in the chart over time."""
 SLOWEST = 12
 COMMON = 12
-WORDS = ("valid", "cut", "unknown", "planted", "invalid")
-"""How a run may have ended, from the bottom of a bar to its top."""
+RESULTS = ("valid", "aborted", "unknown", "planted", "invalid")
+"""The results of runs, from the bottom of a bar to its top."""
 LOW_MS, HIGH_MS = 10.0, 100_000.0
 
 
 def write(campaign: Path) -> None:
     """Raises UsageError when the campaign's folder cannot be read, OSError when there is no room."""
     plan = read_plan(campaign / PLAN)
-    found = metrics.read(campaign)
-    view = build(campaign, plan, found)
+    results = metrics.read(campaign)
+    view = build(campaign, plan, results)
     files.write_atomically(campaign / "report.html", render(view).encode("utf-8", errors="replace"))
     files.write_atomically(
         campaign / "summary.json", msgspec.json.format(msgspec.json.encode(summary(view)), indent=1) + b"\n"
     )
-    files.write_atomically(campaign / "junit.xml", junit.junit(found, plan))
+    files.write_atomically(campaign / "junit.xml", junit.junit(results, plan))
 
 
 # ---- the view --------------------------------------------------------------------------------------------------------
 
 
-def build(campaign: Path, plan: CampaignPlan, found: CampaignMetrics) -> dict[str, Any]:
-    """What the page shows, and the summary says."""
-    tally, total = found.tally, found.sum
-    verdict = decide(plan, tally)
-    both = Coverage()
-    for world in BACKENDS:
-        both.add(total.coverage[world])
-    kinds = plan.kinds()
-    never = coverage.unreached(both, kinds) | {"marks": coverage_points.unreached(total.marks) if total.marks else []}
-    hosts = _of_world(tally.by, HOSTS)
-    simulator_settings = _of_world(tally.by, SIMULATOR)
+def build(campaign: Path, plan: CampaignPlan, results: CampaignMetrics) -> dict[str, Any]:
+    """The data of the page and of `summary.json`."""
+    verdict = decide(plan, results.totals)
+    return {
+        **_header(campaign, plan, results, verdict),
+        "groups": [_group(group, plan, verdict) for group in verdict.groups],
+        "reported_errors": _reported_errors(results.aggregate),
+        **_runs(plan, results.totals, results.aggregate),
+        "over_time": _over_time(results),
+        **_covered(results.aggregate, plan.kinds()),
+        "elections": _elections(results.aggregate.coverage),
+        "slowest": _slowest(campaign, plan, results.aggregate),
+    }
+
+
+def _header(campaign: Path, plan: CampaignPlan, results: CampaignMetrics, verdict: CampaignVerdict) -> dict[str, Any]:
+    totals = results.totals
     return {
         "name": plan.name,
         "campaign": str(campaign),
         "quoted_folder": shlex.quote(str(campaign)),
         "program": version.full(),
-        "systems": sorted(total.systems),
+        "systems": sorted(results.aggregate.systems),
         "verdict": {
             "valid": verdict.valid,
             "word": verdict.word,
@@ -79,66 +85,105 @@ def build(campaign: Path, plan: CampaignPlan, found: CampaignMetrics) -> dict[st
             "details": verdict.summary.details,
             "doubts": list(verdict.doubts),
         },
-        "going_on": tally.over is None,
-        "over": tally.over or "",
-        "began": _date(tally.began_at),
-        "ended": _date(tally.last_at),
-        "active_s": tally.active_s,
+        "running": totals.stop_reason is None,
+        "stop_reason": totals.stop_reason or "",
+        "started": _date(totals.started_at),
+        "updated": _date(totals.last_at),
+        "active_s": totals.active_s,
         "length_s": plan.length_s,
-        "sessions": tally.sessions,
-        "kept_mb": tally.total.bytes / 1e6,
-        "rss_mb": tally.rss_mb,
-        "runs": {HOSTS: _counted(hosts), SIMULATOR: _counted(simulator_settings)},
+        "sessions": totals.sessions,
+        "disk_mb": totals.overall.bytes / 1e6,
+        "rss_mb": totals.rss_mb,
         "harness_failed": verdict.harness_failed,
+    }
+
+
+def _runs(plan: CampaignPlan, totals: Totals, aggregate: metrics.Aggregate) -> dict[str, Any]:
+    return {
+        "runs": {backend: _counts(_of_backend(totals.by_target, backend)) for backend in BACKENDS},
+        "canary": {
+            backend: {"bug": plan.canary.bug, "runs": stats.runs, "found": stats.detected}
+            for backend, stats in sorted(totals.canary.items())
+        },
+        "targets": [
+            {
+                "backend": backend,
+                "target": target,
+                "fault_set": fault_set,
+                "bug": totals.planted.get(target, ""),
+                **_counts(counts),
+            }
+            for (backend, target, fault_set), counts in sorted(totals.by_target.items())
+        ],
+        "rows": [_row(row) for row in reversed(aggregate.rows)],
+        "rows_left_out": aggregate.rows_left_out,
+        "unknowns": [_problem(problem) for problem in aggregate.unknowns],
+        "harness": [_problem(problem) for problem in aggregate.harness],
+        "repeats": [
+            {
+                "id": name,
+                "seed": repeat.job.seed,
+                "why": visible(repeat.first.repeat),
+                "by": repeat.by,
+                "result": repeat.word,
+            }
+            for name, repeat in totals.repeats.items()
+        ],
+    }
+
+
+def _reported_errors(aggregate: metrics.Aggregate) -> list[dict[str, Any]]:
+    return [
+        {
+            "signature": visible(error.first.signature),
+            "description": visible(error.description),
+            "count": error.count,
+            "runs": error.runs,
+            "run": error.run,
+            "at_s": error.first.time / 1e9,
+            "hosts": error.first.hosts,
+            "line": visible(error.first.line),
+        }
+        for error in sorted(aggregate.reported_errors.values(), key=lambda error: -error.runs)
+    ]
+
+
+def _covered(aggregate: metrics.Aggregate, kinds: list[str]) -> dict[str, Any]:
+    """The coverage of both backends together."""
+    both = Coverage()
+    for backend in BACKENDS:
+        both.add(aggregate.coverage[backend])
+    return {
         "faults": both.verified(),
         "epochs": both.epochs,
-        "groups": [_group(group, plan, verdict) for group in verdict.groups],
-        "complaints": [
-            {
-                "signature": visible(one.first.signature),
-                "words": visible(one.words),
-                "count": one.count,
-                "runs": one.runs,
-                "run": one.run,
-                "at_s": one.first.time / 1e9,
-                "hosts": one.first.hosts,
-                "line": visible(one.first.line),
-            }
-            for one in sorted(total.complaints.values(), key=lambda one: -one.runs)
-        ],
-        "canary": {
-            world: {"bug": plan.canary.bug, "runs": flown.runs, "found": flown.found}
-            for world, flown in sorted(tally.canary.items())
-        },
-        "settings": [
-            {"world": world, "setting": setting, "mix": mix, "bug": tally.planted.get(setting, ""), **_counted(counted)}
-            for (world, setting, mix), counted in sorted(tally.by.items())
-        ],
-        "rows": [_row(row) for row in reversed(total.rows)],
-        "rows_left_out": total.rows_left_out,
-        "unknowns": [_told(told) for told in total.unknowns],
-        "harness": [_told(told) for told in total.harness],
-        "repeats": [
-            {"id": name, "seed": each.job.seed, "why": visible(each.first.repeat), "by": each.by, "word": each.word}
-            for name, each in tally.repeats.items()
-        ],
-        "over_time": _over_time(found),
-        "coverage": _coverage(total, kinds),
+        "coverage": _coverage(aggregate, kinds),
         "states": {
             "distinct": len(both.states),
-            "curve": total.states,
+            "curve": aggregate.states,
             "common": sorted(both.states.items(), key=lambda item: -item[1])[:COMMON],
             "rare": sorted(both.states.items(), key=lambda item: (item[1], item[0]))[:COMMON],
         },
-        "marks": dict(sorted(total.marks.items(), key=lambda item: item[1])),
-        "never": never,
-        "elections": _elections(total.coverage),
-        "slowest": [
-            _named(stretch) | {"world": world, "again": _again(campaign, plan, stretch)}
-            for world in BACKENDS
-            for stretch in total.coverage[world].slowest[:SLOWEST]
-        ],
+        "coverage_points": dict(sorted(aggregate.coverage_points.items(), key=lambda item: item[1])),
+        "never": coverage.unreached(both, kinds)
+        | {
+            "coverage_points": coverage_points.unreached(aggregate.coverage_points) if aggregate.coverage_points else []
+        },
     }
+
+
+def _slowest(campaign: Path, plan: CampaignPlan, aggregate: metrics.Aggregate) -> list[dict[str, Any]]:
+    return [
+        {
+            "ms": election.ms,
+            "after": election.after,
+            "at_s": election.at_s,
+            "run": election.run,
+            "backend": backend,
+            "rerun": _rerun_command(campaign, plan, election),
+        }
+        for backend in BACKENDS
+        for election in aggregate.coverage[backend].slowest[:SLOWEST]
+    ]
 
 
 def summary(view: dict[str, Any]) -> dict[str, Any]:
@@ -150,8 +195,8 @@ def summary(view: dict[str, Any]) -> dict[str, Any]:
         "doubts": view["verdict"]["doubts"],
         **{name: value for name, value in view.items() if name not in left_out},
         "without_leader": {
-            world: {name: found[name] for name in ("count", "median_ms", "p95_ms")} if found else None
-            for world, found in view["elections"]["all"].items()
+            backend: {name: times[name] for name in ("count", "median_ms", "p95_ms")} if times else None
+            for backend, times in view["elections"]["all"].items()
         },
         "elections": [{name: row[name] for name in ("after", *BACKENDS)} for row in view["elections"]["rows"]],
         "faults_by_kind": view["coverage"]["faults"]["table"],
@@ -164,8 +209,6 @@ def summary(view: dict[str, Any]) -> dict[str, Any]:
 
 def _group(group: FailureGroup, plan: CampaignPlan, verdict: CampaignVerdict) -> dict[str, Any]:
     failure = group.failure
-    untold = {"words": "", "story": "", "folder": "", "test": ""}
-    said = {kind: untold | told for kind, told in group.said.items()}
     return {
         "id": group.id,
         "promise": failure.signature.promise,
@@ -174,33 +217,42 @@ def _group(group: FailureGroup, plan: CampaignPlan, verdict: CampaignVerdict) ->
         "message": visible(failure.message),
         "bug": failure.signature.bug,
         "system": failure.signature.system,
-        "setting": group.setting,
-        "expected": group.setting in verdict.expected,
+        "target": group.target,
+        "expected": group.target in verdict.expected,
         "servers": group.servers,
-        "mix": group.mix,
-        "kinds": list(plan.mixes.get(group.mix, ())),
+        "fault_set": group.fault_set,
+        "kinds": list(plan.fault_sets.get(group.fault_set, ())),
         "seed": failure.seed,
         "at_s": failure.at_s,
-        "found": _date(group.at),
+        "first_seen": _date(group.at),
         "also": failure.also,
         "runs": group.runs,
         "first": failure.folder,
         "folders": [folder for folder in group.folders if folder != failure.folder],
-        "replay": said.get("replay"),
-        "shrink": said.get("shrink"),
+        "replay": _follow_up(group.follow_ups.get("replay")),
+        "shrink": _follow_up(group.follow_ups.get("shrink")),
     }
 
 
-def _counted(counted: RunCounts) -> dict[str, Any]:
-    names = ("runs", "valid", "invalid", "unknown", "cut", "harness")
-    return {name: getattr(counted, name) for name in names} | {"seconds": round(counted.seconds, 1)}
+def _follow_up(result: dict[str, Any] | None) -> dict[str, Any] | None:
+    """The result of a replay or a shrink, from the journal; None if there is none yet."""
+    if result is None:
+        return None
+    names = {"words": "message", "story": "narrative", "why": "explanation"}
+    defaults = {"message": "", "narrative": "", "folder": "", "test": ""}
+    return defaults | {names.get(key, key): value for key, value in result.items()}
 
 
-def _of_world(by: dict[tuple[str, str, str], RunCounts], world: str) -> RunCounts:
+def _counts(counts: RunCounts) -> dict[str, Any]:
+    names = ("runs", "valid", "invalid", "unknown", "aborted", "harness")
+    return {name: getattr(counts, name) for name in names} | {"seconds": round(counts.seconds, 1)}
+
+
+def _of_backend(by: dict[tuple[str, str, str], RunCounts], backend: str) -> RunCounts:
     total = RunCounts()
-    for key, counted in by.items():
-        if key[0] == world:
-            total.add(counted)
+    for key, counts in by.items():
+        if key[0] == backend:
+            total.add(counts)
     return total
 
 
@@ -213,33 +265,29 @@ def _row(row: metrics.HostRunRow) -> dict[str, Any]:
     }
 
 
-def _told(told: metrics.RunProblem) -> dict[str, Any]:
-    fields: dict[str, Any] = msgspec.to_builtins(told)
-    return fields | {"at": _time(told.at), "why": visible(told.why.strip())}
+def _problem(problem: metrics.RunProblem) -> dict[str, Any]:
+    fields: dict[str, Any] = msgspec.to_builtins(problem)
+    return fields | {"at": _time(problem.at), "why": visible(problem.why.strip())}
 
 
-def _named(stretch: coverage.SlowElection) -> dict[str, Any]:
-    return {"ms": stretch.ms, "after": stretch.after, "at_s": stretch.at_s, "run": stretch.run}
-
-
-def _again(campaign: Path, plan: CampaignPlan, stretch: coverage.SlowElection) -> str:
-    """The command that repeats a simulated run; what the command needs of it is put into a folder of the campaign."""
-    if stretch.mix not in plan.mixes or all(setting.name != stretch.setting for setting in plan.settings):
+def _rerun_command(campaign: Path, plan: CampaignPlan, election: coverage.SlowElection) -> str:
+    """The command that repeats a simulated run.  Saves the run's inputs in the campaign's folder."""
+    if election.fault_set not in plan.fault_sets or all(target.name != election.target for target in plan.targets):
         return ""
     from onethrone.harness.simulator.parameters import draw_parameters
     from onethrone.harness.simulator.run import schedule_for_seed
     from onethrone.harness.simulator.simulated_run import INPUTS, RunInputs
 
-    folder = campaign / "slowest" / str(stretch.seed)
-    if folder.is_symlink() or folder.parent.is_symlink():  # the campaign may be anybody's
+    folder = campaign / "slowest" / str(election.seed)
+    if folder.is_symlink() or folder.parent.is_symlink():  # the folder may come from anybody
         return ""
     if not (folder / INPUTS).exists():
-        parameters = draw_parameters(stretch.seed, plan.mixes[stretch.mix])
-        settings = simulator_settings(plan, plan.setting(stretch.setting), stretch.servers)
-        schedule, settings = schedule_for_seed(stretch.seed, stretch.servers, settings, parameters)
+        parameters = draw_parameters(election.seed, plan.fault_sets[election.fault_set])
+        simulation = simulator_settings(plan, plan.target(election.target), election.servers)
+        schedule, simulation = schedule_for_seed(election.seed, election.servers, simulation, parameters)
         folder.mkdir(parents=True, exist_ok=True)
         files.write_atomically(folder / "schedule.json", schedule.to_json().encode())
-        inputs = RunInputs(stretch.seed, stretch.servers, "", settings, parameters)
+        inputs = RunInputs(election.seed, election.servers, "", simulation, parameters)
         files.write_atomically(folder / INPUTS, msgspec.json.encode(inputs) + b"\n")
     return rerun_command(folder)
 
@@ -252,61 +300,63 @@ def _time(at: float) -> str:
     return datetime.fromtimestamp(at, UTC).strftime("%H:%M:%S")
 
 
-def _over_time(found: CampaignMetrics) -> dict[str, Any]:
-    """Bars: for each world, how many runs ended how, by time."""
-    moments = found.moments
-    if not moments:
+def _over_time(results: CampaignMetrics) -> dict[str, Any]:
+    """For each backend, bars that count the results of runs over time."""
+    timeline = results.timeline
+    if not timeline:
         return {"bars": {}, "times": [], "heights": {}, "bar_s": 0.0}
-    first, last = found.tally.began_at, max(found.tally.began_at, found.tally.last_at, moments[-1][0])
+    first, last = results.totals.started_at, max(results.totals.started_at, results.totals.last_at, timeline[-1][0])
     width = max((last - first) / BUCKETS, BUCKET_S)
     buckets = min(BUCKETS, int((last - first) / width) + 1)
     bars: dict[str, list[dict[str, int]]] = {}
-    for at, world, counted, planted in moments:
-        row = bars.setdefault(world, [dict.fromkeys(WORDS, 0) for _ in range(buckets)])
+    for at, backend, counts, planted in timeline:
+        row = bars.setdefault(backend, [dict.fromkeys(RESULTS, 0) for _ in range(buckets)])
         bucket = row[min(buckets - 1, max(0, int((at - first) / width)))]
-        for word in ("valid", "cut", "unknown"):
-            bucket[word] += getattr(counted, word)
-        bucket["planted" if planted else "invalid"] += counted.invalid
-    heights = {world: max(sum(bucket.values()) for bucket in row) for world, row in bars.items()}
-    drawn = {world: [_stack(bucket, heights[world]) for bucket in row] for world, row in sorted(bars.items())}
+        for result in ("valid", "aborted", "unknown"):
+            bucket[result] += getattr(counts, result)
+        bucket["planted" if planted else "invalid"] += counts.invalid
+    heights = {backend: max(sum(bucket.values()) for bucket in row) for backend, row in bars.items()}
+    stacks = {backend: [_stack(bucket, heights[backend]) for bucket in row] for backend, row in sorted(bars.items())}
     times = [_time(first + buckets * width * n / 4)[:5] for n in range(5)]
-    return {"bars": drawn, "times": times, "heights": heights, "bar_s": width}
+    return {"bars": stacks, "times": times, "heights": heights, "bar_s": width}
 
 
 def _stack(bucket: dict[str, int], highest: int) -> list[tuple[str, float, float, int]]:
     """From the bottom up: (word, from, height, count), in shares of the highest bar; what is rare can still be seen."""
     parts, at = [], 0.0
-    for word in WORDS:
-        if bucket[word]:
-            height = max(bucket[word] / highest, 0.06 if word != "valid" else 0.02)
+    for result in RESULTS:
+        if bucket[result]:
+            height = max(bucket[result] / highest, 0.06 if result != "valid" else 0.02)
             height = min(height, 1.0 - at)
-            parts.append((word, round(at, 4), round(height, 4), bucket[word]))
+            parts.append((result, round(at, 4), round(height, 4), bucket[result]))
             at += height
     return parts
 
 
-def _coverage(total: metrics.Aggregate, kinds: list[str]) -> dict[str, Any]:
+def _coverage(aggregate: metrics.Aggregate, kinds: list[str]) -> dict[str, Any]:
     faults, victims, _ = coverage.reachable(kinds)
     return {
-        "faults": _matrix(faults, total, "faults"),
-        "victims": _matrix(victims, total, "victims"),
+        "faults": _matrix(faults, aggregate, "faults"),
+        "victims": _matrix(victims, aggregate, "victims"),
         "partitions": {
             shape: {
-                side: {world: total.coverage[world].partitions.get(shape, {}).get(side, 0) for world in BACKENDS}
-                for side in sorted({s for w in BACKENDS for s in total.coverage[w].partitions.get(shape, {})})
+                side: {
+                    backend: aggregate.coverage[backend].partitions.get(shape, {}).get(side, 0) for backend in BACKENDS
+                }
+                for side in sorted({s for w in BACKENDS for s in aggregate.coverage[w].partitions.get(shape, {})})
             }
-            for shape in sorted({shape for world in BACKENDS for shape in total.coverage[world].partitions})
+            for shape in sorted({shape for backend in BACKENDS for shape in aggregate.coverage[backend].partitions})
         },
         "refused": {
-            kind: {world: total.coverage[world].refused.get(kind, 0) for world in BACKENDS}
-            for kind in sorted({kind for world in BACKENDS for kind in total.coverage[world].refused})
+            kind: {backend: aggregate.coverage[backend].refused.get(kind, 0) for backend in BACKENDS}
+            for kind in sorted({kind for backend in BACKENDS for kind in aggregate.coverage[backend].refused})
         },
     }
 
 
-def _matrix(expected: coverage.Table, total: metrics.Aggregate, name: str) -> dict[str, Any]:
-    """A table: kinds of fault by words or states; a cell is None where nothing was to be expected and nothing came."""
-    tables = {world: getattr(total.coverage[world], name) for world in BACKENDS}
+def _matrix(expected: coverage.Table, aggregate: metrics.Aggregate, name: str) -> dict[str, Any]:
+    """Kinds of fault by target or state.  A cell is None if it was neither expected nor reached."""
+    tables = {backend: getattr(aggregate.coverage[backend], name) for backend in BACKENDS}
     columns: dict[str, None] = {column: None for row in expected.values() for column in row}
     for table in tables.values():
         for counts in table.values():
@@ -316,48 +366,47 @@ def _matrix(expected: coverage.Table, total: metrics.Aggregate, name: str) -> di
     for row in rows:
         cells[row] = {}
         for column in columns:
-            counts = {world: tables[world].get(row, {}).get(column, 0) for world in BACKENDS}
+            counts = {backend: tables[backend].get(row, {}).get(column, 0) for backend in BACKENDS}
             both = sum(counts.values())
-            known = column in expected.get(row, {})
+            is_expected = column in expected.get(row, {})
             shade = 0 if not both else min(5, 1 + int(math.log10(both) * 1.25))
-            cells[row][column] = counts | {"both": both, "shade": shade} if both or known else None
-    # What took somebody else's place is a column of its own only where it came.
+            cells[row][column] = counts | {"both": both, "shade": shade} if both or is_expected else None
     return {"columns": list(columns), "table": cells}
 
 
-def _elections(found: dict[str, Coverage]) -> dict[str, Any]:
-    names = sorted({after for world in BACKENDS for after in found[world].elections}, key=_after)
+def _elections(by_backend: dict[str, Coverage]) -> dict[str, Any]:
+    names = sorted({after for backend in BACKENDS for after in by_backend[backend].elections}, key=_fault_order)
     rows = [
-        {"after": after, **{world: _lengths(found[world].elections.get(after)) for world in BACKENDS}}
+        {"after": after, **{backend: _distribution(by_backend[backend].elections.get(after)) for backend in BACKENDS}}
         for after in names
     ]
-    every = {world: Histogram() for world in BACKENDS}
-    for world in BACKENDS:
-        for after, lengths in found[world].elections.items():
+    overall = {backend: Histogram() for backend in BACKENDS}
+    for backend in BACKENDS:
+        for after, histogram in by_backend[backend].elections.items():
             if after != "start":
-                every[world].add(lengths)
-    return {"rows": rows, "all": {world: _lengths(every[world]) for world in BACKENDS}}
+                overall[backend].add(histogram)
+    return {"rows": rows, "all": {backend: _distribution(overall[backend]) for backend in BACKENDS}}
 
 
-def _after(name: str) -> tuple[bool, bool, str]:
+def _fault_order(name: str) -> tuple[bool, bool, str]:
     return name.endswith(" over"), name == "start", name
 
 
-def _lengths(lengths: Histogram | None) -> dict[str, Any] | None:
-    if lengths is None or not lengths.count:
+def _distribution(histogram: Histogram | None) -> dict[str, Any] | None:
+    if histogram is None or not histogram.count:
         return None
-    highest = max(lengths.bins.values())
+    highest = max(histogram.bins.values())
     scale = math.log10(HIGH_MS / LOW_MS)
     bars = []
-    for place, count in sorted(lengths.bins.items()):
-        x = (place / coverage.BINS_PER_DECADE - math.log10(LOW_MS)) / scale
+    for index, count in sorted(histogram.bins.items()):
+        x = (index / coverage.BINS_PER_DECADE - math.log10(LOW_MS)) / scale
         if 0 <= x < 1:
             bars.append((round(100 * x, 2), round(max(1.5, 18 * count / highest), 2)))
     return {
-        "count": lengths.count,
-        "median_ms": round(lengths.quantile(0.5), 1),
-        "p95_ms": round(lengths.quantile(0.95), 1),
-        "max_ms": round(lengths.max_ms, 1),
+        "count": histogram.count,
+        "median_ms": round(histogram.quantile(0.5), 1),
+        "p95_ms": round(histogram.quantile(0.95), 1),
+        "max_ms": round(histogram.max_ms, 1),
         "bars": bars,
         "bar_width": round(100 / (coverage.BINS_PER_DECADE * scale), 2),
     }

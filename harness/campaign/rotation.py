@@ -1,9 +1,8 @@
-"""Which run comes next at a place: a function of the plan, the place, and how many were dealt there before.
+"""Which run a worker does next: a function of the plan, the worker, and the number of its earlier runs.
 
-The model.  A place (an ensemble of hosts, or the simulator) has a deck: every setting that is for it, in every size
-that it is large enough for, under every mix, as many times as the setting's share.  The deck is shuffled anew each time
-it is through, from the plan's seed.  So every combination comes once before any comes twice, whenever the campaign was
-killed and resumed in between.
+A worker rotates through every target that can run on it, in every size that it is large enough for, with every fault
+set, as many times as the target's share. Each rotation is shuffled from the plan's seed. So every combination runs once
+before any runs twice, even if the campaign is killed and resumed in between.
 """
 
 from __future__ import annotations
@@ -11,33 +10,33 @@ from __future__ import annotations
 import random
 from typing import NamedTuple
 
-from onethrone.harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan, capacity, fault_sets_of
+from onethrone.harness.campaign.journal import HOSTS, SIMULATOR
+from onethrone.harness.campaign.plan import CampaignPlan, capacity, fault_sets_of
 
 
 class Combination(NamedTuple):
-    setting: str
+    target: str
     servers: int
-    mix: str
+    fault_set: str
 
 
-def nth_combination(plan: CampaignPlan, place: str, number: int) -> Combination:
-    """The card with that number (from 0) at an ensemble of hosts, or at `SIMULATOR`."""
-    cards = combinations(plan, place)
-    rounds, index = divmod(number, len(cards))
-    order = list(cards)
-    random.Random(f"deck {plan.seed} {place} {rounds}").shuffle(order)
+def nth_combination(plan: CampaignPlan, worker: str, number: int) -> Combination:
+    """The combination with this number (from 0) on an ensemble of hosts, or on `SIMULATOR`."""
+    order = list(combinations(plan, worker))
+    rounds, index = divmod(number, len(order))
+    random.Random(f"deck {plan.seed} {worker} {rounds}").shuffle(order)
     return order[index]
 
 
-def combinations(plan: CampaignPlan, place: str) -> tuple[Combination, ...]:
-    """All cards of a place, in the plan's order."""
-    world, largest = (SIMULATOR, 1 << 30) if place == SIMULATOR else (HOSTS, capacity(plan, place))
+def combinations(plan: CampaignPlan, worker: str) -> tuple[Combination, ...]:
+    """One rotation of a worker, in the plan's order."""
+    backend, largest = (SIMULATOR, 1 << 30) if worker == SIMULATOR else (HOSTS, capacity(plan, worker))
     return tuple(
-        Combination(setting.name, servers, mix)
-        for setting in plan.settings
-        if world in setting.on
-        for servers in setting.servers
+        Combination(target.name, servers, fault_set)
+        for target in plan.targets
+        if backend in target.on
+        for servers in target.servers
         if servers <= largest
-        for mix in fault_sets_of(plan, setting)
-        for _ in range(setting.share)
+        for fault_set in fault_sets_of(plan, target)
+        for _ in range(target.share)
     )

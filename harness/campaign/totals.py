@@ -1,7 +1,7 @@
-"""The journal, added up: what was run, what failed, and what is still to be done.
+"""The journal, added up: what ran, what failed, and what is still pending.
 
-The canary's own runs are not counted as runs, and what it breaks is no failure.  `harness.campaign.verdict` decides
-what all of it comes to.
+The canary's runs are not counted as runs, and its violations are not failures. `harness.campaign.verdict` turns the
+totals into a verdict.
 """
 
 from __future__ import annotations
@@ -15,52 +15,51 @@ import msgspec
 from onethrone.checker.summary import LongestTimes
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
-from onethrone.harness.campaign.journal import Amount, Job, Measure, RunsOfJob, UnixTime, job_of
+from onethrone.harness.campaign.journal import HOSTS, Amount, Job, Measure, RunsOfJob, UnixTime, job_of
 from onethrone.harness.campaign.outcome import Failure
-from onethrone.harness.campaign.plan import HOSTS, SIMULATOR
 from onethrone.harness.systems import registry
 
 GROUPS_MAX = 200
-"""Groups of failures that are kept apart."""
+"""Maximum number of distinct failures."""
 FOLDERS_MAX = 10
 GAP_S = 120.0
-"""A session that is silent for longer was dead: its journal has a line at least every minute."""
+"""A longer gap in the journal means that no controller ran: a live one writes at least once a minute."""
 
 
 class RunCounts(msgspec.Struct, omit_defaults=True):
-    """What the journal says of a run, or of a batch, that is counted."""
+    """The journal's record of a counted run or batch, or a sum of such records."""
 
     valid: RunsOfJob = 0
     invalid: RunsOfJob = 0
     unknown: RunsOfJob = 0
-    cut: RunsOfJob = 0
+    aborted: RunsOfJob = msgspec.field(default=0, name="cut")
     harness: RunsOfJob = 0
-    """Of them, those that failed in the harness."""
+    """Number of runs in which the harness failed."""
     seconds: Measure = 0.0
     ops: Amount = 0
     bytes: Amount = 0
     groups: dict[str, RunsOfJob] = {}
     new: list[Failure] = []
-    """The first of each group that was not there before."""
-    kept: dict[str, list[str]] = {}
-    """Group -> folders of its runs that are kept."""
-    complained: RunsOfJob = 0
-    """Of the runs, those whose servers themselves reported errors."""
+    """The first failure of each new group."""
+    saved: dict[str, list[str]] = msgspec.field(default_factory=dict, name="kept")
+    """Group -> folders of its saved runs."""
+    with_errors: RunsOfJob = msgspec.field(default=0, name="complained")
+    """Number of runs whose servers reported errors."""
     repeat: str = ""
     """Why the run is unknown, if that is because of its hosts.  It counts until its repeat does."""
     longest: LongestTimes = LongestTimes()
 
     @property
     def runs(self) -> int:
-        return self.valid + self.invalid + self.unknown + self.cut
+        return self.valid + self.invalid + self.unknown + self.aborted
 
     @property
     def word(self) -> str:
-        """How a single run ended."""
-        return next((word for word in ("invalid", "unknown", "cut", "valid") if getattr(self, word)), "unknown")
+        """The verdict of a single run."""
+        return next((word for word in ("invalid", "unknown", "aborted", "valid") if getattr(self, word)), "unknown")
 
     def add(self, other: RunCounts) -> None:
-        for name in ("valid", "invalid", "unknown", "cut", "harness", "complained", "seconds", "ops", "bytes"):
+        for name in ("valid", "invalid", "unknown", "aborted", "harness", "with_errors", "seconds", "ops", "bytes"):
             setattr(self, name, getattr(self, name) + getattr(other, name))
         self.longest |= other.longest
 
@@ -71,27 +70,27 @@ class FailureGroup(msgspec.Struct):
     id: str
     failure: Failure
     """The first."""
-    setting: str
+    target: str
     servers: int
-    mix: str
+    fault_set: str
     at: float
     """When it was counted, in seconds since 1970."""
     runs: dict[str, int] = {}
-    """World -> how many."""
-    kept: int = 0
-    """Folders of its runs."""
+    """Number of runs, by backend."""
+    saved: int = 0
+    """Number of saved runs."""
     folders: list[str] = []
     """The first of them."""
-    said: dict[str, dict[str, Any]] = {}
-    """What replaying and shrinking it came to."""
+    follow_ups: dict[str, dict[str, Any]] = {}
+    """The results of replay and shrink."""
 
 
 class PendingJob(msgspec.Struct):
     """A job that is planned and not yet counted."""
 
     job: Job
-    begun: bool = False
-    ended: bool = False
+    started: bool = False
+    exited: bool = False
     code: int = 0
     why: str = ""
 
@@ -106,33 +105,41 @@ class Repeat(msgspec.Struct):
     """The id and the verdict of the repeat; empty until it is counted."""
 
     def __str__(self) -> str:
-        then = f"{self.by} repeated it, and is {self.word}" if self.word else "its repeat is not counted yet"
-        return f"{self.job.id} (seed {self.job.seed}) was unknown because of its hosts; {then}"
+        result = f"{self.by} repeated it, and is {self.word}" if self.word else "its repeat is not counted yet"
+        return f"{self.job.id} (seed {self.job.seed}) was unknown because of its hosts; {result}"
 
 
 class CanaryStats(msgspec.Struct):
-    """How the canary fared in a world."""
+    """The canary's results on one backend."""
 
     runs: int = 0
-    found: int = 0
+    detected: int = 0
     harness: int = 0
-    """Of its runs, those that failed in the harness; they are not among `runs`."""
+    """Runs in which the harness failed; they are not among `runs`."""
     failing: int = 0
-    """Of those, the ones since it was last found."""
+    """Those of `harness` since the canary was last detected."""
     since: int = 0
-    """Runs of the world since it was last found."""
+    """Ordinary runs on this backend since the canary was last detected."""
+
+    def add(self, runs: RunCounts) -> None:
+        """Count a job of the canary."""
+        self.harness += runs.harness
+        self.runs += runs.runs - runs.aborted - runs.harness
+        self.detected += runs.invalid
+        self.failing = 0 if runs.invalid else self.failing + runs.harness
+        self.since = 0 if runs.invalid else self.since
 
 
 class WorkerStats(msgspec.Struct):
-    """What a place gave, but for what the canary showed there."""
+    """The results of one worker."""
 
     judged: int = 0
-    """Runs that came to a verdict, whichever; not those that were cut, or failed in the harness."""
+    """Runs with a verdict, except the canary's, aborted ones, and those in which the harness failed."""
     harness: int = 0
 
 
 class _FollowUp(msgspec.Struct):
-    """What reports show of `harness.campaign.follow_up.result_of`."""
+    """The fields of `harness.campaign.follow_up.result_of` that reports show."""
 
     ok: bool
     words: str = ""
@@ -155,7 +162,7 @@ class _EntryFields(msgspec.Struct):
     why: str = ""
     bytes: Measure = 0
     rss_mb: Measure = 0
-    said: _FollowUp | msgspec.UnsetType = msgspec.UNSET
+    result: _FollowUp | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="said")
 
 
 class JournalError(ValueError):
@@ -163,135 +170,137 @@ class JournalError(ValueError):
 
 
 class Totals:
-    """Feed it every entry of a journal."""
+    """The sums of a journal.  Feed it every entry, in order."""
 
     def __init__(self) -> None:
-        self.total = RunCounts()
-        self.by: dict[tuple[str, str, str], RunCounts] = {}
-        """World, setting, mix."""
+        self.overall = RunCounts()
+        self.by_target: dict[tuple[str, str, str], RunCounts] = {}
+        """By backend, target and fault set."""
         self.planted: dict[str, str] = {}
-        """Setting -> the bug that its runs had."""
+        """Target -> the bug that its runs had."""
         self.canary: dict[str, CanaryStats] = {}
-        self.places: dict[str, WorkerStats] = {}
+        self.workers: dict[str, WorkerStats] = {}
         self.groups: dict[str, FailureGroup] = {}
-        self.open: dict[str, PendingJob] = {}
+        self.pending: dict[str, PendingJob] = {}
         self.repeats: dict[str, Repeat] = {}
         """By the id of the run that needed one."""
-        self.dealt: dict[str, int] = {}
-        """Place -> cards that were dealt."""
+        self.assigned: dict[str, int] = {}
+        """Worker -> number of combinations assigned to it."""
         self.jobs: dict[str, int] = {}
-        """Kind -> jobs that were planned, of runs."""
+        """Kind -> number of planned runs and batches."""
         self.seeds = 0
-        """That were dealt to the simulator."""
+        """Number of seeds assigned to the simulator."""
         self.passing: list[str] = []
-        """Passing runs on hosts, by the ids of their jobs, that are kept."""
+        """Job ids of the passing runs on hosts that are still on disk."""
         self.passed = 0
         self.largest: dict[str, int] = {}
         """Kind -> the most bytes that one job of it left."""
         self.active_s = 0.0
-        """How long controllers have been at it."""
-        self.began_at = 0.0
+        """Total length of all sessions."""
+        self.started_at = 0.0
         self.last_at = 0.0
-        self.over: str | None = None
-        """Why the last session ended; None: it goes on, or was killed."""
+        self.stop_reason: str | None = None
+        """Why the last session ended; None if it is running, or was killed."""
         self.sessions = 0
         self.announced = False
         """The webhook was called for the first failure, or tried to be."""
         self.rss_mb = 0.0
-        """The most that a controller had in memory."""
+        """The controller's peak memory."""
 
     def feed(self, entry: dict[str, Any]) -> None:
-        at, what = float(entry["at"]), entry["what"]
-        if what == "session":
+        """Add one entry.  Raises JournalError."""
+        at, kind = float(entry["at"]), entry["what"]
+        if kind == "session":
             self.sessions += 1
-            self.over = None
-            self.began_at = self.began_at or at
-        elif self.over is None and 0 < at - self.last_at < GAP_S:
+            self.stop_reason = None
+            self.started_at = self.started_at or at
+        elif self.stop_reason is None and 0 < at - self.last_at < GAP_S:
             self.active_s += at - self.last_at
         self.last_at = at
-        if what == "plan":
+        if kind == "alive":
+            self.rss_mb = max(self.rss_mb, entry["rss_mb"])
+        elif kind == "announce":
+            self.announced = True
+        elif kind == "over":
+            self.stop_reason = entry["why"]
+        else:
+            self._feed_job(kind, entry, at)
+
+    def _feed_job(self, kind: str, entry: dict[str, Any], at: float) -> None:
+        if kind == "plan":
             self._plan(job_of(entry))
-        elif what == "begin":
-            self.under_way(entry).begun = True
-        elif what == "end":
-            job = self.under_way(entry)
-            job.ended, job.code, job.why = True, entry["code"], entry["why"]
-        elif what == "count":
-            job = self.under_way(entry)
-            del self.open[job.job.id]
-            self._count(job.job, entry, at)
-        elif what == "thin":
+        elif kind == "begin":
+            self.pending_job(entry).started = True
+        elif kind == "end":
+            pending = self.pending_job(entry)
+            pending.exited, pending.code, pending.why = True, entry["code"], entry["why"]
+        elif kind == "count":
+            job = self.pending_job(entry).job
+            del self.pending[job.id]
+            if job.is_run:
+                self._count(job, msgspec.convert(entry["runs"], RunCounts), at)
+            elif group := self.group(job.group):
+                group.follow_ups[job.kind] = entry["said"]
+        elif kind == "thin":
             if entry["id"] not in self.passing:
                 raise JournalError(f"no entry before it counted {entry['id']} as a passing run that is kept")
             self.passing.remove(entry["id"])
-            self.total.bytes -= entry["bytes"]
-        elif what == "alive":
-            self.rss_mb = max(self.rss_mb, entry["rss_mb"])
-        elif what == "announce":
-            self.announced = True
-        elif what == "over":
-            self.over = entry["why"]
+            self.overall.bytes -= entry["bytes"]
 
-    def under_way(self, entry: dict[str, Any]) -> PendingJob:
+    def pending_job(self, entry: dict[str, Any]) -> PendingJob:
         """The job that an entry is about.  Raises Stray."""
         name = entry["id"]
-        if name not in self.open:
-            raise JournalError(f"no entry before it began {name}, or {name} was counted already")
-        return self.open[name]
+        if name not in self.pending:
+            raise JournalError(f"no entry before it planned {name}, or {name} was counted already")
+        return self.pending[name]
 
     def _plan(self, job: Job) -> None:
-        self.open[job.id] = PendingJob(job)
+        self.pending[job.id] = PendingJob(job)
         if job.is_run:
             self.jobs[job.kind] = self.jobs.get(job.kind, 0) + 1
             if not job.canary and not job.repeats:
-                self.dealt[job.place] = self.dealt.get(job.place, 0) + 1
+                self.assigned[job.worker] = self.assigned.get(job.worker, 0) + 1
                 self.seeds += job.seeds if job.kind == "simulate" else 0
 
-    def _count(self, job: Job, entry: dict[str, Any], at: float) -> None:
-        if not job.is_run:
-            group = self.group(job.group)
-            if group is not None:
-                group.said[job.kind] = entry["said"]
-            return
-        runs = msgspec.convert(entry["runs"], RunCounts)
-        world = HOSTS if job.kind == "hosts" else SIMULATOR
+    def _count(self, job: Job, runs: RunCounts, at: float) -> None:
         self.largest[job.kind] = max(self.largest.get(job.kind, 0), runs.bytes)
-        self.total.bytes += runs.bytes
-        flown = self.canary.setdefault(world, CanaryStats()) if registry.is_simulated(job.system) else CanaryStats()
-        used = self.places.setdefault(job.place, WorkerStats())
-        used.judged += 0 if job.canary else max(0, runs.runs - runs.cut - runs.harness)
-        used.harness += runs.harness
+        self.overall.bytes += runs.bytes
+        canary = (
+            self.canary.setdefault(job.backend, CanaryStats()) if registry.is_simulated(job.system) else CanaryStats()
+        )
+        worker = self.workers.setdefault(job.worker, WorkerStats())
+        worker.harness += runs.harness
         if job.canary:
-            flown.harness += runs.harness
-            flown.runs += runs.runs - runs.cut - runs.harness
-            flown.found += runs.invalid
-            flown.failing = 0 if runs.invalid else flown.failing + runs.harness
-            flown.since = 0 if runs.invalid else flown.since
+            canary.add(runs)
             return
-        flown.since += runs.runs
+        worker.judged += max(0, runs.runs - runs.aborted - runs.harness)
+        canary.since += runs.runs
         if job.bug:
-            self.planted[job.setting] = job.bug
-        self.by.setdefault((world, job.setting, job.mix), RunCounts()).add(runs)
+            self.planted[job.target] = job.bug
+        self.by_target.setdefault((job.backend, job.target, job.fault_set), RunCounts()).add(runs)
         size, runs.bytes = runs.bytes, 0
-        self.total.add(runs)
+        self.overall.add(runs)
         if runs.repeat:
             self.repeats[job.id] = Repeat(job, runs)
-        elif job.repeats and not runs.cut:
+        elif job.repeats and not runs.aborted:
             self._replace(job, runs)
+        self._count_failures(job, runs, at)
+        if job.backend == HOSTS and runs.valid and size:
+            self.passed += 1
+            self.passing.append(job.id)
+
+    def _count_failures(self, job: Job, runs: RunCounts, at: float) -> None:
         for failure in runs.new:
             if len(self.groups) < GROUPS_MAX:
                 self.groups[failure.signature.key] = FailureGroup(
-                    f"g{len(self.groups) + 1}", failure, job.setting, job.servers, job.mix, at
+                    f"g{len(self.groups) + 1}", failure, job.target, job.servers, job.fault_set, at
                 )
         for key, count in runs.groups.items():
-            group = self.groups.get(key)
-            if group is not None:
-                group.runs[world] = group.runs.get(world, 0) + count
-                group.kept += len(runs.kept.get(key, ()))
-                group.folders += runs.kept.get(key, [])[: FOLDERS_MAX - len(group.folders)]
-        if world == HOSTS and runs.valid and size:
-            self.passed += 1
-            self.passing.append(job.id)
+            if group := self.groups.get(key):
+                folders = runs.saved.get(key, [])
+                group.runs[job.backend] = group.runs.get(job.backend, 0) + count
+                group.saved += len(folders)
+                group.folders += folders[: FOLDERS_MAX - len(group.folders)]
 
     def _replace(self, job: Job, runs: RunCounts) -> None:
         """Lets a repeat count in place of the run that it repeats.  Raises Stray."""
@@ -299,9 +308,9 @@ class Totals:
         if repeat is None or repeat.word:
             raise JournalError(f"no entry before it asked for a repeat of {job.repeats}, or one was counted already")
         repeat.by, repeat.word = job.id, runs.word
-        for counted in (self.total, self.by[HOSTS, repeat.job.setting, repeat.job.mix]):
-            counted.unknown -= repeat.first.unknown
-            counted.harness -= repeat.first.harness
+        for counts in (self.overall, self.by_target[HOSTS, repeat.job.target, repeat.job.fault_set]):
+            counts.unknown -= repeat.first.unknown
+            counts.harness -= repeat.first.harness
 
     def group(self, name: str) -> FailureGroup | None:
         return next((group for group in self.groups.values() if group.id == name), None)
@@ -312,29 +321,25 @@ TIME_UP = "the time is up"
 
 def quantity(count: int, one: str, many: str = "") -> str:
     """1 run, 2,800 runs."""
-    words = one if count == 1 else many or f"{one}s"
-    return f"{count:,} {words}"
+    noun = one if count == 1 else many or f"{one}s"
+    return f"{count:,} {noun}"
 
 
 def read_totals(folder: Path, entries: Iterable[dict[str, Any]] | None = None) -> Totals:
-    """The tally of a campaign's folder.  Raises UsageError, with the line that cannot be."""
-    tally = Totals()
+    """Add up the journal in a campaign's folder.  Raises UsageError that names the first inconsistent line."""
+    totals = Totals()
     line = 0
     try:
         for line, entry in enumerate(entries if entries is not None else journal.read(folder), 1):  # noqa: B007
             msgspec.convert(entry, _EntryFields)
-            tally.feed(entry)
+            totals.feed(entry)
     except (KeyError, ValueError, TypeError, OverflowError) as error:
         what = f"this entry cannot follow those before it: {_why(error)}"
         raise UsageError(what, where=f"{folder / journal.FILE}:{line}", remedy=journal.REMEDY) from None
-    return tally
+    return totals
 
 
 def _why(error: Exception) -> str:
     if isinstance(error, KeyError):
         return f"it has no {error.args[0]!r}"
-    return (
-        str(error)
-        if isinstance(error, JournalError)
-        else "what a field of it says is not of the kind that belongs there"
-    )
+    return str(error) if isinstance(error, JournalError) else "one of its fields has the wrong type"

@@ -1,6 +1,7 @@
-"""The webhook of a campaign: what is sent to `[notify] url`, and how often it is tried.
+"""The webhook of a campaign: a POST to `[notify] url` at the first failure, and when the campaign ends.
 
-A child process sends it (`harness.campaign.notifier`).  docs/campaigns.md describes the body.
+The first failure is announced once, even if the campaign is resumed: the journal has an entry for it.
+docs/campaigns.md describes the body.
 """
 
 from __future__ import annotations
@@ -12,27 +13,31 @@ import sys
 import time
 import urllib.error
 import urllib.request
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign.plan import FIRST_FAILURE, PLAN, CampaignPlan
+from onethrone.harness.campaign import follow_up
+from onethrone.harness.campaign.child import Child
+from onethrone.harness.campaign.plan import END, FIRST_FAILURE, PLAN, VIOLATION, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
+from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.totals import read_totals
 from onethrone.harness.campaign.verdict import decide
 
 PAUSES_S = (1.0, 5.0)
-"""Before the second try, and before the third and last one."""
+"""Seconds to wait before the second try, and before the third."""
 ANSWER_S = 10.0
-"""For the server to accept the connection, and to answer."""
+"""Seconds for the server to accept the connection, and to respond."""
 FAILURES_MAX = 20
 """Maximum number of distinct failures in a body."""
 
 
 def url_of(plan: CampaignPlan) -> str:
-    """Where to send to; empty: nowhere.  Raises UsageError if it names an environment variable that is not set."""
+    """The webhook's URL; empty if there is none.  Raises UsageError if its environment variable is not set."""
     url = os.path.expandvars(plan.notify.url)
     if plan.notify.url and not url.startswith(("http://", "https://")):
         raise UsageError(
@@ -42,7 +47,7 @@ def url_of(plan: CampaignPlan) -> str:
 
 
 def send(campaign: Path, event: str) -> int:
-    """Send it, in up to three tries.  The exit code: 0 if the server took it, else 1, and why on standard error."""
+    """Call the webhook, in up to three tries.  Returns the exit code: 0, or 1 with the reason on standard error."""
     try:
         url = url_of(read_plan(campaign / PLAN))
         data = msgspec.json.encode(body(campaign, event))
@@ -50,10 +55,10 @@ def send(campaign: Path, event: str) -> int:
         print(error, file=sys.stderr)
         return 1
     for pause_s in (*PAUSES_S, None):
-        why, again = _post(url, data)
+        why, retry = _post(url, data)
         if not why:
             return 0
-        if pause_s is None or not again:
+        if pause_s is None or not retry:
             break
         time.sleep(pause_s)
     print(why, file=sys.stderr)
@@ -61,9 +66,9 @@ def send(campaign: Path, event: str) -> int:
 
 
 def body(campaign: Path, event: str) -> dict[str, Any]:
-    """What is sent.  Raises UsageError."""
-    plan, tally = read_plan(campaign / PLAN), read_totals(campaign)
-    verdict = decide(plan, tally)
+    """The JSON body of the request.  Raises UsageError."""
+    plan, totals = read_plan(campaign / PLAN), read_totals(campaign)
+    verdict = decide(plan, totals)
     failures = [
         {
             "promise": group.failure.signature.promise,
@@ -71,7 +76,7 @@ def body(campaign: Path, event: str) -> dict[str, Any]:
             "message": group.failure.message,
             "system": group.failure.signature.system,
             "bug": group.failure.signature.bug,
-            "expected": group.setting in verdict.expected,
+            "expected": group.target in verdict.expected,
             "runs": sum(group.runs.values()),
             "folder": group.failure.folder,
         }
@@ -79,17 +84,17 @@ def body(campaign: Path, event: str) -> dict[str, Any]:
     ]
     sentence = verdict.sentence
     if event == FIRST_FAILURE:
-        first = next(group.failure for group in verdict.groups if group.setting not in verdict.expected)
+        first = next(group.failure for group in verdict.groups if group.target not in verdict.expected)
         sentence = f"First failure: {first.signature.promise}: {first.message}"
     return {
         "event": event,
-        "id": f"{campaign.parent.name}/{campaign.name}/{event}/{tally.sessions}",
+        "id": f"{campaign.parent.name}/{campaign.name}/{event}/{totals.sessions}",
         "text": f"{plan.name} on {socket.gethostname()}: {sentence}",
         "campaign": str(campaign),
         "valid": verdict.valid,
         "summary": verdict.sentence,
-        "ended": tally.over,
-        "runs": tally.total.runs,
+        "ended": totals.stop_reason,
+        "runs": totals.overall.runs,
         "failures": failures,
     }
 
@@ -97,12 +102,12 @@ def body(campaign: Path, event: str) -> dict[str, Any]:
 class _NoRedirect(urllib.request.HTTPRedirectHandler):
     """A POST that is redirected would arrive as a GET without a body."""
 
-    def redirect_request(self, *about: Any) -> None:
+    def redirect_request(self, *args: Any) -> None:
         return None
 
 
 def _post(url: str, data: bytes) -> tuple[str, bool]:
-    """Why it did not arrive, empty if it did; and whether to try again."""
+    """Returns why the request failed (empty if it succeeded), and whether to retry."""
     headers = {"Content-Type": "application/json", "User-Agent": "onethrone"}
     try:
         request = urllib.request.Request(url, data, headers, method="POST")
@@ -119,3 +124,61 @@ def _post(url: str, data: bytes) -> tuple[str, bool]:
         return f"its server does not speak HTTP, or hung up: {type(error).__name__}", True
     except ValueError:
         return "[notify] url is not an address", False
+
+
+DEADLINE_S = 60.0
+"""For all tries together: a server may trickle bytes forever."""
+
+
+class Notifier:
+    """Calls the webhook from a child process, so that a slow server never holds up the runs."""
+
+    def __init__(self, state: CampaignState, log: Callable[[str], None]) -> None:
+        self._state = state
+        self._log = log
+        self._events = state.plan.notify.on if state.plan.notify.url else ()
+        self._expected = {target.name for target in state.plan.targets if target.expect == VIOLATION}
+        self._child: Child | None = None
+
+    def poll(self) -> None:
+        """Start a call that is due, or check on the last one.  Never blocks."""
+        if self._child is not None:
+            self._reap()
+        elif FIRST_FAILURE in self._events and self._is_failure_new():
+            self._state.append("announce", event=FIRST_FAILURE)
+            self._start(FIRST_FAILURE)
+
+    def finish(self) -> None:
+        """Announce the end of the campaign, and wait until the call succeeds or gives up."""
+        self._wait()
+        if END in self._events:
+            self._start(END)
+            self._wait()
+
+    def _is_failure_new(self) -> bool:
+        totals = self._state.totals
+        return not totals.announced and any(group.target not in self._expected for group in totals.groups.values())
+
+    def _start(self, event: str) -> None:
+        folder = self._state.folder / ".notify"
+        try:
+            folder.mkdir(exist_ok=True)
+            self._child = Child(["notify", str(self._state.folder), event], folder, end_s=1.0)
+            self._child.allow(DEADLINE_S, "the webhook's server")
+        except OSError as error:
+            self._log(f"the webhook was not called: {error.strerror}")
+
+    def _wait(self) -> None:
+        while self._child is not None and not self._reap():
+            time.sleep(0.05)
+
+    def _reap(self) -> bool:
+        assert self._child is not None
+        code = self._child.poll()
+        if code is None:
+            return False
+        if code:
+            why = self._child.why or follow_up.exit_reason(code, self._state.folder / ".notify")
+            self._log(f"the webhook was not called: {why}")
+        self._child = None
+        return True

@@ -1,6 +1,6 @@
 """`onethrone bisect`: which release of a system was the first good one, or the first bad one.
 
-Exit codes: 0 there is an answer, 2 the runs do not give one, 254 wrong input, 255 interrupted (`--resume` goes on).
+Exit codes: 0 there is an answer, 2 the runs do not give one, 254 wrong input, 255 interrupted (`--resume` continues).
 """
 
 from __future__ import annotations
@@ -94,58 +94,81 @@ def bisect(
       onethrone bisect RUN --versions 3.8.4,3.9.3 --install './get {version}'
       onethrone bisect --resume             after a kill, a reboot, or Ctrl-C
     """
-    from onethrone.harness.experiments.bisect import bisection
-    from onethrone.harness.experiments.bisect.runner import PLAN, BisectRunner
-
-    def say(text: str) -> None:
-        if not quiet:
-            print(text, file=sys.stderr, flush=True)
-
     if resume:
-        given = {
+        fixed = {
             "--versions": versions,
             "--install": install,
             "--promise": promise,
             "--system": system,
             "--hosts": hosts,
         }
-        if kept := [option for option, value in given.items() if value]:
-            raise UsageError(f"--resume goes on with the same {kept[0]}: leave it out")
-        place = (run or results / NAME / "latest").resolve()
-        found = bisection.load(place)
-        found.asked = runs or found.asked
-        plan = load(place / PLAN, trust.Trust(trusted), also=_brought(found), resumed=place)
-        plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
-        if max_down or never:  # they also hold when it is resumed again
-            plan = _limited(plan, max_down, never)
-            _save_plan(plan, found, place, sealed=not trusted)
-        made = folders.reopen(place)
+        if conflicts := [option for option, value in fixed.items() if value]:
+            raise UsageError(f"--resume continues with the same {conflicts[0]}: leave it out")
+        path = (run or results / NAME / "latest").resolve()
+        plan, bisection = _load(path, trusted, own_hosts, max_down, never)
+        bisection.runs_per_release = runs or bisection.runs_per_release
+        run_folder = folders.reopen(path)
     else:
         if run is None or versions is None:
             raise UsageError("give a failed run and --versions, or --resume", remedy="See `onethrone bisect --help`.")
-        plan, found = _asked(folders.resolve(run), versions, install, promise, system, hosts, trusted)
-        plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
-        found.asked = runs or RUNS
-        plan = _limited(plan, max_down, never)
-        made = _begun(plan, found, results)
-    trials = BisectRunner(made.path, plan, found, say)
-    say(f"this bisection is kept in {made.path}")
+        plan, bisection = _new_bisection(folders.resolve(run), versions, install, promise, system, hosts, trusted)
+        bisection.runs_per_release = runs or RUNS
+        plan = _with_limits(plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts)), max_down, never)
+        run_folder = _create_folder(plan, bisection, results)
+    _search(run_folder, plan, bisection, quiet)
+    return _print(run_folder, bisection, as_json)
+
+
+def _load(
+    path: Path, trusted: bool, own_hosts: bool, max_down: int | None, never: tuple[str, ...]
+) -> tuple[Plan, Bisection]:
+    """The plan and the state of a bisection to resume.  Raises UsageError."""
+    from onethrone.harness.experiments.bisect.bisection import load as load_bisection
+    from onethrone.harness.experiments.bisect.runner import PLAN
+
+    bisection = load_bisection(path)
+    plan = load(path / PLAN, trust.Trust(trusted), also=_unsafe_values(bisection), resumed=path)
+    plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
+    if max_down or never:  # they also apply when it is resumed again
+        plan = _with_limits(plan, max_down, never)
+        _save_plan(plan, bisection, path, sealed=not trusted)
+    return plan, bisection
+
+
+def _search(run_folder: folders.RunFolder, plan: Plan, bisection: Bisection, quiet: bool) -> None:
+    """Try releases until there is an answer."""
+    from onethrone.harness.experiments.bisect.runner import BisectRunner
+
+    def log(text: str) -> None:
+        if not quiet:
+            print(text, file=sys.stderr, flush=True)
+
+    runner = BisectRunner(run_folder.path, plan, bisection, log)
+    log(f"this bisection is saved in {run_folder.path}")
     try:
-        with made.in_progress(has_verdict=False):
-            trials.carry_out()
-    except BaseException:  # whatever ended it, it can go on
-        say(f"go on with: onethrone bisect --resume {shlex.quote(str(made.path))}")
+        with run_folder.in_progress(has_verdict=False):
+            runner.run()
+    except BaseException:  # whatever stopped it, it can be resumed
+        log(f"continue with: onethrone bisect --resume {shlex.quote(str(run_folder.path))}")
         raise
-    answer = found.answer()
+
+
+def _print(run_folder: folders.RunFolder, bisection: Bisection, as_json: bool) -> int:
+    """Print the answer, and return the exit code."""
+    from onethrone.harness.experiments.bisect.bisection import table
+
+    answer = bisection.answer()
     if as_json:
-        click.echo(json.dumps({**found.to_dict(), "folder": str(made.path), "report": str(made.report)}))
+        click.echo(
+            json.dumps({**bisection.to_dict(), "folder": str(run_folder.path), "report": str(run_folder.report)})
+        )
     else:
         sentence = f"{answer.sentence}." + (f" {answer.confidence}." if answer.confidence else "")
-        click.echo(f"{bisection.table(found)}\n\n{sentence}\n{made.report}")
+        click.echo(f"{table(bisection)}\n\n{sentence}\n{run_folder.report}")
     return exit_codes.VALID if answer.release else exit_codes.UNKNOWN
 
 
-def _asked(
+def _new_bisection(
     run: Path,
     versions: str,
     install: str | None,
@@ -154,9 +177,9 @@ def _asked(
     hosts: str | None,
     trusted: bool,
 ) -> tuple[Plan, Bisection]:
-    """The plan of every run, and what is to be found out.  Raises UsageError."""
+    """The plan of every run, and a bisection without runs.  Raises UsageError."""
     from onethrone.harness.experiments.bisect.bisection import Bisection, Release
-    from onethrone.harness.experiments.bisect.runner import of_release
+    from onethrone.harness.experiments.bisect.runner import release_plan
     from onethrone.harness.experiments.bisect.versions import PLACEHOLDER, Installer
     from onethrone.harness.runs.scheduling import load_schedule
     from onethrone.harness.simulator.source_run import broken_promises
@@ -178,23 +201,23 @@ def _asked(
     load_schedule(plan)
     if not install:
         for name in (names[0], names[-1]):
-            of_release(plan, name)
+            release_plan(plan, name)
     settings = plan.system_settings or registry.load(plan.system).Settings()
     return plan, Bisection(
         onethrone=version.full(),
-        began=datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC"),
+        started=datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC"),
         source=str(run),
         system=under_test.profile().name,
         promise=promise,
         hosts=host_spec(plan.hosts).text,
-        asked=RUNS,
+        runs_per_release=RUNS,
         releases=[Release(name) for name in names],
         failed=getattr(settings, "version", "") if promise in broken and not install else "",
         installer=Installer(install, str(Path.cwd())) if install else None,
     )
 
 
-def _limited(plan: Plan, max_down: int | None, never: tuple[str, ...]) -> Plan:
+def _with_limits(plan: Plan, max_down: int | None, never: tuple[str, ...]) -> Plan:
     """The plan with the limits of the options.  Raises UsageError if its schedule exceeds them."""
     from onethrone.harness.runs.scheduling import load_schedule
 
@@ -203,48 +226,48 @@ def _limited(plan: Plan, max_down: int | None, never: tuple[str, ...]) -> Plan:
     return plan
 
 
-def _save_plan(plan: Plan, found: Bisection, folder: Path, *, sealed: bool = True) -> None:
+def _save_plan(plan: Plan, bisection: Bisection, folder: Path, *, sealed: bool = True) -> None:
     """Raises OSError."""
     from onethrone.harness.experiments.bisect.runner import PLAN, SCHEDULE
 
     nemesis = msgspec.structs.replace(plan.nemesis, schedule=SCHEDULE)
-    trust.write(folder / PLAN, plan.replace(nemesis=nemesis).to_toml(), _brought(found), sealed=sealed)
+    trust.write(folder / PLAN, plan.replace(nemesis=nemesis).to_toml(), _unsafe_values(bisection), sealed=sealed)
 
 
-def _versions(words: str, system: System, install: str | None) -> list[str]:
+def _versions(text: str, system: System, install: str | None) -> list[str]:
     """The versions to search, oldest first.  Raises UsageError."""
     from onethrone.harness.experiments.bisect.versions import parse_versions, select_releases
 
     try:
         if install:
-            return parse_versions(words)
+            return parse_versions(text)
         if isinstance(system, Versioned):
-            return select_releases(words, system.releases())
+            return select_releases(text, system.releases())
     except UsageError as error:
         raise UsageError(error.message, where="--versions") from None
     raise UsageError(f"{system.profile().name} has no releases on PyPI: give --install, or another --system")
 
 
-def _brought(found: Bisection) -> list[trust.UnsafeValue]:
-    """What bisect.json brings beside the plan: the command that installs a version, and all that goes into it."""
-    if found.installer is None:
+def _unsafe_values(bisection: Bisection) -> list[trust.UnsafeValue]:
+    """The unsafe values in bisect.json: the install command, and everything that goes into it."""
+    if bisection.installer is None:
         return []
     return [
-        trust.UnsafeValue("install", found.installer.command),
-        trust.UnsafeValue("install.directory", found.installer.directory),
-        trust.UnsafeValue("install.versions", ", ".join(release.version for release in found.releases)),
+        trust.UnsafeValue("install", bisection.installer.command),
+        trust.UnsafeValue("install.directory", bisection.installer.directory),
+        trust.UnsafeValue("install.versions", ", ".join(release.version for release in bisection.releases)),
     ]
 
 
-def _begun(plan: Plan, found: Bisection, results: Path) -> folders.RunFolder:
+def _create_folder(plan: Plan, bisection: Bisection, results: Path) -> folders.RunFolder:
     """A folder with the plan and the schedule."""
     from onethrone.harness.experiments.bisect.runner import SCHEDULE
 
-    made = folders.create(results.resolve(), NAME)
+    run_folder = folders.create(results.resolve(), NAME)
     try:
-        (made.path / SCHEDULE).write_bytes(Path(plan.nemesis.schedule).read_bytes())
-        _save_plan(plan, found, made.path)
+        (run_folder.path / SCHEDULE).write_bytes(Path(plan.nemesis.schedule).read_bytes())
+        _save_plan(plan, bisection, run_folder.path)
     except OSError as error:
-        made.discard()
-        raise UsageError(f"{made.path}: no bisection can be kept there: {error.strerror}") from None
-    return made
+        run_folder.discard()
+        raise UsageError(f"{run_folder.path}: cannot create the bisection there: {error.strerror}") from None
+    return run_folder

@@ -1,4 +1,4 @@
-"""`onethrone campaign`: begin a campaign, go on with one, or write a plan of one."""
+"""`onethrone campaign`: start a campaign, resume one, or write a plan for one."""
 
 from __future__ import annotations
 
@@ -54,43 +54,43 @@ def campaign(
     as_json: bool,
     quiet: bool,
 ) -> int:
-    """Run through the night, on hosts and in the simulator in parallel, and report in the morning.
+    """Test for hours, on hosts and in the simulator in parallel, and write one report.
 
     \b
-      onethrone campaign --init night.toml
-      onethrone campaign night.toml --for 8h
+      onethrone campaign --init nightly.toml
+      onethrone campaign nightly.toml --for 8h
       onethrone campaign --resume           after a kill, a reboot, or Ctrl-C
     """
     if init and resume:
-        raise UsageError("--init writes a plan, and --resume goes on with a campaign; give one of them")
+        raise UsageError("--init writes a plan, and --resume continues a campaign; give one of them")
     if init and (max_down or never):
         raise UsageError("--init takes no limits", remedy="Set max_down and never under [hosts] in the plan it writes.")
     if init:
         return _init(path or DEFAULT, as_json)
     if resume:
         folder = _folder(path, results)
-        plan = _resumed(folder, trusted, own_hosts, max_down, never)
+        plan = _resumed_plan(folder, trusted, own_hosts, max_down, never)
         url_of(plan)
-        tally = read_totals(folder)
-        left_s = plan.length_s - tally.active_s if length is None else length
-        del tally
+        totals = read_totals(folder)
+        remaining_s = plan.length_s - totals.active_s if length is None else length
+        del totals
     else:
-        plan = plans.with_limits(_planned(path, length, trusted), max_down, never)
+        plan = plans.with_limits(_new_plan(path, length, trusted), max_down, never)
         if own_hosts:
             plan = plans.with_consent(plan)
         url_of(plan)
         if plan.hosts.ensembles:
             from onethrone.harness.campaign import host_check
 
-            host_check.check(plan, _Lines(quiet).say)
-        left_s, folder = plan.length_s, _begin(plan, results)
-    return _carry_out(folder, plan, max(0.0, left_s), resume, as_json, quiet)
+            host_check.check(plan, _Lines(quiet).log)
+        remaining_s, folder = plan.length_s, _create_folder(plan, results)
+    return _run_session(folder, plan, max(0.0, remaining_s), resume, as_json, quiet)
 
 
-def _resumed(
+def _resumed_plan(
     folder: Path, trusted: bool, own_hosts: bool, max_down: int | None, never: tuple[str, ...]
 ) -> plans.CampaignPlan:
-    """The plan of a campaign that goes on.  Its children only read it, so this is the one check of its origin."""
+    """The plan of a resumed campaign.  Its children only read it, so this is the one check of its origin."""
     from onethrone.harness.runs import consent
 
     path = folder / PLAN
@@ -107,7 +107,7 @@ def _resumed(
     return plan
 
 
-def _planned(path: Path | None, length: float | None, trusted: bool) -> plans.CampaignPlan:
+def _new_plan(path: Path | None, length: float | None, trusted: bool) -> plans.CampaignPlan:
     """The plan of a new campaign."""
     import msgspec
 
@@ -123,38 +123,38 @@ def _planned(path: Path | None, length: float | None, trusted: bool) -> plans.Ca
     return plan
 
 
-def _begin(plan: plans.CampaignPlan, results: Path) -> Path:
-    """A folder for a new campaign, with its complete plan in it."""
+def _create_folder(plan: plans.CampaignPlan, results: Path) -> Path:
+    """Create the folder of a new campaign, with its complete plan."""
     from onethrone.harness.results import folder as folders
 
-    made = folders.create(results.resolve(), plan.name)
+    run_folder = folders.create(results.resolve(), plan.name)
     try:
-        (made.path / "runs").mkdir()
-        trust.write(made.path / PLAN, plan.to_toml())
-        (made.path / journal.FILE).touch()  # whoever follows a link to a campaign finds its journal
-        made.begin()
+        (run_folder.path / "runs").mkdir()
+        trust.write(run_folder.path / PLAN, plan.to_toml())
+        (run_folder.path / journal.FILE).touch()  # whoever follows a link to a campaign finds its journal
+        run_folder.begin()
     except OSError as error:
-        made.discard()
-        raise UsageError(f"{made.path}: no campaign can be kept there: {error.strerror}") from None
-    return made.path
+        run_folder.discard()
+        raise UsageError(f"{run_folder.path}: cannot create the campaign there: {error.strerror}") from None
+    return run_folder.path
 
 
-def _carry_out(
+def _run_session(
     folder: Path, plan: plans.CampaignPlan, length_s: float, resumed: bool, as_json: bool, quiet: bool
 ) -> int:
     from onethrone.harness.results import folder as folders
 
-    say = _Lines(quiet).say
-    made = folders.reopen(folder)
-    session = Controller(folder, plan, length_s, say)
-    say(f"this campaign is kept in {folder}, and its report in {folder / 'report.html'}")
+    log = _Lines(quiet).log
+    run_folder = folders.reopen(folder)
+    session = Controller(folder, plan, length_s, log)
+    log(f"this campaign is saved in {folder}, and its report in {folder / 'report.html'}")
     if length_s and plan.simulator.processes and not quiet:
         suggest_compiling()
     if resumed and length_s and plan.hosts.ensembles:  # the session has the lock: no other controller uses these hosts
-        _check_again(plan, say)
-    with made.in_progress():
-        tally = session.run()
-    verdict = decide(plan, tally)
+        _check_again(plan, log)
+    with run_folder.in_progress():
+        totals = session.run()
+    verdict = decide(plan, totals)
     return _print(verdict, _result(folder, verdict), as_json)
 
 
@@ -177,15 +177,17 @@ def _print(verdict: CampaignVerdict, result: dict[str, Any], as_json: bool) -> i
     return verdict.exit_code
 
 
-def _check_again(plan: plans.CampaignPlan, say: Callable[[str], None]) -> None:
-    """Warn of unusable places, even with --quiet.  To refuse would leave cut runs unjudged and other places idle."""
+def _check_again(plan: plans.CampaignPlan, log: Callable[[str], None]) -> None:
+    """Warn of unusable hosts, even with --quiet.  Refusing would leave aborted runs unjudged and workers idle."""
     from onethrone.harness.campaign import host_check
 
     try:
-        host_check.check(plan, say)
+        host_check.check(plan, log)
     except (UsageError, HarnessError, OSError) as error:
         click.echo(f"onethrone: {error}", err=True)
-        click.echo("onethrone: the campaign goes on and retries these hosts; runs that fail make it unknown", err=True)
+        click.echo(
+            "onethrone: the campaign continues and retries these hosts; runs that fail make it unknown", err=True
+        )
 
 
 def _result(folder: Path, verdict: CampaignVerdict) -> dict[str, Any]:
@@ -193,10 +195,10 @@ def _result(folder: Path, verdict: CampaignVerdict) -> dict[str, Any]:
     result: dict[str, Any] = {}
     try:
         result = json.loads((folder / "summary.json").read_bytes())
-        written = result["going_on"] is False
+        written = result["running"] is False
     except (OSError, *JSON_ERRORS, KeyError, TypeError):
         written = False
-    if not written:  # what is there was written while the campaign went on
+    if not written:  # what is there was written while the campaign ran
         print(f"onethrone: {folder}: the report could not be written; see .report/log there", file=sys.stderr)
     return result | _essentials(folder, verdict)
 
@@ -220,16 +222,16 @@ def _init(path: Path, as_json: bool) -> int:
 
 
 def _folder(path: Path | None, results: Path) -> Path:
-    """The folder of the campaign to go on with: the one that is named, or the one that was begun last."""
+    """The folder of the campaign to resume: the named one, or the latest."""
     if path is not None:
         if not (path / journal.FILE).is_file():
             raise UsageError(f"{path}: this is not a campaign's folder: there is no {journal.FILE} in it")
         return path.resolve()
-    found = sorted(results.glob(f"*/*/{journal.FILE}"), key=lambda file: file.parent.name)
-    found = [file for file in found if not file.parent.is_symlink()]
-    if not found:
-        raise UsageError(f"{results}: there is no campaign to go on with", remedy="Name its folder, or its --results.")
-    return found[-1].parent.resolve()
+    journals = sorted(results.glob(f"*/*/{journal.FILE}"), key=lambda file: file.parent.name)
+    journals = [file for file in journals if not file.parent.is_symlink()]
+    if not journals:
+        raise UsageError(f"{results}: there is no campaign to resume", remedy="Name its folder, or its --results.")
+    return journals[-1].parent.resolve()
 
 
 class _Lines:
@@ -239,11 +241,11 @@ class _Lines:
         self._quiet = quiet
         self._began = time.monotonic()
 
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         if not self._quiet:
             seconds = round(time.monotonic() - self._began)
             clock = f"{seconds // 3600}:{seconds // 60 % 60:02}:{seconds % 60:02}"
             try:
                 print(f"{clock}  {text}", file=sys.stderr, flush=True)
             except OSError:
-                self._quiet = True  # nobody listens any more: the campaign goes on
+                self._quiet = True  # standard error is closed; the campaign continues

@@ -1,4 +1,4 @@
-"""`onethrone compare BEFORE AFTER`: what changed from one night to another."""
+"""`onethrone compare BEFORE AFTER`: what changed from one campaign to another."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ def compare(before: Path, after: Path, as_json: bool) -> int:
     """Compare two campaigns: failures that appeared or disappeared, coverage, and times without a leader.
 
     \b
-      onethrone compare results/night/20261220T210000Z results/night/latest
+      onethrone compare results/nightly/20261220T210000Z results/nightly/latest
 
-    Exits with 1 if elections got slower or there is a new failure that chance does not explain, 2 if the later campaign
-    covered too little to tell, and 0 if nothing got worse.
+    Exits with 1 if elections got slower or there is a significant new failure, 2 if the later campaign covered
+    too little to tell, and 0 if nothing got worse.
     """
-    from onethrone.harness.campaign import compare as nights
+    from onethrone.harness.campaign import compare as comparing
 
     for folder in (before, after):
         if not (folder / journal.FILE).is_file():
             raise UsageError(f"this is not a campaign's folder: there is no {journal.FILE} in it", where=str(folder))
-    found = nights.compare(before, after)
-    click.echo(msgspec.json.encode(found).decode() if as_json else nights.table(found))
-    return exit_codes.of(found.valid)
+    comparison = comparing.compare(before, after)
+    click.echo(msgspec.json.encode(comparison).decode() if as_json else comparing.table(comparison))
+    return exit_codes.of(comparison.valid)

@@ -36,8 +36,8 @@ NAME = "failover"
 ROUNDS, ROUNDS_MAX = 20, 10_000
 """The default of --rounds, and its maximum."""
 
-_OF_THE_BEGINNING = ("system", "faults", "hosts", "ssh_config", "ssh")
-"""Options that a measurement keeps when it goes on."""
+_FIXED_OPTIONS = ("system", "faults", "hosts", "ssh_config", "ssh")
+"""Options that cannot change when a measurement is resumed."""
 _GIVEN = click.core.ParameterSource.COMMANDLINE
 
 
@@ -120,54 +120,56 @@ def failover(
         file = folders.resolve(baseline)  # `latest` leads to this measurement as soon as it begins
         before = Baseline(metrics.load(file, "--baseline"), str(file))
     if resume:
-        if given := [name for name in _OF_THE_BEGINNING if ctx.get_parameter_source(name) is _GIVEN]:
-            raise UsageError(f"--resume goes on with the same {given[0]}: leave it out")
-        place = _latest(folder, results)
-        plan = load_failover_plan(place, rounds, Trust(trusted))
+        if conflicts := [name for name in _FIXED_OPTIONS if ctx.get_parameter_source(name) is _GIVEN]:
+            raise UsageError(f"--resume continues with the same {conflicts[0]}: leave it out")
+        path = _latest(folder, results)
+        plan = load_failover_plan(path, rounds, Trust(trusted))
     elif folder is not None:
         raise UsageError(f"{folder}: a folder is given without --resume")
     else:
         on = on_hosts(HostsPlan(), provisioners.parse(hosts, ssh_config))
         on = msgspec.structs.replace(on, ssh=ssh or on.ssh)
-        plan = _asked(system, faults.split(","), rounds or ROUNDS, Plan(hosts=on))
+        plan = _new_plan(system, faults.split(","), rounds or ROUNDS, Plan(hosts=on))
     plan = plan._replace(
-        targets=tuple(MeasuredSystem(name, made.limited(max_down, never)) for name, made in plan.targets)
+        systems=tuple(MeasuredSystem(name, run_plan.limited(max_down, never)) for name, run_plan in plan.systems)
     )
     check(plan, before)
     plan = plan._replace(
-        targets=tuple(
-            MeasuredSystem(name, made.replace(hosts=consent.with_consent(made.hosts, own_hosts)))
-            for name, made in plan.targets
+        systems=tuple(
+            MeasuredSystem(name, run_plan.replace(hosts=consent.with_consent(run_plan.hosts, own_hosts)))
+            for name, run_plan in plan.systems
         )
     )
-    made = folders.reopen(place) if resume else folders.create(results.resolve(), NAME)
+    run_folder = folders.reopen(path) if resume else folders.create(results.resolve(), NAME)
     progress = Progress(quiet=quiet)
-    progress.log(f"this measurement is kept in {made.path}")
+    progress.log(f"this measurement is saved in {run_folder.path}")
     try:
-        with made.in_progress(has_verdict=False):
-            found = Measurement(made.path, plan, progress, before).carry_out()
-    except BaseException:  # whatever ended it, it can go on
-        progress.log(f"go on with: onethrone failover --resume {shlex.quote(str(made.path))}")
+        with run_folder.in_progress(has_verdict=False):
+            result = Measurement(run_folder.path, plan, progress, before).run()
+    except BaseException:  # whatever stopped it, it can be resumed
+        progress.log(f"continue with: onethrone failover --resume {shlex.quote(str(run_folder.path))}")
         raise
     if as_json:
-        click.echo(json.dumps(json.loads((made.path / metrics.FILE).read_bytes()) | {"folder": str(made.path)}))
+        click.echo(
+            json.dumps(json.loads((run_folder.path / metrics.FILE).read_bytes()) | {"folder": str(run_folder.path)})
+        )
     else:
-        click.echo(f"{report.table(found)}\n\n{made.path / PAGE}")
-    return exit_codes.of(found.valid)
+        click.echo(f"{report.table(result)}\n\n{run_folder.path / PAGE}")
+    return exit_codes.of(result.valid)
 
 
-def _asked(system: str, faults: list[str], rounds: int, plan: Plan) -> FailoverPlan:
-    """What the command line asks for.  Raises UsageError."""
+def _new_plan(system: str, faults: list[str], rounds: int, plan: Plan) -> FailoverPlan:
+    """The plan that the command line describes.  Raises UsageError."""
     from onethrone.harness.experiments.failover.measurement import FailoverPlan, MeasuredSystem
 
-    targets = []
+    measured = []
     by_name = {str(ensemble): ensemble for ensemble in system_option.ensembles(system)}
     for number, (name, ensemble) in enumerate(by_name.items(), 1):
-        made = _plan(plan, ensemble)
-        of_runs = f"{number}-{system_of(made).profile().name}"  # `made.system` may be a path
-        targets.append(MeasuredSystem(name, made.replace(name=of_runs)))
-    began = datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC")
-    return FailoverPlan(tuple(targets), tuple(dict.fromkeys(word.strip() for word in faults)), rounds, began)
+        run_plan = _plan(plan, ensemble)
+        of_runs = f"{number}-{system_of(run_plan).profile().name}"  # `run_plan.system` may be a path
+        measured.append(MeasuredSystem(name, run_plan.replace(name=of_runs)))
+    started = datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC")
+    return FailoverPlan(tuple(measured), tuple(dict.fromkeys(fault.strip() for fault in faults)), rounds, started)
 
 
 def _plan(plan: Plan, ensemble: EnsembleSpec) -> Plan:
@@ -186,10 +188,10 @@ def _plan(plan: Plan, ensemble: EnsembleSpec) -> Plan:
 
 
 def _latest(folder: Path | None, results: Path) -> Path:
-    """The folder of the measurement to go on with: the one that is named, or the one that was begun last."""
+    """The folder of the measurement to resume: the named one, or the latest."""
     from onethrone.harness.experiments.failover.metrics import FILE
 
-    place = folder or results / NAME / "latest"
-    if not (place / FILE).is_file():
-        raise UsageError(f"{place}: there is no measurement to go on with: it has no {FILE}")
-    return place.resolve()
+    path = folder or results / NAME / "latest"
+    if not (path / FILE).is_file():
+        raise UsageError(f"{path}: there is no measurement to resume: it has no {FILE}")
+    return path.resolve()

@@ -76,35 +76,35 @@ def preflight(
       onethrone preflight --plan cluster.toml
 
     The result says which promises held, and how long the cluster had no leader.  The faults: kill, pause and cut off
-    the leader; cut off a follower; stop a follower from hearing the leader; kill all servers at once.  It takes a few
+    the leader; cut off a follower; drop the leader's packets to one follower; kill all servers at once.  It takes a few
     minutes.
     """
     from onethrone.harness.common.progress import Progress
-    from onethrone.harness.experiments import preflight as flights
+    from onethrone.harness.experiments import preflight as experiment
 
-    plan, said = source_plan(plan_path, None, hosts, trust_from_options(trusted, hosts, ssh_config, system))
-    reached = msgspec.structs.replace(
+    plan, notes = source_plan(plan_path, None, hosts, trust_from_options(trusted, hosts, ssh_config, system))
+    hosts_plan = msgspec.structs.replace(
         plan.hosts, ssh_config=str(ssh_config or plan.hosts.ssh_config), ssh=ssh or plan.hosts.ssh
     )
-    plan = plan.replace(hosts=reached).limited(max_down, never)
+    plan = plan.replace(hosts=hosts_plan).limited(max_down, never)
     plan = with_settings(system_option.apply(plan, system) if system else plan, changes)
     checks.check(plan, plan_path or "")
     plan = checks.check(plan.replace(name=system_of(plan).profile().name), plan_path or "")
     plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
     cold = host_spec(plan.hosts).provisioned if cold_start is None else cold_start
-    prepared = flights.prepare(plan, cold_start=cold)
+    prepared = experiment.prepare(plan, cold_start=cold)
 
     progress = Progress(quiet=quiet)
-    for line in said:
+    for line in notes:
         progress.log(line)
-    made = folders.create(results.resolve(), NAME)
-    with made.in_progress(has_verdict=False):
-        found, outcome = flights.run_preflight(prepared, made.path, progress)
-    folders.RunFolder(outcome.folder.path, made.results).link_as_latest()
+    run_folder = folders.create(results.resolve(), NAME)
+    with run_folder.in_progress(has_verdict=False):
+        result, outcome = experiment.run_preflight(prepared, run_folder.path, progress)
+    folders.RunFolder(outcome.folder.path, run_folder.results).link_as_latest()
     if as_json:
-        click.echo(json.dumps(msgspec.to_builtins(found) | {"folder": str(made.path)}))
+        click.echo(json.dumps(msgspec.to_builtins(result) | {"folder": str(run_folder.path)}))
     else:
-        click.echo(f"{flights.table(found)}\n\n{outcome.folder.report}")
+        click.echo(f"{experiment.table(result)}\n\n{outcome.folder.report}")
     if outcome.repair:
         click.echo(outcome.repair, err=as_json)
-    return exit_codes.of(found.valid, failed=bool(outcome.failure or outcome.repair))
+    return exit_codes.of(result.valid, failed=bool(outcome.failure or outcome.repair))

@@ -45,14 +45,14 @@ def serve(results: Path, host: str, port: int) -> None:
                 f"--port {port}: something else listens at {host}:{port}",
                 remedy="Choose another port, or --port 0 for any that is free.",
             ) from None
-        raise UsageError(f"--host {host} --port {port}: cannot be listened at: {error.strerror}") from None
+        raise UsageError(f"--host {host} --port {port}: cannot listen there: {error.strerror}") from None
     except UnicodeError:  # no name of DNS: a label of it is empty, or longer than 63 characters
         raise UsageError("it is not the name of a host", where=f"--host {host}", remedy="Give an address.") from None
     try:
         with signals.handled((signal.SIGTERM, signal.SIGHUP), signals.interrupt):
-            click.echo(f"{server.tree.root} is at {server.url}", err=True)
-            server.serve_forever(poll_interval=0.2)
+            click.echo(f"{server.site.tree.root} is at {server.url}", err=True)
+            server.run()
     except KeyboardInterrupt:
         click.echo("", err=True)
     finally:
-        server.server_close()
+        server.close()

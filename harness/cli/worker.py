@@ -1,10 +1,10 @@
-"""What a child of the controller does: `python -m onethrone.harness.cli.worker PARENT WHAT ...`.
+"""What a child of the controller does: `python -m onethrone.harness.cli.worker PARENT TASK ...`.
 
-    simulate CAMPAIGN ID      the runs of a batch, each written down when it is done
-    keep FOLDER               one of them again, into a folder
-    judge CAMPAIGN ID HOW     a run on hosts: what is there of it is judged, and made small if it passed
+    simulate CAMPAIGN ID      the runs of a batch, each recorded when it finishes
+    save FOLDER               one of them again, into a folder
+    judge CAMPAIGN ID HOW     a run on hosts: judge it, and compact it if it passed
     notify CAMPAIGN EVENT     the webhook
-    report CAMPAIGN           the morning report
+    report CAMPAIGN           the report
     command ...               `onethrone ...`
 
 A child ends when its parent does: the kernel sends it SIGTERM then, which a run on hosts takes as Ctrl-C.
@@ -24,34 +24,34 @@ from onethrone.harness.simulator import compiled
 _PR_SET_PDEATHSIG = 1
 
 
-def main(words: list[str]) -> int:
-    parent, what, *rest = words
+def main(argv: list[str]) -> int:
+    parent, task, *arguments = argv
     _end_with(int(parent))
-    if what == "command":
+    if task == "command":
         from onethrone.harness.cli.commands import main as onethrone
 
-        onethrone(rest)
+        onethrone(arguments)
     os.nice(10)  # beside runs on hosts, whose servers keep time
-    campaign = Path(rest[0])
-    if what == "simulate":
+    campaign = Path(arguments[0])
+    if task == "simulate":
         compiled.use()
         from onethrone.harness.campaign.batch import simulate
 
         compiled.collect_seldom()
-        simulate(campaign, campaign / "runs" / rest[1])
-    elif what == "keep":
+        simulate(campaign, campaign / "runs" / arguments[1])
+    elif task == "save":
         from onethrone.harness.campaign.batch import save_run
 
-        save_run(Path(rest[0]))
-    elif what == "judge":
+        save_run(Path(arguments[0]))
+    elif task == "judge":
         from onethrone.harness.campaign.host_run import judge
 
-        judge(campaign, campaign / "runs" / rest[1], rest[2], " ".join(rest[3:]))
-    elif what == "notify":
+        judge(campaign, campaign / "runs" / arguments[1], arguments[2], " ".join(arguments[3:]))
+    elif task == "notify":
         from onethrone.harness.campaign.webhook import send
 
-        return send(campaign, rest[1])
-    elif what == "report":
+        return send(campaign, arguments[1])
+    elif task == "report":
         from onethrone.harness.campaign.report import write
 
         write(campaign)

@@ -40,7 +40,7 @@ from onethrone.nemesis.schedule import Schedule
 FILE = "preflight.json"
 COLD_START, LEADER_CUT = "cold_start", "leader"
 
-CALM_S, REST_S = 3.0, 2.0
+WARM_UP_S, REST_S = 3.0, 2.0
 """Seconds before the first fault, and at least between two."""
 COLD_S = 1.0
 """How long all servers are down."""
@@ -62,7 +62,7 @@ Held = Literal["yes", "no", "unknown", "not tested", "not promised"]
 
 
 class PromiseHeld(msgspec.Struct, frozen=True):
-    """What became of one promise."""
+    """The result of one promise."""
 
     promise: str
     held: Held
@@ -94,7 +94,7 @@ class Preflight(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PreparedRun(NamedTuple):
-    """What is to be done."""
+    """The plan and the schedule of a preflight."""
 
     plan: Plan
     system: str
@@ -110,18 +110,18 @@ def prepare(plan: Plan, *, cold_start: bool) -> PreparedRun:
     Servers that run already are looked for on their hosts: the schedule depends on their time-outs.
     """
     system, ensemble = locate_system(plan, f"{plan.hosts.directory}/{RUN}")
-    profile, names, wanted = system.profile(), host_names(plan), plan.nemesis.kinds
+    profile, names, kinds = system.profile(), host_names(plan), plan.nemesis.kinds
     run = run_op_value(plan, system, ensemble)
     left_out = {} if cold_start else {COLD_START: "not asked for: --cold-start"}
     for name, (_, fault) in FAULTS.items():
-        reasons = [why for host in names if (why := system.unsupported_faults(host).get(fault.kind))]
-        if reasons or (wanted and fault.kind not in wanted):
+        reasons = [reason for host in names if (reason := system.unsupported_faults(host).get(fault.kind))]
+        if reasons or (kinds and fault.kind not in kinds):
             left_out[name] = reasons[0] if reasons else "not among the plan's kinds"
     faults = [fault for name, (_, fault) in FAULTS.items() if name not in left_out]
     schedule = _schedule(faults, len(names), 2 * profile.detect_s + 1, generator.recovery_phase_s(run))
     schedule, refused = within(schedule, limits_of(plan), names)
     if not schedule.faults:
-        reasons = [f"{FAULTS[name][0]}: {why}" for name, why in (left_out | refused).items()]
+        reasons = [f"{FAULTS[name][0]}: {reason}" for name, reason in (left_out | refused).items()]
         raise UsageError("\n".join(["none of the faults is possible here", *reasons]))
     settle_s = run["bounds"]["convergence_s"] + plan.time.start_s  # servers that were killed have to start first
     nemesis = msgspec.structs.replace(plan.nemesis, kinds=(), triggers=0.0, settle_s=settle_s)
@@ -132,31 +132,31 @@ def prepare(plan: Plan, *, cold_start: bool) -> PreparedRun:
 def _schedule(faults: Iterable[Fault], servers: int, for_s: float, past_bounds_s: float) -> Schedule:
     """Each fault lasts `for_s`; the leader's cut and the last phase last `past_bounds_s`."""
     lengths_s = {COLD_START: COLD_S, LEADER_CUT: max(for_s, past_bounds_s)}
-    timed, at_s = [], CALM_S
+    timed, at_s = [], WARM_UP_S
     for fault in faults:
         lasts_s = lengths_s.get(fault.id, for_s)
         timed.append(msgspec.structs.replace(fault, at_s=round(at_s + REST_S, 3), for_s=round(lasts_s, 3)))
         at_s += REST_S + lasts_s
     ends_s = round(at_s + REST_S, 3)
-    everyone_at_s = ends_s + for_s  # no server stays broken in act one, so act two shows all that it would
-    return Schedule(0, servers, everyone_at_s + past_bounds_s, CALM_S, ends_s, everyone_at_s, tuple(timed))
+    everyone_at_s = ends_s + for_s  # no server stays broken during majority recovery, so full recovery shows everything
+    return Schedule(0, servers, everyone_at_s + past_bounds_s, WARM_UP_S, ends_s, everyone_at_s, tuple(timed))
 
 
 def run_preflight(prepared: PreparedRun, folder: Path, progress: Progress) -> tuple[Preflight, RunOutcome]:
-    """Carry it out, and keep everything in this folder.  Raises what `execute` does."""
+    """Run the preflight, and save everything in this folder."""
     file = folder / "schedule.json"
     prepared.schedule.save(file)
     nemesis = msgspec.structs.replace(prepared.plan.nemesis, schedule=str(file))
     outcome = execute(prepared.plan.replace(nemesis=nemesis), folder / "runs", progress)
-    rounds = [each for found in read_rounds(outcome.folder.path).by_fault.values() for each in found]
-    found = answer(prepared, outcome.verdict, rounds, str(outcome.folder.path))
-    files.write_atomically(folder / FILE, msgspec.json.format(msgspec.json.encode(found), indent=1) + b"\n")
-    return found, outcome
+    rounds = [round_ for of_fault in read_rounds(outcome.folder.path).by_fault.values() for round_ in of_fault]
+    preflight = answer(prepared, outcome.verdict, rounds, str(outcome.folder.path))
+    files.write_atomically(folder / FILE, msgspec.json.format(msgspec.json.encode(preflight), indent=1) + b"\n")
+    return preflight, outcome
 
 
 def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run: str = "") -> Preflight:
-    """What the run shows."""
-    by_fault = {each.fault: each for each in rounds}
+    """The result of the preflight, from its run."""
+    by_fault = {round_.fault: round_ for round_ in rounds}
     costs = [_cost(name, by_fault.get(name), prepared.left_out.get(name, "")) for name in FAULTS]
     doubtful = [cost for cost in costs if cost.outcome not in ("led", "left out")]
     valid: Valid = "unknown" if verdict.valid is True and doubtful else verdict.valid
@@ -169,8 +169,8 @@ def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run
     elif valid is False:
         summary = f"No: {join_names(verdict.broken)} did not hold"
     else:
-        what = [f"{FAULTS[cost.fault][0]}: {_said(cost)}" for cost in doubtful]
-        summary = f"Unknown: {[*verdict.reasons, *what][0]}"
+        remarks = [f"{FAULTS[cost.fault][0]}: {_remark(cost)}" for cost in doubtful]
+        summary = f"Unknown: {[*verdict.reasons, *remarks][0]}"
     return Preflight(
         valid=valid,
         summary=summary,
@@ -193,35 +193,36 @@ def _held(result: Result) -> PromiseHeld:
     return PromiseHeld(result.name, held[result.valid], PROMISES[result.name] if result.valid is True else first)
 
 
-def _cost(name: str, found: Round | None, left_out: str) -> FaultCost:
+def _cost(name: str, round_: Round | None, left_out: str) -> FaultCost:
     if left_out:
         return FaultCost(name, "left out", why=left_out)
-    if found is None:
+    if round_ is None:
         return FaultCost(name, "unknown", why="the run ended before it")
-    if name == COLD_START and found.without_leader_ms is not None and found.outcome == "no leader":
+    if name == COLD_START and round_.without_leader_ms is not None and round_.outcome == "no leader":
         # A leader came.  The bound is for servers that run, and these had to start first.
-        return FaultCost(name, "led", found.without_leader_ms, found.without_writes_ms)
-    return FaultCost(name, found.outcome, found.without_leader_ms, found.without_writes_ms)
+        return FaultCost(name, "led", round_.without_leader_ms, round_.without_writes_ms)
+    return FaultCost(name, round_.outcome, round_.without_leader_ms, round_.without_writes_ms)
 
 
-# ---- in words --------------------------------------------------------------------------------------------------------
+# ---- the table -------------------------------------------------------------------------------------------------------
 
 
-def table(found: Preflight) -> str:
+def table(preflight: Preflight) -> str:
     """The answer for the terminal."""
-    promises = [(promise.promise, promise.held, promise.why) for promise in found.promises]
+    promises = [(promise.promise, promise.held, promise.why) for promise in preflight.promises]
     faults = [
         (
             FAULTS[cost.fault][0],
             report.duration(cost.without_leader_ms),
             report.duration(cost.without_writes_ms),
-            _said(cost),
+            _remark(cost),
         )
-        for cost in found.faults
+        for cost in preflight.faults
     ]
+    headline = f"{preflight.summary}.  {preflight.system}, {preflight.hosts} servers.  {preflight.longest.sentence}"
     return "\n".join(
         [
-            f"{found.summary}.  {found.system}, {found.hosts} servers.  {found.longest.sentence}".rstrip(),
+            headline.rstrip(),
             "",
             *_aligned([("promise", "held", ""), *promises]),
             "",
@@ -230,16 +231,16 @@ def table(found: Preflight) -> str:
     )
 
 
-def _said(cost: FaultCost) -> str:
-    """What is special about a fault; empty: nothing."""
-    said = {
+def _remark(cost: FaultCost) -> str:
+    """A remark on a fault; empty if nothing is special."""
+    remarks = {
         "led": "",
         "no leader": "no leader in time",
         "not verified": "no host confirmed the fault",
-        "starved": "a host did not get the processor",
+        "starved": "a host was short of CPU time",
         "unknown": "the next fault came too early, or reports are missing",
     }
-    return cost.why or said.get(cost.outcome, cost.outcome)
+    return cost.why or remarks.get(cost.outcome, cost.outcome)
 
 
 def _aligned(rows: list[tuple[str, ...]]) -> list[str]:

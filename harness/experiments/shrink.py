@@ -1,15 +1,15 @@
-"""Shrinking on hosts: the smallest schedule that still breaks a promise of a system that the simulator does not have.
+"""Shrinking on hosts: the smallest schedule that still breaks a promise, for systems that the simulator does not have.
 
-The search is that of the simulator (`harness.shrink.search`), but real runs answer its questions.  These take minutes,
-and a run on hosts does not fail each time.  So:
+The search is the simulator's (`harness.shrink.search`), but each trial is a real run. That takes minutes, and does not
+fail every time. So:
 
-1.  A case fails if `failures` of `tries` runs break the promise.  An unknown verdict is not a failure.
-2.  Faults are left out or simplified.  Times are not made shorter one by one, which would take hundreds of runs.
-3.  What a run showed is kept in `tried.jsonl` at once.  A search that goes on in the same folder asks nothing twice.
+1.  A case fails if `failures` of `tries` runs break the promise. An unknown verdict is not a failure.
+2.  Faults are removed or simplified. Times are not shortened one by one, which would take hundreds of runs.
+3.  Each trial is saved in `tried.jsonl` at once. A search that resumes in the same folder repeats none.
 
     schedule.json   plan.toml    the smallest case: `onethrone run --schedule FOLDER` runs it again
-    tried.jsonl     runs/        what was tried
-    failing                      the run that the smallest case was last seen to fail in
+    tried.jsonl     runs/        the trials
+    failing                      a link to a failing run of the smallest case
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ PLAN, SCHEDULE, TRYING = "plan.toml", "schedule.json", "trying.json"
 TRIED, RUNS, FAILING = "tried.jsonl", "runs", "failing"
 
 
-class Tried(msgspec.Struct, frozen=True):
-    """A run that was made for the search."""
+class Trial(msgspec.Struct, frozen=True):
+    """One run of the search."""
 
     schedule: str
     promise: str
@@ -53,7 +53,7 @@ class Tried(msgspec.Struct, frozen=True):
 
 
 class ShrunkOnHosts(msgspec.Struct, frozen=True):
-    """What is left of a run."""
+    """The result of the search."""
 
     folder: Path
     promise: str
@@ -61,10 +61,10 @@ class ShrunkOnHosts(msgspec.Struct, frozen=True):
     faults: int
     faults_before: int
     runs: int
-    """Made on hosts, in all; those of earlier searches in the same folder count, too."""
+    """Number of trials, including those of earlier searches in the same folder."""
     took_s: float
     whole: bool
-    """Nothing smaller was found: neither the budget nor an interruption ended it."""
+    """The search finished: neither the budget nor an interruption ended it."""
     interrupted: bool
 
 
@@ -81,15 +81,15 @@ class HostTrials:
         failures: int,
         budget_s: float,
         runs_max: int,
-        say: Callable[[str], None],
+        log: Callable[[str], None],
     ) -> None:
         """Raises UsageError for a folder that holds something else."""
-        self._plan, self._promise, self._folder, self._say = plan, promise, folder, say
-        self._tries, self._failures, self._until = tries, failures, time.monotonic() + budget_s
-        self.tried = _load(folder)
-        self._tried_max = len(self.tried) + runs_max
+        self._plan, self._promise, self._folder, self._log = plan, promise, folder, log
+        self._tries, self._failures, self._deadline = tries, failures, time.monotonic() + budget_s
+        self.trials = _load(folder)
+        self._trials_max = len(self.trials) + runs_max
         self._program = _program(plan)
-        if any(one.program not in ("", self._program) for one in self.tried):
+        if any(trial.program not in ("", self._program) for trial in self.trials):
             raise UsageError(
                 "its runs tested another system, or other settings", where=str(folder), remedy="Choose another folder."
             )
@@ -104,17 +104,17 @@ class HostTrials:
         if over_limits(self._plan, case.schedule):
             return ()  # a simpler fault may hit more servers
         schedule = case.schedule.to_json()
-        known = [one for one in self.tried if (one.schedule, one.promise) == (schedule, self._promise)]
-        while (missing := self._failures - sum(one.outcome == "broken" for one in known)) > 0:
-            if len(known) + missing > self._tries:
+        results = [trial for trial in self.trials if (trial.schedule, trial.promise) == (schedule, self._promise)]
+        while (missing := self._failures - sum(trial.outcome == "broken" for trial in results)) > 0:
+            if len(results) + missing > self._tries:
                 return ()
-            known.append(self._run(case.schedule))
-        failing = next(one for one in known if one.outcome == "broken")
-        self._keep(case.schedule, failing)
+            results.append(self._run(case.schedule))
+        failing = next(trial for trial in results if trial.outcome == "broken")
+        self._save(case.schedule, failing)
         return (0,)
 
-    def _run(self, schedule: Schedule) -> Tried:
-        if time.monotonic() > self._until or len(self.tried) >= self._tried_max:
+    def _run(self, schedule: Schedule) -> Trial:
+        if time.monotonic() > self._deadline or len(self.trials) >= self._trials_max:
             raise BudgetSpent
         trying = self._folder / TRYING
         files.write_atomically(trying, schedule.to_json().encode())
@@ -124,21 +124,23 @@ class HostTrials:
             raise HarnessError(outcome.repair)
         if outcome.interrupted:
             raise KeyboardInterrupt(outcome.failure)
-        found = Tried(
+        trial = Trial(
             schedule.to_json(),
             self._promise,
             outcome_of(outcome.verdict, self._promise),
             str(outcome.folder.path.relative_to(self._folder)),
             self._program,
         )
-        self.tried.append(found)
-        files.write_atomically(self._folder / TRIED, b"".join(msgspec.json.encode(one) + b"\n" for one in self.tried))
-        words = {"broken": f"{self._promise} is broken", "held": f"{self._promise} holds", "unknown": "unknown"}
-        self._say(f"run {len(self.tried)}, {plural(len(schedule.faults), 'fault')}: {words[found.outcome]}")
-        return found
+        self.trials.append(trial)
+        files.write_atomically(
+            self._folder / TRIED, b"".join(msgspec.json.encode(trial) + b"\n" for trial in self.trials)
+        )
+        messages = {"broken": f"{self._promise} is broken", "held": f"{self._promise} holds", "unknown": "unknown"}
+        self._log(f"run {len(self.trials)}, {plural(len(schedule.faults), 'fault')}: {messages[trial.outcome]}")
+        return trial
 
-    def _keep(self, schedule: Schedule, failing: Tried) -> None:
-        """The smallest case so far."""
+    def _save(self, schedule: Schedule, failing: Trial) -> None:
+        """Save the smallest case so far."""
         files.write_atomically(self._folder / SCHEDULE, schedule.to_json().encode())
         save(_with_schedule(self._plan, SCHEDULE), self._folder / PLAN)
         link = self._folder / FAILING
@@ -158,13 +160,13 @@ def shrink_on_hosts(
     runs_max: int,
     say: Callable[[str], None],
 ) -> ShrunkOnHosts:
-    """The smallest schedule that breaks the promise on the plan's hosts, kept in `out` with all runs.
+    """The smallest schedule that breaks the promise on the plan's hosts, saved in `out` with all runs.
 
     Interrupted (KeyboardInterrupt), it keeps the best so far.  Raises UsageError, NotReproduced and HarnessError.
     """
-    began = time.monotonic()
+    started = time.monotonic()
     fails = HostTrials(
-        plan, promise, out, tries=tries, failures=failures, budget_s=budget_s, runs_max=runs_max, say=say
+        plan, promise, out, tries=tries, failures=failures, budget_s=budget_s, runs_max=runs_max, log=say
     )
     case = Case(schedule, (0,), SimulationParameters())
     try:
@@ -174,7 +176,7 @@ def shrink_on_hosts(
     finally:
         (out / TRYING).unlink(missing_ok=True)
     if not reproduced:
-        faults, runs = plural(len(schedule.faults), "fault"), plural(len(fails.tried), "run")
+        faults, runs = plural(len(schedule.faults), "fault"), plural(len(fails.trials), "run")
         often = "again" if failures == 1 else f"{failures} times"
         raise NotReproduced(
             f"{faults} did not break {promise} {often} in {runs}",
@@ -184,7 +186,7 @@ def shrink_on_hosts(
     try:
         search.run()
     except KeyboardInterrupt:
-        say("interrupted: the best so far is kept")
+        say("interrupted: the smallest case so far is saved")
         search.interrupted = True
     (out / TRYING).unlink(missing_ok=True)
     return ShrunkOnHosts(
@@ -193,8 +195,8 @@ def shrink_on_hosts(
         system=plan.system,
         faults=len(search.best.faults),
         faults_before=len(schedule.faults),
-        runs=len(fails.tried),
-        took_s=round(time.monotonic() - began, 1),
+        runs=len(fails.trials),
+        took_s=round(time.monotonic() - started, 1),
         whole=search.complete,
         interrupted=search.interrupted,
     )
@@ -209,13 +211,13 @@ def _with_schedule(plan: Plan, schedule: str) -> Plan:
     return plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=schedule, kinds=()))
 
 
-def _load(folder: Path) -> list[Tried]:
+def _load(folder: Path) -> list[Trial]:
     file = folder / TRIED
     if not file.exists():
         if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-            raise UsageError(f"{folder}: there is something in it already", remedy="Choose another folder.")
+            raise UsageError(f"{folder}: it is not empty", remedy="Choose another folder.")
         return []
     try:
-        return [msgspec.json.decode(line, type=Tried) for line in files.read(file).splitlines()]
+        return [msgspec.json.decode(line, type=Trial) for line in files.read(file).splitlines()]
     except (OSError, *JSON_ERRORS) as error:
         raise UsageError(f"{file}: it is damaged, so choose another folder: {error}") from None

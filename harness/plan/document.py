@@ -21,7 +21,7 @@ from onethrone.harness.common.toml import Document, Problem, Table
 from onethrone.harness.systems import notation, registry
 
 SYSTEM, SETTINGS, ENSEMBLE = "system", "system_settings", "ensemble"
-TARGETS = "settings"
+TARGETS = "targets"
 """The array of tables in a campaign's plan, each of which names a system."""
 
 _ENSEMBLE_KEYS = ("observers", "groups", "weights", "bug")

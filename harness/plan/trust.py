@@ -51,7 +51,7 @@ _DATA = {
     "hosts.names": _HOST,
     "hosts.directory": re.escape(STATE_DIRECTORY),
     "*_s": r"[\d. smhd]+",
-    **dict.fromkeys(("name", "length", "mixes", "mixes.*", "on", "expect", "notify.on", "canary.bug"), _ANY),
+    **dict.fromkeys(("name", "length", "fault_sets", "fault_sets.*", "on", "expect", "notify.on", "canary.bug"), _ANY),
     **dict.fromkeys(("hosts.ssh", "hosts.network", "hosts.addresses.*", "hosts.never", "simulator.search"), _ANY),
     **dict.fromkeys(("ensemble.observers", "ensemble.groups", "ensemble.bug"), _ANY),
     **dict.fromkeys(("nemesis.kinds", "nemesis.schedule", "nemesis.never"), _ANY),

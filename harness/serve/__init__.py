@@ -1,20 +1,21 @@
 """The results in a browser: `onethrone serve`.
 
     /               the runs and campaigns, to sort, filter and search
-    /r/<path>       what lies at that path below the results: a folder's page, or a file
-    /live/<path>    a run that is going on; /live/ leads to the one that `results/current` names
-    /static/<name>  styles, scripts
+    /campaigns      how each campaign's results changed over time
+    /r/<path>       a folder's page or a file, at that path below the results
+    /live/<path>    a run in progress; /live/ redirects to the one that `results/current` names
+    /static/<name>  styles and scripts
 
-The model.  `tree` is the only way to the disk: it gives out what lies below the results folder, and nothing else.
-`catalogue` knows every run and campaign, and reads again only what has changed.  `watching` follows the histories of
-runs that somebody looks at.  `pages` makes HTML of it, and `server` answers requests within bounds.
+`tree` is the only way to the disk, and opens nothing outside the results folder. `catalog` lists runs and campaigns,
+`trends` compares campaigns, and `live` tails the histories of runs that somebody watches. `pages` renders the HTML,
+`app` is the Flask application, and `server` runs it on waitress.
 
 The rules:
 
-1.  Everything in the results folder may have come from a host that means ill.  Text is escaped, files are plain text or
-    downloads; only a report, in a run's or campaign's own folder, is HTML, in a sandbox without an origin.
-2.  It only reads: GET and HEAD, nothing in the results is ever changed.
-3.  It answers only to names that can be this machine's: a page from elsewhere that renames itself to 127.0.0.1 (DNS
-    rebinding) is refused by its Host header.
-4.  Connections, threads, a request's size and its time are bounded; a slow client costs one thread, for seconds.
+1.  Anything in the results folder may come from a hostile host. Text is escaped, and files are plain text or downloads.
+    Only a report in a run's or campaign's own folder is HTML, in a sandbox without an origin.
+2.  The server is read-only: it accepts GET and HEAD, and never changes the results.
+3.  It answers only to this machine's names. So a web page whose name is made to resolve to 127.0.0.1 (DNS rebinding)
+    is refused by its Host header.
+4.  Connections, threads, and the size and duration of a request are limited.
 """

@@ -1,11 +1,11 @@
 """Every run and campaign of a results folder, as rows of a table.
 
-The model.  A folder that holds a history or `results.json` is a run.  One that holds a file of `_SERIES` instead is a
-series of runs: a campaign, a failover measurement, a bisection or a preflight.  Any folder but a run is searched for
-more.  A row is made from `results.json` (or the file of the series) and the history's first line, and kept until one of
-these files changes.  Looking again at thousands of finished runs costs two `stat` calls each, and reads no history.
+A folder with a history or `results.json` is a run. One with a file of `_SERIES` instead is a series of runs: a
+campaign, a failover measurement, a bisection or a preflight. Every folder except a run's is searched for more. A row is
+built from `results.json` (or the file of the series) and the history's first line, and is cached until one of these
+files changes. So a rescan costs two `stat` calls per finished run, and reads no history.
 
-A run without `results.json` is "going on" while its history grows, and otherwise has no verdict: it was cut off.
+A run without `results.json` is "running" while its history grows. After that it has no verdict.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.harness.common.toml import DOTS_MAX
 from onethrone.harness.experiments.bisect.bisection import Bisection
-from onethrone.harness.experiments.failover.metrics import Failover
+from onethrone.harness.experiments.failover.metrics import decode as decode_failover
 from onethrone.harness.experiments.failover.report import headline
 from onethrone.harness.serve.tree import NotFound, Tree
 
 DEPTH_MAX = 6
 ROWS_MAX = 20_000
-"""More folders are not looked at; the page says so."""
+"""Maximum number of rows.  The page says if there are more folders."""
 
 RESCAN_S = 1.0
-"""Requests that come closer together get the same rows."""
+"""Minimum seconds between two scans of the results folder."""
 
 QUIET_S = 60.0
 """Seconds without growth after which a history counts as idle: servers and clients report every second."""
@@ -58,21 +58,21 @@ _SERIES = {
 }
 """The kind of series by the file that marks its folder."""
 
-WORDS: dict[object, str] = {True: "valid", False: "invalid", "unknown": "unknown"}
+VERDICTS: dict[object, str] = {True: "valid", False: "invalid", "unknown": "unknown"}
 
 
 @dataclass(frozen=True)
 class CatalogRow:
-    """What the table says of one run or campaign.  What is None (or "") is not known."""
+    """One run or campaign in the table.  None and "" stand for unknown values."""
 
     path: str
     """As in a URL, below /r/."""
-    place: str
-    """The same for people."""
+    location: str
+    """The same path, not URL-encoded."""
     kind: str
     """ "run", "simulated", or a kind of series: "campaign", "failover", "bisect", "preflight"."""
     verdict: str
-    """ "valid", "invalid", "unknown", "going on", or "none"."""
+    """ "valid", "invalid", "unknown", "running", or "none"."""
     when: float
     """Seconds since 1970."""
     name: str = ""
@@ -88,12 +88,12 @@ class CatalogRow:
     """The message of the first violation."""
     first_s: float | None = None
     report: bool = False
-    haystack: str = field(default="", repr=False)
+    search_text: str = field(default="", repr=False)
 
     @property
     def judged(self) -> bool:
         """It has a verdict, or it is a series (whose runs are judged)."""
-        return self.kind not in _RUNS or self.verdict not in ("going on", "none")
+        return self.kind not in _RUNS or self.verdict not in ("running", "none")
 
     @property
     def date(self) -> str:
@@ -142,8 +142,8 @@ _first_op = msgspec.json.Decoder(_FirstOp)
 
 
 @dataclass(frozen=True)
-class _KnownFolder:
-    """What a folder was, when its files had these times."""
+class _CachedFolder:
+    """A folder's row, valid as long as its files have the timestamps in `key`."""
 
     key: tuple[int, ...]
     settled: bool
@@ -153,57 +153,57 @@ class _KnownFolder:
 
 
 class Catalog:
-    """The rows of a results folder; `rows` may be asked from any thread."""
+    """The rows of a results folder.  Thread-safe."""
 
     def __init__(self, tree: Tree) -> None:
         self._tree = tree
         self._lock = threading.Lock()
-        self._known: dict[str, _KnownFolder] = {}
+        self._cache: dict[str, _CachedFolder] = {}
         self._rows: list[CatalogRow] = []
-        self._looked_at = float("-inf")
+        self._scanned_at = float("-inf")
         self.more = False
         """There are more folders than ROWS_MAX."""
         self.read = 0
-        """How many folders were read, not recognised; for tests and the curious."""
+        """Number of folders that were read because they were not in the cache."""
 
     def rows(self) -> list[CatalogRow]:
         """All of them, in no order."""
         with self._lock:
-            if time.monotonic() - self._looked_at >= RESCAN_S:
-                self._look()
-                self._looked_at = time.monotonic()
+            if time.monotonic() - self._scanned_at >= RESCAN_S:
+                self._scan()
+                self._scanned_at = time.monotonic()
             return self._rows
 
     def row(self, folder: Path) -> CatalogRow | None:
         """The row of this very folder (a real path); None when it is no run and no campaign."""
-        path = self._tree.below(folder)
+        path = self._tree.url_path(folder)
         return next((row for row in self.rows() if row.path == path), None)
 
-    def going_on(self) -> list[CatalogRow]:
-        """The runs that go on; first the one that `results/current` names, if it is a run's folder, then the newest."""
+    def running(self) -> list[CatalogRow]:
+        """The runs in progress: first the one that `results/current` names, then the newest."""
         try:
-            current = self._tree.below(self._tree.real(self._tree.root / "current"))
+            current = self._tree.url_path(self._tree.real(self._tree.root / "current"))
         except NotFound:
             current = ""
-        rows = [row for row in self.rows() if row.verdict == "going on" or (row.path == current and not row.judged)]
+        rows = [row for row in self.rows() if row.verdict == "running" or (row.path == current and not row.judged)]
         return sorted(rows, key=lambda row: (row.path != current, -row.when, row.path))
 
-    def _look(self) -> None:
-        seen: dict[str, _KnownFolder] = {}
+    def _scan(self) -> None:
+        seen: dict[str, _CachedFolder] = {}
         self.more = False
         now = time.time()
-        for path, about, names in self._walk(str(self._tree.root), 0, now):
+        for path, status, names in self._walk(str(self._tree.root), 0, now):
             if len(seen) >= ROWS_MAX:
                 self.more = True
                 break
-            known = self._known.get(path)
-            key = _key(path, about, names)
-            if known is None or known.key != key or not known.settled:
+            cached = self._cache.get(path)
+            key = _key(path, status, names)
+            if cached is None or cached.key != key or not cached.settled:
                 self.read += 1
-                known = _KnownFolder(key, _settled(about, now), names, _row(Path(path), names, self._tree))
-            seen[path] = known
-        self._known = seen
-        self._rows = [_going_on(known, path, now) for path, known in seen.items()]
+                cached = _CachedFolder(key, _settled(status, now), names, _row(Path(path), names, self._tree))
+            seen[path] = cached
+        self._cache = seen
+        self._rows = [_mark_running(cached, path, now) for path, cached in seen.items()]
 
     def _walk(self, folder: str, depth: int, now: float) -> Iterator[tuple[str, os.stat_result, frozenset[str]]]:
         """The folders of runs and campaigns below: path, what `stat` says, and the names in it."""
@@ -213,28 +213,28 @@ class Catalog:
             return
         for entry in entries:
             try:
-                about = entry.stat(follow_symlinks=False)
-                known = self._known.get(entry.path)
-                if known is not None and known.settled and known.key[0] == about.st_mtime_ns:
-                    names = known.names
+                status = entry.stat(follow_symlinks=False)
+                cached = self._cache.get(entry.path)
+                if cached is not None and cached.settled and cached.key[0] == status.st_mtime_ns:
+                    names = cached.names
                 else:
                     names = frozenset(os.listdir(entry.path))
             except OSError:
                 continue
             run = "results.json" in names or _has_history(names)
             if run or _series_file(names):
-                yield entry.path, about, names
+                yield entry.path, status, names
             if not run and depth < DEPTH_MAX:
                 yield from self._walk(entry.path, depth + 1, now)
 
 
-def _settled(about: os.stat_result, now: float) -> bool:
-    """What changed so lately may change again under the same time stamp."""
-    return abs(now * 1e9 - about.st_mtime_ns) > RACY_NS
+def _settled(status: os.stat_result, now: float) -> bool:
+    """Whether the last change is old enough: a recent one may be followed by another with the same timestamp."""
+    return abs(now * 1e9 - status.st_mtime_ns) > RACY_NS
 
 
 def _name(parts: tuple[str, ...]) -> str:
-    """The name of what lies there: `<name>/<time>`, or within a campaign `<its name>/<time>/runs/.../<name>/<time>`."""
+    """The name of a run at `<name>/<time>`, or in a campaign at `<campaign>/<time>/runs/.../<name>/<time>`."""
     name = parts[-2] if len(parts) > 1 else parts[-1]
     return f"{parts[0]} {name}" if "runs" in parts[2:] else name
 
@@ -249,21 +249,21 @@ def _series_file(names: frozenset[str]) -> str:
     return "" if _has_history(names) else next((name for name in _SERIES if name in names), "")
 
 
-def _key(path: str, about: os.stat_result, names: frozenset[str]) -> tuple[int, ...]:
-    """Changes when what a row is made of does: an entry of the folder, or the file that is written over in place."""
+def _key(path: str, status: os.stat_result, names: frozenset[str]) -> tuple[int, ...]:
+    """Changes when a row's sources do: an entry of the folder, or a file that is overwritten in place."""
     name = "results.json" if "results.json" in names else _series_file(names)
     if not name:
-        return (about.st_mtime_ns,)
+        return (status.st_mtime_ns,)
     try:
         file = os.stat(f"{path}/{name}", follow_symlinks=False)
     except OSError:
-        return (about.st_mtime_ns,)
-    return (about.st_mtime_ns, file.st_mtime_ns, file.st_size)
+        return (status.st_mtime_ns,)
+    return (status.st_mtime_ns, file.st_mtime_ns, file.st_size)
 
 
-def _going_on(known: _KnownFolder, path: str, now: float) -> CatalogRow:
-    row = known.row
-    if row.verdict != "none" or row.kind not in _RUNS or "results.json" in known.names:
+def _mark_running(cached: _CachedFolder, path: str, now: float) -> CatalogRow:
+    row = cached.row
+    if row.verdict != "none" or row.kind not in _RUNS or "results.json" in cached.names:
         return row
     try:
         quiet_s = now - os.stat(f"{path}/history.jsonl", follow_symlinks=False).st_mtime
@@ -271,36 +271,36 @@ def _going_on(known: _KnownFolder, path: str, now: float) -> CatalogRow:
         return row
     if quiet_s > QUIET_S:
         return row
-    return replace(row, verdict="going on", sentence="It is going on.", haystack=f"{row.haystack} going on")
+    return replace(row, verdict="running", sentence="The run is in progress.", search_text=f"{row.search_text} running")
 
 
 def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogRow:
-    about: dict[str, Any] = {
-        "path": tree.below(folder),
-        "place": "/".join(folder.relative_to(tree.root).parts),
+    fields: dict[str, Any] = {
+        "path": tree.url_path(folder),
+        "location": "/".join(folder.relative_to(tree.root).parts),
         "kind": "simulated" if "simulated.json" in names else "run",
         "name": _name(folder.relative_to(tree.root).parts),
-        "when": _began(folder),
+        "when": _started_at(folder),
         "verdict": "none",
         "report": "report.html" in names,
     }
     try:
         if file := _series_file(names):
-            about |= {"kind": _SERIES[file], "sentence": "It has no summary yet."}
-            about |= _of_series(_SERIES[file], _read(tree, folder / file)) if file.endswith(".json") else {}
+            fields |= {"kind": _SERIES[file], "sentence": "It has no summary yet."}
+            fields |= _of_series(_SERIES[file], _read(tree, folder / file)) if file.endswith(".json") else {}
         else:
-            about |= _of_run(tree, folder, names)
+            fields |= _of_run(tree, folder, names)
             if "results.json" in names:
-                about |= _of_results(_read(tree, folder / "results.json"))
+                fields |= _of_results(_read(tree, folder / "results.json"))
             else:
-                about["sentence"] = "It has no verdict: it ended before it was judged, or its controller died."
+                fields["sentence"] = "It has no verdict: it was interrupted before it was judged."
     except NotFound:
-        about["sentence"] = "Its results cannot be read: no regular file"
+        fields["sentence"] = "Its results cannot be read: no regular file"
     except (*JSON_ERRORS, OverflowError) as error:
-        about["sentence"] = f"Its results cannot be read: {describe_json_error(error)}"
-    words = (about.get(name) for name in ("place", "kind", "verdict", "name", "system", "bug", "sentence", "first"))
-    hay = " ".join(filter(None, words)) + (f" seed {about['seed']}" if about.get("seed") else "")
-    return CatalogRow(**about, haystack=hay.casefold())
+        fields["sentence"] = f"Its results cannot be read: {describe_json_error(error)}"
+    texts = (fields.get(name) for name in ("location", "kind", "verdict", "name", "system", "bug", "sentence", "first"))
+    search_text = " ".join(filter(None, texts)) + (f" seed {fields['seed']}" if fields.get("seed") else "")
+    return CatalogRow(**fields, search_text=search_text.casefold())
 
 
 def _read(tree: Tree, path: Path, bytes_max: int = FILE_MAX) -> bytes:
@@ -308,7 +308,7 @@ def _read(tree: Tree, path: Path, bytes_max: int = FILE_MAX) -> bytes:
         return file.read(bytes_max)
 
 
-def _began(folder: Path) -> float:
+def _started_at(folder: Path) -> float:
     """The UTC time that is the folder's name, or else when it last changed."""
     stamp = _STAMP.fullmatch(folder.name)
     try:
@@ -345,14 +345,14 @@ def _of_run(tree: Tree, folder: Path, names: frozenset[str]) -> dict[str, Any]:
 def _of_results(text: bytes) -> dict[str, Any]:
     results = _results.decode(text)
     broken = [result for result in results.results.values() if result.judged and result.valid is False]
-    found = [violation for result in broken for violation in result.violations]
-    first = min(found, key=lambda violation: violation.time, default=None)
+    violations = [violation for result in broken for violation in result.violations]
+    first = min(violations, key=lambda violation: violation.time, default=None)
     unique = results.results.get("unique-leader")
     verified = results.counts.get("faults_verified")
     numbers = verified.values() if isinstance(verified, dict) else ()
     named = {name: _text(results.run.get(name)) for name in ("system", "seed") if results.run.get(name) is not None}
     return named | {
-        "verdict": WORDS.get(results.valid, "unknown"),
+        "verdict": VERDICTS.get(results.valid, "unknown"),
         "sentence": results.summary,
         "length_s": _number(results.run.get("length_s")),
         "faults": sum(n for n in numbers if isinstance(n, int)) if verified is not None else None,
@@ -366,8 +366,8 @@ def _of_results(text: bytes) -> dict[str, Any]:
 def _of_series(kind: str, text: bytes) -> dict[str, Any]:
     """The verdict is the one that the command's exit code gives; a series that is not finished has none."""
     if kind == "failover":
-        measured = msgspec.json.decode(text, type=Failover)
-        verdict = "none" if measured.to_go and not measured.broken else WORDS[measured.valid]
+        measured = decode_failover(text)
+        verdict = "none" if measured.remaining and not measured.broken else VERDICTS[measured.valid]
         return {"verdict": verdict, "sentence": headline(measured), "system": _text(", ".join(measured.systems))}
     if kind == "bisect":
         bisection = msgspec.json.decode(text, type=Bisection)
@@ -377,7 +377,7 @@ def _of_series(kind: str, text: bytes) -> dict[str, Any]:
         return {"verdict": "valid" if answer.release else "unknown", "sentence": answer.sentence, "system": system}
     summary = _summary.decode(text)
     return {
-        "verdict": WORDS.get(summary.valid, "unknown"),
+        "verdict": VERDICTS.get(summary.valid, "unknown"),
         "sentence": summary.summary,
         "system": _text(summary.system),
     }
@@ -395,12 +395,12 @@ def _count(value: object) -> int | None:
     return value if isinstance(value, int) else None
 
 
-# ---- what somebody asks for ----------------------------------------------------------------------------------------
+# ---- queries -------------------------------------------------------------------------------------------------------
 
 SORTS: dict[str, Callable[[CatalogRow], Any]] = {
-    "verdict": lambda row: ("invalid", "going on", "none", "unknown", "valid").index(row.verdict),
+    "verdict": lambda row: ("invalid", "running", "none", "unknown", "valid").index(row.verdict),
     "when": lambda row: row.when,
-    "name": lambda row: row.place,
+    "name": lambda row: row.location,
     "system": lambda row: row.system or None,
     "bug": lambda row: row.bug or None,
     "seed": lambda row: (len(row.seed), row.seed) if row.seed else None,
@@ -409,13 +409,13 @@ SORTS: dict[str, Callable[[CatalogRow], Any]] = {
     "epochs": lambda row: row.epochs,
     "first": lambda row: row.first_s,
 }
-FALLING = frozenset({"when", "lasted", "faults", "epochs"})
-"""What is most wanted first."""
+DESCENDING = frozenset({"when", "lasted", "faults", "epochs"})
+"""The columns that sort in descending order by default."""
 
 
 @dataclass(frozen=True)
 class Query:
-    """What the table is to show; what is empty asks for nothing."""
+    """The filters and the order of the table.  An empty field filters nothing."""
 
     q: str = ""
     verdict: str = ""
@@ -427,29 +427,29 @@ class Query:
     """ "up" or "down"; empty is what suits the column."""
 
     @property
-    def falls(self) -> bool:
-        return self.order == "down" or (self.order != "up" and self.sort in FALLING)
+    def descending(self) -> bool:
+        return self.order == "down" or (self.order != "up" and self.sort in DESCENDING)
 
 
 def select(rows: list[CatalogRow], query: Query) -> list[CatalogRow]:
-    """The rows that fit, sorted; rows without the thing that is sorted by come last, equal ones newest first."""
-    words, seeds = _asked(query.q)
-    found = [
+    """The matching rows, sorted.  Rows without a value in the sort column come last; ties go by date, newest first."""
+    terms, seeds = _parse_search(query.q)
+    matches = [
         row
         for row in rows
         if all(not getattr(query, name) or getattr(row, name) == getattr(query, name) for name in FILTERS)
-        and all(word in row.haystack for word in words)
+        and all(word in row.search_text for word in terms)
         and all(row.seed == seed for seed in seeds)
     ]
     key = SORTS.get(query.sort, SORTS["when"])
-    found.sort(key=lambda row: (-row.when, row.path))
-    have = [row for row in found if key(row) is not None]
-    have.sort(key=key, reverse=query.falls)
-    return have + [row for row in found if key(row) is None]
+    matches.sort(key=lambda row: (-row.when, row.path))
+    sortable = [row for row in matches if key(row) is not None]
+    sortable.sort(key=key, reverse=query.descending)
+    return sortable + [row for row in matches if key(row) is None]
 
 
-def _asked(text: str) -> tuple[list[str], list[str]]:
-    """The words to look for, and the seeds: the number after `seed` is that seed, and no part of a date or a text."""
+def _parse_search(text: str) -> tuple[list[str], list[str]]:
+    """The search terms, and the seeds: a number after `seed` matches only that seed, and no date or text."""
     text = text.casefold()
     return _SEED.sub(" ", text).split(), _SEED.findall(text)
 
@@ -458,11 +458,11 @@ FILTERS = ("verdict", "kind", "system", "bug")
 
 
 def choices(rows: list[CatalogRow]) -> dict[str, list[tuple[str, int]]]:
-    """For each filter, the values that there are, with how often."""
-    counted: dict[str, dict[str, int]] = {name: {} for name in FILTERS}
+    """For each filter, its values and their counts."""
+    counts: dict[str, dict[str, int]] = {name: {} for name in FILTERS}
     for row in rows:
         for name in FILTERS:
             value = getattr(row, name)
             if value:
-                counted[name][value] = counted[name].get(value, 0) + 1
-    return {name: sorted(values.items()) for name, values in counted.items()}
+                counts[name][value] = counts[name].get(value, 0) + 1
+    return {name: sorted(values.items()) for name, values in counts.items()}

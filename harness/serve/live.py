@@ -1,7 +1,7 @@
-"""Runs that somebody looks at: their histories are followed for as long as they are asked for.
+"""Tails the histories of the runs that somebody is watching.
 
-A follower reads what was added since the last request, at most `READ_S` of work in one; of a history that is already
-long, the first pages say how much is still unread.  At most `FOLLOWED_MAX` are kept, those that were asked for last.
+Each request reads what was appended since the last one, for `READ_S` at most. For a long history, the first pages say
+how much is still unread. Only the `LIVE_RUNS_MAX` most recently requested runs are kept.
 """
 
 from __future__ import annotations
@@ -15,28 +15,28 @@ from onethrone.harness.serve.tree import NotFound, Tree
 from onethrone.harness.watch.watcher import HistoryWatcher
 from onethrone.nemesis.schedule import ScheduleError, parse
 
-FOLLOWED_MAX = 8
+LIVE_RUNS_MAX = 8
 READ_S = 0.25
 CHUNK_BYTES = 128 << 10
 SCHEDULE_BYTES_MAX = 8 << 20
 
 
 class LiveRun:
-    """One run's history, followed; hold `lock` while reading any of it."""
+    """The state of one run, from its history so far.  Hold `lock` while using it."""
 
     def __init__(self, tree: Tree, folder: Path) -> None:
         self.lock = threading.Lock()
-        self.follower = HistoryWatcher(folder / "history.jsonl", lambda: tree.open(folder / "history.jsonl"))
+        self.watcher = HistoryWatcher(folder / "history.jsonl", lambda: tree.open(folder / "history.jsonl"))
         self._tree = tree
         self._folder = folder
 
     def catch_up(self) -> None:
         """Read what was added, for `READ_S` at most.  Raises NotThere while there is no history."""
         end = time.monotonic() + READ_S
-        while self.follower.read(CHUNK_BYTES) and time.monotonic() < end:
+        while self.watcher.read(CHUNK_BYTES) and time.monotonic() < end:
             pass
-        if self.follower.status.duration_s is None:
-            self.follower.status.duration_s = self._read_duration()
+        if self.watcher.status.duration_s is None:
+            self.watcher.status.duration_s = self._read_duration()
 
     def _read_duration(self) -> float:
         try:
@@ -47,24 +47,24 @@ class LiveRun:
 
 
 class LiveRuns:
-    """The runs that are followed; safe to use from any thread."""
+    """The runs that are being watched.  Thread-safe."""
 
     def __init__(self, tree: Tree) -> None:
         self._tree = tree
         self._lock = threading.Lock()
-        self._watched: OrderedDict[Path, LiveRun] = OrderedDict()
+        self._runs: OrderedDict[Path, LiveRun] = OrderedDict()
 
     def __contains__(self, folder: Path) -> bool:
         with self._lock:
-            return folder in self._watched
+            return folder in self._runs
 
     def watch(self, folder: Path) -> LiveRun:
-        """The follower of that run's folder, which begins now if there is none."""
+        """The live run in this folder.  Starts to watch it if necessary."""
         with self._lock:
-            watched = self._watched.get(folder)
-            if watched is None:
-                watched = self._watched[folder] = LiveRun(self._tree, folder)
-            self._watched.move_to_end(folder)
-            while len(self._watched) > FOLLOWED_MAX:
-                self._watched.popitem(last=False)
-            return watched
+            run = self._runs.get(folder)
+            if run is None:
+                run = self._runs[folder] = LiveRun(self._tree, folder)
+            self._runs.move_to_end(folder)
+            while len(self._runs) > LIVE_RUNS_MAX:
+                self._runs.popitem(last=False)
+            return run

@@ -1,4 +1,4 @@
-"""The pages: what is known, put into HTML.  Whatever came from the disk is escaped by jinja2, without exception."""
+"""Renders the pages as HTML.  jinja2 escapes everything that comes from the disk, without exception."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from onethrone.harness.report.formatting import duration, thousands, timestamp
-from onethrone.harness.serve import trends as nights
+from onethrone.harness.serve import trends
 from onethrone.harness.serve.catalog import FILTERS, CatalogRow, Query, choices, select
 from onethrone.harness.serve.live import LiveRun
 from onethrone.harness.serve.tree import NotFound, Tree
@@ -23,11 +23,11 @@ FILES_MAX = 2000
 EVENTS_SHOWN = 14
 OTHERS_SHOWN = 8
 WINDOWS_NS = (30 * 10**9, 60 * 10**9, WINDOW_NS)
-"""How much a strip shows: of a young run, less."""
+"""The time that a strip shows: less while the run is young."""
 
 COLUMNS = {
     "verdict": "Verdict",
-    "when": "Began (UTC)",
+    "when": "Started (UTC)",
     "name": "Run",
     "system": "System",
     "bug": "Bug",
@@ -53,12 +53,12 @@ def _environment() -> Environment:
     return environment
 
 
-def _render(name: str, **what: Any) -> bytes:
-    return _environment().get_template(name).render(what).encode("utf-8", "replace")
+def _render(name: str, **context: Any) -> bytes:
+    return _environment().get_template(name).render(context).encode("utf-8", "replace")
 
 
 def whole(ns: float) -> str:
-    """How long in whole seconds: what goes on does not flicker."""
+    """A duration in whole seconds, so that a running clock does not flicker."""
     seconds = max(0, int(ns / 1e9))
     return f"{seconds} s" if seconds < 60 else duration(seconds * 10**9)
 
@@ -79,13 +79,13 @@ def size(number: int) -> str:
 
 def table(rows: list[CatalogRow], query: Query, page: int, results: str, *, more: bool, part: bool) -> bytes:
     """The runs and campaigns that fit the query; with `part`, without the page around."""
-    found = select(rows, query)
-    pages = max(1, -(-len(found) // PAGE_ROWS))
+    matches = select(rows, query)
+    pages = max(1, -(-len(matches) // PAGE_ROWS))
     page = min(max(page, 1), pages)
     return _render(
         "table.html" if part else "runs.html",
-        rows=found[(page - 1) * PAGE_ROWS : page * PAGE_ROWS],
-        found=len(found),
+        rows=matches[(page - 1) * PAGE_ROWS : page * PAGE_ROWS],
+        matches=len(matches),
         all=len(rows),
         more=more,
         query=query,
@@ -103,14 +103,14 @@ def table(rows: list[CatalogRow], query: Query, page: int, results: str, *, more
 def _link(query: Query, **change: Any) -> str:
     """The address of the table after a change of the query (`page` may be among the changes)."""
     page = change.pop("page", 1)
-    asked = replace(query, **change)
-    fields = {name: value for name, value in vars(asked).items() if value and (name, value) != ("sort", "when")}
+    changed = replace(query, **change)
+    fields = {name: value for name, value in vars(changed).items() if value and (name, value) != ("sort", "when")}
     return "/?" + urlencode(fields | ({"page": page} if page > 1 else {}))
 
 
-def trends(tree: Tree, rows: list[CatalogRow]) -> bytes:
-    """How the nights of each campaign went, one after the other."""
-    return _render("nights.html", campaigns=nights.campaigns(tree, rows), worlds=nights.WORLDS)
+def campaigns(tree: Tree, rows: list[CatalogRow]) -> bytes:
+    """How the results of each campaign changed over time."""
+    return _render("campaigns.html", campaigns=trends.campaigns(tree, rows), backends=trends.BACKENDS)
 
 
 # ---- a folder ------------------------------------------------------------------------------------------------------
@@ -119,21 +119,21 @@ def trends(tree: Tree, rows: list[CatalogRow]) -> bytes:
 class _Entry(NamedTuple):
     name: str
     url: str
-    """Empty where it is not given out."""
+    """Empty if it is not served."""
     folder: bool
     bytes: int
     leads_to: str
 
 
 def folder(tree: Tree, real: Path, row: CatalogRow | None) -> bytes:
-    """What lies in a folder, and if it is a run's, what came of it.  Raises NotThere."""
+    """The files in a folder, and its verdict if it is a run's.  Raises NotFound."""
     try:
         names = sorted(os.listdir(real))
     except OSError:
         raise NotFound from None
     entries = [_entry(tree, real / name) for name in names[:FILES_MAX]]
     parts = real.relative_to(tree.root).parts
-    trail = [(name, "/r/" + tree.below(tree.root.joinpath(*parts[: n + 1])) + "/") for n, name in enumerate(parts)]
+    trail = [(name, "/r/" + tree.url_path(tree.root.joinpath(*parts[: n + 1])) + "/") for n, name in enumerate(parts)]
     return _render(
         "folder.html",
         entries=sorted(entries, key=lambda entry: (not entry.folder, entry.name)),
@@ -148,17 +148,17 @@ def _entry(tree: Tree, path: Path) -> _Entry:
     try:
         leads_to = os.readlink(path) if path.is_symlink() else ""
         real = tree.real(path)
-        about = real.stat()
+        status = real.stat()
     except (NotFound, OSError):
         return _Entry(path.name, "", False, 0, "it leads outside, or nowhere")
     folder = real.is_dir()
-    url = tree.below(path) + ("/" if folder else "")
+    url = tree.url_path(path) + ("/" if folder else "")
     if not folder and not real.is_file():
         return _Entry(path.name, "", False, 0, "it is not a file")
-    return _Entry(path.name, f"/r/{url}", folder, about.st_size, leads_to)
+    return _Entry(path.name, f"/r/{url}", folder, status.st_size, leads_to)
 
 
-# ---- a run that is going on ----------------------------------------------------------------------------------------
+# ---- a run in progress ---------------------------------------------------------------------------------------------
 
 
 class _Band(NamedTuple):
@@ -167,28 +167,28 @@ class _Band(NamedTuple):
     x: float
     width: float
     kind: str
-    colour: str
-    words: str
+    color: str
+    label: str
 
 
-def live(path: str, row: CatalogRow | None, watched: LiveRun, others: list[CatalogRow], *, part: bool) -> bytes:
-    """A run as its history shows it now, with links to others that go on.  `watched` has to be locked."""
-    follower = watched.follower
-    scene, now = follower.status, follower.now
-    shown = follower.offset + follower.behind
+def live(path: str, row: CatalogRow | None, run: LiveRun, others: list[CatalogRow], *, part: bool) -> bytes:
+    """A run as its history shows it now, with links to other runs in progress.  The caller holds the run's lock."""
+    watcher = run.watcher
+    scene, now = watcher.status, watcher.now
+    shown = watcher.offset + watcher.behind
     window = next((window for window in WINDOWS_NS if now < window), WINDOW_NS)
     return _render(
         "scene.html" if part else "live.html",
         path=path,
         row=row,
         scene=scene,
-        so_far=follower.checker,
+        so_far=watcher.checker,
         now=now,
         phase=PHASES.get(scene.phase, scene.phase),
         left_s=scene.remaining_s(now),
         silent_s=(now - scene.now) / 1e9,
-        read_share=follower.offset / shown if shown and follower.behind else None,
-        unreadable=follower.unreadable,
+        read_share=watcher.offset / shown if shown and watcher.behind else None,
+        unreadable=watcher.unreadable,
         strips={host: _strip(scene, host, now, window) for host in scene.servers},
         fault_strips={host: _fault_strip(scene, host, now, window) for host in scene.servers},
         window_s=window // 10**9,
@@ -199,14 +199,14 @@ def live(path: str, row: CatalogRow | None, watched: LiveRun, others: list[Catal
 
 
 def waiting(*, part: bool) -> bytes:
-    """No run is going on."""
+    """The live page while no run is in progress."""
     return _render("waiting_part.html" if part else "waiting.html")
 
 
 def _strip(scene: RunStatus, host: str, now: int, window: int) -> list[_Band]:
     return [
-        _Band(*_place(begins, ends, now, window), *_css(kind, epoch))
-        for begins, ends, kind, epoch in scene.intervals(host, now - window, now)
+        _Band(*_position(start, end, now, window), *_css(kind, epoch))
+        for start, end, kind, epoch in scene.intervals(host, now - window, now)
         if kind
     ]
 
@@ -214,7 +214,7 @@ def _strip(scene: RunStatus, host: str, now: int, window: int) -> list[_Band]:
 def _fault_strip(scene: RunStatus, host: str, now: int, window: int) -> list[_Band]:
     return [
         _Band(
-            *_place(max(fault.since, now - window), fault.until or now, now, window),
+            *_position(max(fault.since, now - window), fault.until or now, now, window),
             "fault",
             "",
             f"{fault.id} {fault.kind}",
@@ -224,9 +224,9 @@ def _fault_strip(scene: RunStatus, host: str, now: int, window: int) -> list[_Ba
     ]
 
 
-def _place(begins: int, ends: int, now: int, window: int) -> tuple[float, float]:
-    x = (begins - now + window) / 1e8
-    return round(x, 1), round(max((ends - begins) / 1e8, 0.4), 1)
+def _position(start: int, end: int, now: int, window: int) -> tuple[float, float]:
+    x = (start - now + window) / 1e8
+    return round(x, 1), round(max((end - start) / 1e8, 0.4), 1)
 
 
 def _css(kind: str, epoch: int | None) -> tuple[str, str, str]:
@@ -236,6 +236,6 @@ def _css(kind: str, epoch: int | None) -> tuple[str, str, str]:
     return kind, f"e{epoch % 6}", f"{kind}, epoch {epoch}"
 
 
-def message(code: int, words: str) -> bytes:
+def message(code: int, label: str) -> bytes:
     """An error, as a page."""
-    return _render("message.html", code=code, words=words)
+    return _render("message.html", code=code, label=label)

@@ -1,9 +1,9 @@
-"""The results folder as a tree of names: what a URL may reach of the disk.
+"""The results folder as a tree of names: all of the disk that a URL can reach.
 
-A path of a URL is split at its slashes first and decoded then, so an encoded slash is part of a name and never a
-separator; names that could lead elsewhere ("", ".", "..", with "/" or NUL) are refused.  Symlinks are followed while
-they stay inside (`latest`, `current`).  What was found inside is opened from the root down, name by name, without
-following any link: it cannot be exchanged for a link in between.
+A URL's path is split at its slashes first and decoded afterwards, so an encoded slash is never a separator. Names that
+could lead elsewhere ("", ".", "..", or with "/" or NUL) are refused. Symlinks are followed as long as they stay inside
+(`latest`, `current`). A resolved path is opened from the root down, name by name, without following any link, so nobody
+can swap in a link between the check and the use.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ class Tree:
     def __init__(self, root: Path) -> None:
         self.root = root.resolve(strict=True)
 
-    def find(self, url_path: str) -> Path:
+    def find(self, encoded: str) -> Path:
         """The real path, inside the root, of a URL's path ("" is the root itself).  Raises NotThere."""
-        names = [os.fsdecode(unquote_to_bytes(part)) for part in url_path.split("/")] if url_path else []
+        names = [os.fsdecode(unquote_to_bytes(part)) for part in encoded.split("/")] if encoded else []
         if any(name in ("", ".", "..") or "/" in name or "\0" in name for name in names):
             raise NotFound
         return self.real(self.root.joinpath(*names))
@@ -47,25 +47,25 @@ class Tree:
         names = real.relative_to(self.root).parts
         if not names:
             raise NotFound
-        here = -1
+        parent = -1
         try:
-            here = os.open(self.root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            parent = os.open(self.root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
             for name in names[:-1]:
-                there = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=here)
-                os.close(here)
-                here = there
+                child = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
+                os.close(parent)
+                parent = child
             # Without O_NONBLOCK, a FIFO would hold this thread for ever.
-            file = os.open(names[-1], os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC, dir_fd=here)
+            file = os.open(names[-1], os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC, dir_fd=parent)
         except OSError:
             raise NotFound from None
         finally:
-            if here >= 0:
-                os.close(here)
+            if parent >= 0:
+                os.close(parent)
         if not stat.S_ISREG(os.fstat(file).st_mode):
             os.close(file)
             raise NotFound
         return os.fdopen(file, "rb")
 
-    def below(self, real: Path) -> str:
-        """The path of a URL for what is inside: the inverse of `find`."""
+    def url_path(self, real: Path) -> str:
+        """The URL path of a path inside the root: the inverse of `find`."""
         return "/".join(quote_from_bytes(os.fsencode(name), safe="") for name in real.relative_to(self.root).parts)

@@ -1,4 +1,4 @@
-"""The nights of each campaign, one after the other: what their `summary.json` says, and how it changed."""
+"""How the results of each campaign changed from one execution to the next, read from their `summary.json`."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from onethrone.harness.campaign.journal import Measure
 from onethrone.harness.serve.catalog import FILE_MAX, CatalogRow
 from onethrone.harness.serve.tree import NotFound, Tree
 
-NIGHTS_MAX = 60
-"""Maximum number of nights of a campaign, the latest ones."""
+EXECUTIONS_MAX = 60
+"""Maximum number of executions to show of one campaign, the latest ones."""
 CAMPAIGNS_MAX = 20
 BARS_MIN = 14
-"""Minimum number of nights that a chart has room for, so that one night does not fill it."""
+"""Minimum number of bars that a chart has room for, so that one bar does not fill it."""
 
-WORLDS = {"hosts": "on hosts", "simulator": "in the simulator"}
+BACKENDS = {"hosts": "on hosts", "simulator": "in the simulator"}
 
 
 class _CountedRuns(msgspec.Struct):
@@ -28,7 +28,7 @@ class _CountedRuns(msgspec.Struct):
 
 
 class _FailureGroup(msgspec.Struct):
-    """A distinct failure; all of it together is what it is recognised by."""
+    """A distinct failure, identified by all of these fields."""
 
     promise: str = ""
     code: str = ""
@@ -44,7 +44,7 @@ class _WithoutLeader(msgspec.Struct):
     p95_ms: Measure
 
 
-class _NightSummary(msgspec.Struct):
+class _Summary(msgspec.Struct):
     """The part of `summary.json` that is shown."""
 
     runs: dict[str, _CountedRuns] = {}
@@ -52,30 +52,30 @@ class _NightSummary(msgspec.Struct):
     faults: int = 0
     states_seen: int = 0
     without_leader: dict[str, _WithoutLeader | None] = {}
-    """By world; nights of earlier versions have none."""
+    """By backend.  Earlier versions did not write it."""
 
 
-_decoder = msgspec.json.Decoder(_NightSummary)
+_decoder = msgspec.json.Decoder(_Summary)
 
 
-class NightRow(NamedTuple):
-    """A night, and how many of its failures the one before did not have (None: there is none before)."""
+class Execution(NamedTuple):
+    """One execution of a campaign.  `new` counts the failures that the previous one lacked; None for the first."""
 
     row: CatalogRow
-    found: _NightSummary
+    summary: _Summary
     new: int | None
 
     @property
     def runs(self) -> int:
-        return sum(counted.runs for counted in self.found.runs.values())
+        return sum(counts.runs for counts in self.summary.runs.values())
 
     @property
     def invalid(self) -> int:
-        return sum(counted.invalid for counted in self.found.runs.values())
+        return sum(counts.invalid for counts in self.summary.runs.values())
 
 
 class TrendBar(NamedTuple):
-    """One night in a picture: its place and height in percent, and what a tooltip says."""
+    """A bar of a chart: its position and size in percent, and its tooltip."""
 
     x: float
     width: float
@@ -84,62 +84,64 @@ class TrendBar(NamedTuple):
 
 
 class Trend(NamedTuple):
-    """A picture: a number of each night, the oldest on the left."""
+    """A bar chart with one number per execution, the oldest on the left."""
 
     kind: str
-    words: str
+    caption: str
     bars: list[TrendBar]
 
 
-class NightsOfCampaign(NamedTuple):
-    """The latest night comes first."""
+class CampaignHistory(NamedTuple):
+    """The executions of the campaigns with one name, the latest first."""
 
     name: str
-    nights: list[NightRow]
+    executions: list[Execution]
     trends: list[Trend]
 
 
-def campaigns(tree: Tree, rows: Iterable[CatalogRow]) -> list[NightsOfCampaign]:
-    """Campaigns by name, first the one with the latest night."""
+def campaigns(tree: Tree, rows: Iterable[CatalogRow]) -> list[CampaignHistory]:
+    """The history of each campaign name, the most recent first."""
     rows = sorted((row for row in rows if row.kind == "campaign"), key=lambda row: (row.name, row.when))
-    found = []
+    histories = []
     for name, of_name in groupby(rows, key=lambda row: row.name):
-        nights = _nights(tree, list(of_name)[-NIGHTS_MAX:])
-        if nights:
-            found.append(NightsOfCampaign(name, nights[::-1], list(_trends(nights))))
-    return sorted(found, key=lambda campaign: -campaign.nights[0].row.when)[:CAMPAIGNS_MAX]
+        executions = _executions(tree, list(of_name)[-EXECUTIONS_MAX:])
+        if executions:
+            histories.append(CampaignHistory(name, executions[::-1], list(_trends(executions))))
+    return sorted(histories, key=lambda campaign: -campaign.executions[0].row.when)[:CAMPAIGNS_MAX]
 
 
-def _nights(tree: Tree, rows: Sequence[CatalogRow]) -> list[NightRow]:
-    """Those with a summary that can be read."""
-    nights: list[NightRow] = []
+def _executions(tree: Tree, rows: Sequence[CatalogRow]) -> list[Execution]:
+    """The executions whose summary can be read."""
+    executions: list[Execution] = []
     for row in rows:
         try:
             with tree.open(tree.find(f"{row.path}/summary.json")) as file:
-                found = _decoder.decode(file.read(FILE_MAX))
+                summary = _decoder.decode(file.read(FILE_MAX))
         except (NotFound, OSError, *JSON_ERRORS):
             continue
-        before = {msgspec.structs.astuple(group) for group in nights[-1].found.groups} if nights else None
-        now = {msgspec.structs.astuple(group) for group in found.groups}
-        nights.append(NightRow(row, found, None if before is None else len(now - before)))
-    return nights
+        before = {msgspec.structs.astuple(group) for group in executions[-1].summary.groups} if executions else None
+        now = {msgspec.structs.astuple(group) for group in summary.groups}
+        executions.append(Execution(row, summary, None if before is None else len(now - before)))
+    return executions
 
 
-def _trends(nights: Sequence[NightRow]) -> Iterable[Trend]:
-    yield _trend(nights, "failures", "distinct failures", [len(night.found.groups) for night in nights])
-    for world, where in WORLDS.items():
-        found = [night.found.without_leader.get(world) for night in nights]
-        if any(found):
-            medians = [lengths.median_ms if lengths else None for lengths in found]
-            yield _trend(nights, world, f"ms without a leader {where}, median", medians)
+def _trends(executions: Sequence[Execution]) -> Iterable[Trend]:
+    yield _trend(
+        executions, "failures", "distinct failures", [len(execution.summary.groups) for execution in executions]
+    )
+    for backend, label in BACKENDS.items():
+        times = [execution.summary.without_leader.get(backend) for execution in executions]
+        if any(times):
+            medians = [time.median_ms if time else None for time in times]
+            yield _trend(executions, backend, f"ms without a leader {label}, median", medians)
 
 
-def _trend(nights: Sequence[NightRow], kind: str, words: str, numbers: Sequence[float | None]) -> Trend:
-    """A picture of the numbers, one for each night that has one."""
-    highest, width = max(filter(None, numbers), default=1), 100 / max(len(nights), BARS_MIN)
+def _trend(executions: Sequence[Execution], kind: str, caption: str, numbers: Sequence[float | None]) -> Trend:
+    """A chart with a bar for each number that is not None."""
+    highest, width = max(filter(None, numbers), default=1), 100 / max(len(executions), BARS_MIN)
     bars = [
         TrendBar(round(n * width, 2), round(0.8 * width, 2), round(100 * number / highest, 1), f"{date}: {number:.0f}")
-        for n, (date, number) in enumerate(zip([night.row.date for night in nights], numbers, strict=True))
+        for n, (date, number) in enumerate(zip([execution.row.date for execution in executions], numbers, strict=True))
         if number is not None
     ]
-    return Trend(kind, f"{words}; the highest bar is {highest:.0f}" if any(numbers) else f"{words}: none", bars)
+    return Trend(kind, f"{caption}; the highest bar is {highest:.0f}" if any(numbers) else f"{caption}: none", bars)

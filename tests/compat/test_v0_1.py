@@ -10,10 +10,8 @@ import http.client
 import json
 import re
 import shutil
-import signal
 import subprocess
 import tarfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -230,8 +228,11 @@ def test_a_finished_campaign_of_0_1_is_tallied_and_reported_as_it_was(tmp_path: 
         (campaign / name).unlink()
     onethrone("campaign", campaign, "--resume", "--quiet", code=1)
     now = read(campaign / "summary.json")
-    for name in ("valid", "runs", "canary", "faults", "epochs", "marks", "partitions"):
+    for name in ("valid", "canary", "faults", "epochs", "partitions"):
         assert now[name] == then[name], name
+    assert now["coverage_points"] == then["marks"]
+    for backend, counts in then["runs"].items():
+        assert now["runs"][backend] == {key.replace("cut", "aborted"): count for key, count in counts.items()}
     for name in ("faults_by_kind", "victims"):  # there are more kinds and targets now
         for kind, found in then[name].items():
             assert found.items() <= now[name][kind].items(), (name, kind)
@@ -260,38 +261,6 @@ def test_a_campaign_that_was_killed_under_0_1_goes_on_where_it_was(tmp_path: Pat
     assert {"g1", "g2"} <= {group["id"] for group in now["groups"]}  # those of liveness go on in groups of their own
     assert now["sessions"] == then["sessions"] + 1
     assert not [*campaign.rglob("seeds.jsonl")]  # the old batch's, which was read and is done
-
-
-def test_a_campaigns_plan_of_0_1_is_begun_anew(tmp_path: Path) -> None:
-    """Without its hosts: those are for the tests of the lab."""
-    text = (V0_1 / "campaign.toml").read_text(encoding="utf-8")
-    (tmp_path / "night.toml").write_text(text.replace('ensembles = ["lab:3"]', "ensembles = []"))
-    words = [
-        "campaign",
-        str(tmp_path / "night.toml"),
-        "--for",
-        "10m",
-        "--quiet",
-        "--results",
-        str(tmp_path / "results"),
-    ]
-    with subprocess.Popen([*ONETHRONE, *words], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as campaign:
-        until = time.monotonic() + 200
-        while not any(
-            '"new":[{' in file.read_text() for file in (tmp_path / "results").glob("night/2*/campaign.jsonl")
-        ):
-            assert campaign.poll() is None
-            assert time.monotonic() < until, "the planted bug is not found"
-            time.sleep(0.2)
-        campaign.send_signal(signal.SIGINT)
-        assert campaign.wait(200) == 1
-    now = read(one(tmp_path / "results", "night/2*/summary.json"))
-    assert now["canary"]["simulator"] == {"bug": "half-quorum", "runs": 3, "found": 3}
-    assert [(group["bug"], group["setting"], group["servers"]) for group in now["groups"]] == [
-        ("forgets-epoch", "planted", 3)
-    ]
-    assert now["groups"][0]["seed"] >= 100
-    assert now["runs"]["simulator"]["unknown"] == now["harness_failed"] == 0
 
 
 # ---- a browser's view ----------------------------------------------------------------------------------------------

@@ -27,13 +27,13 @@ etcd may lose its leader to `one-way`: a follower that no longer hears the leade
 `pre_vote` it deposes the leader."""
 
 
-def written(page: str, found: Failover) -> str:
+def written(page: str, result: Failover) -> str:
     """The page with this measurement as its first example."""
-    command = f"$ onethrone failover --hosts {found.hosts} --system {','.join(found.systems)} --rounds {found.asked}"
-    _, _, table = report.table(found).partition("\n\n")
-    about = (
-        f"Measured on {found.began[:10]}, on a machine with {found.cores} cores (load average {found.load:g}).\n{ETCD}"
-    )
+    systems = ",".join(result.systems)
+    command = f"$ onethrone failover --hosts {result.hosts} --system {systems} --rounds {result.rounds_per_fault}"
+    _, _, table = report.table(result).partition("\n\n")
+    about = f"Measured on {result.started[:10]}, on a machine with {result.cores} cores (load average {result.load:g})."
+    about += f"\n{ETCD}"
     changed, count = TABLE.subn(lambda _: f"{command}\n{table}\n```\n\n{about}\n", page, count=1)
     if count != 1:
         sys.exit(f"{PAGE}: there is no table to replace")
@@ -46,7 +46,7 @@ def main() -> None:
     parser.add_argument("--results", type=Path, default=Path("build/failover"))
     given = parser.parse_args()
     folder = given.results / "failover" / "latest"
-    begun = (folder / metrics.FILE).is_file() and metrics.load(folder).to_go
+    begun = (folder / metrics.FILE).is_file() and metrics.load(folder).remaining
     what = ["--resume"] if begun else ["--hosts", "lab:3", "--system", SYSTEMS]
     try:
         commands.main(["failover", *what, "--rounds", str(given.rounds), "--results", str(given.results)])

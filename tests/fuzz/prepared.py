@@ -67,7 +67,7 @@ def prepared(folder: Path) -> Iterator[Corpus]:
                 histories,
                 folder / "node",
                 folder / "served",
-                server.server_port,
+                server.port,
                 stderr,
                 folder / "saved",
             )
@@ -178,7 +178,7 @@ def _stopping() -> Iterator[None]:
     import onethrone.node.agent.links
 
     def unlocked(controller: Any) -> NoReturn:
-        controller.books.close()
+        controller.state.close()
         started()
 
     hosts_for = onethrone.harness.hosts.provision.registry.hosts_for
@@ -218,19 +218,19 @@ def _stopping() -> Iterator[None]:
         begin(agent)
         agent.stop(0, "it began")
 
-    serve_forever = onethrone.harness.serve.server.ResultsServer.serve_forever
+    serve_forever = onethrone.harness.serve.server.ResultsServer.run
 
-    def serving_forever(server: Any, poll_interval: float) -> None:
+    def serving_forever(server: Any) -> None:
         if threading.current_thread() is threading.main_thread():
             started()
-        serve_forever(server, poll_interval)
+        serve_forever(server)
 
     with contextlib.ExitStack() as stack:
         for owner, name, replacement in (
             (onethrone.harness.runs.run._Run, "execute", started),
             (onethrone.harness.campaign.controller.Controller, "run", unlocked),
-            (onethrone.harness.serve.catalog, "LOOK_AGAIN_S", 0),  # or pages show the files of an earlier case
-            (onethrone.harness.serve.live, "FOLLOWED_MAX", 0),
+            (onethrone.harness.serve.catalog, "RESCAN_S", 0),  # or pages show the files of an earlier case
+            (onethrone.harness.serve.live, "LIVE_RUNS_MAX", 0),
             (onethrone.harness.common.archive, "build", cache(onethrone.harness.common.archive.build)),
             (onethrone.harness.campaign.host_check, "check", started),
             (onethrone.harness.cli.campaign, "_check_again", lambda plan, log: None),
@@ -242,7 +242,7 @@ def _stopping() -> Iterator[None]:
             (onethrone.harness.cli.simulate, "search", started),
             (command.Sweep, "run", started),
             (onethrone.harness.shrink.run, "smallest", started),
-            (onethrone.harness.serve.server.ResultsServer, "serve_forever", serving_forever),
+            (onethrone.harness.serve.server.ResultsServer, "run", serving_forever),
             (onethrone.node.agent.agent.Agent, "run", briefly),
             (onethrone.node.agent.agent.Agent, "listen", listening),
             (onethrone.node.agent.links.Links, "dial", lambda links, effect: None),

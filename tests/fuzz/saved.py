@@ -57,12 +57,12 @@ def _bisection(folder: Path, run: Path) -> None:
     (folder / "plan.toml").write_text(_PLAN.replace(system="pysyncobj", nemesis=nemesis).to_toml())
     bisection = Bisection(
         onethrone="0.2.0",
-        began="today",
+        started="today",
         source="run",
         system="pysyncobj",
         promise="unique-leader",
         hosts="lab:3",
-        asked=1,
+        runs_per_release=1,
         releases=[
             Release(name, [ReleaseRun("broken" if name == RELEASES[0] else "held", f"runs/{name}", "Judged")])
             for name in RELEASES

@@ -316,7 +316,7 @@ def _serve(box: Box) -> list[str]:
         "/r/a/20260101T000001Z/",
         "/live/a/20260101T000000Z",
         "/?q=x&page=2&sort=seed",
-        "/nights",
+        "/campaigns",
     ]
     paths += [paths[rng.randrange(5)].rstrip("/") + "/" + by_bytes(rng, b"history.jsonl?part=1").decode("latin-1")]
     return paths

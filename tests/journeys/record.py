@@ -54,16 +54,16 @@ name = "night"
 ensembles = ["lab:3"]
 [simulator]
 processes = 0
-[[settings]]
+[[targets]]
 name = "plain"
 servers = [3]
-mixes = ["crashes"]
+fault_sets = ["crashes"]
 system = { onethrone = { tick_ms = 200, max_notification_interval_ms = 500 } }
 workload = { workers = 1, rate_per_s = 4.0 }
-[[settings]]
+[[targets]]
 name = "planted"
 servers = [3]
-mixes = ["crashes"]
+fault_sets = ["crashes"]
 system = { onethrone = { tick_ms = 200, max_notification_interval_ms = 500 } }
 workload = { workers = 1, rate_per_s = 4.0 }
 ensemble = { bug = "half-quorum" }

@@ -9,15 +9,9 @@ import msgspec
 
 from onethrone.checker.catalog import CODES
 from onethrone.harness.campaign.coverage import Coverage
-from onethrone.harness.campaign.journal import CampaignJournal, Job
+from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, Signature, save
-from onethrone.harness.campaign.plan import (
-    PLAN,
-    SIMULATOR,
-    CampaignPlan,
-    HostsSection,
-    SimulatorSection,
-)
+from onethrone.harness.campaign.plan import PLAN, CampaignPlan, HostsSection, SimulatorSection
 from onethrone.harness.campaign.totals import TIME_UP
 
 PLAN_OF_ONE = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)), simulator=SimulatorSection(processes=0))
@@ -28,14 +22,14 @@ def broke(code: str, message: str, bug: str = "", seed: int = 7) -> Failure:
     return Failure(Signature(CODES[code].promise, code, "onethrone", bug), message, seed, 1.5)
 
 
-def night(folder: Path, *runs: Failure | Coverage | None, plan: CampaignPlan = PLAN_OF_ONE) -> Path:
-    """A night of one run each: with a failure, with this coverage, or (None) plainly valid.  The canary was found."""
+def fake_campaign(folder: Path, *runs: Failure | Coverage | None, plan: CampaignPlan = PLAN_OF_ONE) -> Path:
+    """A campaign with these runs: a failure, a valid run with this coverage, or (None) a plain valid run."""
     folder.mkdir(parents=True)
     (folder / PLAN).write_text(plan.to_toml(), encoding="utf-8")
     journal = CampaignJournal(folder)
     journal.write("session", pid=1, length_s=9)
     _count(journal, _job(1, canary=True, bug="half-quorum"), invalid=1)
-    known: set[str] = set()
+    groups: set[str] = set()
     for number, run in enumerate(runs, 2):
         job = _job(number)
         coverage = run if isinstance(run, Coverage) else Coverage()
@@ -43,8 +37,8 @@ def night(folder: Path, *runs: Failure | Coverage | None, plan: CampaignPlan = P
         save(JobOutcome(valid=1, coverage=coverage), folder / "runs" / job.id)
         if isinstance(run, Failure):
             key = run.signature.key
-            _count(journal, job, invalid=1, new=[] if key in known else [msgspec.to_builtins(run)], groups={key: 1})
-            known.add(key)
+            _count(journal, job, invalid=1, new=[] if key in groups else [msgspec.to_builtins(run)], groups={key: 1})
+            groups.add(key)
         else:
             _count(journal, job, valid=1)
     journal.write("over", why=TIME_UP)
@@ -52,8 +46,8 @@ def night(folder: Path, *runs: Failure | Coverage | None, plan: CampaignPlan = P
     return folder
 
 
-def _job(number: int, **about: Any) -> Job:
-    return Job(f"h{number:05}", "hosts", "lab:3", "plain", 3, "all", number, system="onethrone", **about)
+def _job(number: int, **fields: Any) -> Job:
+    return Job(f"h{number:05}", "hosts", "lab:3", "plain", 3, "all", number, system="onethrone", **fields)
 
 
 def _count(journal: CampaignJournal, job: Job, **runs: Any) -> None:
@@ -61,6 +55,6 @@ def _count(journal: CampaignJournal, job: Job, **runs: Any) -> None:
     journal.write("count", id=job.id, runs=runs)
 
 
-def run_of(number: int, kind: str = "hosts", **about: Any) -> Job:
-    place = "lab:3" if kind == "hosts" else SIMULATOR
-    return Job(f"{kind[0]}{number:05}", kind, place, "plain", 3, "all", number, system="onethrone", **about)
+def run_of(number: int, kind: str = "hosts", **fields: Any) -> Job:
+    worker = "lab:3" if kind == "hosts" else SIMULATOR
+    return Job(f"{kind[0]}{number:05}", kind, worker, "plain", 3, "all", number, system="onethrone", **fields)

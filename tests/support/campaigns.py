@@ -28,19 +28,20 @@ batch = 6
 limit_s = 40.0
 [budget]
 free_mb = 1.0
-[[settings]]
+[[targets]]
 name = "plain"
 servers = [3]
-mixes = ["crashes"]
-ensemble = { max_notification_interval_ms = 1000 }
+fault_sets = ["crashes"]
+system.onethrone.max_notification_interval_ms = 1000
 """
 
 PLANTED = """
-[[settings]]
+[[targets]]
 name = "planted"
 servers = [3]
-mixes = ["crashes"]
-ensemble = { max_notification_interval_ms = 1000, bug = "forgets-epoch" }
+fault_sets = ["crashes"]
+system.onethrone.max_notification_interval_ms = 1000
+ensemble = { bug = "forgets-epoch" }
 """
 
 
@@ -83,7 +84,7 @@ def entries(campaign: Path, what: str) -> list[dict[str, Any]]:
     return [entry for entry in journal.read(campaign) if entry["what"] == what]
 
 
-def tally(campaign: Path) -> Totals:
+def totals(campaign: Path) -> Totals:
     return read_totals(campaign)
 
 

@@ -17,6 +17,6 @@ def row(lengths: list[float], system: str = "onethrone", fault: str = "kill") ->
 def measured(*rows: FailoverRow) -> Failover:
     systems, faults = (list(dict.fromkeys(getattr(row, name) for row in rows)) for name in ("system", "fault"))
     return Failover(
-        onethrone="1", began="", hosts="lab:3", cores=2, load=0, systems=systems, faults=faults,
-        asked=len(rows[0].rounds), rows=list(rows),
+        onethrone="1", started="", hosts="lab:3", cores=2, load=0, systems=systems, faults=faults,
+        rounds_per_fault=len(rows[0].rounds), rows=list(rows),
     )  # fmt: skip

@@ -30,7 +30,7 @@ class Answer(NamedTuple):
 
 
 def get(server: ResultsServer, target: str, method: str = "GET", **headers: str) -> Answer:
-    connection = http.client.HTTPConnection("127.0.0.1", server.server_port, timeout=20)
+    connection = http.client.HTTPConnection("127.0.0.1", server.port, timeout=20)
     try:
         connection.putrequest(method, target, skip_host="host" in headers)
         for name, value in headers.items():
@@ -47,7 +47,7 @@ def get(server: ResultsServer, target: str, method: str = "GET", **headers: str)
 
 def raw(server: ResultsServer, data: bytes, *, until_closed: bool = True) -> bytes:
     """Send bytes as they are; return the response, read until the server closes the connection."""
-    with socket.create_connection(("127.0.0.1", server.server_port), timeout=20) as connection:
+    with socket.create_connection(("127.0.0.1", server.port), timeout=20) as connection:
         connection.sendall(data)
         response = b""
         while until_closed or b"\r\n\r\n" not in response:

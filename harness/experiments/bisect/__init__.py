@@ -1,1 +1,1 @@
-"""Bisecting: the schedule of a failing run over releases of its system, until the one that made the difference."""
+"""Bisection: runs a failing schedule with several releases of a system, to find the one that made the difference."""

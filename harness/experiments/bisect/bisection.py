@@ -1,6 +1,6 @@
-"""What a bisection was to find out, what its runs showed, and the answer: `bisect.json` in its folder.
+"""The state of a bisection and its answer: `bisect.json` in its folder.
 
-The file has everything that is needed to go on after a kill, beside the plan and the schedule.
+Together with the plan and the schedule, this file is all that `--resume` needs.
 """
 
 from __future__ import annotations
@@ -43,33 +43,33 @@ class Release(msgspec.Struct):
 
 
 class BisectAnswer(NamedTuple):
-    """What the runs say.  `release` is the first one that differs; None where no single one can be named."""
+    """The result so far.  `release` is the first one that differs; None if no single one can be named."""
 
     sentence: str
     release: str | None = None
     kind: Literal["first good", "first bad"] | None = None
     sure: float | None = None
-    """The chance that a bad release breaks the promise at least once in as many runs as the good one had."""
+    """The probability that a bad release fails at least once in as many runs as the good one had."""
 
     @property
     def confidence(self) -> str:
-        """In words; empty where there is no change."""
+        """`sure` as a sentence; empty if there is no change."""
         if self.sure is None:
             return ""
-        return f"A bad release would have failed one of its runs with a chance of {100 * self.sure:.0f} %"
+        return f"A bad release would have failed one of its runs with a probability of {100 * self.sure:.0f} %"
 
 
 class Bisection(msgspec.Struct, kw_only=True):
-    """See the module."""
+    """The question, and the runs of each release so far."""
 
     onethrone: str
-    began: str
+    started: str = msgspec.field(name="began")
     source: str
     """The run, or the schedule, that was given."""
     system: str
     promise: str
     hosts: str
-    asked: Annotated[int, msgspec.Meta(ge=1, lt=1 << 31)]
+    runs_per_release: Annotated[int, msgspec.Meta(ge=1, lt=1 << 31)] = msgspec.field(name="asked")
     """Runs of each release that is tried."""
     releases: Annotated[list[Release], msgspec.Meta(min_length=2)]
     """The oldest first."""
@@ -79,7 +79,7 @@ class Bisection(msgspec.Struct, kw_only=True):
     """None: the system fetches its own releases."""
 
     def state(self, release: Release) -> State:
-        if len(release.runs) < self.asked:
+        if len(release.runs) < self.runs_per_release:
             return "untried"
         if release.count("broken") or release.version == self.failed:
             return "bad"
@@ -97,29 +97,29 @@ class Bisection(msgspec.Struct, kw_only=True):
         for release in self.releases:
             if release.version == self.failed and self.state(release) == "untried":
                 return release
-        place = next_to_try(self.states)
-        return None if place is None else self.releases[place]
+        index = next_to_try(self.states)
+        return None if index is None else self.releases[index]
 
     def answer(self) -> BisectAnswer:
-        """As far as the runs go; `next` says whether that is all."""
-        found, states = changes(self.states), self.states
-        if len(found) > 1:
-            known = [f"{r.version} is {s}" for r, s in zip(self.releases, states, strict=True) if s in ("bad", "good")]
-            return BisectAnswer(f"No single release made the difference: {', '.join(known)}")
-        if not found:
+        """The answer from the runs so far.  It is final when `next` returns None."""
+        transitions, states = changes(self.states), self.states
+        if len(transitions) > 1:
+            judged = [f"{r.version} is {s}" for r, s in zip(self.releases, states, strict=True) if s in ("bad", "good")]
+            return BisectAnswer(f"No single release made the difference: {', '.join(judged)}")
+        if not transitions:
             return BisectAnswer(self._unchanged(states))
-        (before, after), fixed = found[0], states[found[0].before] == "bad"
+        (before, after), fixed = transitions[0], states[transitions[0].before] == "bad"
         kind: Literal["first good", "first bad"] = "first good" if fixed else "first bad"
         old, new = self.releases[before].version, self.releases[after].version
-        sure = self._sure(self.releases[after if fixed else before])
+        sure = self._confidence(self.releases[after if fixed else before])
         if after - before > 1:
             between = ", ".join(release.version for release in self.releases[before + 1 : after])
             return BisectAnswer(
                 f"The {kind} release is {new}, or one before it: nothing is known of {between}", sure=sure
             )
-        was = "breaks" if fixed else "holds"
+        behavior = "breaks" if fixed else "holds"
         return BisectAnswer(
-            f"{self.system} {new} is the {kind} release: {self.promise} {was} up to {old}", new, kind, sure
+            f"{self.system} {new} is the {kind} release: {self.promise} {behavior} up to {old}", new, kind, sure
         )
 
     def _unchanged(self, states: Sequence[State]) -> str:
@@ -129,7 +129,7 @@ class Bisection(msgspec.Struct, kw_only=True):
             return f"No change: {self.promise} holds in every release that was tried and judged"
         return "No release could be judged"
 
-    def _sure(self, good: Release) -> float:
+    def _confidence(self, good: Release) -> float:
         bad = [release for release in self.releases if self.state(release) == "bad"]
         broken, held = (sum(release.count(outcome) for release in bad) for outcome in ("broken", "held"))
         return round(1 - miss_probability(broken, broken + held, good.count("held")), 3)
@@ -143,12 +143,12 @@ class Bisection(msgspec.Struct, kw_only=True):
 
 
 def outcome_of(verdict: Verdict, promise: str) -> Outcome:
-    """What a run shows of a promise.  What is missing for the verdict on another promise does not matter."""
+    """What a run shows about one promise.  Doubts about other promises do not matter."""
     if promise in verdict.broken:
         return "broken"
-    of_all = [reason for reason in verdict.unknown if reason.promise is None]
+    general = [reason for reason in verdict.unknown if reason.promise is None]
     held = any(result.name == promise and result.judged and result.valid is True for result in verdict.results)
-    return "held" if held and not of_all else "unknown"
+    return "held" if held and not general else "unknown"
 
 
 def load(folder: Path) -> Bisection:
@@ -157,16 +157,16 @@ def load(folder: Path) -> Bisection:
     try:
         return msgspec.json.decode(files.read(file), type=Bisection)
     except OSError as error:
-        raise UsageError(f"{file}: there is no bisection to go on with: {error.strerror}") from None
+        raise UsageError(f"{file}: there is no bisection to resume: {error.strerror}") from None
     except JSON_ERRORS as error:
-        raise UsageError(f"{file}: it is damaged, so begin a new bisection: {describe_json_error(error)}") from None
+        raise UsageError(f"{file}: it is damaged, so start a new bisection: {describe_json_error(error)}") from None
 
 
-def table(found: Bisection) -> str:
-    """The releases, a line each."""
-    width = max(len(release.version) for release in found.releases)
+def table(bisection: Bisection) -> str:
+    """One line per release."""
+    width = max(len(release.version) for release in bisection.releases)
     lines = []
-    for release, state in zip(found.releases, found.states, strict=True):
+    for release, state in zip(bisection.releases, bisection.states, strict=True):
         counts = [plural(release.count("broken"), "run") + " broke it", f"{release.count('held')} held"]
         counts += [f"{release.count('unknown')} unknown"] if release.count("unknown") else []
         lines.append(f"  {release.version:{width}}  {state:7}  {', '.join(counts) if release.runs else ''}".rstrip())

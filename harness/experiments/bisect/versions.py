@@ -1,4 +1,10 @@
-"""The releases that a bisection is about, as people name them: `0.3.11..0.3.17`, or `0.3.11,0.3.14,0.3.17`."""
+"""The versions of a bisection: how you name them, and how your own command installs one.
+
+`--versions` is a range, `0.3.11..0.3.17`, or a list, `0.3.11,0.3.14,0.3.17`.
+
+`--install './fetch.sh {version}'` runs in a shell on this machine. Each KEY=VALUE line of its output is a setting of
+the system for that version, such as `jars=/opt/zookeeper-3.9.3`. Other lines are ignored.
+"""
 
 from __future__ import annotations
 
@@ -19,37 +25,32 @@ _VERSION = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
 """Safe in a shell command, and as the name of a folder."""
 
 
-def select_releases(words: str, released: Sequence[str]) -> list[str]:
-    """The versions that are meant, in the order of `released`, which are all there are.  Raises UsageError."""
-    first, dots, last = words.partition("..")
-    named = [first.strip(), last.strip()] if dots else [word.strip() for word in words.split(",")]
+def select_releases(text: str, released: Sequence[str]) -> list[str]:
+    """The releases that `text` names, in the order of `released`.  Raises UsageError."""
+    first, dots, last = text.partition("..")
+    named = [first.strip(), last.strip()] if dots else [word.strip() for word in text.split(",")]
     for version in named:
         if version not in released:
             raise UsageError(f"there is no release {version!r}{did_you_mean(version, released)}")
     if dots and released.index(named[0]) > released.index(named[1]):
         raise UsageError(f"{named[0]} is newer than {named[1]}: give the older release first")
-    wanted = released[released.index(named[0]) : released.index(named[1]) + 1] if dots else named
-    found = [version for version in released if version in wanted]
-    if len(found) < 2:
-        raise UsageError(f"{words!r} is one release; give two or more, as in 0.3.11,0.3.17")
-    return found
+    requested = released[released.index(named[0]) : released.index(named[1]) + 1] if dots else named
+    selected = [version for version in released if version in requested]
+    if len(selected) < 2:
+        raise UsageError(f"{text!r} is one release; give two or more, as in 0.3.11,0.3.17")
+    return selected
 
 
-def parse_versions(words: str) -> list[str]:
+def parse_versions(text: str) -> list[str]:
     """The versions for an install command, in the order given.  Raises UsageError."""
-    if ".." in words:
+    if ".." in text:
         raise UsageError("--install needs a list of versions, oldest first, as in 3.8.4,3.9.2,3.9.3")
-    named = list(dict.fromkeys(word.strip() for word in words.split(",")))
+    named = list(dict.fromkeys(word.strip() for word in text.split(",")))
     for version in named:
         if not _VERSION.fullmatch(version):
             raise UsageError(f"{version!r} is not a version: use up to 40 letters, digits, dots, dashes or underscores")
-    return select_releases(words, named)
+    return select_releases(text, named)
 
-
-# The user's command that installs a version: `bisect --install './fetch.sh {version}'`.
-#
-# The shell runs it on the controller.  Each line of its output that has the form KEY=VALUE is a setting of the system for
-# that version, such as `jars=/opt/zookeeper-3.9.3`.  Other lines are ignored.
 
 PLACEHOLDER = "{version}"
 DEADLINE_S = 1800

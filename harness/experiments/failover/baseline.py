@@ -1,20 +1,22 @@
-"""What got worse since an earlier measurement: the rank sum test for each sample, and one decision.
+"""What got worse since an earlier measurement: a rank test for each sample, and one decision.
 
-The rules:
+The test is the one-sided U test of Mann and Whitney (Annals of Mathematical Statistics 18, 1947). The rules:
 
-1.  A sample is worse if two things are true.  Ranks as high as its own have a chance of less than `ALPHA`, were nothing
-    changed.  And its mean is longer by more than a tenth and 20 ms: that much may be due to a busier machine.
-2.  `ALPHA` is for all comparisons together, so each has its share (Bonferroni).
-3.  A sample that could not be worse at this level, whatever its rounds were, has too few rounds to decide.
-4.  Rounds without a leader within the bound have no length.  They are a sample of their own, in which each counts as 1
-    and the others as 0; any rise matters.
-5.  A system is compared with the one of the same name, version and settings.  If the baseline has the system only once,
-    it is compared with that: so you see what a release or a setting changes.
+1.  A sample is worse if its p-value is below the significance level, and its mean has grown by more than 10 % and
+    20 ms. A smaller change may be due to a busier machine.
+2.  `ALPHA` is the significance level of all comparisons together, so each has its share (Bonferroni).
+3.  A sample that could not reach this level, whatever its values, has too few rounds to decide.
+4.  Rounds without a leader within the bound have no duration. They form a sample of their own, in which each counts as
+    1 and the others as 0; any significant rise is worse.
+5.  A system is compared with the one of the same name, version and settings. If the baseline has the system only once,
+    it is compared with that one, which shows the effect of a release or a setting.
 """
 
 from __future__ import annotations
 
+import math
 from collections import Counter
+from collections.abc import Mapping, Sequence
 from pathlib import PurePath
 from statistics import fmean
 from typing import Literal, NamedTuple, get_args
@@ -28,10 +30,16 @@ from onethrone.harness.experiments.failover.metrics import (
     Metric,
     sample,
 )
-from onethrone.harness.experiments.failover.ranks import Sample, greater, least
 from onethrone.harness.systems import notation
 
 ALPHA = 0.01
+EXACT_MAX = 60
+"""Maximum number of values in both samples together for an exact p-value."""
+PERMUTATIONS_MAX = 5000
+"""Maximum number of permutations to enumerate for samples with ties."""
+
+Sample = Sequence[float] | Mapping[float, int]
+"""The values, or how often each occurs."""
 
 Change = Literal["worse", "not worse", "too few rounds"]
 
@@ -39,22 +47,22 @@ Change = Literal["worse", "not worse", "too few rounds"]
 class Baseline(NamedTuple):
     """An earlier measurement, and the file that it is from."""
 
-    found: Failover
+    failover: Failover
     file: str
 
     def row(self, system: str, fault: str, servers: int) -> FailoverRow:
-        """What the same fault did to the same system then.  Raises UsageError."""
-        rows = [row for row in self.found.rows if row.fault == fault]
+        """The baseline's row for the same system and fault.  Raises UsageError."""
+        rows = [row for row in self.failover.rows if row.fault == fault]
         if not rows:
             raise UsageError(
                 f"it has no {fault}",
                 where="--baseline",
-                remedy=f"Compare what it has: --faults {','.join(self.found.faults)}",
+                remedy=f"Compare what it has: --faults {','.join(self.failover.faults)}",
             )
         alike = [row for row in rows if _name(row.system) == _name(system)]
         same = [row for row in alike if row.system == system] or alike
         if len(same) != 1:
-            raise UsageError(f"it has no {system}; it has: {', '.join(self.found.systems)}", where="--baseline")
+            raise UsageError(f"it has no {system}; it has: {', '.join(self.failover.systems)}", where="--baseline")
         if same[0].servers != servers:
             raise UsageError(f"its {same[0].system} has {same[0].servers} servers, not {servers}", where="--baseline")
         if not sample(same[0].rounds, "failures"):
@@ -66,17 +74,17 @@ class Baseline(NamedTuple):
         return same[0]
 
     def compare(self, now: Failover) -> BaselineComparison:
-        """Every sample of `now` beside that of the baseline, but for those in which nothing differs."""
+        """Compare every sample of `now` with the baseline's, except those in which all values are equal."""
         pairs = [
-            (new, old, figure)
+            (new, old, metric)
             for new in now.rows
             for old in [self.row(new.system, new.fault, new.servers)]
-            for figure in get_args(Metric)
-            if (after := sample(new.rounds, figure)) and (before := sample(old.rounds, figure))
+            for metric in get_args(Metric)
+            if (after := sample(new.rounds, metric)) and (before := sample(old.rounds, metric))
             if len({*after, *before}) > 1
         ]
-        level = ALPHA / max(1, len(pairs))
-        return BaselineComparison(self.file, level, [_compare(new, old, figure, level) for new, old, figure in pairs])
+        alpha = ALPHA / max(1, len(pairs))
+        return BaselineComparison(self.file, alpha, [_compare(new, old, metric, alpha) for new, old, metric in pairs])
 
 
 def _name(system: str) -> list[str]:
@@ -86,20 +94,68 @@ def _name(system: str) -> list[str]:
     return sorted({PurePath(name).name for name in names})
 
 
-def _compare(row: FailoverRow, baseline: FailoverRow, figure: Metric, level: float) -> Comparison:
-    new, old = sample(row.rounds, figure), sample(baseline.rounds, figure)
-    chance, result = judge(new, old, level, any_rise=figure == "failures")
-    return Comparison(row.system, baseline.system, row.fault, figure, fmean(old), fmean(new), chance, result)
+def _compare(row: FailoverRow, baseline: FailoverRow, metric: Metric, alpha: float) -> Comparison:
+    new, old = sample(row.rounds, metric), sample(baseline.rounds, metric)
+    p_value, result = judge(new, old, alpha, any_rise=metric == "failures")
+    return Comparison(row.system, baseline.system, row.fault, metric, fmean(old), fmean(new), p_value, result)
 
 
-def judge(new: Sample, old: Sample, level: float, *, any_rise: bool = False) -> tuple[float, Change]:
-    """Whether a sample in milliseconds is worse than an older one, by the rules above, and the chance of its ranks."""
+def judge(new: Sample, old: Sample, alpha: float, *, any_rise: bool = False) -> tuple[float, Change]:
+    """The p-value of a sample in milliseconds against an older one, and whether it is worse by the rules above."""
     after, before = Counter(new), Counter(old)
-    chance = greater(after, before)
-    if least(after.total(), before.total()) >= level:
-        return chance, "too few rounds"
+    p_value = rank_test(after, before)
+    if smallest_p_value(after.total(), before.total()) >= alpha:
+        return p_value, "too few rounds"
     longer = any_rise or _mean(after) > 1.1 * _mean(before) + 20
-    return chance, "worse" if chance < level and longer else "not worse"
+    return p_value, "worse" if p_value < alpha and longer else "not worse"
+
+
+def rank_test(new: Sample, old: Sample) -> float:
+    """The p-value for the hypothesis that the values of `new` tend to be greater than those of `old`.
+
+    >>> round(rank_test([4, 5, 6], [1, 2, 3]), 3)  # 1 of the 20 ways to choose three ranks
+    0.05
+    """
+    from scipy import stats
+
+    after, before = +Counter(new), +Counter(old)
+    both = after + before
+    if not after or not before or len(both) == 1:
+        return 1.0
+    if both.total() > EXACT_MAX:
+        return _asymptotic_rank_test(after, both)
+    if len(both) == 2:  # such as failed rounds: with two values, it is Fisher's exact test
+        table = [[counts[value] for value in sorted(both, reverse=True)] for counts in (after, before)]
+        return float(stats.fisher_exact(table, alternative="greater").pvalue)
+    # scipy's "exact" distribution ignores ties.
+    ties = len(both) < both.total()
+    enumerable = ties and min(after.total(), before.total()) > 1  # the permutation test needs two values in each
+    enumerable = enumerable and math.comb(both.total(), after.total()) <= PERMUTATIONS_MAX
+    method = stats.PermutationMethod(n_resamples=PERMUTATIONS_MAX) if enumerable else "exact"
+    test = stats.mannwhitneyu([*after.elements()], [*before.elements()], alternative="greater", method=method)
+    return float(test.pvalue)
+
+
+def _asymptotic_rank_test(new: Counter[float], both: Counter[float]) -> float:
+    """Like `mannwhitneyu(method="asymptotic")`, which takes no weights: a campaign's histogram holds millions."""
+    from scipy import stats
+
+    total, size = both.total(), new.total()
+    excess = squares = 0.0
+    smaller = 0
+    for value, count in sorted(both.items()):
+        deviation = smaller + (count - total) / 2  # of this value's mean rank from that of all values
+        excess += new[value] * deviation
+        squares += count * deviation**2
+        smaller += count
+    variance = squares * size * (total - size) / (total * (total - 1))
+    return float(stats.norm.sf(excess - 0.5, scale=math.sqrt(variance)))
+
+
+def smallest_p_value(new: int, old: int) -> float:
+    """The smallest p-value that samples of these sizes can have."""
+    fewer = min(new, old)
+    return 0.0 if fewer > EXACT_MAX else 1 / math.comb(new + old, fewer)  # 0 stands for less than 1e-35
 
 
 def _mean(counts: Counter[float]) -> float:

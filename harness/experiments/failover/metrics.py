@@ -1,14 +1,16 @@
-"""`Failover`: what was measured, as `failover.json` holds it.  Table, page and exit code come from it alone.
+"""The result of a measurement, as in `failover.json`. The table, the page and the exit code depend on nothing else.
 
-A row is one system with one fault.  It has every round, so that a later measurement can be compared with it, and a
-summary of each length.  The summaries leave out the rounds that have no length; `counts` says how many these are.
+A row is one system with one fault. It holds every round, so that a later measurement can be compared with it, and the
+distribution of each duration. Rounds without a duration are left out of the distributions, and counted in `counts`.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
+from statistics import median
 from typing import Annotated, Any, Literal, get_args
 
 import msgspec
@@ -17,19 +19,18 @@ from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
-from onethrone.harness.experiments.failover.ranks import quantile
 from onethrone.harness.experiments.failover.rounds import Outcome, Round
 
 FILE = "failover.json"
 
 ROUNDS_FOR_P99 = 200
-"""Of fewer rounds, at most one is beyond the 99th percentile, which is chance."""
+"""Minimum number of rounds for a 99th percentile.  With fewer, it would depend on a single round."""
 
 Metric = Literal["without_leader", "without_writes", "failures"]
 
 
 class Distribution(msgspec.Struct, frozen=True):
-    """A sample of lengths, in milliseconds."""
+    """A sample of durations, in milliseconds."""
 
     rounds: int
     min_ms: float
@@ -39,18 +40,23 @@ class Distribution(msgspec.Struct, frozen=True):
     p99_ms: float | None = None
 
     @classmethod
-    def of(cls, lengths: Sequence[float]) -> Distribution | None:
-        if not lengths:
+    def of(cls, durations_ms: Sequence[float]) -> Distribution | None:
+        if not durations_ms:
             return None
-        p99 = quantile(lengths, 0.99) if len(lengths) >= ROUNDS_FOR_P99 else None
-        return cls(len(lengths), min(lengths), quantile(lengths, 0.5), quantile(lengths, 0.9), max(lengths), p99)
+        from scipy import stats
+
+        rounds = len(durations_ms)
+        p90, p99 = map(float, stats.quantile(durations_ms, [0.9, 0.99], method="inverted_cdf"))
+        extremes = {"min_ms": min(durations_ms), "max_ms": max(durations_ms)}
+        p99_ms = p99 if rounds >= ROUNDS_FOR_P99 else None
+        return cls(rounds, median_ms=median(durations_ms), p90_ms=p90, p99_ms=p99_ms, **extremes)
 
 
 class FailoverRow(msgspec.Struct, frozen=True, kw_only=True):
     """One system with one fault."""
 
     system: str
-    """As it was asked for: "etcd/election_ms=500"."""
+    """As on the command line: "etcd/election_ms=500"."""
     title: str
     """What people call it, with its version where that is known."""
     settings: dict[str, Any]
@@ -58,7 +64,7 @@ class FailoverRow(msgspec.Struct, frozen=True, kw_only=True):
     fault: str
     rounds: list[Round]
     counts: dict[Outcome, int]
-    kept: int
+    leader_kept: int = msgspec.field(name="kept")
     """Rounds in which the leader was not lost."""
     without_leader: Distribution | None
     without_writes: Distribution | None
@@ -66,29 +72,29 @@ class FailoverRow(msgspec.Struct, frozen=True, kw_only=True):
     """The longest time without a write in a second without a fault: the median of all rounds."""
 
 
-def sample(rounds: Iterable[Round], figure: Metric) -> list[float]:
-    """Of the rounds with a leader, a length of each, in ms; or of all, 1 for each failure and 0 for the others."""
-    if figure == "failures":
+def sample(rounds: Iterable[Round], metric: Metric) -> list[float]:
+    """The duration in ms of each round that had a leader; for "failures", 1 for a failed round and 0 for others."""
+    if metric == "failures":
         return [float(r.outcome == "no leader") for r in rounds if r.outcome in ("led", "no leader")]
-    lengths = [
-        r.without_leader_ms if figure == "without_leader" else r.without_writes_ms for r in rounds if r.outcome == "led"
+    durations = [
+        r.without_leader_ms if metric == "without_leader" else r.without_writes_ms for r in rounds if r.outcome == "led"
     ]
-    return [ms for ms in lengths if ms is not None]
+    return [ms for ms in durations if ms is not None]
 
 
 class Comparison(msgspec.Struct, frozen=True):
-    """One sample beside that of the baseline."""
+    """One sample, compared with the baseline's."""
 
     system: str
     baseline: str
-    """The system that it is compared with, as that was asked for."""
+    """The baseline's system, as on its command line."""
     fault: str
-    figure: Metric
+    metric: Metric
     before: float
     """The mean in milliseconds; of failures, their share."""
     after: float
-    chance: float
-    """Of ranks as high as these, were nothing changed."""
+    p_value: float
+    """Of the rank test."""
     result: Literal["worse", "not worse", "too few rounds"]
 
 
@@ -96,8 +102,8 @@ class BaselineComparison(msgspec.Struct, frozen=True):
     """The comparison with an earlier `failover.json`."""
 
     file: str
-    level: float
-    """The `chance` below which a change is none by chance."""
+    alpha: float
+    """The significance level of each comparison."""
     samples: list[Comparison]
 
     def count(self, result: str) -> int:
@@ -112,19 +118,19 @@ class InvalidRun(msgspec.Struct, frozen=True):
 
 
 class Failover(msgspec.Struct, frozen=True, kw_only=True):
-    """A measurement, as far as it is."""
+    """A measurement so far."""
 
     schema: Literal[1] = 1
     onethrone: str
     """The version that measured."""
-    began: str
+    started: str = msgspec.field(name="began")
     hosts: str
     cores: int
-    """Of the machine that measured, and its load, the mean of 15 minutes, when the last run ended."""
+    """Of this machine; `load` is its 15-minute load average when the last run ended."""
     load: float
     systems: Annotated[list[str], msgspec.Meta(min_length=1)]
     faults: Annotated[list[str], msgspec.Meta(min_length=1)]
-    asked: Annotated[int, msgspec.Meta(ge=1, lt=1 << 31)]
+    rounds_per_fault: Annotated[int, msgspec.Meta(ge=1, lt=1 << 31)] = msgspec.field(name="asked")
     """Rounds of each system with each fault."""
     rows: list[FailoverRow]
     broken: list[InvalidRun] = []
@@ -139,29 +145,31 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
         return "unknown" if few or not all(sample(row.rounds, "failures") for row in self.rows) else True
 
     def missing(self, system: str) -> dict[str, int]:
-        """By fault, how many rounds of a system are still to be measured, where there are any."""
+        """By fault, the number of rounds that a system still lacks."""
         rounds = {row.fault: row.rounds for row in self.rows if row.system == system}
-        missing = {fault: self.asked - sum(r.outcome != "unknown" for r in done) for fault, done in rounds.items()}
+        missing = {
+            fault: self.rounds_per_fault - sum(r.outcome != "unknown" for r in done) for fault, done in rounds.items()
+        }
         return {fault: count for fault, count in missing.items() if count > 0}
 
     @property
-    def to_go(self) -> int:
+    def remaining(self) -> int:
         """Rounds that are still to be measured."""
         return sum(sum(self.missing(system).values()) for system in self.systems)
 
 
-def row_of(rounds: Sequence[Round], **about: Any) -> FailoverRow:
-    """The row of these rounds; `about` has its fields on the system and the fault."""
+def row_of(rounds: Sequence[Round], **fields: Any) -> FailoverRow:
+    """The row of these rounds; `fields` describe the system and the fault."""
     counts = Counter(r.outcome for r in rounds)
     quiet = [r.quiet_ms for r in rounds if r.quiet_ms is not None]
     return FailoverRow(
         rounds=list(rounds),
         counts={outcome: counts[outcome] for outcome in get_args(Outcome) if counts[outcome]},
-        kept=sum(r.without_leader_ms == 0 for r in rounds),
-        quiet_ms=quantile(quiet, 0.5) if quiet else None,
+        leader_kept=sum(r.without_leader_ms == 0 for r in rounds),
+        quiet_ms=median(quiet) if quiet else None,
         without_leader=Distribution.of(sample(rounds, "without_leader")),
         without_writes=Distribution.of(sample(rounds, "without_writes")),
-        **about,
+        **fields,
     )
 
 
@@ -169,12 +177,20 @@ def load(path: Path, where: str = "") -> Failover:
     """The measurement in a file, or in the folder of one.  Raises UsageError."""
     file = path / FILE if path.is_dir() else path
     try:
-        return _decoder.decode(files.read(file))
+        return decode(files.read(file))
     except OSError as error:
-        why = error.strerror or "cannot be read"
+        reason = error.strerror or "cannot be read"
     except JSON_ERRORS as error:
-        why = f"this is not a {FILE}, or it is damaged: {describe_json_error(error)}"
-    raise UsageError(f"{file}: {why}", where=where, remedy=f"`onethrone failover` writes a {FILE}.")
+        reason = f"this is not a {FILE}, or it is damaged: {describe_json_error(error)}"
+    raise UsageError(f"{file}: {reason}", where=where, remedy=f"`onethrone failover` writes a {FILE}.")
 
 
-_decoder = msgspec.json.Decoder(Failover)
+def decode(text: bytes) -> Failover:
+    """Decode a `failover.json` of any version.  Raises one of JSON_ERRORS."""
+    document = msgspec.json.decode(text)
+    with suppress(TypeError, KeyError):  # it has no comparison, or one with the current keys
+        compared = document["compared"]
+        compared["alpha"] = compared["level"]
+        for comparison in compared["samples"]:
+            comparison["metric"], comparison["p_value"] = comparison["figure"], comparison["chance"]
+    return msgspec.convert(document, Failover)

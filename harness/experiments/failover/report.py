@@ -1,12 +1,24 @@
-"""A measurement in words and lines, for the terminal and for the page."""
+"""A measurement for people: as a table for the terminal, and as a self-contained HTML page."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
+from typing import Any
 
 from onethrone.checker.plural import plural
-from onethrone.harness.experiments.failover.metrics import Comparison, Distribution, Failover, FailoverRow, Metric
+from onethrone.harness.experiments.failover.metrics import (
+    Comparison,
+    Distribution,
+    Failover,
+    FailoverRow,
+    Metric,
+    sample,
+)
 from onethrone.harness.experiments.failover.rounds import Outcome
+from onethrone.harness.report.document import Document
+from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.grudges import SHAPES
 
 NAMES: dict[Metric, str] = {
     "without_leader": "without a leader",
@@ -15,49 +27,51 @@ NAMES: dict[Metric, str] = {
 }
 
 IN_TITLE = ("version", "sha256")
-"""Settings that say no more to people than the title does."""
+"""Settings that the title already covers."""
 
 _OUTCOMES: dict[Outcome, str] = {
     "no leader": "without a leader in time",
     "not verified": "whose fault was not verified",
-    "starved": "on starved hosts, left out",
+    "starved": "on overloaded hosts, left out",
     "unknown": "unknown, repeated",
 }
 
 
-def headline(found: Failover) -> str:
+def headline(failover: Failover) -> str:
     """The answer in one sentence."""
-    if found.broken:
-        return f"Invalid: {plural(len(found.broken), 'run')} broke a promise"
-    if found.to_go:
-        return f"{plural(found.to_go, 'round is', 'rounds are')} still to be measured"
-    if found.compared is not None:
-        worse, few = found.compared.count("worse"), found.compared.count("too few rounds")
+    if failover.broken:
+        return f"Invalid: {plural(len(failover.broken), 'run')} broke a promise"
+    if failover.remaining:
+        return f"{plural(failover.remaining, 'round is', 'rounds are')} still to be measured"
+    if failover.compared is not None:
+        worse, few = failover.compared.count("worse"), failover.compared.count("too few rounds")
         if worse:
-            return f"{worse} of {plural(len(found.compared.samples), 'sample')} got worse since the baseline"
+            return f"{worse} of {plural(len(failover.compared.samples), 'sample')} got worse since the baseline"
         return f"{plural(few, 'sample has', 'samples have')} too few rounds to decide" if few else "Nothing got worse"
-    medians = [(row.without_leader.median_ms, row.system, row.fault) for row in found.rows if row.without_leader]
+    medians = [(row.without_leader.median_ms, row.system, row.fault) for row in failover.rows if row.without_leader]
     if not medians:
         return "No time without a leader could be measured"
     slowest, system, fault = max(medians)
     return f"The longest median time without a leader is {duration(slowest)}: {system}, {fault}"
 
 
-def systems(found: Failover) -> dict[str, str]:
+def systems(failover: Failover) -> dict[str, str]:
     """Each system with its version and settings: "etcd 3.4.23, heartbeat_ms 100, election_ms 1000"."""
     return {
         row.system: ", ".join(
             [row.title, *(f"{name} {value}" for name, value in row.settings.items() if name not in IN_TITLE)]
         )
-        for row in found.rows
+        for row in failover.rows
     }
 
 
 def notes(row: FailoverRow) -> str:
     """What is special about the rounds of a row: "leader kept in 3 rounds; 1 round without a leader in time"."""
-    kept = [f"leader kept in {plural(row.kept, 'round')}"] if row.kept else []
-    others = [f"{plural(row.counts[what], 'round')} {said}" for what, said in _OUTCOMES.items() if what in row.counts]
-    return "; ".join(kept + others)
+    leader_kept = [f"leader kept in {plural(row.leader_kept, 'round')}"] if row.leader_kept else []
+    others = [
+        f"{plural(row.counts[outcome], 'round')} {text}" for outcome, text in _OUTCOMES.items() if outcome in row.counts
+    ]
+    return "; ".join(leader_kept + others)
 
 
 def duration(ms: float | None) -> str:
@@ -68,36 +82,42 @@ def duration(ms: float | None) -> str:
 
 
 def change(sample: Comparison) -> str:
-    """What became of a sample: `without a leader: 1.21 s -> 1.80 s, worse (p = 0.0001)`."""
-    before, after = (f"{n:.0%}" if sample.figure == "failures" else duration(n) for n in (sample.before, sample.after))
-    return f"{NAMES[sample.figure]}: {before} -> {after}, {sample.result} (p = {sample.chance:.2g})"
+    """A comparison as text: `without a leader: 1.21 s -> 1.80 s, worse (p = 0.0001)`."""
+    before, after = (f"{n:.0%}" if sample.metric == "failures" else duration(n) for n in (sample.before, sample.after))
+    return f"{NAMES[sample.metric]}: {before} -> {after}, {sample.result} (p = {sample.p_value:.2g})"
 
 
-def table(found: Failover) -> str:
+def table(failover: Failover) -> str:
     """Everything for the terminal."""
-    lines = [headline(found) + ".", ""]
-    lines += _aligned([("fault", "system", "", "rounds", "min", "median", "90 %", "99 %", "max", ""), *_rows(found)])
-    lines += ["", *(f"{system}: {what}" for system, what in systems(found).items())]
-    lines += [f"{run.run}: {run.summary}" for run in found.broken]
-    if found.compared is not None:
-        lines += ["", f"Compared with {found.compared.file}; worse is p < {found.compared.level:.2g}:"]
-        lines += [f"{sample.system}, {sample.fault}, {change(sample)}" for sample in found.compared.samples]
+    lines = [headline(failover) + ".", ""]
+    lines += _aligned([("fault", "system", "", "rounds", "min", "median", "90 %", "99 %", "max", ""), *_rows(failover)])
+    lines += ["", *(f"{system}: {description}" for system, description in systems(failover).items())]
+    lines += [f"{run.run}: {run.summary}" for run in failover.broken]
+    if failover.compared is not None:
+        lines += ["", f"Compared with {failover.compared.file}; worse is p < {failover.compared.alpha:.2g}:"]
+        lines += [f"{sample.system}, {sample.fault}, {change(sample)}" for sample in failover.compared.samples]
     return "\n".join(lines)
 
 
-def _rows(found: Failover) -> Iterator[tuple[str, ...]]:
-    for fault in found.faults:
-        for row in found.rows:
+def _rows(failover: Failover) -> Iterator[tuple[str, ...]]:
+    for fault in failover.faults:
+        for row in failover.rows:
             if row.fault == fault:
                 yield fault, row.system, NAMES["without_leader"], *_numbers(row.without_leader), notes(row)
                 yield "", "", NAMES["without_writes"], *_numbers(row.without_writes), ""
 
 
-def _numbers(spread: Distribution | None) -> tuple[str, ...]:
-    if spread is None:
+def _numbers(distribution: Distribution | None) -> tuple[str, ...]:
+    if distribution is None:
         return "0", *["–"] * 5
-    lengths = (spread.min_ms, spread.median_ms, spread.p90_ms, spread.p99_ms, spread.max_ms)
-    return str(spread.rounds), *map(duration, lengths)
+    durations = (
+        distribution.min_ms,
+        distribution.median_ms,
+        distribution.p90_ms,
+        distribution.p99_ms,
+        distribution.max_ms,
+    )
+    return str(distribution.rounds), *map(duration, durations)
 
 
 def _aligned(rows: Sequence[Sequence[str]]) -> list[str]:
@@ -105,8 +125,79 @@ def _aligned(rows: Sequence[Sequence[str]]) -> list[str]:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     return [
         "  ".join(
-            cell.rjust(width) if 3 <= place < 9 else cell.ljust(width)
-            for place, (cell, width) in enumerate(zip(row, widths, strict=True))
+            cell.rjust(width) if 3 <= column < 9 else cell.ljust(width)
+            for column, (cell, width) in enumerate(zip(row, widths, strict=True))
         ).rstrip()
         for row in rows
     ]
+
+
+LOW_MS = 10.0
+"""The left edge of the pictures, whose scale is logarithmic.  Shorter times stand there."""
+
+_PAGE = Document("onethrone.harness.experiments.failover", "page.html", "page.css", ms=duration, change=change)
+
+
+def render(failover: Failover) -> str:
+    """The HTML page."""
+    high = _right_edge(failover)
+    return _PAGE.render(
+        {
+            "failover": failover,
+            "headline": headline(failover),
+            "systems": systems(failover),
+            "sections": [
+                {
+                    "fault": fault,
+                    "about": _describe_fault(fault),
+                    "rows": [_row(row, high) for row in failover.rows if row.fault == fault],
+                }
+                for fault in failover.faults
+            ],
+            "ticks": [duration(LOW_MS * 10**n) for n in range(round(math.log10(high / LOW_MS)) + 1)],
+        }
+    )
+
+
+def _right_edge(failover: Failover) -> float:
+    """The power of ten, in milliseconds, that is above every length."""
+    distributions = [
+        distribution
+        for row in failover.rows
+        for distribution in (row.without_leader, row.without_writes)
+        if distribution
+    ]
+    longest = max((distribution.max_ms for distribution in distributions), default=0.0)
+    return max(1000.0, 10.0 ** math.ceil(math.log10(max(longest, 1.0))))
+
+
+def _describe_fault(fault: str) -> str:
+    """What the fault does, from the code that does it."""
+    description = SHAPES[fault].__doc__ if fault in SHAPES else KINDS[fault].doc
+    return (description or "").partition("\n")[0]
+
+
+def _row(row: FailoverRow, high: float) -> dict[str, Any]:
+    return {
+        "system": row.system,
+        "notes": notes(row),
+        "quiet_ms": row.quiet_ms,
+        "samples": [
+            {
+                "label": NAMES[metric],
+                "distribution": distribution,
+                "positions": [_position(ms, high) for ms in sample(row.rounds, metric)],
+                "median": _position(distribution.median_ms, high) if distribution else None,
+            }
+            for metric, distribution in _distributions(row)
+        ],
+    }
+
+
+def _distributions(row: FailoverRow) -> list[tuple[Metric, Distribution | None]]:
+    return [("without_leader", row.without_leader), ("without_writes", row.without_writes)]
+
+
+def _position(ms: float, high: float) -> float:
+    """The position of a duration in a chart: 0 is the left edge, 100 the right one."""
+    return round(100 * math.log10(max(ms, LOW_MS) / LOW_MS) / math.log10(high / LOW_MS), 2)

@@ -1,6 +1,6 @@
 """What happened in each round of a run, read from its history.
 
-The model.  A round goes from the start of one fault to that of the next.  Two lengths are measured in it:
+A round lasts from the start of one fault to that of the next.  Two durations are measured in it:
 
     leader    n1 ==========|                    |===== n2 ====================|== n3 ====     without a leader: a
                            |<------- a -------->|                             |< b (shorter)
@@ -11,11 +11,11 @@ The model.  A round goes from the start of one fault to that of the next.  Two l
     follows a leader.  Where the fault itself takes the leader or its quorum, it begins when the first host began the
     fault.  A round in which the leader was not lost has 0.
 *   *Without writes* is the longest time between two acknowledged writes, of all clients together.  Some time passes
-    between two writes also where nothing is wrong (`quiet_ms`).
+    between two writes even when nothing is wrong (`quiet_ms`).
 
 Where a run has many groups, the one that was made last is measured.  With one group for clients, that is theirs.
 
-That nobody reported to lead proves something only if all reports arrived.  So the rounds of a run whose history is not
+Silence proves the lack of a leader only if all reports arrived.  So the rounds of a run whose history is not
 complete are unknown.
 """
 
@@ -44,7 +44,7 @@ Outcome = Literal["led", "no leader", "not verified", "starved", "unknown"]
 """led           there was a leader again within the bound, or all the time
 no leader     there was none within the bound of `convergence`
 not verified  no host confirmed the fault, so nothing was measured
-starved       a host did not get the processor, so the lengths say nothing of the system
+starved       a host was short of CPU time, so the durations say nothing about the system
 unknown       reports are missing, or the round ended too early to tell"""
 
 Milliseconds = Annotated[float, msgspec.Meta(ge=-1e15, le=1e15)]
@@ -52,7 +52,7 @@ Milliseconds = Annotated[float, msgspec.Meta(ge=-1e15, le=1e15)]
 
 
 class Round(msgspec.Struct, frozen=True):
-    """One fault, and what it cost.  A length that was not measured is None."""
+    """One fault, and what it cost.  A duration that was not measured is None."""
 
     outcome: Outcome
     run: str
@@ -74,14 +74,14 @@ class RunRounds(NamedTuple):
     version: str = ""
 
 
-class _FaultAim(msgspec.Struct):
+class _FaultStart(msgspec.Struct):
     """The fields of a fault's op that the checkers do not validate."""
 
     began: dict[str, Annotated[int, msgspec.Meta(gt=-(1 << 62), lt=1 << 62)]] | None = None
 
 
-class _Open:
-    """A round that goes on."""
+class _CurrentRound:
+    """The round in progress."""
 
     def __init__(self, fault: str, name: str, invoked: int) -> None:
         self.fault = fault
@@ -105,10 +105,10 @@ def read_rounds(folder: Path) -> RunRounds:
 
 def rounds_of(ops: Iterable[Op], run: str = "") -> RunRounds:
     """The rounds of a history's ops, which are read twice; `run` names the folder."""
-    reading = _RoundsReader(run)
+    reader = _RoundsReader(run)
     for op in ordered(of_measured_group(ops)):
-        reading.feed(op)
-    return reading.finish()
+        reader.feed(op)
+    return reader.finish()
 
 
 class _RoundsReader:
@@ -118,12 +118,12 @@ class _RoundsReader:
         self._name = name
         self._version = ""
         self._run: RunOp | None = None
-        self._world: ClusterState
+        self._cluster: ClusterState
         self._account: TimeAccount
         self._writes: list[int] = []
         """When each was acknowledged."""
-        self._open: _Open | None = None
-        self._closed: list[tuple[_Open, int, int, int]] = []
+        self._current: _CurrentRound | None = None
+        self._closed: list[tuple[_CurrentRound, int, int, int]] = []
         """Rounds, when they ended, their longest time without a leader, and how long one had lasted by their end."""
         self._complete = False
 
@@ -142,32 +142,37 @@ class _RoundsReader:
             return  # the checkers say what is wrong with it
         value = op.value
         if type(value) is RunOp:
-            self._run, self._world = value, ClusterState(value)
-            self._account = TimeAccount(self._world, record=True)
+            self._run, self._cluster = value, ClusterState(value)
+            self._account = TimeAccount(self._cluster, record=True)
             return
+        self._track(op, raw)
+        self._cluster.feed(op)
+        self._account.feed(op)
+        if self._current is not None:
+            self._update_round(self._current, op, raw)
+
+    def _track(self, op: Op, raw: dict[str, Any]) -> None:
+        """Start and end rounds, and note the version and whether the history is complete."""
+        value = op.value
         if type(value) is FaultOp and value.step == "start" and op.type == "invoke":
             self._close(op.time)
-            self._open = _Open(str(raw.get("shape") or op.f), str(raw.get("fault")), op.time)
+            self._current = _CurrentRound(str(raw.get("shape") or op.f), str(raw.get("fault")), op.time)
         elif type(value) is Phase and value.phase == "majority":
             self._close(op.time)
         elif type(value) is Started:
             self._version = str(raw.get("version") or self._version)
         elif type(value) is End:
-            self._complete = _all_arrived(value, self._world.run)
-        self._world.feed(op)
-        self._account.feed(op)
-        if self._open is not None:
-            self._look(self._open, op, raw)
+            self._complete = _all_arrived(value, self._cluster.run)
 
-    def _look(self, round_: _Open, op: Op, raw: dict[str, Any]) -> None:
-        """What the op means for the round."""
-        round_.starved |= self._world.fault_state.starvation.now != 0
+    def _update_round(self, round_: _CurrentRound, op: Op, raw: dict[str, Any]) -> None:
+        """Apply an op to the round in progress."""
+        round_.starved |= self._cluster.fault_state.starvation.now != 0
         if type(op.value) is FaultOp and op.value.step == "start" and op.type == "ok":
             round_.verified, round_.answered = bool(raw.get("evidence")), op.time
-            round_.began = min((msgspec.convert(raw, _FaultAim).began or {}).values(), default=round_.began)
+            round_.began = min((msgspec.convert(raw, _FaultStart).began or {}).values(), default=round_.began)
 
     def _close(self, now: int) -> None:
-        round_, self._open = self._open, None
+        round_, self._current = self._current, None
         if round_ is not None:
             outages, since = self._account.outages, self._account.leaderless_since
             lengths = [round_.without_leader_ns(*outage) for outage in outages if outage[1] > round_.invoked]
@@ -177,12 +182,12 @@ class _RoundsReader:
 
     def finish(self) -> RunRounds:
         self._writes.sort()
-        found: dict[str, list[Round]] = {}
-        for round_, *figures in self._closed:
-            found.setdefault(round_.fault, []).append(self._round(round_, *figures))
-        return RunRounds(found, self._version)
+        by_fault: dict[str, list[Round]] = {}
+        for round_, *times in self._closed:
+            by_fault.setdefault(round_.fault, []).append(self._round(round_, *times))
+        return RunRounds(by_fault, self._version)
 
-    def _round(self, round_: _Open, ended: int, longest_ns: int, open_ns: int) -> Round:
+    def _round(self, round_: _CurrentRound, ended: int, longest_ns: int, open_ns: int) -> Round:
         outcome, at_s = self._outcome(round_, longest_ns, open_ns), round(round_.began / 1e9, 3)
         if outcome not in ("led", "no leader"):
             return Round(outcome, self._name, at_s, fault=round_.name)
@@ -199,14 +204,14 @@ class _RoundsReader:
             round_.name,
         )
 
-    def _outcome(self, round_: _Open, longest_ns: int, open_ns: int) -> Outcome:
+    def _outcome(self, round_: _CurrentRound, longest_ns: int, open_ns: int) -> Outcome:
         if not self._complete:
             return "unknown"
         if not round_.verified:
             return "not verified"
         if round_.starved:
             return "starved"
-        if max(open_ns, longest_ns) > bound_ns(self._world.run):
+        if max(open_ns, longest_ns) > bound_ns(self._cluster.run):
             return "no leader"
         return "unknown" if open_ns else "led"  # on a busy machine, the next fault may come too early
 

@@ -24,42 +24,42 @@ from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.nemesis.grudges import SHAPES
 from onethrone.nemesis.schedule import Schedule
 
-ROUNDS_A_RUN = 20
-"""Maximum, of all faults together.  They take two to three minutes, which is what a run that fails may cost."""
+ROUNDS_PER_RUN = 20
+"""Maximum number of rounds in one run.  They take two to three minutes, which limits the cost of a failed run."""
 
-CALM_S, ACT_S = 2.0, 1.0
-"""Seconds before the first round, and of each act after the last one."""
+WARM_UP_S, RECOVERY_S = 2.0, 1.0
+"""Seconds before the first round, and of each recovery phase after the last one."""
 
 REST_S, JITTER_S = 1.5, 1.0
 """Seconds from a settled ensemble to the next fault: at least, and at random beyond that.  Clients are back by then."""
 
-WORKERS_A_SERVER = 3
+CLIENTS_PER_SERVER = 3
 OPERATIONS_PER_S = 100.0
 """Every other one writes."""
 WRITE_DEADLINE_S = 0.3
-"""Clients go on to the next server after this long: a write that a lost leader had is answered by nobody."""
+"""Seconds until a client tries the next server: nobody answers a write that went to a lost leader."""
 
 
 @cache
 def faults() -> Mapping[str, Fault]:
-    """Every fault that can be measured, by its word: a kind without parameters, or the shape of a partition."""
+    """Every fault that can be measured, by its name: a kind without parameters, or the shape of a partition."""
     kinds = [name for name, kind in KINDS.items() if not (kind.shaped or kind.params)]
-    found = {kind: Fault(id="f", kind=kind, at_s=0.0, targets="leader") for kind in kinds}
-    found |= {shape: Fault(id="f", kind="partition", at_s=0.0, targets="leader", shape=shape) for shape in SHAPES}
-    return {word: fault for word, fault in found.items() if len(KINDS[fault.kind].parts(fault, 3)) == 1}
+    by_name = {kind: Fault(id="f", kind=kind, at_s=0.0, targets="leader") for kind in kinds}
+    by_name |= {shape: Fault(id="f", kind="partition", at_s=0.0, targets="leader", shape=shape) for shape in SHAPES}
+    return {name: fault for name, fault in by_name.items() if len(KINDS[fault.kind].parts(fault, 3)) == 1}
 
 
-def check_faults(plan: Plan, words: Sequence[str]) -> None:
+def check_faults(plan: Plan, names: Sequence[str]) -> None:
     """Refuse faults that do not exist, make no sense for the system, or exceed the limits.  Raises UsageError."""
-    for word in words:
-        if word not in faults():
-            raise UsageError(f"there is no {word!r}{did_you_mean(word, faults())}", where="--faults")
+    for name in names:
+        if name not in faults():
+            raise UsageError(f"there is no {name!r}{did_you_mean(name, faults())}", where="--faults")
         for host in host_names(plan):
-            if why := system_of(plan).unsupported_faults(host).get(faults()[word].kind):
-                raise UsageError(f"{word}: {why}", where="--faults")
-        for why in over_limits(plan, _schedule([word], 0, len(host_names(plan)), for_s=1.0)).values():
+            if reason := system_of(plan).unsupported_faults(host).get(faults()[name].kind):
+                raise UsageError(f"{name}: {reason}", where="--faults")
+        for reason in over_limits(plan, _schedule([name], 0, len(host_names(plan)), for_s=1.0)).values():
             remedy = "Leave this fault out, or change the limits (--max-down, --never)."
-            raise UsageError(f"{word}: {why}", where="--faults", remedy=remedy)
+            raise UsageError(f"{name}: {reason}", where="--faults", remedy=remedy)
 
 
 def run_of(plan: Plan, rounds: Mapping[str, int], number: int) -> tuple[Plan, Schedule]:
@@ -67,32 +67,32 @@ def run_of(plan: Plan, rounds: Mapping[str, int], number: int) -> tuple[Plan, Sc
     system, servers = system_of(plan), len(host_names(plan))
     bound_s = run_op_value(plan, system, ensemble_of(plan))["bounds"]["convergence_s"]
     nemesis = msgspec.structs.replace(plan.nemesis, settle_s=bound_s + 1)
-    schedule = _schedule(_some(rounds), number, servers, for_s=2 * system.profile().detect_s + 1)
+    schedule = _schedule(_next_rounds(rounds), number, servers, for_s=2 * system.profile().detect_s + 1)
     return plan.replace(seed=number, workload=workload(servers), nemesis=nemesis), schedule
 
 
 def workload(servers: int) -> WorkloadPlan:
     """Clients that write so often that a pause shows."""
     return WorkloadPlan(
-        workers=min(MAX_WORKERS, WORKERS_A_SERVER * servers),
+        workers=min(MAX_WORKERS, CLIENTS_PER_SERVER * servers),
         rate_per_s=OPERATIONS_PER_S,
         deadline_s=WRITE_DEADLINE_S,
     )
 
 
-def _some(rounds: Mapping[str, int]) -> list[str]:
+def _next_rounds(rounds: Mapping[str, int]) -> list[str]:
     """As many rounds as one run has, of each fault about as many."""
-    turns = range(ROUNDS_A_RUN)
-    return [fault for turn in turns for fault, count in rounds.items() if turn < count][:ROUNDS_A_RUN]
+    turns = range(ROUNDS_PER_RUN)
+    return [fault for turn in turns for fault, count in rounds.items() if turn < count][:ROUNDS_PER_RUN]
 
 
-def _schedule(words: list[str], number: int, servers: int, for_s: float) -> Schedule:
+def _schedule(names: list[str], number: int, servers: int, for_s: float) -> Schedule:
     rng = random.Random(number)
-    rng.shuffle(words)
-    hits, at_s = [], CALM_S
-    for index, word in enumerate(words, 1):
+    rng.shuffle(names)
+    hits, at_s = [], WARM_UP_S
+    for index, name in enumerate(names, 1):
         at_s = round(at_s + REST_S + rng.uniform(0, JITTER_S), 3)
-        hits.append(msgspec.structs.replace(faults()[word], id=f"f{index}", at_s=at_s, for_s=for_s))
+        hits.append(msgspec.structs.replace(faults()[name], id=f"f{index}", at_s=at_s, for_s=for_s))
         at_s = round(at_s + for_s, 3)
     ends_s = at_s + REST_S
-    return Schedule(number, servers, ends_s + 2 * ACT_S, CALM_S, ends_s, ends_s + ACT_S, tuple(hits))
+    return Schedule(number, servers, ends_s + 2 * RECOVERY_S, WARM_UP_S, ends_s, ends_s + RECOVERY_S, tuple(hits))

@@ -1,22 +1,22 @@
-/* The part of the page that changes: asked for again and again, and put in place.
+/* The part of the page that changes: fetched at intervals, and swapped in.
 
-   All HTML that is put in place here is our own server's, in which whatever came from a host is escaped. */
+   All HTML that is inserted here comes from our own server, which escapes everything from hosts. */
 import { byId } from './elements.js';
 
-const ANSWER_MS = 10_000;
+const TIMEOUT_MS = 10_000;
 export const part = byId('part'); // null on a page that does not change
 let etag = '';
-let asking = null;
+let pending = null;
 let over = false;
-let placed = () => {};
+let updated = () => {};
 
-/* Calls `then` whenever the part has been put in place. */
-export const whenPlaced = (then) => {
-  placed = then;
+/* Calls `then` whenever the part has been updated. */
+export const onUpdate = (then) => {
+  updated = then;
 };
 
 // Only what differs is exchanged: a selection, a tooltip or the focus elsewhere survives.
-const place = (html) => {
+const update = (html) => {
   const next = document.createElement('div');
   next.innerHTML = html;
   const active = document.activeElement;
@@ -34,7 +34,7 @@ const place = (html) => {
     part.querySelector(`a[href="${CSS.escape(focused)}"]`)?.focus({ preventScroll: true });
   }
   over = Boolean(part.querySelector('[data-over]'));
-  placed();
+  updated();
 };
 
 const addressOfPart = () => {
@@ -48,37 +48,37 @@ const goTo = (address) => {
   location.replace(url);
 };
 export const fetchPart = async () => {
-  asking?.abort();
-  const mine = (asking = new AbortController());
-  const timer = setTimeout(() => mine.abort(), ANSWER_MS);
+  pending?.abort();
+  const request = (pending = new AbortController());
+  const timer = setTimeout(() => request.abort(), TIMEOUT_MS);
   const headers = etag ? { 'If-None-Match': etag } : {};
   try {
-    const answer = await fetch(addressOfPart(), { headers, signal: mine.signal, cache: 'no-store' });
-    if (answer.redirected) {
-      goTo(answer.url);
+    const response = await fetch(addressOfPart(), { headers, signal: request.signal, cache: 'no-store' });
+    if (response.redirected) {
+      goTo(response.url);
       return;
     }
-    if (answer.status !== 304) {
-      if (!answer.ok) throw new Error(String(answer.status));
-      const html = await answer.text();
-      if (mine !== asking) return;
-      etag = answer.headers.get('ETag') || '';
-      place(html);
+    if (response.status !== 304) {
+      if (!response.ok) throw new Error(String(response.status));
+      const html = await response.text();
+      if (request !== pending) return;
+      etag = response.headers.get('ETag') || '';
+      update(html);
     }
     part.classList.remove('stale');
   } catch {
-    if (mine === asking) part.classList.add('stale'); // the page says so, and asks again
+    if (request === pending) part.classList.add('stale'); // the page says so, and retries
   } finally {
     clearTimeout(timer);
   }
 };
-/* Asks for it whole, for instance because the address has changed. */
-export const fetchAnew = () => {
+/* Fetches it unconditionally, for instance because the address has changed. */
+export const reloadPart = () => {
   etag = '';
   return fetchPart();
 };
 
-/* Asks again and again, until what is shown is over; not while nobody looks, nor while `isBusy`. */
+/* Polls until the run is over, except while the page is hidden or `isBusy`. */
 export const keepFresh = async (isBusy) => {
   document.addEventListener('visibilitychange', () => {
     if (!document.hidden && !over) fetchPart();

@@ -1,7 +1,7 @@
-/* The pages work without this. With it, the table is asked for anew as one types, and what changes shows by itself. */
-import { ask, focusSearch, followForm, isTyping, showAll } from './ask.js';
+/* The pages work without this. With it, the table is filtered as you type, and updates itself. */
+import { form, focusSearch, bindForm, isTyping, showAll } from './search.js';
 import { onKeys } from './keys.js';
-import { keepFresh, part, whenPlaced } from './part.js';
+import { keepFresh, part, onUpdate } from './part.js';
 import { chosenRow, markChosen, step } from './rows.js';
 
 const go = (selector) => {
@@ -36,10 +36,10 @@ const keys = {
 
 document.documentElement.classList.add('js');
 if (part) {
-  whenPlaced(markChosen);
+  onUpdate(markChosen);
   keepFresh(isTyping);
 }
-if (part && ask) {
-  followForm();
+if (part && form) {
+  bindForm();
   onKeys(document, keys);
 }

@@ -12,9 +12,9 @@ import pytest
 
 from onethrone.checker.verdict import check
 from onethrone.harness.campaign import batch, journal, outcome
-from onethrone.harness.campaign.journal import Job, JobSpec
+from onethrone.harness.campaign.journal import SIMULATOR, Job, JobSpec
 from onethrone.harness.campaign.outcome import JobOutcome, Signature
-from onethrone.harness.campaign.plan import PLAN, SIMULATOR, load
+from onethrone.harness.campaign.plan import PLAN, load
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.guided import search
@@ -40,9 +40,9 @@ def begun(campaign: Path, name: str = "s1", bug: str = "") -> Path:
 
 def finished(campaign: Path, folder: Path) -> JobOutcome:
     batch.simulate(campaign, folder)
-    found = outcome.load(folder)
-    assert found is not None
-    return msgspec.structs.replace(found, bytes=0)
+    loaded = outcome.load(folder)
+    assert loaded is not None
+    return msgspec.structs.replace(loaded, bytes=0)
 
 
 def kill_at(monkeypatch: pytest.MonkeyPatch, number: int) -> None:
@@ -62,7 +62,7 @@ def test_a_guided_batch_that_was_killed_comes_to_the_same_as_one_that_was_not(tm
     whole = finished(tmp_path, begun(tmp_path))
     assert whole.valid == RUNS
     assert whole.seconds < RUNS * 40 * 0.8, "some runs are short"
-    assert set(whole.coverage.faults) <= set(load(tmp_path / PLAN).mixes["crashes"])
+    assert set(whole.coverage.faults) <= set(load(tmp_path / PLAN).fault_sets["crashes"])
     folder = begun(tmp_path, "s2")
     with pytest.MonkeyPatch.context() as patch, pytest.raises(Killed):  # noqa: PT012
         kill_at(patch, 17)
@@ -78,16 +78,16 @@ def test_a_run_of_a_search_that_keeps_killing_its_process_is_unknown_and_the_oth
     for _ in range(batch.TRIES):
         with pytest.raises(Killed):
             batch.simulate(tmp_path, folder)
-    found = finished(tmp_path, folder)
-    assert (found.valid, found.unknown, [trouble.seed for trouble in found.harness]) == (RUNS - 1, 1, [100])
-    assert found.harness[0].why.startswith("in run 14 of this seed's search")
+    result = finished(tmp_path, folder)
+    assert (result.valid, result.unknown, [problem.seed for problem in result.harness]) == (RUNS - 1, 1, [100])
+    assert result.harness[0].why.startswith("in run 14 of this seed's search")
 
 
 def test_a_failure_of_a_short_run_is_kept_with_its_schedule(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(search, "DRAWN_FIRST", 1)
     monkeypatch.setattr(search, "DRAWN_EVERY", search.RUNS)
-    found = finished(tmp_path, begun(tmp_path, bug="promise-given-up"))
-    verdicts = [(failure, check(tmp_path / failure.folder)) for failure in found.failures if failure.folder]
+    result = finished(tmp_path, begun(tmp_path, bug="promise-given-up"))
+    verdicts = [(failure, check(tmp_path / failure.folder)) for failure in result.failures if failure.folder]
     assert any(verdict.run["length_s"] < 40 for _, verdict in verdicts)
     assert all(failure.signature.promise in verdict.broken for failure, verdict in verdicts)
 
@@ -97,8 +97,8 @@ def test_a_failure_counts_even_if_its_folder_cannot_be_made(tmp_path: Path, monk
         raise subprocess.CalledProcessError(-9, words)
 
     monkeypatch.setattr(subprocess, "run", dies)
-    found = finished(tmp_path, begun(tmp_path, bug="half-quorum"))
-    assert found.invalid == len(found.failures) == len(found.harness) > 0
+    result = finished(tmp_path, begun(tmp_path, bug="half-quorum"))
+    assert result.invalid == len(result.failures) == len(result.harness) > 0
 
 
 def test_a_batch_that_is_given_up_keeps_what_it_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -106,8 +106,8 @@ def test_a_batch_that_is_given_up_keeps_what_it_found(tmp_path: Path, monkeypatc
     kill_at(monkeypatch, 3)
     with pytest.raises(Killed):
         batch.simulate(tmp_path, folder)
-    found = batch.abandon(folder, journal.read_spec(folder).job, outcome.JobProblem("it does not start", 100))
-    assert (found.valid, found.unknown, len(found.harness)) == (3, RUNS - 3, 1)
+    result = batch.abandon(folder, journal.read_spec(folder).job, outcome.JobProblem("it does not start", 100))
+    assert (result.valid, result.unknown, len(result.harness)) == (3, RUNS - 3, 1)
 
 
 def test_a_common_failure_does_not_hide_a_rare_one_late_in_the_batch() -> None:
@@ -122,8 +122,8 @@ def test_a_common_failure_does_not_hide_a_rare_one_late_in_the_batch() -> None:
 @pytest.mark.parametrize("how", ["guided", "random"])
 def test_batches_grow_with_each_round_of_the_deck(tmp_path: Path, how: str) -> None:
     (tmp_path / PLAN).write_text(QUICK.replace("batch = 6", f'batch = 300\nsearch = "{how}"'))
-    books = CampaignState(tmp_path, load(tmp_path / PLAN), print)
-    canary, *jobs = (books.next_run("simulate", SIMULATOR).job for _ in range(5))
-    books.close()
+    state = CampaignState(tmp_path, load(tmp_path / PLAN), print)
+    canary, *jobs = (state.next_run("simulate", SIMULATOR).job for _ in range(5))
+    state.close()
     assert (canary.canary, canary.guided) == (True, False)
     assert [(job.seeds, job.guided) for job in jobs] == [(length, how == "guided") for length in (50, 100, 200, 300)]

@@ -14,7 +14,7 @@ from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.outcome import Failure, Signature
 from onethrone.harness.campaign.plan import VIOLATION, Target
 from onethrone.harness.cli.commands import main
-from tests.support.campaign_folders import PLAN_OF_ONE, broke, night
+from tests.support.campaign_folders import PLAN_OF_ONE, broke, fake_campaign
 
 FELL = broke("epoch-decreased", "n1's accepted epoch fell from 2 (op 56) to 0 (op 70)")
 SAME = broke("epoch-decreased", "n3's accepted epoch fell from 9 (op 8) to 1 (op 99)")
@@ -25,99 +25,109 @@ def covering(*kinds: str, leaderless_ms: tuple[float, ...] = ()) -> Coverage:
     """A run with these faults on the leader, and these times without one after a kill."""
     lengths = Histogram()
     for ms in leaderless_ms:
-        lengths.take(ms)
+        lengths.record(ms)
     return Coverage({kind: {"leader": 1} for kind in kinds}, elections={"kill": lengths} if leaderless_ms else {})
 
 
 def test_a_failure_is_new_gone_or_in_both_whatever_its_names_and_numbers(tmp_path: Path) -> None:
-    before = night(tmp_path / "a", FELL, LOST, None)
-    found = compare(before, night(tmp_path / "b", SAME, None, None, broke("vote-not-stored", "a vote was lost")))
-    assert [(failure.change, failure.promise) for failure in found.failures] == [
+    before = fake_campaign(tmp_path / "a", FELL, LOST, None)
+    comparison = compare(
+        before, fake_campaign(tmp_path / "b", SAME, None, None, broke("vote-not-stored", "a vote was lost"))
+    )
+    assert [(failure.change, failure.promise) for failure in comparison.failures] == [
         ("new", "stored"),
         ("gone", "durability"),
     ]
-    assert found.in_both == 1
-    assert found.failures[0].code == "vote-not-stored"
+    assert comparison.in_both == 1
+    assert comparison.failures[0].code == "vote-not-stored"
 
 
-def test_one_more_way_to_fail_is_worse_only_if_chance_does_not_explain_it(tmp_path: Path) -> None:
-    before = night(tmp_path / "a", *[FELL] * 10, *[None] * 10)
-    rare = compare(before, night(tmp_path / "b", *[FELL] * 10, LOST, *[None] * 9))
-    assert (rare.valid, rare.summary) == (True, "Nothing got worse, but for 1 new failure that chance can explain")
+def test_one_more_way_to_fail_is_worse_only_if_it_is_significant(tmp_path: Path) -> None:
+    before = fake_campaign(tmp_path / "a", *[FELL] * 10, *[None] * 10)
+    rare = compare(before, fake_campaign(tmp_path / "b", *[FELL] * 10, LOST, *[None] * 9))
+    assert (rare.valid, rare.summary) == (True, "Nothing got worse, except for 1 new failure that may be due to chance")
     assert "value 7 was lost" in table(rare)
-    frequent = compare(before, night(tmp_path / "c", *[FELL] * 10, *[LOST] * 10))
+    frequent = compare(before, fake_campaign(tmp_path / "c", *[FELL] * 10, *[LOST] * 10))
     assert (frequent.valid, frequent.summary) == (False, "Worse: 1 new failure")
 
 
 def test_a_planted_bug_does_not_excuse_a_failure_of_the_correct_server(tmp_path: Path) -> None:
     planted = broke("lost-write", "value 7 was lost", bug="trunc-skipped")
-    assert compare(night(tmp_path / "a", planted, None), night(tmp_path / "b", planted, LOST)).valid is False
+    assert (
+        compare(fake_campaign(tmp_path / "a", planted, None), fake_campaign(tmp_path / "b", planted, LOST)).valid
+        is False
+    )
 
 
 def test_a_failure_is_not_gone_if_its_system_did_not_run(tmp_path: Path) -> None:
-    other = msgspec.structs.replace(PLAN_OF_ONE, settings=(Target(system="zookeeper", on=("hosts",)),))
-    found = compare(night(tmp_path / "a", LOST), night(tmp_path / "b", None, plan=other))
-    assert (found.valid, [failure.change for failure in found.failures]) == ("unknown", ["not run"])
-    assert "Gone" not in table(found)
-    planted = night(tmp_path / "c", broke("lost-write", "value 7 was lost", bug="trunc-skipped"))
-    assert [failure.change for failure in compare(planted, night(tmp_path / "d", None)).failures] == ["not run"]
+    other = msgspec.structs.replace(PLAN_OF_ONE, targets=(Target(system="zookeeper", on=("hosts",)),))
+    comparison = compare(fake_campaign(tmp_path / "a", LOST), fake_campaign(tmp_path / "b", None, plan=other))
+    assert (comparison.valid, [failure.change for failure in comparison.failures]) == ("unknown", ["not run"])
+    assert "Gone" not in table(comparison)
+    planted = fake_campaign(tmp_path / "c", broke("lost-write", "value 7 was lost", bug="trunc-skipped"))
+    assert [failure.change for failure in compare(planted, fake_campaign(tmp_path / "d", None)).failures] == ["not run"]
 
 
-def test_a_night_without_codes_is_compared_by_promise(tmp_path: Path) -> None:
+def test_a_campaign_without_codes_is_compared_by_promise(tmp_path: Path) -> None:
     old = [Failure(Signature("best-history", system="onethrone", shape=shape), "", 1, 1.0) for shape in ("a", "b")]
-    found = compare(night(tmp_path / "a", *old), night(tmp_path / "b", LOST, FELL))
-    assert (found.in_both, [(each.change, each.promise) for each in found.failures]) == (1, [("new", "epochs")])
+    comparison = compare(fake_campaign(tmp_path / "a", *old), fake_campaign(tmp_path / "b", LOST, FELL))
+    assert (comparison.in_both, [(each.change, each.promise) for each in comparison.failures]) == (
+        1,
+        [("new", "epochs")],
+    )
 
 
-def test_a_failure_that_is_gone_says_how_likely_that_is_by_chance(tmp_path: Path) -> None:
-    found = compare(night(tmp_path / "a", LOST, None), night(tmp_path / "b", None, None))
-    assert found.valid is True
-    assert found.failures[0].chance == pytest.approx(0.5)
-    assert "1 of 2 runs, none of 2 in the other night; by chance: 50%" in table(found)
+def test_a_failure_that_is_gone_has_a_p_value(tmp_path: Path) -> None:
+    comparison = compare(fake_campaign(tmp_path / "a", LOST, None), fake_campaign(tmp_path / "b", None, None))
+    assert comparison.valid is True
+    assert comparison.failures[0].p_value == pytest.approx(0.5)
+    assert "1 of 2 runs, none of 2 in the other campaign; p = 0.5" in table(comparison)
     assert failure_p_value(0, 10, 10) == 1.0
     assert failure_p_value(1000, 1000, 100_000) == 0.0
 
 
 def test_what_the_plan_expects_to_break_is_no_step_back(tmp_path: Path) -> None:
-    setting = msgspec.structs.replace(PLAN_OF_ONE.settings[0], expect=VIOLATION)
-    plan = msgspec.structs.replace(PLAN_OF_ONE, settings=(setting,))
-    found = compare(night(tmp_path / "a", None, plan=plan), night(tmp_path / "b", LOST, plan=plan))
-    assert (found.valid, found.failures[0].expected) == (True, True)
+    target = msgspec.structs.replace(PLAN_OF_ONE.targets[0], expect=VIOLATION)
+    plan = msgspec.structs.replace(PLAN_OF_ONE, targets=(target,))
+    comparison = compare(fake_campaign(tmp_path / "a", None, plan=plan), fake_campaign(tmp_path / "b", LOST, plan=plan))
+    assert (comparison.valid, comparison.failures[0].expected) == (True, True)
 
 
 def test_a_leader_that_comes_later_is_worse_and_one_that_comes_as_before_is_not(tmp_path: Path) -> None:
     quick = covering("kill", leaderless_ms=tuple(range(500, 560, 3)))
     slow = covering("kill", leaderless_ms=tuple(range(800, 860, 3)))
-    before = night(tmp_path / "a", quick)
-    assert compare(before, night(tmp_path / "b", slow)).summary == "Worse: 1 time without a leader got longer"
-    assert compare(before, night(tmp_path / "c", quick)).valid is True
-    few = compare(before, night(tmp_path / "d", covering("kill", leaderless_ms=(2000.0,))))
+    before = fake_campaign(tmp_path / "a", quick)
+    assert compare(before, fake_campaign(tmp_path / "b", slow)).summary == "Worse: 1 time without a leader got longer"
+    assert compare(before, fake_campaign(tmp_path / "c", quick)).valid is True
+    few = compare(before, fake_campaign(tmp_path / "d", covering("kill", leaderless_ms=(2000.0,))))
     assert (few.valid, few.times[0].result) == (True, "too few rounds")
 
 
-def test_a_night_that_could_not_have_shown_a_failure_is_unknown(tmp_path: Path) -> None:
-    before = night(tmp_path / "a", covering("kill", "pause"))
-    narrower = compare(before, night(tmp_path / "b", covering("kill")))
+def test_a_campaign_that_could_not_have_shown_a_failure_is_unknown(tmp_path: Path) -> None:
+    before = fake_campaign(tmp_path / "a", covering("kill", "pause"))
+    narrower = compare(before, fake_campaign(tmp_path / "b", covering("kill")))
     assert (narrower.valid, narrower.doubts) == (
         "unknown",
-        ["only the earlier night injected pause, runs with a planted bug aside"],
+        ["only the earlier campaign injected pause, runs with a planted bug aside"],
     )
-    assert narrower.reached[0].only == ["pause of leader"]
-    assert "the later night made no runs of onethrone (hosts)" in compare(before, night(tmp_path / "c")).doubts
+    assert narrower.coverage[0].only == ["pause of leader"]
+    assert (
+        "the later campaign made no runs of onethrone (hosts)" in compare(before, fake_campaign(tmp_path / "c")).doubts
+    )
 
 
 @pytest.mark.parametrize(("later", "code"), [((None,), 0), ((LOST,), 1), ((), 2)])
 def test_the_exit_code_and_the_json_say_the_same(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], later: tuple[Any, ...], code: int
 ) -> None:
-    nights = [str(night(tmp_path / "a", None)), str(night(tmp_path / "b", *later))]
+    nights = [str(fake_campaign(tmp_path / "a", None)), str(fake_campaign(tmp_path / "b", *later))]
     with pytest.raises(SystemExit) as ended:
         main(["compare", *nights, "--json"])
     assert ended.value.code == code
     assert json.loads(capsys.readouterr().out)["valid"] == {0: True, 1: False, 2: "unknown"}[code]
 
 
-def test_a_folder_that_is_no_night_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_folder_that_is_no_campaign_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main(["compare", str(tmp_path), str(tmp_path)])
     assert ended.value.code == 254

@@ -13,9 +13,9 @@ from playwright.sync_api import Browser, Page, expect
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign import report
 from onethrone.harness.campaign.coverage import Coverage, Histogram, SlowElection
-from onethrone.harness.campaign.journal import CampaignJournal, Job
+from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, JobProblem, Signature
-from onethrone.harness.campaign.plan import PLAN, SIMULATOR, CampaignPlan
+from onethrone.harness.campaign.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.totals import RunCounts
 
 pytestmark = pytest.mark.browser
@@ -26,10 +26,10 @@ PLANTED = Signature("epochs", "epoch-decreased", "onethrone", "forgets-epoch")
 
 
 def lengths(*ms: float) -> Histogram:
-    found = Histogram()
+    result = Histogram()
     for one in ms:
-        found.take(one)
-    return found
+        result.record(one)
+    return result
 
 
 class Told:
@@ -43,8 +43,8 @@ class Told:
 
     def job(self, id_: str, found: JobOutcome, *, bug: str = "", canary: bool = False, seeds: int = 1) -> None:
         kind = "hosts" if id_.startswith("h") else "simulate"
-        place = "lab:5" if kind == "hosts" else SIMULATOR
-        job = Job(id_, kind, place, "plain", 5, "all", 7, seeds, "onethrone", bug, canary)
+        worker = "lab:5" if kind == "hosts" else SIMULATOR
+        job = Job(id_, kind, worker, "plain", 5, "all", 7, seeds, "onethrone", bug, canary)
         (self.folder / "runs" / id_).mkdir(parents=True)
         outcomes.save(found, self.folder / "runs" / id_)
         self.journal.write("plan", job=msgspec.to_builtins(job))
@@ -52,7 +52,7 @@ class Told:
             found.valid,
             found.invalid,
             found.unknown,
-            found.cut,
+            found.aborted,
             len(found.harness),
             found.seconds,
             found.ops,
@@ -70,23 +70,23 @@ class Told:
 
 
 def failed(signature: Signature, message: str, folder: str) -> JobOutcome:
-    found = JobOutcome(invalid=1, seconds=60.0, folder=folder, summary=f"Invalid: {message}")
-    found.failed(Failure(signature, message, 7, 12.5, ["convergence"], folder))
-    return found
+    outcome = JobOutcome(invalid=1, seconds=60.0, folder=folder, summary=f"Invalid: {message}")
+    outcome.failed(Failure(signature, message, 7, 12.5, ["convergence"], folder))
+    return outcome
 
 
 @pytest.fixture
-def night(tmp_path: Path) -> Told:
+def fake_campaign(tmp_path: Path) -> Told:
     """A night with a real failure, a planted one, a harness that failed, and what hosts said in it."""
-    told = Told(tmp_path)
-    told.job("s00001", JobOutcome(invalid=3, groups={"x": 3}), bug="half-quorum", canary=True)
-    told.job("h00001", JobOutcome(invalid=1), bug="half-quorum", canary=True)
-    kept = tmp_path / "runs" / "h00002" / "h00002" / "20261128T000000Z"
+    messages = Told(tmp_path)
+    messages.job("s00001", JobOutcome(invalid=3, groups={"x": 3}), bug="half-quorum", canary=True)
+    messages.job("h00001", JobOutcome(invalid=1), bug="half-quorum", canary=True)
+    saved = tmp_path / "runs" / "h00002" / "h00002" / "20261128T000000Z"
     message = f"epoch 7 has two established leaders: n1 and n4 {HOSTILE}"
-    told.job("h00002", failed(REAL, message, str(kept.relative_to(tmp_path))))
-    kept.mkdir(parents=True)
-    (kept / "report.html").write_text("<title>the run's report</title>")
-    told.job("s00002", failed(PLANTED, "n2's accepted epoch fell from 2 to 1", ""), bug="forgets-epoch")
+    messages.job("h00002", failed(REAL, message, str(saved.relative_to(tmp_path))))
+    saved.mkdir(parents=True)
+    (saved / "report.html").write_text("<title>the run's report</title>")
+    messages.job("s00002", failed(PLANTED, "n2's accepted epoch fell from 2 to 1", ""), bug="forgets-epoch")
     coverage = Coverage(
         faults={"kill": {"leader": 1204}},
         victims={"kill": {"LOOKING": 3, "leading broadcast": 1201}},
@@ -96,16 +96,18 @@ def night(tmp_path: Path) -> Told:
         slowest=[SlowElection(4000.0, "kill", 12.0, "seed 3")],
         epochs=300,
     )
-    told.job("s00003", JobOutcome(valid=40, coverage=coverage, marks={"round-jump": 3}, seconds=2400.0), seeds=40)
+    messages.job(
+        "s00003", JobOutcome(valid=40, coverage=coverage, coverage_points={"round-jump": 3}, seconds=2400.0), seeds=40
+    )
     why = f"n2: no connection {HOSTILE}"
-    trouble = JobProblem(why, 9, "runs/h00003", "runs/h00003/log")
-    told.job("h00003", JobOutcome(unknown=1, harness=[trouble]))
+    problem = JobProblem(why, 9, "runs/h00003", "runs/h00003/log")
+    messages.job("h00003", JobOutcome(unknown=1, harness=[problem]))
     story = f"n3 leads epoch 1; n3 is cut off {HOSTILE}; and unique-leader is broken."
-    told.follow("g1", "replay", ok=True, words="replayed")
-    told.follow("g1", "shrink", ok=True, story=story, faults=2, faults_before=18, servers=3, folder="", test="")
-    told.follow("g2", "replay", ok=False, words="replayed, and not the same")
-    told.follow("g2", "shrink", ok=False, words="its 12 faults broke nothing in 102 simulated worlds")
-    return told
+    messages.follow("g1", "replay", ok=True, words="replayed")
+    messages.follow("g1", "shrink", ok=True, story=story, faults=2, faults_before=18, servers=3, folder="", test="")
+    messages.follow("g2", "replay", ok=False, words="replayed, and not the same")
+    messages.follow("g2", "shrink", ok=False, words="its 12 faults broke nothing in 102 simulated backends")
+    return messages
 
 
 @pytest.fixture
@@ -114,16 +116,16 @@ def page(chromium: Browser, night: Told) -> Iterator[Page]:
     night.journal.write("alive", rss_mb=41.5, free_mb=9)
     night.journal.write("over", why="the time is up")
     report.write(night.folder)
-    complaints: list[str] = []
+    reported_errors: list[str] = []
     context = chromium.new_context(viewport={"width": 1280, "height": 900})
     opened = context.new_page()
-    opened.on("console", lambda message: complaints.append(f"{message.type}: {message.text}"))
-    opened.on("pageerror", lambda error: complaints.append(str(error)))
-    opened.on("request", lambda request: complaints.append(request.url) if "file://" not in request.url else None)
+    opened.on("console", lambda message: reported_errors.append(f"{message.type}: {message.text}"))
+    opened.on("pageerror", lambda error: reported_errors.append(str(error)))
+    opened.on("request", lambda request: reported_errors.append(request.url) if "file://" not in request.url else None)
     opened.goto((night.folder / "report.html").as_uri())
     yield opened
     context.close()
-    assert complaints == []
+    assert reported_errors == []
 
 
 def test_the_verdict_comes_first_and_real_failures_stand_before_planted_ones(page: Page) -> None:
@@ -135,7 +137,7 @@ def test_the_verdict_comes_first_and_real_failures_stand_before_planted_ones(pag
     expect(cards.nth(0)).to_contain_text("not planted")
     expect(cards.nth(1)).to_contain_text("planted: forgets-epoch")
     expect(cards.nth(1)).to_contain_text("replayed, and not the same")
-    expect(cards.nth(1)).to_contain_text("its 12 faults broke nothing in 102 simulated worlds")
+    expect(cards.nth(1)).to_contain_text("its 12 faults broke nothing in 102 simulated backends")
 
 
 def test_a_failure_is_told_by_its_shortest_story_and_leads_to_its_run(page: Page) -> None:
@@ -211,10 +213,10 @@ def test_dark_narrow_and_printed_it_stays_within_the_page(page: Page) -> None:
     expect(page.locator("nav")).to_be_hidden()
 
 
-def test_a_campaign_that_goes_on_says_so(chromium: Browser, night: Told) -> None:
+def test_a_campaign_that_continues_says_so(chromium: Browser, night: Told) -> None:
     report.write(night.folder)
     context = chromium.new_context()
     opened = context.new_page()
     opened.goto((night.folder / "report.html").as_uri())
-    expect(opened.locator("#going-on")).to_contain_text("The campaign goes on")
+    expect(opened.locator("#running")).to_contain_text("The campaign is still running")
     context.close()

@@ -15,12 +15,11 @@ import msgspec
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import notifier, webhook
-from onethrone.harness.campaign.notifier import Notifier
+from onethrone.harness.campaign import webhook
 from onethrone.harness.campaign.plan import CampaignPlan, Notify
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.harness.campaign.webhook import send, url_of
-from tests.support.campaign_folders import PLAN_OF_ONE, broke, night
+from onethrone.harness.campaign.webhook import Notifier, send, url_of
+from tests.support.campaign_folders import PLAN_OF_ONE, broke, fake_campaign
 from tests.support.campaigns import until
 
 
@@ -101,7 +100,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_the_body_says_which_campaign_what_broke_and_where_it_is(tmp_path: Path) -> None:
     with hook(200) as server:
-        folder = night(
+        folder = fake_campaign(
             tmp_path / "n" / "1", broke("epoch-decreased", "n1's epoch fell"), None, plan=planned(server.url)
         )
         assert send(folder, "first-failure") == 0
@@ -123,7 +122,7 @@ def test_what_may_pass_is_tried_three_times_and_what_will_not_once(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], codes: tuple[int, ...], tries: int, arrives: bool
 ) -> None:
     with hook(*codes) as server:
-        assert send(night(tmp_path / "n", plan=planned(server.url)), "end") == (0 if arrives else 1)
+        assert send(fake_campaign(tmp_path / "n", plan=planned(server.url)), "end") == (0 if arrives else 1)
     assert len(server.bodies) == tries
     assert len({body["id"] for body in server.bodies}) == 1, "whoever gets it twice can tell"
     assert capsys.readouterr().err == ("" if arrives else f"its server answered {codes[0]}\n")
@@ -137,7 +136,7 @@ def test_a_server_that_is_slow_wrong_or_gone_is_given_up_in_one_sentence(
             [(slow, "did not answer within"), (wrong, "does not speak HTTP"), (gone(), "Connection refused")]
         ):
             monkeypatch.setattr(webhook, "ANSWER_S", 0.3 if url == slow else 60.0)
-            assert send(night(tmp_path / str(number), plan=planned(url)), "end") == 1
+            assert send(fake_campaign(tmp_path / str(number), plan=planned(url)), "end") == 1
             error = capsys.readouterr().err
             assert says in error
             assert error.count("\n") == 1
@@ -146,37 +145,37 @@ def test_a_server_that_is_slow_wrong_or_gone_is_given_up_in_one_sentence(
 def test_a_server_that_never_answers_does_not_hold_the_campaign_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(notifier, "DEADLINE_S", 1.0)
-    said: list[str] = []
+    monkeypatch.setattr(webhook, "DEADLINE_S", 1.0)
+    lines: list[str] = []
     with silent() as url:
         plan = planned(url)
-        books = CampaignState(
-            night(tmp_path / "n", broke("epoch-decreased", "n1's epoch fell"), plan=plan), plan, said.append
+        state = CampaignState(
+            fake_campaign(tmp_path / "n", broke("epoch-decreased", "n1's epoch fell"), plan=plan), plan, lines.append
         )
-        telling = Notifier(books, said.append)
-        telling.look()
-        assert said == [], "it was begun, and nobody waited"
+        notifier = Notifier(state, lines.append)
+        notifier.poll()
+        assert lines == [], "it was begun, and nobody waited"
 
         def given_up() -> bool:
-            telling.look()
-            return bool(said)
+            notifier.poll()
+            return bool(lines)
 
         until(given_up, "the webhook is given up")
-        telling.finish()
-    books.close()
-    assert said == ["the webhook was not called: the webhook's server took longer than 1 s"] * 2
+        notifier.finish()
+    state.close()
+    assert lines == ["the webhook was not called: the webhook's server took longer than 1 s"] * 2
 
 
 def test_the_first_failure_is_announced_once_also_after_a_restart(tmp_path: Path) -> None:
     with hook(200) as server:
         plan = planned(server.url)
-        folder = night(tmp_path / "n", broke("epoch-decreased", "n1's epoch fell"), plan=plan)
+        folder = fake_campaign(tmp_path / "n", broke("epoch-decreased", "n1's epoch fell"), plan=plan)
         for _ in range(2):
-            books = CampaignState(folder, plan, print)
-            telling = Notifier(books, print)
-            telling.look()
-            telling.finish()
-            books.close()
+            state = CampaignState(folder, plan, print)
+            notifier = Notifier(state, print)
+            notifier.poll()
+            notifier.finish()
+            state.close()
     assert [body["event"] for body in server.bodies] == ["first-failure", "end", "end"]
 
 

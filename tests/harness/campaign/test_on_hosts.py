@@ -12,7 +12,7 @@ import pytest
 
 from onethrone.checker.verdict import check
 from onethrone.harness.hosts.provision import lab
-from tests.support.campaigns import begin, children, entries, folder_of, kill_all, summary, tally, until
+from tests.support.campaigns import begin, children, entries, folder_of, kill_all, summary, totals, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -24,11 +24,11 @@ ensembles = ["lab:3"]
 processes = 0
 [canary]
 every = 1000
-[[settings]]
+[[targets]]
 name = "plain"
 servers = [3]
-mixes = ["crashes"]
-ensemble = { tick_ms = 200, max_notification_interval_ms = 500 }
+fault_sets = ["crashes"]
+system.onethrone = { tick_ms = 200, max_notification_interval_ms = 500 }
 [time]
 limit_s = 20.0
 [budget]
@@ -38,12 +38,12 @@ free_mb = 10.0
 
 def labs_of(pids: list[int]) -> list[Path]:
     """Directories of labs that one of these processes made."""
-    found = []
+    result = []
     for one in lab.running():  # every lab of this machine: another's may end meanwhile
         with contextlib.suppress(OSError):
             if one.ephemeral and parent_of(one.supervisor_pid) in pids:
-                found.append(one.directory)
-    return found
+                result.append(one.directory)
+    return result
 
 
 def parent_of(pid: int) -> int:
@@ -57,19 +57,19 @@ def storm(campaign: Path) -> list[Path]:
 
 
 def canaries_found(campaign: Path) -> int:
-    canary = tally(campaign).canary.get("hosts")
-    return canary.found if canary is not None else 0
+    canary = totals(campaign).canary.get("hosts")
+    return canary.detected if canary is not None else 0
 
 
 def killed(process: Any, campaign: Path, when: Callable[[], Any]) -> list[Path]:
     """Kills the controller and its children at once, as when the machine dies; the labs that there were."""
     until(when, "it is so far")
     workers = children(campaign)
-    made = labs_of(workers)
+    created = labs_of(workers)
     process.kill()
     kill_all(workers)
     process.wait()
-    return made
+    return created
 
 
 def test_a_campaign_killed_in_the_middle_of_a_run_leaves_clean_hosts_and_counts_that_run_once(tmp_path: Path) -> None:
@@ -78,11 +78,11 @@ def test_a_campaign_killed_in_the_middle_of_a_run_leaves_clean_hosts_and_counts_
     process = begin(tmp_path / "short.toml", "--results", results, "--for", "1h", log=log)
     try:
         campaign = until(lambda: (results / "latest").exists() and folder_of(results), "it began")
-        made = killed(process, campaign, lambda: storm(campaign))
+        created = killed(process, campaign, lambda: storm(campaign))
     finally:
         process.kill()
-    assert made
-    until(lambda: not any(directory.exists() for directory in made), "the lab's supervisor swept it")
+    assert created
+    until(lambda: not any(directory.exists() for directory in created), "the lab's supervisor swept it")
     (history,) = storm(campaign)
     check(history)  # it can be read, up to the cut
 
@@ -95,9 +95,9 @@ def test_a_campaign_killed_in_the_middle_of_a_run_leaves_clean_hosts_and_counts_
         process.kill()
     ids = [entry["id"] for entry in entries(campaign, "count")]
     assert len(ids) == len(set(ids))
-    ended = {entry["id"]: entry["why"] for entry in entries(campaign, "end")}
-    assert ended["h00001"] == "interrupted"
-    found = summary(campaign)
-    assert found["sessions"] == 2
-    assert found["harness_failed"] == 0
+    result = {entry["id"]: entry["why"] for entry in entries(campaign, "end")}
+    assert result["h00001"] == "interrupted"
+    actual = summary(campaign)
+    assert actual["sessions"] == 2
+    assert actual["harness_failed"] == 0
     until(lambda: not children(campaign), "nothing is left")

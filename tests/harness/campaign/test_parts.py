@@ -25,17 +25,9 @@ from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.child import Child, alive, stop_orphans
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.coverage import Coverage, Histogram
-from onethrone.harness.campaign.journal import CampaignJournal, Job
+from onethrone.harness.campaign.journal import HOSTS, SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.outcome import JobOutcome
-from onethrone.harness.campaign.plan import (
-    HOSTS,
-    SIMULATOR,
-    CampaignPlan,
-    HostsSection,
-    Retention,
-    SimulatorSection,
-    Target,
-)
+from onethrone.harness.campaign.plan import CampaignPlan, HostsSection, Retention, SimulatorSection, Target
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.totals import Totals, read_totals
 from onethrone.harness.common.terminal import printable
@@ -53,11 +45,11 @@ def read(story: Story, tmp_path: Path) -> Coverage:
 
 def hit(story: Story, kind: str, target: str, *, at: float, until: float, effects: list[Any], **value: Any) -> None:
     """A fault as the nemesis tells it: aimed by a word, and verified."""
-    told = {"fault": f"f{at:g}", "hosts": [target], "targets": [target], "effects": effects, **value}
+    messages = {"fault": f"f{at:g}", "hosts": [target], "targets": [target], "effects": effects, **value}
     for type_, step, when in (("invoke", "start", at), ("ok", "start", at + 0.01), ("invoke", "stop", until)):
         evidence = {"evidence": {target: {"seen": True}}} if type_ == "ok" else {}
-        story.tell("nemesis", type_, kind, told | {"step": step} | evidence, at=when)
-    story.tell("nemesis", "ok", kind, told | {"step": "stop", "effects": []}, at=until + 0.01)
+        story.tell("nemesis", type_, kind, messages | {"step": step} | evidence, at=when)
+    story.tell("nemesis", "ok", kind, messages | {"step": "stop", "effects": []}, at=until + 0.01)
 
 
 @pytest.fixture
@@ -74,28 +66,28 @@ def killed() -> Story:
 
 
 def test_a_fault_is_counted_by_its_word_and_by_the_state_that_its_victim_was_in(killed: Story, tmp_path: Path) -> None:
-    found = read(killed, tmp_path)
-    assert found.faults == {"kill": {"leader": 1}}
-    assert found.victims == {"kill": {"leading broadcast": 1}}
-    assert found.epochs == 2
+    result = read(killed, tmp_path)
+    assert result.faults == {"kill": {"leader": 1}}
+    assert result.victims == {"kill": {"leading broadcast": 1}}
+    assert result.epochs == 2
 
 
 def test_the_time_without_a_leader_is_put_down_to_the_fault_that_began_it(killed: Story, tmp_path: Path) -> None:
-    found = read(killed, tmp_path)
-    assert found.elections["kill"].count == 1
+    result = read(killed, tmp_path)
+    assert result.elections["kill"].count == 1
     # From the kill's verification to the moment that n1 follows n2 in broadcast.
-    assert found.elections["kill"].max_ms == pytest.approx(790, abs=40)
-    assert found.slowest[0].after == "kill"
+    assert result.elections["kill"].max_ms == pytest.approx(790, abs=40)
+    assert result.slowest[0].after == "kill"
 
 
 def test_what_was_not_verified_covers_nothing(tmp_path: Path) -> None:
     story = Story(3)
-    told = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": [{"paused": ["n1"]}]}
-    story.tell("nemesis", "invoke", "pause", told, at=1.0)
-    story.tell("nemesis", "fail", "pause", told, at=1.1)
-    found = read(story, tmp_path)
-    assert found.faults == found.victims == {}
-    assert found.refused == {"pause": 1}
+    messages = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": [{"paused": ["n1"]}]}
+    story.tell("nemesis", "invoke", "pause", messages, at=1.0)
+    story.tell("nemesis", "fail", "pause", messages, at=1.1)
+    result = read(story, tmp_path)
+    assert result.faults == result.victims == {}
+    assert result.refused == {"pause": 1}
 
 
 def test_a_partition_is_counted_by_what_it_leaves_and_where_the_leader_is(tmp_path: Path) -> None:
@@ -103,9 +95,9 @@ def test_a_partition_is_counted_by_what_it_leaves_and_where_the_leader_is(tmp_pa
     story.elect("n3", epoch=1, at=0.5)
     effects = cut("n3", "n1 n2")
     hit(story, "partition", "n3", at=2.0, until=3.0, effects=effects, shape="isolate", grudge=effects[0]["drops"])
-    found = read(story, tmp_path)
-    assert found.partitions == {"isolate": {"clean 2+1, the leader alone": 1}}
-    assert any(state.endswith("| clean 2+1") for state in found.states)
+    result = read(story, tmp_path)
+    assert result.partitions == {"isolate": {"clean 2+1, the leader alone": 1}}
+    assert any(state.endswith("| clean 2+1") for state in result.states)
 
 
 def test_a_word_that_fitted_nobody_is_counted_apart(tmp_path: Path) -> None:
@@ -116,8 +108,8 @@ def test_a_word_that_fitted_nobody_is_counted_apart(tmp_path: Path) -> None:
 
 
 def test_what_was_never_reached_is_listed() -> None:
-    found = Coverage(faults={"kill": {"leader": 3}}, victims={"kill": {"LOOKING": 1}})
-    never = coverage.unreached(found, ["kill", "partition"])
+    result = Coverage(faults={"kill": {"leader": 3}}, victims={"kill": {"LOOKING": 1}})
+    never = coverage.unreached(result, ["kill", "partition"])
     assert "kill of leader" not in never["faults"]
     assert "kill of all" in never["faults"]
     assert "kill while LOOKING" not in never["victims"]
@@ -152,8 +144,8 @@ def test_parts_of_the_links_are_those_of_a_naive_search(drops: set[tuple[str, st
 def test_a_quantile_of_the_histogram_is_near_the_true_one_and_histograms_add_up(ms: list[float], share: float) -> None:
     whole, one, other = Histogram(), Histogram(), Histogram()
     for n, length in enumerate(ms):
-        whole.take(length)
-        (one if n % 2 else other).take(length)
+        whole.record(length)
+        (one if n % 2 else other).record(length)
     one.add(other)
     assert one.bins == whole.bins
     assert one.count == whole.count == len(ms)
@@ -165,15 +157,15 @@ def test_a_quantile_of_the_histogram_is_near_the_true_one_and_histograms_add_up(
 
 
 def test_failures_are_the_same_if_their_codes_are_whatever_their_words() -> None:
-    def key(history: str, setting: Target) -> str:
+    def key(history: str, target: Target) -> str:
         verdict = check(HISTORIES / f"{history}.jsonl")
         assert verdict.violations
-        return outcomes.failure_of(verdict, setting, "", 1).signature.key
+        return outcomes.failure_of(verdict, target, "", 1).signature.key
 
     plain = Target()
     assert key("bad-two-leaders-in-one-epoch", plain) == "unique-leader|two-leaders|onethrone|"
     others = [Target(system="etcd"), Target(expect="violation")]
-    assert len({key("bad-acknowledged-value-lost", setting) for setting in (plain, *others)}) == 3
+    assert len({key("bad-acknowledged-value-lost", target) for target in (plain, *others)}) == 3
 
 
 def test_a_planted_bug_is_never_taken_for_a_failure_of_the_correct_server() -> None:
@@ -184,18 +176,18 @@ def test_a_planted_bug_is_never_taken_for_a_failure_of_the_correct_server() -> N
 # ---- the journal -----------------------------------------------------------------------------------------------------
 
 
-def write_run(books: CampaignJournal, job: Job, **runs: Any) -> None:
-    books.write("plan", job=msgspec.to_builtins(job))
-    books.write("begin", id=job.id, pid=1)
-    books.write("end", id=job.id, code=0, why="")
-    books.write("count", id=job.id, runs=runs)
+def write_run(state: CampaignJournal, job: Job, **runs: Any) -> None:
+    state.write("plan", job=msgspec.to_builtins(job))
+    state.write("begin", id=job.id, pid=1)
+    state.write("end", id=job.id, code=0, why="")
+    state.write("count", id=job.id, runs=runs)
 
 
-def test_a_journal_cut_at_any_byte_is_read_up_to_its_last_whole_line_and_goes_on(tmp_path: Path) -> None:
-    books = CampaignJournal(tmp_path)
+def test_a_journal_cut_at_any_byte_is_read_up_to_its_last_whole_line_and_continues(tmp_path: Path) -> None:
+    state = CampaignJournal(tmp_path)
     for number in range(3):
-        write_run(books, run_of(number), valid=1)
-    books.close()
+        write_run(state, run_of(number), valid=1)
+    state.close()
     whole = (tmp_path / journal.FILE).read_bytes()
     for at in range(len(whole) - 400, len(whole) + 1, 7):
         (tmp_path / journal.FILE).write_bytes(whole[:at])
@@ -210,9 +202,9 @@ def test_a_journal_cut_at_any_byte_is_read_up_to_its_last_whole_line_and_goes_on
 
 
 def test_a_run_that_is_counted_twice_is_an_error_that_names_the_line(tmp_path: Path) -> None:
-    books = CampaignJournal(tmp_path)
-    write_run(books, run_of(1), valid=1)
-    books.write("count", id="h00001", runs={"valid": 1})
+    state = CampaignJournal(tmp_path)
+    write_run(state, run_of(1), valid=1)
+    state.write("count", id="h00001", runs={"valid": 1})
     with pytest.raises(UsageError, match=r"campaign\.jsonl:5"):
         read_totals(tmp_path)
 
@@ -220,13 +212,13 @@ def test_a_run_that_is_counted_twice_is_an_error_that_names_the_line(tmp_path: P
 @pytest.mark.parametrize(
     ("line", "reason"),
     [
-        ('{"at":4,"what":"count","id":"h00009","runs":{}}', "no entry before it began h00009"),
-        ('{"at":4,"what":"end","id":"h00009","code":0,"why":""}', "no entry before it began h00009"),
+        ('{"at":4,"what":"count","id":"h00009","runs":{}}', "no entry before it planned h00009"),
+        ('{"at":4,"what":"end","id":"h00009","code":0,"why":""}', "no entry before it planned h00009"),
         ('{"at":4,"what":"thin","id":"h00009","bytes":1}', "no entry before it counted h00009"),
         ('{"at":4,"what":"end","id":"h00001","why":""}', "it has no 'code'"),
-        ('{"at":4,"what":"count","id":"h00001","runs":{"valid":"many"}}', "what a field of it says is not"),
-        ('{"at":4,"what":"begin","id":["h00001"]}', "what a field of it says is not"),
-        ('{"at":"x","what":"over","why":""}', "what a field of it says is not"),
+        ('{"at":4,"what":"count","id":"h00001","runs":{"valid":"many"}}', "one of its fields has the wrong type"),
+        ('{"at":4,"what":"begin","id":["h00001"]}', "one of its fields has the wrong type"),
+        ('{"at":"x","what":"over","why":""}', "one of its fields has the wrong type"),
         ("garbage", "this line is not an entry"),
         ("[1]", "this line is not an entry"),
         ("\xff", "this line is not an entry"),
@@ -235,11 +227,11 @@ def test_a_run_that_is_counted_twice_is_an_error_that_names_the_line(tmp_path: P
 def test_a_damaged_journal_is_refused_in_words_with_the_line_and_what_to_do(
     tmp_path: Path, line: str, reason: str
 ) -> None:
-    books = CampaignJournal(tmp_path)
-    books.write("session", pid=1, length_s=1.0)
-    books.write("plan", job=msgspec.to_builtins(run_of(1)))
-    books.write("begin", id="h00001", pid=1)
-    books.close()
+    state = CampaignJournal(tmp_path)
+    state.write("session", pid=1, length_s=1.0)
+    state.write("plan", job=msgspec.to_builtins(run_of(1)))
+    state.write("begin", id="h00001", pid=1)
+    state.close()
     with (tmp_path / journal.FILE).open("ab") as file:
         file.write(line.encode("latin-1") + b"\n")
     with pytest.raises(UsageError) as caught:
@@ -247,15 +239,15 @@ def test_a_damaged_journal_is_refused_in_words_with_the_line_and_what_to_do(
     message = str(caught.value)
     assert message.startswith(f"{tmp_path / journal.FILE}:4: ")
     assert reason in message
-    assert "put it back from a copy, or begin a new campaign" in message
+    assert "Restore it from a copy, or start a new campaign" in message
     assert not re.search(r"Error|malformed|`", message)
 
 
 def test_only_the_time_that_controllers_were_at_it_counts() -> None:
-    found = Totals()
+    result = Totals()
     for at, what in ((0.0, "session"), (40.0, "alive"), (60.0, "alive"), (5000.0, "session"), (5030.0, "alive")):
-        found.feed({"at": at, "what": what, "rss_mb": 40.0, "free_mb": 1})
-    assert found.active_s == 90.0
+        result.feed({"at": at, "what": what, "rss_mb": 40.0, "free_mb": 1})
+    assert result.active_s == 90.0
 
 
 # ---- retention -------------------------------------------------------------------------------------------------------
@@ -263,24 +255,24 @@ def test_only_the_time_that_controllers_were_at_it_counts() -> None:
 
 def test_passing_runs_that_stay_are_spread_and_failing_ones_are_never_removed(tmp_path: Path) -> None:
     plan = msgspec.structs.replace(CampaignPlan(), retention=Retention(passing=4))
-    books = CampaignState(tmp_path, plan, lambda text: None)
+    state = CampaignState(tmp_path, plan, lambda text: None)
     for number in range(1, 33):
         job = run_of(number)
         run = tmp_path / "runs" / job.id / job.id / f"20261128T0000{number:02}Z"
         run.mkdir(parents=True)
         (run / "history.jsonl.gz").write_bytes(b"x" * 100)
-        books.note("plan", job=msgspec.to_builtins(job))
+        state.append("plan", job=msgspec.to_builtins(job))
         failing = number % 8 == 0
-        found = JobOutcome(bytes=100, folder=str(run.relative_to(tmp_path)))
-        found.judged(not failing)
-        books.count(job, found)
-    kept = sorted(int(path.name[1:]) for path in (tmp_path / "runs").iterdir() if list(path.glob("*/*")))
-    books.close()
-    failing_ones, passing = [n for n in kept if n % 8 == 0], [n for n in kept if n % 8]
+        outcome = JobOutcome(bytes=100, folder=str(run.relative_to(tmp_path)))
+        outcome.judged(not failing)
+        state.count(job, outcome)
+    saved = sorted(int(path.name[1:]) for path in (tmp_path / "runs").iterdir() if list(path.glob("*/*")))
+    state.close()
+    failing_ones, passing = [n for n in saved if n % 8 == 0], [n for n in saved if n % 8]
     assert failing_ones == [8, 16, 24, 32]
     assert len(passing) == 4
     assert passing[0] < 16 < passing[-1]
-    assert read_totals(tmp_path).total.bytes == 800
+    assert read_totals(tmp_path).overall.bytes == 800
     assert [int(name[1:]) for name in read_totals(tmp_path).passing] == passing
 
 
@@ -339,7 +331,7 @@ def test_a_child_that_was_killed_is_said_to_be_and_what_it_logged_last_is_no_rea
     assert follow_up.exit_reason(-9, tmp_path) == "its process was killed by SIGKILL"
     assert follow_up.exit_reason(-40, tmp_path) == "its process was killed by signal 40"
     assert follow_up.exit_reason(255, tmp_path) == "hosts: n1: gone"
-    assert follow_up.exit_reason(3, tmp_path / "nothing") == "its process ended with code 3"
+    assert follow_up.exit_reason(3, tmp_path / "nothing") == "its process exited with code 3"
 
 
 @pytest.mark.parametrize("why", ["", "the schedule took longer than 80 s"])
@@ -350,15 +342,15 @@ def test_after_a_run_was_killed_its_hosts_have_two_leases_to_put_themselves_righ
     )
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
     controller = Controller(tmp_path, plan, 60.0, lambda _: None)
-    place = controller.places[0]
-    place.open = controller.books.next_run("hosts", place.name)
-    place.began = began = time.monotonic()
+    worker = controller.workers[0]
+    worker.pending = controller.state.next_run("hosts", worker.name)
+    worker.started_at = began = time.monotonic()
     try:
-        controller._ended(place, -signal.SIGKILL, why)
-        assert place.rest_until > began + 2 * plan.lease_s
+        controller._on_exit(worker, -signal.SIGKILL, why)
+        assert worker.backoff_until > began + 2 * plan.lease_s
     finally:
         controller._kill_all()
-        controller.books.close()
+        controller.state.close()
 
 
 @pytest.mark.parametrize("at_once", [(signal.SIGTERM,), (signal.SIGTERM, signal.SIGHUP)], ids=["one", "two"])
@@ -369,24 +361,24 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
     plan = CampaignPlan(hosts=HostsSection(ensembles=("n1,n2,n3",)), simulator=SimulatorSection(processes=0))
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
     controller = Controller(tmp_path, plan, 60.0, lambda _: None)
-    place = controller.places[0]
-    place.child = child = Child(["command", "serve", "--port", "0", "--results", str(tmp_path)], tmp_path, end_s=600)
+    worker = controller.workers[0]
+    worker.child = child = Child(["command", "serve", "--port", "0", "--results", str(tmp_path)], tmp_path, end_s=600)
     os.kill(child.pid, signal.SIGSTOP)
     os.waitpid(child.pid, os.WUNTRACED)  # from now on it outlives SIGTERM
     try:
-        with controller._signalled():
+        with controller._signals_handled():
             for number in at_once:
                 os.kill(os.getpid(), number)
-            controller._look_at_the_signals()
+            controller._handle_signals()
             assert child.poll() is None
             assert child.why == "interrupted"
             os.kill(os.getpid(), signal.SIGTERM)
-            controller._look_at_the_signals()
+            controller._handle_signals()
             until(lambda: child.poll() == -signal.SIGKILL, "it is killed")
-            place.child = None
+            worker.child = None
     finally:
         controller._kill_all()
-        controller.books.close()
+        controller.state.close()
 
 
 def test_the_phases_of_a_run_are_seen_in_its_history_however_it_is_cut_into_writes(tmp_path: Path) -> None:
@@ -417,48 +409,48 @@ def test_the_phases_of_a_run_are_seen_in_its_history_however_it_is_cut_into_writ
     with (run / "history.jsonl").open("ab", buffering=0) as file:
         for at in range(0, len(text), 5):
             file.write(text[at : at + 5])
-            watching.look()
-    assert [step.split()[0] for step in child.steps] == ["making", "starting", "the", "collecting", "judging"]
+            watching.poll()
+    assert [step.split()[0] for step in child.steps] == ["creating", "starting", "the", "collecting", "judging"]
 
 
 # ---- the sum ---------------------------------------------------------------------------------------------------------
 
 
 def test_what_runs_left_is_added_up_once_and_again_from_the_start_when_the_sum_is_lost(tmp_path: Path) -> None:
-    books = CampaignJournal(tmp_path)
-    books.write("session", pid=1, length_s=9)
+    state = CampaignJournal(tmp_path)
+    state.write("session", pid=1, length_s=9)
     for number in (1, 2):
         job = run_of(number, "simulate")
         folder = tmp_path / "runs" / job.id
         folder.mkdir(parents=True)
         outcomes.save(JobOutcome(valid=1, coverage=Coverage(faults={"kill": {"leader": 2}}, states={"x": 1})), folder)
-        write_run(books, job, valid=1)
-        once = metrics.read(tmp_path).sum
+        write_run(state, job, valid=1)
+        once = metrics.read(tmp_path).aggregate
         assert once.coverage[SIMULATOR].faults == {"kill": {"leader": 2 * number}}
-    assert metrics.read(tmp_path).sum == once
+    assert metrics.read(tmp_path).aggregate == once
     (tmp_path / metrics.CACHE).write_text("{")
-    assert metrics.read(tmp_path).sum == once
+    assert metrics.read(tmp_path).aggregate == once
     assert once.coverage[HOSTS] == Coverage()
 
 
-def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_mix_and_setting(tmp_path: Path) -> None:
+def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_fault_set_and_target(tmp_path: Path) -> None:
     from onethrone.harness.campaign import batch, metrics, plan, report
     from onethrone.harness.campaign.journal import Job
     from onethrone.harness.campaign.totals import Totals
     from onethrone.harness.simulator.run import simulate
     from onethrone.harness.simulator.source_run import load_source_run
 
-    kills = plan.CampaignPlan(name="night", mixes={"kills": ("kill",)})
-    job = Job("s00001", "simulate", plan.SIMULATOR, "plain", 3, "kills", 68, system="onethrone")
-    found = batch._Batch(kills, job, tmp_path, tmp_path, {}).next(68)
-    total = metrics.CampaignMetrics(Totals(), metrics.Aggregate(), [], [])
-    total.sum.coverage[plan.SIMULATOR].add(found.coverage)
+    kills = plan.CampaignPlan(name="night", fault_sets={"kills": ("kill",)})
+    job = Job("s00001", "simulate", SIMULATOR, "plain", 3, "kills", 68, system="onethrone")
+    outcome = batch._Batch(kills, job, tmp_path, tmp_path, {}).next(68)
+    total = metrics.CampaignMetrics(Totals(), metrics.Aggregate(), [])
+    total.aggregate.coverage[SIMULATOR].add(outcome.coverage)
     row = report.build(tmp_path, kills, total)["slowest"][0]
     folder = tmp_path / "slowest" / "68"
-    assert row["again"] == f"onethrone simulate --schedule {folder}"
+    assert row["rerun"] == f"onethrone simulate --schedule {folder}"
     again = load_source_run(folder)
     assert again.seed == 68
     run = simulate(
         68, servers=again.servers, schedule=again.schedule, settings=again.settings, parameters=again.parameters
     )
-    assert batch.coverage_of(run.ops, job, 68) == found.coverage
+    assert batch.coverage_of(run.ops, job, 68) == outcome.coverage

@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign.plan import SIMULATOR, CampaignPlan, hosts_of, load, run_lengths_s, run_plan, seconds_of
+from onethrone.harness.campaign.journal import SIMULATOR
+from onethrone.harness.campaign.plan import CampaignPlan, hosts_of, load, run_lengths_s, run_plan, seconds_of
 from onethrone.harness.campaign.rotation import combinations, nth_combination
 from onethrone.harness.campaign.template import TEMPLATE
 from onethrone.harness.plan import checks
@@ -30,55 +31,55 @@ def test_the_plan_with_comments_says_what_the_defaults_are(tmp_path: Path) -> No
 
 
 def test_what_the_plan_with_comments_leaves_out_may_be_put_in(tmp_path: Path) -> None:
-    before, settings, after = re.split(r"(?m)(^# \[\[settings\]\](?:.*\n#)*.*\n)", TEMPLATE.format(path="night.toml"))
-    plan = load(write(tmp_path, before + re.sub(r"(?m)^# ?", "", settings) + after))
-    assert [setting.name for setting in plan.settings] == ["plain", "observed", "planted", "zookeeper"]
-    assert plan.setting("planted").ensemble.bug == "half-quorum"
+    before, targets, after = re.split(r"(?m)(^# \[\[targets\]\](?:.*\n#)*.*\n)", TEMPLATE.format(path="night.toml"))
+    plan = load(write(tmp_path, before + re.sub(r"(?m)^# ?", "", targets) + after))
+    assert [target.name for target in plan.targets] == ["plain", "observed", "planted", "zookeeper"]
+    assert plan.target("planted").ensemble.bug == "half-quorum"
     for key in ("workload", "bounds"):
-        assert f"\n{key} = {{ " in re.sub(r"(?m)^# ?", "", settings)
+        assert f"\n{key} = {{ " in re.sub(r"(?m)^# ?", "", targets)
 
 
 def test_the_plan_in_the_documentation_is_a_plan(tmp_path: Path) -> None:
     text = (ROOT / "docs" / "campaigns.md").read_text(encoding="utf-8")
     plan = load(write(tmp_path, re.findall(r"```toml\n(.*?)```", text, re.DOTALL)[0]))
-    assert plan.setting("planted").ensemble.bug == "half-quorum"
+    assert plan.target("planted").ensemble.bug == "half-quorum"
 
 
-def test_a_key_that_belongs_into_a_table_of_a_setting_is_refused_with_the_table(tmp_path: Path) -> None:
-    text = "processes = 2\n[[settings]]\nbug = 'half-quorum'\nrate_per_s = 5.0\nconvergence_s = 9.0\n"
+def test_a_key_that_belongs_into_a_table_of_a_target_is_refused_with_the_table(tmp_path: Path) -> None:
+    text = "processes = 2\n[[targets]]\nbug = 'half-quorum'\nrate_per_s = 5.0\nconvergence_s = 9.0\n"
     with pytest.raises(UsageError) as caught:
         load(write(tmp_path, text))
     message = str(caught.value)
-    assert "[settings 1] bug: there is no such key; it belongs in ensemble = { bug = ... }" in message
+    assert "[targets 1] bug: there is no such key; it belongs in ensemble = { bug = ... }" in message
     assert "rate_per_s: there is no such key; it belongs in workload = { rate_per_s = ... }" in message
     assert "convergence_s: there is no such key; it belongs in bounds = { convergence_s = ... }" in message
     assert "processes: there is no such key; it belongs in simulator = { processes = ... }" in message
 
 
-def test_a_setting_may_be_of_any_system_with_its_own_settings(tmp_path: Path) -> None:
+def test_a_target_may_be_of_any_system_with_its_own_targets(tmp_path: Path) -> None:
     name = "tests.toys.claimant:Claimant"
-    setting = f"[[settings]]\non = ['hosts']\nmixes = ['crashes']\n[settings.system.'{name}']\nvotes = 2\n"
-    text = f"[simulator]\nprocesses = 0\n{setting}"
+    target = f"[[targets]]\non = ['hosts']\nfault_sets = ['crashes']\n[targets.system.'{name}']\nvotes = 2\n"
+    text = f"[simulator]\nprocesses = 0\n{target}"
     plan = load(write(tmp_path, text))
-    run = run_plan(plan, hosts_of(plan, "lab:5", 3), plan.settings[0], "crashes", 1, "x")
+    run = run_plan(plan, hosts_of(plan, "lab:5", 3), plan.targets[0], "crashes", 1, "x")
     assert (run.system, run.system_settings) == (name, ClaimantSettings(votes=2))
     assert load(write(tmp_path, plan.to_toml())) == plan
 
 
 def test_a_plan_written_out_and_read_again_is_the_same_plan(tmp_path: Path) -> None:
-    plan = load(write(tmp_path, "[[settings]]\nname = 'a'\nservers = [5]\nensemble = {observers = ['n5']}\n"))
+    plan = load(write(tmp_path, "[[targets]]\nname = 'a'\nservers = [5]\nensemble = {observers = ['n5']}\n"))
     assert load(write(tmp_path, plan.to_toml())) == plan
 
 
 def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_path: Path) -> None:
-    text = "naem = 'x'\n[[settings]]\nsystme = 'x'\n[[settings]]\nshare = 'a'\n[settings.ensemble]\ntick = 3\n"
+    text = "naem = 'x'\n[[targets]]\nsystme = 'x'\n[[targets]]\nshare = 'a'\n[targets.system.onethrone]\ntick = 3\n"
     with pytest.raises(UsageError) as caught:
         load(write(tmp_path, text))
     message = str(caught.value)
     assert "night.toml:1: naem: there is no such key (did you mean name?)" in message
-    assert "[settings 1] systme: there is no such key (did you mean system?)" in message
-    assert "[settings 2] share: needs a whole number, not the string 'a'" in message
-    assert "[settings 2.ensemble] tick: there is no such key (did you mean tick_ms?)" in message
+    assert "[targets 1] systme: there is no such key (did you mean system?)" in message
+    assert "[targets 2] share: needs a whole number, not the string 'a'" in message
+    assert "[targets 2.system.onethrone] tick: there is no such key (did you mean tick_ms?)" in message
 
 
 @pytest.mark.parametrize(
@@ -91,33 +92,33 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("length = '0h'", "more than nothing"),
         ("length = '1000d'", "30d at most"),
         ("seed = -1", "seed: from 0"),
-        ("settings = []", "[[settings]] there is none"),
-        ("[mixes]\nx = ['kil']", "[mixes] x: there is no 'kil' (did you mean kill?)"),
-        ("[[settings]]\nmixes = ['al']", "there is no 'al' (did you mean all?)"),
-        ("[[settings]]\n[[settings]]", "name: another setting is named plain, too"),
-        ("[[settings]]\non = ['host']", "there is no 'host' (did you mean hosts?)"),
-        ("[[settings]]\nservers = [2]", "servers: from 3 to 50, not 2"),
-        ("[[settings]]\nservers = []", "at least one of each"),
-        ("[[settings]]\nshare = 0", "share: from 1"),
-        ("[[settings]]\nensemble = {bug = 'half-quorums'}", "(did you mean half-quorum?)"),
-        ("[[settings]]\nensemble = {tick_ms = 0}", "tick_ms: above 0"),
-        ("[[settings]]\nsystem = 'zookeeper'", "zookeeper is not simulated"),
+        ("targets = []", "[[targets]] there is none"),
+        ("[fault_sets]\nx = ['kil']", "[fault_sets] x: there is no 'kil' (did you mean kill?)"),
+        ("[[targets]]\nfault_sets = ['al']", "there is no 'al' (did you mean all?)"),
+        ("[[targets]]\n[[targets]]", "name: another target is named plain, too"),
+        ("[[targets]]\non = ['host']", "there is no 'host' (did you mean hosts?)"),
+        ("[[targets]]\nservers = [2]", "servers: from 3 to 50, not 2"),
+        ("[[targets]]\nservers = []", "at least one of each"),
+        ("[[targets]]\nshare = 0", "share: from 1"),
+        ("[[targets]]\nensemble = {bug = 'half-quorums'}", "(did you mean half-quorum?)"),
+        ("[[targets]]\nsystem.onethrone = {tick_ms = 0}", "tick_ms: above 0"),
+        ("[[targets]]\nsystem = 'zookeeper'", "zookeeper is not simulated"),
         (
-            "[[settings]]\nsystem = 'tests.toys.claimant:Claimant'\non = ['hosts']\n[simulator]\nprocesses = 0",
+            "[[targets]]\nsystem = 'tests.toys.claimant:Claimant'\non = ['hosts']\n[simulator]\nprocesses = 0",
             "that would be skewed",
         ),
-        ("[[settings]]\nservers = [5]\n[hosts]\nensembles = ['lab:3']", "too small for every setting"),
-        ("[[settings]]\nensemble = {observers = ['n5']}", "n5 is not one of the servers"),
+        ("[[targets]]\nservers = [5]\n[hosts]\nensembles = ['lab:3']", "too small for every target"),
+        ("[[targets]]\nensemble = {observers = ['n5']}", "n5 is not one of the servers"),
         ("[hosts]\nensembles = ['lab:x']", "the number of hosts has to be"),
         pytest.param(f"[hosts]\nensembles = {['lab:5'] * 2000}", "5000 at most", id="too many ensembles"),
         ("[hosts]\nensembles = ['a,b,c', 'c,d,e']", "c is in two of them"),
         ("[hosts]\nensembles = ['a,b,c']\nnetwork = 'x'", "[hosts] network: 'x' is not a network"),
         ("[hosts]\nensembles = ['a,b,c']\naddresses = { n1 = '10.0.0.1' }", "[hosts] addresses: n1 is not one of the"),
-        ("[hosts]\nensembles = []\n[simulator]\nprocesses = 0", "no place to run anything"),
-        ("[[settings]]\non = ['hosts']", "no setting is for the simulator"),
+        ("[hosts]\nensembles = []\n[simulator]\nprocesses = 0", "nowhere to run anything"),
+        ("[[targets]]\non = ['hosts']", "no target runs in the simulator"),
         ("[canary]\nbug = 'none'", "[canary] bug: there is no 'none'"),
-        ("[time]\nlimit_s = 25.0", "[time] limit_s, for setting plain: 25 s is too short"),
-        ("[simulator]\nlimit_s = 25.0", "[simulator] limit_s, for setting plain: 25 s is too short"),
+        ("[time]\nlimit_s = 25.0", "[time] limit_s, for target plain: 25 s is too short"),
+        ("[simulator]\nlimit_s = 25.0", "[simulator] limit_s, for target plain: 25 s is too short"),
         ("[budget]\ndisk_mb = inf", "not inf"),
         ("[deadlines]\nend_s = nan", "not nan"),
         ("[retention]\nfailing_seeds = 0", "failing_seeds: from 1"),
@@ -133,25 +134,25 @@ def test_a_campaign_that_cannot_be_carried_out_is_refused_with_the_reason(
 
 def test_all_that_is_wrong_is_said_at_once(tmp_path: Path) -> None:
     with pytest.raises(UsageError) as caught:
-        load(write(tmp_path, "seed = -1\nlength = 'x'\n[mixes]\nx = ['kil']\n[canary]\nevery = 0\n"))
+        load(write(tmp_path, "seed = -1\nlength = 'x'\n[fault_sets]\nx = ['kil']\n[canary]\nevery = 0\n"))
     for reason in ("seed", "length", "kil", "every"):
         assert reason in str(caught.value)
 
 
-def test_the_mistakes_of_every_setting_are_named_beside_all_others(tmp_path: Path) -> None:
+def test_the_mistakes_of_every_target_are_named_beside_all_others(tmp_path: Path) -> None:
     text = """\
 nam = 1
 [hosts]
 ensembles = ["lab:5", "lab:x"]
-[mixes]
+[fault_sets]
 a = ["kil"]
-[[settings]]
+[[targets]]
 name = "bad name!"
 servers = [2, "three"]
 on = ["moon"]
-mixes = ["zz"]
+fault_sets = ["zz"]
 expect = "foo"
-[[settings]]
+[[targets]]
 name = "two"
 ensemble = { bug = "half-quorun" }
 system = { onethrone = { tick_ms = 0 } }
@@ -161,18 +162,18 @@ limit_s = 0
     path = write(tmp_path, text)
     with pytest.raises(UsageError) as caught:
         load(path)
-    places = [line.removeprefix(f"{path}:").rpartition(": ")[0] for line in str(caught.value).splitlines()]
-    assert [re.sub(r": (there|needs|lab:x).*", "", place) for place in places] == [
+    workers = [line.removeprefix(f"{path}:").rpartition(": ")[0] for line in str(caught.value).splitlines()]
+    assert [re.sub(r": (there|needs|lab:x).*", "", worker) for worker in workers] == [
         "1: nam",
         "3: [hosts] ensembles",
-        "5: [mixes] a",
-        "7: [settings 1] name",
-        "8: [settings 1] servers",
-        "9: [settings 1] on",
-        "10: [settings 1] mixes",
-        "11: [settings 1] expect",
-        "14: [settings 2] [ensemble] bug",
-        "15: [settings 2] [system.onethrone] tick_ms",
+        "5: [fault_sets] a",
+        "7: [targets 1] name",
+        "8: [targets 1] servers",
+        "9: [targets 1] on",
+        "10: [targets 1] fault_sets",
+        "11: [targets 1] expect",
+        "14: [targets 2] [ensemble] bug",
+        "15: [targets 2] [system.onethrone] tick_ms",
         "17: [time] limit_s",
     ]
 
@@ -188,7 +189,9 @@ def test_a_length_of_time_has_a_unit(text: str, seconds: float) -> None:
 
 
 def test_every_combination_is_dealt_once_before_any_comes_twice_and_shares_are_kept(tmp_path: Path) -> None:
-    text = "seed = 7\n[[settings]]\nname = 'a'\nshare = 2\n[[settings]]\nname = 'b'\nservers = [3]\nmixes = ['time']\n"
+    text = (
+        "seed = 7\n[[targets]]\nname = 'a'\nshare = 2\n[[targets]]\nname = 'b'\nservers = [3]\nfault_sets = ['time']\n"
+    )
     plan = load(write(tmp_path, text))
     cards = combinations(plan, "lab:5")
     assert len(cards) == 2 * 2 * 4 + 1
@@ -202,9 +205,9 @@ def test_every_combination_is_dealt_once_before_any_comes_twice_and_shares_are_k
 
 def test_a_run_on_hosts_gets_a_complete_plan_of_its_own(tmp_path: Path) -> None:
     where = "network = '10.99.0.0/24'\naddresses = { a = '10.99.0.1', d = '10.99.0.4' }\nssh = 'openssh'"
-    text = f"[hosts]\nensembles = ['a,b,c,d']\nssh_config = 'cfg'\n{where}\n[[settings]]\nname = 'x'\nservers = [3]\n"
+    text = f"[hosts]\nensembles = ['a,b,c,d']\nssh_config = 'cfg'\n{where}\n[[targets]]\nname = 'x'\nservers = [3]\n"
     plan = load(write(tmp_path, text))
-    run = run_plan(plan, hosts_of(plan, "a,b,c,d", 3), plan.settings[0], "crashes", 41, "h1")
+    run = run_plan(plan, hosts_of(plan, "a,b,c,d", 3), plan.targets[0], "crashes", 41, "h1")
     assert checks.check(run, "here") == run
     assert run.hosts.names == ("a", "b", "c")
     assert run.hosts.ssh_config == str(tmp_path / "cfg")
@@ -214,32 +217,32 @@ def test_a_run_on_hosts_gets_a_complete_plan_of_its_own(tmp_path: Path) -> None:
     assert run.seed == 41
 
 
-def test_a_setting_may_mix_systems(tmp_path: Path) -> None:
-    text = "[hosts]\nensembles = ['lab:3']\n[[settings]]\nservers = [3]\nmixes = ['crashes']\n"
+def test_a_target_may_fault_set_systems(tmp_path: Path) -> None:
+    text = "[hosts]\nensembles = ['lab:3']\n[[targets]]\nservers = [3]\nfault_sets = ['crashes']\n"
     text += "systems = { n1 = 'zookeeper' }\n"
     with pytest.raises(UsageError) as caught:
         load(write(tmp_path, text))
-    assert "[settings 1] on: onethrone-zookeeper is not simulated; give on = ['hosts']" in str(caught.value)
+    assert "[targets 1] on: onethrone-zookeeper is not simulated; give on = ['hosts']" in str(caught.value)
     plan = load(write(tmp_path, text + "on = ['hosts']\n[simulator]\nprocesses = 0\n"))
-    run = run_plan(plan, hosts_of(plan, "lab:3"), plan.settings[0], "crashes", 1, "x")
+    run = run_plan(plan, hosts_of(plan, "lab:3"), plan.targets[0], "crashes", 1, "x")
     assert run.hosts.systems == {"n1": "zookeeper"}
     assert system_of(run).profile().name == "onethrone-zookeeper"
     with pytest.raises(UsageError) as caught:
         load(write(tmp_path, text.replace("n1", "n4") + "on = ['hosts']\n[simulator]\nprocesses = 0\n"))
-    assert "[settings 1] [hosts] systems: n4 is not one of the hosts" in str(caught.value)
+    assert "[targets 1] [hosts] systems: n4 is not one of the hosts" in str(caught.value)
 
 
-NATS = "simulator.processes = 0\n[[settings]]\nsystem = 'nats'\non = ['hosts']\nmixes = ['crashes']\n"
+NATS = "simulator.processes = 0\n[[targets]]\nsystem = 'nats'\non = ['hosts']\nfault_sets = ['crashes']\n"
 
 
 @pytest.mark.parametrize(("text", "length_s"), [("", 60), (NATS, 180), (f"time.limit_s = 200\n{NATS}", 200)])
 def test_a_run_lasts_as_long_as_its_system_needs_unless_the_plan_says(tmp_path: Path, text: str, length_s: int) -> None:
     plan = load(write(tmp_path, text))
-    run = run_plan(plan, hosts_of(plan, "lab:5"), plan.settings[0], "crashes", 0, "run")
+    run = run_plan(plan, hosts_of(plan, "lab:5"), plan.targets[0], "crashes", 0, "run")
     assert time_limit_s(run, system_of(run)) == length_s
     assert run_lengths_s(plan) == {"plain": length_s}
 
 
-def test_a_length_that_is_too_short_for_the_system_is_refused_before_the_night(tmp_path: Path) -> None:
+def test_a_length_that_is_too_short_for_the_system_is_refused_before_the_campaign(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="60 s is too short"):
         load(write(tmp_path, f"time.limit_s = 60\n{NATS}"))

@@ -19,7 +19,7 @@ from onethrone.harness.campaign.outcome import JobOutcome
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.totals import TIME_UP
 from onethrone.harness.campaign.verdict import decide
-from tests.support.campaign_folders import PLAN_OF_ONE, night
+from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign
 from tests.support.paths import HISTORIES
 
 
@@ -34,16 +34,16 @@ HINDERED = history(hindered={"n1": "its port is closed"})
 
 
 @pytest.fixture
-def books(tmp_path: Path) -> Iterator[CampaignState]:
+def state(tmp_path: Path) -> Iterator[CampaignState]:
     """Of a night whose canary was found."""
-    opened = CampaignState(night(tmp_path / "night"), PLAN_OF_ONE, lambda _: None)
+    opened = CampaignState(fake_campaign(tmp_path / "night"), PLAN_OF_ONE, lambda _: None)
     yield opened
     opened.close()
 
 
-def judged(books: CampaignState, job: Job, text: str = "", how: str = "whole", **printed: Any) -> JobOutcome:
+def judged(state: CampaignState, job: Job, text: str = "", how: str = "complete", **printed: Any) -> JobOutcome:
     """Judges and counts a run that left this history, and printed this."""
-    folder = books.folder / "runs" / job.id
+    folder = state.folder / "runs" / job.id
     run = folder / job.id / "20261201T210000Z"
     run.mkdir(parents=True)
     (folder / SPEC).write_bytes(msgspec.json.encode(JobSpec(job)))
@@ -51,38 +51,38 @@ def judged(books: CampaignState, job: Job, text: str = "", how: str = "whole", *
     if text:
         (run / "history.jsonl").write_text(text)
         (run / "report.html").touch()
-    host_run.judge(books.folder, folder, how, "" if how == "whole" else "it ended early")
-    found = outcomes.load(folder)
-    assert found is not None
-    books.count(job, found)
-    return found
+    host_run.judge(state.folder, folder, how, "" if how == "complete" else "it ended early")
+    loaded = outcomes.load(folder)
+    assert loaded is not None
+    state.count(job, loaded)
+    return loaded
 
 
-def first_run(books: CampaignState) -> Job:
-    return books.next_run("hosts", "lab:3").job
+def first_run(state: CampaignState) -> Job:
+    return state.next_run("hosts", "lab:3").job
 
 
 @pytest.mark.parametrize(
     ("text", "how", "printed", "repeats"),
     [
-        (HINDERED, "whole", {}, 1),
-        (history(streams={}), "whole", {}, 1),
+        (HINDERED, "complete", {}, 1),
+        (history(streams={}), "complete", {}, 1),
         (history(complete=False), "failed", {"hosts_failed": True}, 1),
         ("", "failed", {"error": "n1: gone", "hosts_failed": True}, 1),
         ("", "late", {}, 1),
         ("", "failed", {"error": "hosts: a defect of ours, whatever it says"}, 0),
         (history(complete=False), "failed", {}, 0),
-        (HINDERED, "cut", {}, 0),
-        (BROKEN, "whole", {}, 0),
-        (GOOD, "whole", {}, 0),
+        (HINDERED, "aborted", {}, 0),
+        (BROKEN, "complete", {}, 0),
+        (GOOD, "complete", {}, 0),
     ],
     ids=lambda value: value if isinstance(value, str) and len(value) < 9 else "",
 )
 def test_only_a_run_that_its_hosts_made_unknown_is_repeated(
-    books: CampaignState, text: str, how: str, printed: dict[str, Any], repeats: int
+    state: CampaignState, text: str, how: str, printed: dict[str, Any], repeats: int
 ) -> None:
-    judged(books, first_run(books), text, how, **printed)
-    assert sum(bool(each.job.repeats) for each in books.waiting) == repeats
+    judged(state, first_run(state), text, how, **printed)
+    assert sum(bool(each.job.repeats) for each in state.waiting) == repeats
 
 
 @pytest.mark.parametrize(
@@ -91,57 +91,57 @@ def test_only_a_run_that_its_hosts_made_unknown_is_repeated(
     ids=["valid", "unknown", "invalid"],
 )
 def test_the_repeat_has_the_same_seed_and_counts_and_both_runs_are_listed(
-    books: CampaignState, text: str, valid: object, word: str, tag: str | None
+    state: CampaignState, text: str, valid: object, word: str, tag: str | None
 ) -> None:
-    first = first_run(books)
-    judged(books, first, HINDERED)
-    assert decide(books.plan, books.tally).valid == "unknown"
-    report.write(books.folder)  # an early report, whose sums the last one goes on from
-    repeat = books.waiting.pop().job
+    first = first_run(state)
+    judged(state, first, HINDERED)
+    assert decide(state.plan, state.totals).valid == "unknown"
+    report.write(state.folder)  # an early report, whose sums the last one goes on from
+    repeat = state.waiting.pop().job
     assert msgspec.structs.replace(repeat, id=first.id, repeats="") == first
-    judged(books, repeat, text)
-    assert not any(each.job.is_run for each in books.waiting), "there is no second repeat"
+    judged(state, repeat, text)
+    assert not any(each.job.is_run for each in state.waiting), "there is no second repeat"
 
-    report.write(books.folder)
-    summary = json.loads((books.folder / "summary.json").read_bytes())
+    report.write(state.folder)
+    summary = json.loads((state.folder / "summary.json").read_bytes())
     assert (summary["valid"], summary["runs"]["hosts"]["runs"], summary["runs"]["hosts"][word]) == (valid, 1, 1)
-    assert [(each["id"], each["by"], each["word"]) for each in summary["repeats"]] == [(first.id, repeat.id, word)]
+    assert [(each["id"], each["by"], each["result"]) for each in summary["repeats"]] == [(first.id, repeat.id, word)]
     assert first.id not in [each["id"] for each in summary["unknowns"]]
-    cases = ET.parse(books.folder / "junit.xml").findall("testsuite[@name='hosts']/testcase")
+    cases = ET.parse(state.folder / "junit.xml").findall("testsuite[@name='hosts']/testcase")
     assert [next((child.tag for child in case), None) for case in cases] == ["skipped", tag]
-    assert f"repeats {first.id}" in (books.folder / "report.html").read_text()
-    assert f"{repeat.id} repeated it, and is {word}" in markdown.of_campaign(books.folder)
+    assert f"repeats {first.id}" in (state.folder / "report.html").read_text()
+    assert f"{repeat.id} repeated it, and is {word}" in markdown.of_campaign(state.folder)
 
 
 @pytest.mark.parametrize("killed", ["before it was planned", "before it began", "while it ran"])
 def test_a_resumed_campaign_makes_the_repeat_even_if_its_time_is_up(
     tmp_path: Path, killed: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    books = CampaignState(night(tmp_path / "night"), PLAN_OF_ONE, lambda _: None)
-    first = first_run(books)
+    state = CampaignState(fake_campaign(tmp_path / "night"), PLAN_OF_ONE, lambda _: None)
+    first = first_run(state)
     if killed == "before it was planned":
-        monkeypatch.setattr(books, "plan_repeats", lambda: None)
-    judged(books, first, HINDERED)
+        monkeypatch.setattr(state, "plan_repeats", lambda: None)
+    judged(state, first, HINDERED)
     if killed == "while it ran":
-        judged(books, books.waiting.pop().job, GOOD, "cut")
-    books.close()
+        judged(state, state.waiting.pop().job, GOOD, "aborted")
+    state.close()
 
-    controller = Controller(books.folder, PLAN_OF_ONE, 0.0, lambda _: None)
+    controller = Controller(state.folder, PLAN_OF_ONE, 0.0, lambda _: None)
     try:
-        controller._take_up()
+        controller._recover()
         controller._halt(TIME_UP)
-        (repeat,) = controller.books.waiting
+        (repeat,) = controller.state.waiting
         assert (repeat.job.repeats, repeat.job.seed) == (first.id, first.seed)
         assert controller._follow_ups_left()
-        assert controller._is_ready(repeat, controller.places[0], 1.0)
-        assert decide(PLAN_OF_ONE, controller.books.tally).valid == "unknown"
+        assert controller._is_ready(repeat, controller.workers[0], 1.0)
+        assert decide(PLAN_OF_ONE, controller.state.totals).valid == "unknown"
     finally:
-        controller.books.close()
+        controller.state.close()
 
 
 def test_coverage_that_cannot_be_counted_does_not_cost_the_verdict(
-    books: CampaignState, monkeypatch: pytest.MonkeyPatch
+    state: CampaignState, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(coverage, "read_history", lambda _: 1 / 0)
-    found = judged(books, first_run(books), BROKEN)
-    assert (found.invalid, found.runs) == (1, 1)
+    result = judged(state, first_run(state), BROKEN)
+    assert (result.invalid, result.runs) == (1, 1)

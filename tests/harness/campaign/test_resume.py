@@ -1,4 +1,4 @@
-"""A campaign that is resumed reports an unusable place at once, and goes on."""
+"""A campaign that is resumed reports an unusable worker at once, and goes on."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from onethrone.harness.campaign import host_check
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.totals import Totals
-from tests.support.campaign_folders import PLAN_OF_ONE, night
+from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign
 from tests.support.outputs import command
 
 
 @pytest.mark.parametrize("error", [HostError("n2", "it is gone"), HarnessError("n2: it is gone")])
-def test_an_unusable_place_is_reported_before_the_night_goes_on(
+def test_an_unusable_worker_is_reported_before_the_campaign_continues(
     error: Exception, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     before: list[str] = []
@@ -26,12 +26,12 @@ def test_an_unusable_place_is_reported_before_the_night_goes_on(
 
     def run(session: Controller) -> Totals:
         before.append(capsys.readouterr().err)
-        session.books.close()
-        return session.books.tally
+        session.state.close()
+        return session.state.totals
 
-    monkeypatch.setattr(host_check, "cluster", cluster)
+    monkeypatch.setattr(host_check, "open_cluster", cluster)
     monkeypatch.setattr(Controller, "run", run)
-    command(capsys, "campaign", "--resume", night(tmp_path / "night" / "one", None), "--quiet")
+    command(capsys, "campaign", "--resume", fake_campaign(tmp_path / "night" / "one", None), "--quiet")
     (said,) = before
     assert "n2: it is gone" in said
     assert "the campaign goes on" in said
@@ -42,7 +42,7 @@ def test_the_hosts_of_a_campaign_that_still_runs_are_left_alone(
 ) -> None:
     checked: list[object] = []
     monkeypatch.setattr(host_check, "check", lambda plan, _: checked.append(plan))
-    folder = night(tmp_path / "night" / "one", None)
+    folder = fake_campaign(tmp_path / "night" / "one", None)
     other = CampaignState(folder, PLAN_OF_ONE, print)
     code, _, _ = command(capsys, "campaign", "--resume", folder)
     other.close()

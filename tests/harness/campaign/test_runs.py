@@ -19,7 +19,7 @@ from onethrone.checker.verdict import check
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.plan import load
 from onethrone.harness.campaign.totals import TIME_UP
-from onethrone.harness.cli.campaign import _begin
+from onethrone.harness.cli.campaign import _create_folder
 from onethrone.harness.cli.commands import main
 from tests.support.campaigns import (
     ONETHRONE,
@@ -33,7 +33,7 @@ from tests.support.campaigns import (
     kill_all,
     onethrone,
     summary,
-    tally,
+    totals,
     until,
 )
 
@@ -43,58 +43,58 @@ KILLS = int(os.environ.get("ONETHRONE_TEST_KILLS", "2"))
 
 
 @pytest.fixture(scope="module")
-def night(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder of a short campaign with a planted bug among its settings."""
-    place = tmp_path_factory.mktemp("night")
-    (place / "night.toml").write_text(QUICK.replace("[simulator]", '[simulator]\nsearch = "random"') + PLANTED)
-    results = place / "results"
+def fake_campaign(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The folder of a short campaign with a planted bug among its targets."""
+    worker = tmp_path_factory.mktemp("night")
+    (worker / "night.toml").write_text(QUICK.replace("[simulator]", '[simulator]\nsearch = "random"') + PLANTED)
+    results = worker / "results"
 
     def enough(campaign: Path) -> bool:
         counted = {entry["id"] for entry in entries(campaign, "count")}
-        settings = {key[1] for key in tally(campaign).by}
-        return "g1-replay" in counted and settings == {"plain", "planted"}
+        targets = {key[1] for key in totals(campaign).by_target}
+        return "g1-replay" in counted and targets == {"plain", "planted"}
 
-    campaign, code = interrupted(place / "night.toml", results, enough, "a replay, and both settings")
-    assert code == 1, (place / "log").read_text()
+    campaign, code = interrupted(worker / "night.toml", results, enough, "a replay, and both targets")
+    assert code == 1, (worker / "log").read_text()
     return campaign
 
 
 def test_a_planted_bug_is_found_grouped_and_replayed_and_the_rest_is_valid(night: Path) -> None:
-    found = summary(night)
-    assert found["valid"] is False
-    assert found["summary"].startswith("Invalid: only what was planted failed, in 1 distinct way")
-    (group,) = found["groups"]
+    result = summary(night)
+    assert result["valid"] is False
+    assert result["summary"].startswith("Invalid: only what was planted failed, in 1 distinct way")
+    (group,) = result["groups"]
     assert group["bug"] == "forgets-epoch"
     assert group["promise"] == "epochs"
     assert group["replay"]["ok"] is True
-    by_setting = {row["setting"]: row for row in found["settings"]}
-    assert by_setting["planted"]["invalid"] == group["runs"]["simulator"] > 0
-    assert by_setting["plain"]["valid"] == by_setting["plain"]["runs"] > 0
+    by_target = {row["target"]: row for row in result["targets"]}
+    assert by_target["planted"]["invalid"] == group["runs"]["simulator"] > 0
+    assert by_target["plain"]["valid"] == by_target["plain"]["runs"] > 0
 
 
 def test_failing_seeds_are_kept_whole_up_to_a_number_and_passing_ones_not_at_all(night: Path) -> None:
-    kept = sorted(path.parent for path in night.glob("runs/*/*/history.jsonl"))
-    assert 1 <= len(kept) <= 5  # [retention] failing_seeds
-    for run in kept:
+    saved = sorted(path.parent for path in night.glob("runs/*/*/history.jsonl"))
+    assert 1 <= len(saved) <= 5  # [retention] failing_seeds
+    for run in saved:
         assert check(run).valid is False
         assert (run / "report.html").exists()
         assert all((run / host / "journal.jsonl").exists() for host in ("n1", "n2", "n3"))
 
 
 def test_the_canary_was_found_and_is_no_failure_of_the_campaign(night: Path) -> None:
-    found = summary(night)
-    assert found["canary"]["simulator"]["found"] > 0
-    assert all(group["bug"] != found["canary"]["simulator"]["bug"] for group in found["groups"])
+    result = summary(night)
+    assert result["canary"]["simulator"]["found"] > 0
+    assert all(group["bug"] != result["canary"]["simulator"]["bug"] for group in result["groups"])
 
 
 def test_what_was_covered_is_counted_and_what_was_not_is_listed(night: Path) -> None:
-    found = summary(night)
-    assert found["faults_by_kind"]["kill"]["leader"]["simulator"] > 0
-    assert found["victims"]["kill"]["leading broadcast"]["simulator"] > 0
-    assert found["states_seen"] > 20
-    assert set(found["faults_by_kind"]) == {"kill", "stop", "host-kill", "pause"}
-    assert found["never_reached"]["marks"]
-    after_kill = next(row for row in found["elections"] if row["after"] == "kill")
+    result = summary(night)
+    assert result["faults_by_kind"]["kill"]["leader"]["simulator"] > 0
+    assert result["victims"]["kill"]["leading broadcast"]["simulator"] > 0
+    assert result["states_seen"] > 20
+    assert set(result["faults_by_kind"]) == {"kill", "stop", "host-kill", "pause"}
+    assert result["never_reached"]["coverage_points"]
+    after_kill = next(row for row in result["elections"] if row["after"] == "kill")
     assert 0 < after_kill["simulator"]["median_ms"] <= after_kill["simulator"]["max_ms"]
 
 
@@ -117,7 +117,7 @@ def test_the_controller_imports_little_and_stays_small(night: Path) -> None:
     assert 0 < summary(night)["rss_mb"] < 100
 
 
-def test_links_lead_to_the_campaign_and_none_says_that_it_goes_on(night: Path) -> None:
+def test_links_lead_to_the_campaign_and_none_says_that_it_continues(night: Path) -> None:
     results = night.parent.parent
     assert folder_of(results) == night == (results / "quick" / "latest").resolve()
     assert not (results / "current").is_symlink()
@@ -126,11 +126,11 @@ def test_links_lead_to_the_campaign_and_none_says_that_it_goes_on(night: Path) -
 
 def test_a_campaign_that_is_killed_before_its_first_session_can_be_read_and_resumed(tmp_path: Path) -> None:
     (tmp_path / "night.toml").write_text(QUICK)
-    _begin(load(tmp_path / "night.toml"), tmp_path / "results")  # the links lead to it from now on
+    _create_folder(load(tmp_path / "night.toml"), tmp_path / "results")  # the links lead to it from now on
     campaign = folder_of(tmp_path / "results")
-    assert tally(campaign).sessions == 0
+    assert totals(campaign).sessions == 0
     onethrone("campaign", "--resume", campaign, "--for", "1s")
-    assert (tally(campaign).sessions, tally(campaign).over) == (1, TIME_UP)
+    assert (totals(campaign).sessions, totals(campaign).stop_reason) == (1, TIME_UP)
 
 
 # ---- it is killed --------------------------------------------------------------------------------------------------
@@ -175,13 +175,13 @@ def test_kills_at_random_instants_lose_no_run_and_count_none_twice(tmp_path: Pat
     (tmp_path / "night.toml").write_text(QUICK + PLANTED)
     results, log = tmp_path / "results", tmp_path / "log"
     chance = random.Random(2026)
-    words: list[str | Path] = [tmp_path / "night.toml", "--results", results, "--for", "1h"]
+    argv: list[str | Path] = [tmp_path / "night.toml", "--results", results, "--for", "1h"]
     for kill in range(KILLS):
-        campaign = kill_at_random(words, results, log, kill, chance)
-        words = ["--resume", campaign, "--for", "1h"]
+        campaign = kill_at_random(argv, results, log, kill, chance)
+        argv = ["--resume", campaign, "--for", "1h"]
     before = len(counted_seeds(campaign))
-    process = begin(*words, log=log)
-    until(lambda: len(counted_seeds(campaign)) > before and tally(campaign).total.invalid, "it goes on")
+    process = begin(*argv, log=log)
+    until(lambda: len(counted_seeds(campaign)) > before and totals(campaign).overall.invalid, "it goes on")
     process.send_signal(signal.SIGINT)
     assert process.wait(120) == 1
     ids = [entry["id"] for entry in entries(campaign, "count")]
@@ -189,11 +189,11 @@ def test_kills_at_random_instants_lose_no_run_and_count_none_twice(tmp_path: Pat
     seeds = counted_seeds(campaign)
     assert set(seeds.values()) == {1}
     planned = [entry["job"] for entry in entries(campaign, "plan")]
-    open_ = tally(campaign).open
+    open_ = totals(campaign).pending
     dealt = sum(job["seeds"] for job in planned if job["kind"] == "simulate" and not job.get("canary"))
     assert len(seeds) + sum(o.job.seeds for o in open_.values() if o.job.kind == "simulate") == dealt
     assert summary(campaign)["sessions"] == KILLS + 1
-    assert tally(campaign).over == "interrupted"
+    assert totals(campaign).stop_reason == "interrupted"
     for history in campaign.glob("runs/*/*/history.jsonl"):
         check(history)
     assert children(campaign) == []
@@ -221,8 +221,8 @@ def test_a_batch_that_hangs_is_ended_and_its_other_seeds_are_run(tmp_path: Path)
     finally:
         process.send_signal(signal.SIGTERM)
         process.wait(120)
-    begun = [json.loads(line)["seed"] for line in seeds.read_bytes().splitlines()[:-1] if b"outcome" not in line]
-    assert Counter(Counter(begun).values()).keys() <= {1, 2}
+    started = [json.loads(line)["seed"] for line in seeds.read_bytes().splitlines()[:-1] if b"outcome" not in line]
+    assert Counter(Counter(started).values()).keys() <= {1, 2}
 
 
 def test_a_batch_that_was_cut_off_is_finished_and_counted_even_if_no_time_is_left(tmp_path: Path) -> None:
@@ -235,12 +235,12 @@ def test_a_batch_that_was_cut_off_is_finished_and_counted_even_if_no_time_is_lef
     finally:
         process.kill()
         process.wait()
-    begun = {entry["id"] for entry in entries(campaign, "begin")}
+    started = {entry["id"] for entry in entries(campaign, "begin")}
     onethrone("campaign", "--resume", campaign, "--for", "0.000001s", code=0)
-    assert begun <= {entry["id"] for entry in entries(campaign, "count")}
+    assert started <= {entry["id"] for entry in entries(campaign, "count")}
 
 
-def test_a_full_disk_stops_new_runs_in_time_and_the_campaign_goes_on_when_there_is_room(tmp_path: Path) -> None:
+def test_a_full_disk_stops_new_runs_in_time_and_the_campaign_continues_when_there_is_room(tmp_path: Path) -> None:
     plan = QUICK.replace("free_mb = 1.0", "free_mb = 4.0") + PLANTED
     (tmp_path / "night.toml").write_text(plan)
     command = " ".join(f"'{word}'" for word in ONETHRONE)
@@ -261,7 +261,7 @@ def test_a_full_disk_stops_new_runs_in_time_and_the_campaign_goes_on_when_there_
     # retention keeps so much that the disk fills
     (tmp_path / "night.toml").write_text(plan + "[retention]\nfailing_seeds = 1000\n")
     root = [] if os.geteuid() == 0 else ["--user", "--map-root-user"]
-    ended = subprocess.run(
+    process = subprocess.run(
         ["unshare", *root, "--mount", "sh", "-c", script],
         cwd=tmp_path,
         capture_output=True,
@@ -270,12 +270,12 @@ def test_a_full_disk_stops_new_runs_in_time_and_the_campaign_goes_on_when_there_
         check=False,
         env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
     )
-    told = ended.stdout + ended.stderr
-    assert "first 1" in told, told
-    assert "MB are to be left" in told
-    assert "full 1" in told, told
-    assert "third 1" in told, told
-    assert "Traceback" not in told, told
+    messages = process.stdout + process.stderr
+    assert "first 1" in messages, messages
+    assert "MB are to be left" in messages
+    assert "full 1" in messages, messages
+    assert "third 1" in messages, messages
+    assert "Traceback" not in messages, messages
     first, last = (folder_of(tmp_path / name) for name in ("one", "two"))
     assert "ended before its time" in " ".join(summary(first)["doubts"])
     assert set(counted_seeds(last).values()) == {1}
@@ -287,14 +287,14 @@ def test_a_canary_or_a_planted_bug_that_is_not_found_makes_the_verdict_unknown(t
     text = QUICK.replace("1000 }", f"1000, bug = '{hidden}' }}") + f"[canary]\nbug = '{hidden}'\n"
     (tmp_path / "night.toml").write_text(text)
     campaign, code = interrupted(tmp_path / "night.toml", tmp_path / "results", counted_seeds, "a run is counted")
-    found = summary(campaign)
+    result = summary(campaign)
     assert code == 2
-    assert found["valid"] == "unknown"
-    assert "the harness is blind in the simulator" in found["doubts"][0]
-    assert "planted by setting 'plain', was not found" in found["doubts"][1]
+    assert result["valid"] == "unknown"
+    assert "bugs may be missed in the simulator" in result["doubts"][0]
+    assert "planted by target 'plain', was not found" in result["doubts"][1]
 
 
-def test_a_campaign_goes_on_in_one_controller_only_and_when_its_time_is_over_it_is_valid(tmp_path: Path) -> None:
+def test_a_campaign_continues_in_one_controller_only_and_when_its_time_is_over_it_is_valid(tmp_path: Path) -> None:
     (tmp_path / "night.toml").write_text(QUICK)
     results = tmp_path / "results"
     process = begin(tmp_path / "night.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
@@ -302,17 +302,17 @@ def test_a_campaign_goes_on_in_one_controller_only_and_when_its_time_is_over_it_
         campaign = until(lambda: (results / "latest").exists() and folder_of(results), "it began")
         until(lambda: counted_seeds(campaign), "a run is counted")
         assert (results / "current").resolve() == campaign
-        ended = onethrone("campaign", "--resume", campaign, code=254)
-        assert "this campaign is going on" in ended.stderr
+        actual = onethrone("campaign", "--resume", campaign, code=254)
+        assert "this campaign is already running" in actual.stderr
     finally:
         process.send_signal(signal.SIGTERM)
         assert process.wait(120) == 2  # it ended before its time
     assert children(campaign) == []
-    ended = onethrone("campaign", "--resume", campaign, "--for", "1s", "--json", "--quiet", code=0)
-    result = json.loads(ended.stdout)
+    actual = onethrone("campaign", "--resume", campaign, "--for", "1s", "--json", "--quiet", code=0)
+    result = json.loads(actual.stdout)
     assert result["valid"] is True
-    assert result["over"] == TIME_UP
-    assert ended.stderr == ""
+    assert result["stop_reason"] == TIME_UP
+    assert actual.stderr == ""
 
 
 # ---- the command ---------------------------------------------------------------------------------------------------
@@ -385,29 +385,29 @@ def test_an_emptied_journal_is_not_gone_on_with_where_there_are_results(
     assert (tmp_path / "campaign.jsonl").read_text() == text
 
 
-def test_hosts_that_are_gone_are_a_failure_of_the_harness_and_the_simulator_goes_on(tmp_path: Path) -> None:
+def test_hosts_that_are_gone_are_a_failure_of_the_harness_and_the_simulator_continues(tmp_path: Path) -> None:
     (tmp_path / "ssh_config").write_text("Host *\n  ProxyCommand false\n  ConnectTimeout 2\n")
     plan = QUICK.replace(
         "ensembles = []",
         'ensembles = ["gone1,gone2,gone3"]\nssh_config = "ssh_config"\nallowed = ["gone1", "gone2", "gone3"]',
     )
     (tmp_path / "night.toml").write_text(plan)
-    # As if they went when they had been checked: a campaign that is resumed only warns of such places.
-    campaign = _begin(load(tmp_path / "night.toml"), tmp_path / "results")
+    # As if they went when they had been checked: a campaign that is resumed only warns of such workers.
+    campaign = _create_folder(load(tmp_path / "night.toml"), tmp_path / "results")
 
     def both(campaign: Path) -> bool:
         return len(list(campaign.glob("runs/h*/outcome.json"))) >= 2 and bool(counted_seeds(campaign))
 
     _, code = interrupted(campaign, tmp_path / "results", both, "two runs failed, seeds passed", "--resume")
-    found = summary(campaign)
+    result = summary(campaign)
     assert code == 2
     assert "[hosts] ensembles: gone1,gone2,gone3: gone1" in (tmp_path / "log").read_text()
-    assert found["runs"]["simulator"]["valid"] > 0
-    assert found["groups"] == []
-    assert all("gone1" in told["why"] for told in found["harness"])
-    assert len(found["harness"]) >= 1
+    assert result["runs"]["simulator"]["valid"] > 0
+    assert result["groups"] == []
+    assert all("gone1" in told["why"] for told in result["harness"])
+    assert len(result["harness"]) >= 1
     ends = [entry for entry in entries(campaign, "end") if entry["id"].startswith("h")]
-    begun = [entry["at"] for entry in entries(campaign, "begin") if entry["id"].startswith("h")]
+    started = [entry["at"] for entry in entries(campaign, "begin") if entry["id"].startswith("h")]
     # Our Ctrl-C may meet a later run while its Python starts.
     assert {entry["code"] for entry in ends if entry.get("why") != "interrupted"} <= {254, 255}
-    assert begun[1] - ends[0]["at"] >= 3  # it rested
+    assert started[1] - ends[0]["at"] >= 3  # it rested

@@ -27,15 +27,15 @@ from tests.support.outputs import VALID, command, pages_say
 Entries = list[tuple[str, dict[str, Any]]]
 
 ON_HOSTS = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)), simulator=SimulatorSection(processes=0))
-"""A plan of one place, which `run_of` runs at."""
+"""A plan of one worker, which `run_of` runs at."""
 BEGUN: Entries = [("session", {"pid": 1, "length_s": 9})]
 
 
 def feed(*entries: tuple[str, dict[str, Any]]) -> Totals:
-    found = Totals()
+    result = Totals()
     for at, (what, about) in enumerate(entries, 1):
-        found.feed({"at": float(at), "what": what, **about})
-    return found
+        result.feed({"at": float(at), "what": what, **about})
+    return result
 
 
 def counted(job: Job, **runs: Any) -> Entries:
@@ -69,13 +69,13 @@ def test_invalid_beats_unknown_beats_valid_and_what_the_campaign_cut_counts_agai
     assert verdict(CANARY, PASSED, over("interrupted")).valid == "unknown"
 
 
-def test_a_batch_that_was_begun_and_not_counted_may_hold_a_violation_so_the_campaign_is_unknown() -> None:
+def test_a_batch_that_was_started_and_not_counted_may_hold_a_violation_so_the_campaign_is_unknown() -> None:
     batch = msgspec.structs.replace(run_of(7), kind="simulate")
     planned: Entries = [("plan", {"job": msgspec.to_builtins(batch)})]
     assert verdict(CANARY, PASSED, planned, over()).valid is True
-    begun = verdict(CANARY, PASSED, planned, [("begin", {"id": batch.id})], over())
-    assert begun.valid == "unknown"
-    assert "1 batch was begun and not counted" in begun.sentence
+    started = verdict(CANARY, PASSED, planned, [("begin", {"id": batch.id})], over())
+    assert started.valid == "unknown"
+    assert "1 batch was started and not counted" in started.sentence
 
 
 def test_broken_safety_is_listed_before_broken_liveness_however_often_each_came() -> None:
@@ -84,66 +84,66 @@ def test_broken_safety_is_listed_before_broken_liveness_however_often_each_came(
         new = [msgspec.to_builtins(failure)]
         return counted(run_of(number), invalid=times, new=new, groups={failure.signature.key: times})
 
-    found = verdict(CANARY, broke(2, "convergence", 9), broke(3, "unique-leader", 1), broke(4, "epochs", 3))
-    assert [group.failure.signature.promise for group in found.groups] == ["epochs", "unique-leader", "convergence"]
+    result = verdict(CANARY, broke(2, "convergence", 9), broke(3, "unique-leader", 1), broke(4, "epochs", 3))
+    assert [group.failure.signature.promise for group in result.groups] == ["epochs", "unique-leader", "convergence"]
 
 
-def test_a_place_that_the_plan_names_and_that_gave_no_run_makes_the_campaign_unknown() -> None:
+def test_a_worker_that_the_plan_names_and_that_gave_no_run_makes_the_campaign_unknown() -> None:
     two = msgspec.structs.replace(ON_HOSTS, hosts=HostsSection(ensembles=("lab:3", "n1,n2,n3")))
     failed = run_of(7)
-    failed.place = "n1,n2,n3"
-    found = verdict(CANARY, PASSED, over(), plan=two)
-    assert found.valid == "unknown"
-    assert found.doubts == ("the ensemble n1,n2,n3 gave no run",)
-    found = verdict(CANARY, PASSED, counted(failed, unknown=1, harness=1), over(), plan=two)
-    assert found.valid == "unknown"
-    assert found.doubts[0] == "the ensemble n1,n2,n3 gave no run: 1 try failed in the harness"
+    failed.worker = "n1,n2,n3"
+    result = verdict(CANARY, PASSED, over(), plan=two)
+    assert result.valid == "unknown"
+    assert result.doubts == ("the ensemble n1,n2,n3 completed no run",)
+    result = verdict(CANARY, PASSED, counted(failed, unknown=1, harness=1), over(), plan=two)
+    assert result.valid == "unknown"
+    assert result.doubts[0] == "the ensemble n1,n2,n3 completed no run: 1 try failed in the harness"
 
 
-def test_a_night_in_which_only_the_simulator_ran_is_unknown_where_the_plan_names_hosts() -> None:
+def test_a_campaign_in_which_only_the_simulator_ran_is_unknown_where_the_plan_names_hosts() -> None:
     """The expired key at 22:00: every canary on hosts fails, and so no run on hosts is ever begun."""
     both = msgspec.structs.replace(ON_HOSTS, simulator=SimulatorSection(processes=1))
     canary_on_hosts = counted(run_of(1, canary=True, bug="half-quorum"), unknown=1, harness=1)
     simulated_canary = counted(run_of(1, "simulate", canary=True, bug="half-quorum", seeds=3), invalid=3)
     simulated = counted(run_of(2, "simulate", seeds=180), valid=180)
-    found = verdict(canary_on_hosts, simulated_canary, simulated, over(), plan=both)
-    assert found.valid == "unknown"
-    assert found.exit_code == 2
-    assert found.harness_failed == 1
-    assert found.blind == ("hosts",)
+    result = verdict(canary_on_hosts, simulated_canary, simulated, over(), plan=both)
+    assert result.valid == "unknown"
+    assert result.exit_code == 2
+    assert result.harness_failed == 1
+    assert result.canary_missed == ("hosts",)
 
 
-def test_a_canary_that_was_found_is_no_run_of_its_place() -> None:
+def test_a_canary_that_was_found_is_no_run_of_its_worker() -> None:
     both = msgspec.structs.replace(ON_HOSTS, simulator=SimulatorSection(processes=1))
     simulated_canary = counted(run_of(3, "simulate", canary=True, bug="half-quorum", seeds=3), invalid=3)
     simulated = counted(run_of(2, "simulate", seeds=180), valid=180)
-    found = verdict(CANARY, simulated_canary, simulated, over(), plan=both)
-    assert found.valid == "unknown"
-    assert found.doubts == ("the ensemble lab:3 gave no run",)
+    result = verdict(CANARY, simulated_canary, simulated, over(), plan=both)
+    assert result.valid == "unknown"
+    assert result.doubts == ("the ensemble lab:3 completed no run",)
 
 
-def test_a_setting_that_never_ran_is_in_doubt_whether_or_not_it_plants_a_bug() -> None:
+def test_a_target_that_never_ran_is_in_doubt_whether_or_not_it_plants_a_bug() -> None:
     for other in (Target(name="other"), Target(name="other", ensemble=EnsemblePlan(bug="half-quorum"))):
-        found = verdict(CANARY, PASSED, over(), plan=msgspec.structs.replace(ON_HOSTS, settings=(Target(), other)))
-        assert (found.valid, found.doubts) == ("unknown", ("setting 'other' gave no run",))
+        result = verdict(CANARY, PASSED, over(), plan=msgspec.structs.replace(ON_HOSTS, targets=(Target(), other)))
+        assert (result.valid, result.doubts) == ("unknown", ("target 'other' completed no run",))
 
 
 def test_a_canary_that_was_not_found_is_named() -> None:
     missed = counted(run_of(1, canary=True, bug="half-quorum"), valid=1)
-    found = verdict(missed, PASSED, over())
-    assert "the canary half-quorum was not found in 1 run" in found.sentence
+    result = verdict(missed, PASSED, over())
+    assert "the planted test bug half-quorum was not detected in 1 run" in result.sentence
 
 
 def test_a_planted_bug_that_was_expected_makes_the_campaign_valid_and_one_that_was_not_found_unknown() -> None:
-    planted = msgspec.structs.replace(ON_HOSTS, settings=(Target(), Target(name="planted", expect=VIOLATION)))
+    planted = msgspec.structs.replace(ON_HOSTS, targets=(Target(), Target(name="planted", expect=VIOLATION)))
     job = run_of(8, bug="half-quorum")
-    job.setting = "planted"
-    found = verdict(CANARY, PASSED, counted(job, invalid=1), over(), plan=planted)
-    assert (found.valid, found.exit_code) == (True, 0)
-    assert "1 run that had to break one" in found.sentence
+    job.target = "planted"
+    result = verdict(CANARY, PASSED, counted(job, invalid=1), over(), plan=planted)
+    assert (result.valid, result.exit_code) == (True, 0)
+    assert "1 run with an expected violation" in result.sentence
     assert verdict(CANARY, PASSED, counted(job, valid=1), over(), plan=planted).valid == "unknown"
     assert verdict(CANARY, PASSED, over(), plan=planted).valid == "unknown"  # it never ran
-    unexpected = msgspec.structs.replace(ON_HOSTS, settings=(Target(), Target(name="planted")))
+    unexpected = msgspec.structs.replace(ON_HOSTS, targets=(Target(), Target(name="planted")))
     assert verdict(CANARY, PASSED, counted(job, invalid=1), over(), plan=unexpected).valid is False
     assert verdict(CANARY, counted(job, invalid=1), BROKEN, over(), plan=planted).valid is False
 
@@ -164,25 +164,25 @@ ENDINGS: dict[str, tuple[list[Entries], Any]] = {
     "the hosts died when the canary was due": ([CANARY, PASSED, CANARY_FAILED, over()], "unknown"),
     "the canary was found at its second try": ([CANARY_FAILED, CANARY, PASSED, over()], True),
     "interrupted": ([CANARY, PASSED, over("interrupted")], "unknown"),
-    "cut": ([CANARY, PASSED, CUT, over()], True),
+    "aborted": ([CANARY, PASSED, CUT, over()], True),
 }
 
 
 ONE_PLACE = "simulator.processes = 0\nhosts.ensembles = ['lab:3']\n"
 TWO_PLACES = ONE_PLACE.replace("'lab:3'", "'lab:3', 'lab:5'")
-TWO_SETTINGS = ONE_PLACE + "[[settings]]\nname = 'plain'\n[[settings]]\nname = 'other'\n"
+TWO_SETTINGS = ONE_PLACE + "[[targets]]\nname = 'plain'\n[[targets]]\nname = 'other'\n"
 PLANTED = TWO_SETTINGS + "ensemble = { bug = 'half-quorum' }\n"
 EXPECTED = PLANTED + "expect = 'violation'\n"
-WITH_BUG = msgspec.structs.replace(run_of(8, bug="half-quorum"), setting="other")
+WITH_BUG = msgspec.structs.replace(run_of(8, bug="half-quorum"), target="other")
 FOUND, MISSED = counted(WITH_BUG, invalid=1), counted(WITH_BUG, valid=1)
 
 OF_PLANS: dict[str, tuple[str, Entries, Any, str]] = {
-    "an expected bug was found": (EXPECTED, FOUND, True, "1 run that had to break one and did"),
+    "an expected bug was found": (EXPECTED, FOUND, True, "1 run with an expected violation"),
     "an expected bug was not found": (EXPECTED, MISSED, "unknown", "was not found in 1 run"),
     "an expected bug and another were found": (EXPECTED, FOUND + BROKEN, False, "1 of 3 runs"),
     "a planted bug was not expected": (PLANTED, FOUND, False, "1 of 2 runs"),
-    "one of two places gave no run": (TWO_PLACES, [], "unknown", "lab:5 gave no run"),
-    "a setting gave no run": (TWO_SETTINGS, [], "unknown", "'other' gave no run"),
+    "one of two workers completed no run": (TWO_PLACES, [], "unknown", "lab:5 completed no run"),
+    "a target completed no run": (TWO_SETTINGS, [], "unknown", "'other' completed no run"),
 }
 """The plan, what happened besides the canary and a valid run, the verdict, and some of its words."""
 
@@ -192,16 +192,20 @@ Says = Callable[[Any, list[Entries], str], str]
 def forged(session: Controller, entries: list[Entries]) -> Totals:
     """A session in which this happened."""
     for what, about in [*BEGUN, *(entry for group in entries for entry in group)]:
-        session.books.note(what, **about)
+        session.state.append(what, **about)
         if what == "count":
             folder = session.folder / "runs" / about["id"]
             folder.mkdir()
-            runs = {key: n for key, n in about["runs"].items() if key not in ("harness", "complained")}
-            complaints = [COMPLAINT] if "complained" in about["runs"] else []
-            save_outcome(JobOutcome(**runs, complaints=complaints), folder)
-    session.books.close()
+            runs = {
+                key.replace("cut", "aborted"): n
+                for key, n in about["runs"].items()
+                if key not in ("harness", "complained")
+            }
+            reported_errors = [COMPLAINT] if "complained" in about["runs"] else []
+            save_outcome(JobOutcome(**runs, reported_errors=reported_errors), folder)
+    session.state.close()
     write_report(session.folder)
-    return session.books.tally
+    return session.state.totals
 
 
 @pytest.fixture
@@ -215,22 +219,26 @@ def every_output_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: p
         file.write_text(plan, encoding="utf-8")
         code, out, _ = command(capsys, "campaign", file, "--results", tmp_path)
         folder = (tmp_path / "latest").resolve()
-        found = decide(load(file), read_totals(folder))
-        assert (found.valid, VALID[found.word], code) == (valid, valid, {True: 0, False: 1, "unknown": 2}[valid])
-        assert out.splitlines() == [found.sentence, str(folder / "report.html")]
-        assert out.startswith(f"{found.word.capitalize()}: ")
-        said = msgspec.json.decode((folder / "summary.json").read_bytes())
-        assert (said["valid"], said["summary"], said["doubts"]) == (valid, found.sentence, list(found.doubts))
-        assert said["harness_failed"] == found.harness_failed
-        pages_say(folder, found.word, found.sentence, found.sentence)
+        verdict = decide(load(file), read_totals(folder))
+        assert (verdict.valid, VALID[verdict.word], code) == (valid, valid, {True: 0, False: 1, "unknown": 2}[valid])
+        assert out.splitlines() == [verdict.sentence, str(folder / "report.html")]
+        assert out.startswith(f"{verdict.word.capitalize()}: ")
+        messages = msgspec.json.decode((folder / "summary.json").read_bytes())
+        assert (messages["valid"], messages["summary"], messages["doubts"]) == (
+            valid,
+            verdict.sentence,
+            list(verdict.doubts),
+        )
+        assert messages["harness_failed"] == verdict.harness_failed
+        pages_say(folder, verdict.word, verdict.sentence, verdict.sentence)
         suites = ET.parse(folder / "junit.xml").getroot()
-        told = {child.tag for child in next(suites.iter("testcase"))}
-        assert told == ({"failure"} if valid is False else {"error"} if valid == "unknown" else set())
-        assert (suites.get("failures") != "0", suites.get("errors") != "0") == (valid is False, bool(found.doubts))
+        result = {child.tag for child in next(suites.iter("testcase"))}
+        assert result == ({"failure"} if valid is False else {"error"} if valid == "unknown" else set())
+        assert (suites.get("failures") != "0", suites.get("errors") != "0") == (valid is False, bool(verdict.doubts))
         again, out, _ = command(capsys, "campaign", file, "--results", tmp_path, "--json")
         printed = msgspec.json.decode(out)
-        assert (again, printed["valid"], printed["summary"]) == (code, valid, found.sentence)
-        return found.sentence
+        assert (again, printed["valid"], printed["summary"]) == (code, valid, verdict.sentence)
+        return verdict.sentence
 
     return says
 
@@ -251,9 +259,9 @@ def test_every_output_of_a_campaign_holds_it_to_its_plan(ending: str, every_outp
 def test_what_servers_report_is_shown_and_fails_a_campaign_only_if_its_plan_says_so(
     fail: bool, tmp_path: Path, every_output_says: Says
 ) -> None:
-    plan = f"{ONE_PLACE}fail_on_complaints = {str(fail).lower()}"
-    complained = counted(run_of(9), valid=1, complained=1)
-    sentence = every_output_says(not fail, [CANARY, PASSED, complained, over()], plan)
+    plan = f"{ONE_PLACE}fail_on_reported_errors = {str(fail).lower()}"
+    with_errors = counted(run_of(9), valid=1, complained=1)
+    sentence = every_output_says(not fail, [CANARY, PASSED, with_errors, over()], plan)
     assert "servers themselves reported errors in 1 run" in sentence.lower()
     assert sentence.startswith("Invalid: servers" if fail else "Valid: every promise")
     page = (tmp_path / "latest" / "report.html").read_text(encoding="utf-8")

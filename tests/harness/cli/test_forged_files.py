@@ -132,7 +132,7 @@ def test_the_page_of_nights_survives_a_median_that_overflows() -> None:
     lengths = '{"count": 1, "median_ms": 1e308, "p95_ms": 1}'
     Path("night/summary.json").write_text('{"valid": true, "without_leader": {"hosts": ' + lengths + "}}")
     tree = Tree(Path.cwd())
-    assert pages.trends(tree, Catalog(tree).rows())
+    assert pages.campaigns(tree, Catalog(tree).rows())
 
 
 def test_the_table_of_runs_skips_a_plan_that_takes_quadratic_time() -> None:

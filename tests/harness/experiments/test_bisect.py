@@ -28,11 +28,11 @@ def searched(truth: tuple[State, ...]) -> tuple[list[State], int]:
     """What is known of the releases in the end, and how many were tried."""
     states: list[State] = ["untried"] * len(truth)
     for tries in itertools.count():
-        place = next_to_try(states)
-        if place is None:
+        result = next_to_try(states)
+        if result is None:
             return states, tries
-        assert states[place] == "untried"
-        states[place] = truth[place]
+        assert states[result] == "untried"
+        states[result] = truth[result]
     raise AssertionError
 
 
@@ -50,11 +50,11 @@ def test_a_single_change_is_found_wherever_it_is(count: int) -> None:
 def test_in_every_pattern_a_change_has_nothing_known_inside_it(count: int) -> None:
     for truth in itertools.product(("bad", "good", "unknown"), repeat=count):
         states, _ = searched(truth)  # type: ignore[arg-type]
-        known = {state for state in truth if state != "unknown"}
+        result = {state for state in truth if state != "unknown"}
         for before, after in changes(states):
             assert {truth[before], truth[after]} == {"bad", "good"}
             assert set(truth[before + 1 : after]) <= {"unknown"}
-        if len(known) < 2:
+        if len(result) < 2:
             assert changes(states) == [], "what is unknown decides nothing"
 
 
@@ -94,8 +94,8 @@ def test_a_release_is_good_if_all_its_runs_held_and_bad_if_one_broke() -> None:
     def state(*outcomes: Outcome, version: str = "1.1") -> State:
         runs = [ReleaseRun(outcome, "", "") for outcome in outcomes]
         release = Release(version, runs)
-        about = dict.fromkeys(("onethrone", "began", "source", "system", "promise", "hosts"), "")
-        return Bisection(**about, asked=2, releases=[release], failed="1.0", installer=None).state(release)
+        about = dict.fromkeys(("onethrone", "started", "source", "system", "promise", "hosts"), "")
+        return Bisection(**about, runs_per_release=2, releases=[release], failed="1.0", installer=None).state(release)
 
     assert state("held", "held") == "good"
     assert state("held", "broken") == state("broken", "unknown") == "bad"
@@ -126,23 +126,23 @@ def test_the_first_good_release_is_named_also_after_a_kill(
 ) -> None:
     tried: list[str] = []
 
-    def carry_out(plan: Plan, results: Path, progress: Progress, **_: object) -> RunOutcome:
+    def execute(plan: Plan, results: Path, progress: Progress, **_: object) -> RunOutcome:
         """A run on hosts, as it would end."""
         version = plan.system_settings.version  # type: ignore[union-attr]
         tried.append(version)
         history = BROKEN if version < "0.3.16" else HELD
         return RunOutcome(check(history), create(results, plan.name), interrupted=len(tried) == 4)
 
-    monkeypatch.setattr(runner, "carry_out", carry_out)
+    monkeypatch.setattr(runner, "execute", execute)
     results = ("--results", tmp_path / "results")
     assert onethrone(failed, "--versions", "0.3.11..0.3.17", "--runs", "2", *results) == 255
     assert "go on with: onethrone bisect --resume" in capsys.readouterr().err
     assert onethrone("--resume", "--json", *results) == 0
-    found = json.loads(capsys.readouterr().out)
-    assert found["answer"]["sentence"] == "pysyncobj 0.3.16 is the first good release: durability breaks up to 0.3.15"
-    assert found["answer"]["sure"] == pytest.approx(1 - miss_probability(4, 4, 2), abs=1e-3)
+    result = json.loads(capsys.readouterr().out)
+    assert result["answer"]["sentence"] == "pysyncobj 0.3.16 is the first good release: durability breaks up to 0.3.15"
+    assert result["answer"]["sure"] == pytest.approx(1 - miss_probability(4, 4, 2), abs=1e-3)
     assert tried == ["0.3.14"] * 2 + ["0.3.17"] * 3 + ["0.3.15"] * 2 + ["0.3.16"] * 2
-    assert "0.3.16 is the first good release" in Path(found["report"]).read_text()
+    assert "0.3.16 is the first good release" in Path(result["report"]).read_text()
 
 
 @pytest.mark.parametrize(
@@ -160,16 +160,16 @@ def test_the_first_good_release_is_named_also_after_a_kill(
         (("{run}", "--versions", "1,1", "--install", "get {{version}}"), "is one release"),
         (("{run}", "--versions", "1,2;id", "--install", "get {{version}}"), "'2;id' is not a version"),
         (("{run}", "--versions", "1,2", "--install", "get"), "--install: the command must contain {version}"),
-        (("--resume", "{run}", "--install", "get"), "--resume goes on with the same --install"),
-        (("--resume", "{run}"), "there is no bisection to go on with"),
-        (("--resume", "{run}", "--versions", "1,2"), "--resume goes on with the same --versions: leave it out"),
+        (("--resume", "{run}", "--install", "get"), "--resume continues with the same --install"),
+        (("--resume", "{run}"), "there is no bisection to resume"),
+        (("--resume", "{run}", "--versions", "1,2"), "--resume continues with the same --versions: leave it out"),
     ],
 )
 def test_wrong_input_is_refused_before_anything_is_made(
     failed: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], words: tuple[str, ...], says: str
 ) -> None:
-    given = [word.format(run=failed) for word in words]
-    assert onethrone(*given, "--results", tmp_path / "results") == 254
+    result = [word.format(run=failed) for word in words]
+    assert onethrone(*result, "--results", tmp_path / "results") == 254
     assert says in capsys.readouterr().err
     assert not (tmp_path / "results").exists()
 
@@ -179,12 +179,12 @@ def test_a_command_installs_each_version_that_is_tried_and_again_after_a_kill(
 ) -> None:
     ticks: list[int] = []
 
-    def carry_out(plan: Plan, results: Path, progress: Progress, **_: object) -> RunOutcome:
+    def execute(plan: Plan, results: Path, progress: Progress, **_: object) -> RunOutcome:
         ticks.append(plan.system_settings.tick_ms)  # type: ignore[union-attr]
         history = BROKEN if ticks[-1] < 300 else HELD
         return RunOutcome(check(history), create(results, plan.name), interrupted=len(ticks) == 4)
 
-    monkeypatch.setattr(runner, "carry_out", carry_out)
+    monkeypatch.setattr(runner, "execute", execute)
     monkeypatch.chdir(tmp_path)
     command = "echo {version} | tee -a installed; echo tick_ms={version}00"
     assert onethrone(failed, "--system", "onethrone", "--versions", "3,2,1", "--runs", "2", "--install", command) == 255
@@ -219,8 +219,8 @@ def test_an_install_command_that_fails_is_reported_in_one_sentence(
 def test_no_change_claims_nothing_about_releases_that_were_not_tried() -> None:
     held = [ReleaseRun("held", "", "")]
     releases = [Release("1", held), Release("2"), Release("3", held)]
-    found = Bisection(
-        onethrone="", began="", source="", system="", promise="votes", hosts="", asked=1, releases=releases
+    bisection = Bisection(
+        onethrone="", started="", source="", system="", promise="votes", hosts="", runs_per_release=1, releases=releases
     )
-    assert found.next() is None
-    assert found.answer().sentence == "No change: votes holds in every release that was tried and judged"
+    assert bisection.next() is None
+    assert bisection.answer().sentence == "No change: votes holds in every release that was tried and judged"

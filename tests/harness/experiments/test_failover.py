@@ -11,17 +11,17 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from scipy import stats
 
 from onethrone.checker.history import Op
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.cli.commands import main
-from onethrone.harness.cli.failover import _asked
+from onethrone.harness.cli.failover import _new_plan
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.experiments.failover import metrics, page, ranks, report
-from onethrone.harness.experiments.failover.baseline import Baseline, judge
+from onethrone.harness.experiments.failover import metrics, report
+from onethrone.harness.experiments.failover.baseline import Baseline, judge, rank_test, smallest_p_value
 from onethrone.harness.experiments.failover.measurement import Measurement
-from onethrone.harness.experiments.failover.metrics import FILE, FailoverRow
-from onethrone.harness.experiments.failover.ranks import greater, least, quantile
+from onethrone.harness.experiments.failover.metrics import FILE, Distribution, FailoverRow, decode
 from onethrone.harness.experiments.failover.rounds import Round, rounds_of
 from onethrone.harness.experiments.failover.schedules import run_of
 from onethrone.harness.plan.hosts import HostsPlan
@@ -67,19 +67,19 @@ def test_a_round_lasts_from_the_fault_until_a_quorum_follows_a_leader() -> None:
     story.elect("n2", epoch=2, at=3.0, voters="n1 n2")
     story.create(20, at=3.2)
     story.create(21, at=19.9)
-    found = only_round(story)
-    assert (found.outcome, found.at_s) == ("led", 2.005)
-    assert found.without_leader_ms == pytest.approx(1045)  # from when the host began until a quorum follows
-    assert found.without_writes_ms == pytest.approx(16_700)
-    assert found.quiet_ms == pytest.approx(100)
+    result = only_round(story)
+    assert (result.outcome, result.at_s) == ("led", 2.005)
+    assert result.without_leader_ms == pytest.approx(1045)  # from when the host began until a quorum follows
+    assert result.without_writes_ms == pytest.approx(16_700)
+    assert result.quiet_ms == pytest.approx(100)
 
 
 def test_a_leader_for_which_the_others_waited_returns_with_the_end_of_its_fault() -> None:
     story = storm()
     story.fault("f1", "pause", [{"paused": ["n3"]}], begin=2.0, end=3.0, targets=["n3"])
-    found = only_round(story)
-    assert found.outcome == "led"
-    assert found.without_leader_ms == pytest.approx(1000)
+    result = only_round(story)
+    assert result.outcome == "led"
+    assert result.without_leader_ms == pytest.approx(1000)
 
 
 def test_a_round_that_ended_before_the_bound_proves_no_missing_leader() -> None:
@@ -90,15 +90,15 @@ def test_a_round_that_ended_before_the_bound_proves_no_missing_leader() -> None:
 def test_of_a_follower_that_is_cut_off_the_leader_is_not_lost() -> None:
     story = storm()
     story.fault("f1", "partition", cut("n1", "n2 n3"), begin=2.0, end=3.0, targets=["n1"], shape="isolate")
-    found = only_round(story)
-    assert (found.fault, found.outcome, found.without_leader_ms) == ("f1", "led", 0)
+    result = only_round(story)
+    assert (result.fault, result.outcome, result.without_leader_ms) == ("f1", "led", 0)
 
 
 def test_a_leader_that_a_fault_leaves_with_a_quorum_was_never_lost() -> None:
     story = storm()
     story.fault("f1", "partition", [{"drops": {"n1": ["n3"]}}], begin=2.0, end=3.0, targets=["n3"], shape="one-way")
-    found = only_round(story)
-    assert (found.outcome, found.without_leader_ms) == ("led", 0)
+    result = only_round(story)
+    assert (result.outcome, result.without_leader_ms) == ("led", 0)
 
 
 @pytest.mark.parametrize("late", [False, True])
@@ -106,9 +106,9 @@ def test_a_leader_that_comes_too_late_or_never_is_a_failure(late: bool) -> None:
     story = killed()
     if late:
         story.elect("n2", epoch=2, at=2.1 + CONVERGENCE_S, voters="n1 n2")
-    found = only_round(story)
-    assert found.outcome == "no leader"
-    assert (found.without_leader_ms is None) is not late
+    result = only_round(story)
+    assert result.outcome == "no leader"
+    assert (result.without_leader_ms is None) is not late
 
 
 def test_of_several_elections_in_a_round_the_longest_counts() -> None:
@@ -118,9 +118,9 @@ def test_of_several_elections_in_a_round_the_longest_counts() -> None:
     story.elect("n2", epoch=2, at=3.5, voters="n1 n2")
     story.state("n2", at=5.1)  # the old leader comes back with a higher term, and deposes the new one
     story.elect("n1", epoch=3, at=6.0)
-    found = only_round(story)
-    assert found.outcome == "led"
-    assert found.without_leader_ms == pytest.approx(1550)
+    result = only_round(story)
+    assert result.outcome == "led"
+    assert result.without_leader_ms == pytest.approx(1550)
 
 
 def test_of_many_groups_the_one_that_was_made_last_is_measured() -> None:
@@ -135,8 +135,8 @@ def test_of_many_groups_the_one_that_was_made_last_is_measured() -> None:
         states = [op for op in story.ops if op.f == "state"]
         for op in states:
             op.value = {**op.value, "group": group}
-        made = Op(0, 0, "controller", "info", "group", {"group": group, "members": hosts})
-        ops += [made, *(states if group == "all" else story.ops)]
+        created = Op(0, 0, "controller", "info", "group", {"group": group, "members": hosts})
+        ops += [created, *(states if group == "all" else story.ops)]
     ops.sort(key=lambda op: (op.f != "run", op.time))
     next(op for op in ops if op.f == "run").value["groups"] = {}
     assert rounds_of(ops).by_fault["kill"][0].without_leader_ms == pytest.approx(2045)
@@ -147,8 +147,8 @@ def test_an_unverified_fault_measures_nothing() -> None:
     for type in ("invoke", "fail"):
         value = {"fault": "f1", "step": "start", "hosts": ["n3"], "targets": ["n3"], "effects": [{"down": ["n3"]}]}
         story.tell("nemesis", type, "kill", value, at=2.0)
-    found = only_round(story)
-    assert (found.outcome, found.without_leader_ms, found.without_writes_ms) == ("not verified", None, None)
+    result = only_round(story)
+    assert (result.outcome, result.without_leader_ms, result.without_writes_ms) == ("not verified", None, None)
 
 
 def test_a_host_without_the_processor_says_nothing_of_the_system() -> None:
@@ -177,7 +177,7 @@ def test_missing_reports_leave_a_round_unknown(received: int | None) -> None:
 def test_the_rank_test_has_the_published_values(u: int, choices: int) -> None:
     """Mann and Whitney's table for 5 beside 5 numbers; u counts the pairs in the wrong order."""
     before, after = [1.0, 2.0, 3.0, 4.0, 5.0], [5.5 - u, 7.0, 8.0, 9.0, 10.0]
-    assert greater(after, before) == pytest.approx(choices / math.comb(10, 5))
+    assert rank_test(after, before) == pytest.approx(choices / math.comb(10, 5))
 
 
 def test_ties_are_counted_as_every_choice_of_ranks_counts_them() -> None:
@@ -185,21 +185,33 @@ def test_ties_are_counted_as_every_choice_of_ranks_counts_them() -> None:
     numbers = [*after, *before]
     rank = {number: sum(n < number for n in numbers) + numbers.count(number) / 2 for number in numbers}
     sums = [sum(rank[n] for n in chosen) for chosen in itertools.combinations(numbers, 4)]
-    assert greater(after, before) == pytest.approx(sum(s >= sums[0] for s in sums) / len(sums))
+    assert rank_test(after, before) == pytest.approx(sum(s >= sums[0] for s in sums) / len(sums))
 
 
-def test_large_samples_have_nearly_the_same_result(monkeypatch: pytest.MonkeyPatch) -> None:
-    after, before = [float(n % 23 + 4) for n in range(30)], [float(n % 19) for n in range(30)]
-    exact = greater(after, before)
-    monkeypatch.setattr(ranks, "EXACT_MAX", 0)
-    assert greater(after, before) == pytest.approx(exact, rel=0.25)  # this far from the middle
-    assert greater(before, before) > 0.5
-    assert greater([1.0] * 9, [1.0] * 9) == 1
+def test_large_samples_have_the_result_of_scipys_own_test() -> None:
+    after, before = [float(n % 23 + 2) for n in range(70)], [float(n % 19) for n in range(50)]
+    assert rank_test(after, before) == pytest.approx(stats.mannwhitneyu(after, before, alternative="greater").pvalue)
+    assert rank_test(before, before) > 0.5
+    assert rank_test([1.0] * 9, [1.0] * 9) == 1
+
+
+def test_failed_rounds_have_an_exact_p_value() -> None:
+    """All 6 failures of 40 rounds are among the later 20."""
+    assert rank_test([1.0] * 6 + [0.0] * 14, [0.0] * 20) == pytest.approx(math.comb(20, 6) / math.comb(40, 6))
+
+
+def test_a_comparison_that_version_0_2_saved_is_read() -> None:
+    before = measured(row([1.0, 2.0]))
+    now = msgspec.structs.replace(before, compared=Baseline(before, "b").compare(before))
+    text = msgspec.json.encode(now)
+    old = text.replace(b'"alpha"', b'"level"').replace(b'"metric"', b'"figure"').replace(b'"p_value"', b'"chance"')
+    assert old != text
+    assert decode(old) == decode(text) == now
 
 
 def test_a_histogram_is_ranked_as_its_numbers_are_however_many_there_are() -> None:
     for times in (1, 100):
-        assert greater({1.0: times, 2.0: 3 * times}, {1.0: 2 * times, 0.5: 0}) == greater(
+        assert rank_test({1.0: times, 2.0: 3 * times}, {1.0: 2 * times, 0.5: 0}) == rank_test(
             [1.0] * times + [2.0] * 3 * times, [1.0] * 2 * times
         )
     usual, slower = {100.0: 10**12, 200.0: 10**12}, {100.0: 10**12, 400.0: 10**12}
@@ -207,9 +219,8 @@ def test_a_histogram_is_ranked_as_its_numbers_are_however_many_there_are() -> No
 
 
 def test_quantiles() -> None:
-    hundred = [float(n) for n in range(100, 0, -1)]
-    assert [quantile(hundred, share) for share in (0.5, 0.9, 0.99)] == [50.5, 90, 99]
-    assert quantile([3.0, 1.0, 2.0], 0.5) == 2
+    assert Distribution.of([float(n) for n in range(200, 0, -1)]) == Distribution(200, 1, 100.5, 180, 200, 198)
+    assert Distribution.of([3.0, 1.0, 2.0]) == Distribution(3, 1, 2, 3, 3, None)
 
 
 # ---- the baseline ----------------------------------------------------------------------------------------------------
@@ -217,8 +228,8 @@ def test_quantiles() -> None:
 
 def result(after: list[float], before: list[float]) -> str:
     """Of the lengths and the failures, whatever is worse; infinity is a round without a leader."""
-    found = {sample.result for sample in Baseline(measured(row(before)), "b").compare(measured(row(after))).samples}
-    return next(result for result in ("worse", "too few rounds", "not worse") if result in found)
+    actual = {sample.result for sample in Baseline(measured(row(before)), "b").compare(measured(row(after))).samples}
+    return next(result for result in ("worse", "too few rounds", "not worse") if result in actual)
 
 
 def test_a_sample_is_worse_only_if_it_is_clearly_longer() -> None:
@@ -231,14 +242,14 @@ def test_a_sample_is_worse_only_if_it_is_clearly_longer() -> None:
 
 
 def test_too_few_rounds_decide_nothing() -> None:
-    assert least(4, 4) > 0.01 > least(5, 5)
+    assert smallest_p_value(4, 4) > 0.01 > smallest_p_value(5, 5)
     assert result([9e9] * 4, [1.0] * 4) == "too few rounds"
     assert result([9e9] * 5, [1.0] * 5) == "worse"
 
 
 def test_the_level_is_shared_by_all_comparisons() -> None:
     rows = [row([1.0, 2.0]), row([1.0, 2.0], fault="pause"), row([0.0, 0.0], fault="one-way")]  # the last cannot differ
-    assert Baseline(measured(*rows), "b").compare(measured(*rows)).level == pytest.approx(0.005)
+    assert Baseline(measured(*rows), "b").compare(measured(*rows)).alpha == pytest.approx(0.005)
 
 
 def test_a_measurement_that_begins_can_be_compared_already() -> None:
@@ -296,8 +307,8 @@ def test_the_99th_percentile_is_shown_from_200_rounds_on() -> None:
 
 
 def test_table_and_page_say_what_failed() -> None:
-    found = measured(row([1200.0, 1300.0, math.inf]), row([0.0] * 3, "etcd", "one-way"))
-    for text in (report.table(found), re.sub(r"<[^>]+>", " ", page.render(found))):
+    failover = measured(row([1200.0, 1300.0, math.inf]), row([0.0] * 3, "etcd", "one-way"))
+    for text in (report.table(failover), re.sub(r"<[^>]+>", " ", report.render(failover))):
         assert "The longest median time without a leader is 1.25 s: onethrone, kill" in text
         assert "1 round without a leader in time" in text
         assert "leader kept in 3 rounds" in text
@@ -323,8 +334,8 @@ def test_table_and_page_say_what_failed() -> None:
         ("--baseline {tmp} --system etcd", "--baseline: it has no etcd; it has: onethrone"),
         ("--baseline {tmp} --faults pause", "--baseline: it has no pause"),
         ("--baseline {tmp} --hosts lab:5", "--baseline: its onethrone has 3 servers, not 5"),
-        ("--resume", "there is no measurement to go on with"),
-        ("--resume --system etcd", "--resume goes on with the same system: leave it out"),
+        ("--resume", "there is no measurement to resume"),
+        ("--resume --system etcd", "--resume continues with the same system: leave it out"),
         ("{tmp}", "a folder is given without --resume"),
     ],
 )
@@ -349,20 +360,20 @@ def test_a_run_that_was_killed_is_judged_and_its_violation_makes_the_measurement
     run = tmp_path / "runs" / "1-onethrone" / "20261201T210000Z"
     run.mkdir(parents=True)
     shutil.copy(HISTORIES / f"{history}.jsonl", run / "history.jsonl")
-    plan = _asked("onethrone", ["pause"], 1, Plan(hosts=HostsPlan(make="lab:3")))
-    found = Measurement(tmp_path, plan, Progress(quiet=True)).found()
-    assert (found.valid is False, len(found.broken)) == (broken, int(broken))
-    assert report.table(found).startswith("Invalid: 1 run broke a promise.") == broken
+    plan = _new_plan("onethrone", ["pause"], 1, Plan(hosts=HostsPlan(make="lab:3")))
+    result = Measurement(tmp_path, plan, Progress(quiet=True)).result()
+    assert (result.valid is False, len(result.broken)) == (broken, int(broken))
+    assert report.table(result).startswith("Invalid: 1 run broke a promise.") == broken
     assert (run / "report.html").is_file()
 
     monkeypatch.setattr(Measurement, "_run", lambda *_: None)  # no run adds a round
     with nullcontext() if broken else pytest.raises(HarnessError, match="added no round"):
-        assert Measurement(tmp_path, plan, Progress(quiet=True)).carry_out().valid is False
+        assert Measurement(tmp_path, plan, Progress(quiet=True)).run().valid is False
 
 
 def test_a_system_with_many_groups_is_measured_with_one_unless_the_command_line_says_otherwise() -> None:
     plan = Plan(hosts=HostsPlan(make="lab:3"))
-    [one, two] = _asked("nats,nats/streams=2", ["kill"], 1, plan).targets
+    [one, two] = _new_plan("nats,nats/streams=2", ["kill"], 1, plan).systems
     assert [system_of(target.plan).profile().settings["streams"] for target in (one, two)] == [1, 2]
 
 

@@ -44,9 +44,9 @@ def test_six_faults_come_one_after_the_other_and_leave_time_to_settle(tmp_path: 
 def test_a_cluster_is_never_started_cold_unless_that_is_allowed() -> None:
     prepared = prepare(PLAN, cold_start=False)
     assert COLD_START not in [fault.id for fault in prepared.schedule.faults]
-    found = answer(prepared, verdict("good-run"), rounds()[:-1])
-    assert found.valid is True
-    assert "not asked for: --cold-start" in table(found)
+    result = answer(prepared, verdict("good-run"), rounds()[:-1])
+    assert result.valid is True
+    assert "not asked for: --cold-start" in table(result)
 
 
 def test_a_correct_cluster_passes_and_one_with_a_planted_bug_does_not() -> None:
@@ -76,15 +76,15 @@ def test_the_leader_is_cut_off_for_long_enough_to_break_each_bound(bug: str, pro
 
 @pytest.mark.parametrize("outcome", ["no leader", "not verified", "starved", "unknown"])
 def test_a_fault_that_showed_nothing_makes_the_answer_unknown(outcome: Outcome) -> None:
-    found = answer(prepare(PLAN, cold_start=True), verdict("good-run"), rounds(outcome))
-    assert found.valid == "unknown"
-    assert found.summary.startswith("Unknown: kill the leader: ")
+    result = answer(prepare(PLAN, cold_start=True), verdict("good-run"), rounds(outcome))
+    assert result.valid == "unknown"
+    assert result.summary.startswith("Unknown: kill the leader: ")
 
 
 def test_the_time_that_all_servers_take_to_start_is_held_against_nobody() -> None:
     started = Round("no leader", "", 1.0, 13_000.0, 13_000.0, fault=COLD_START)
-    found = answer(prepare(PLAN, cold_start=True), verdict("good-run"), [*rounds()[:-1], started])
-    assert (found.valid, found.faults[-1].without_leader_ms) == (True, 13_000)
+    result = answer(prepare(PLAN, cold_start=True), verdict("good-run"), [*rounds()[:-1], started])
+    assert (result.valid, result.faults[-1].without_leader_ms) == (True, 13_000)
     never = msgspec.structs.replace(started, without_leader_ms=None)
     assert answer(prepare(PLAN, cold_start=True), verdict("good-run"), [*rounds()[:-1], never]).valid == "unknown"
 
@@ -92,15 +92,15 @@ def test_the_time_that_all_servers_take_to_start_is_held_against_nobody() -> Non
 def test_a_promise_that_no_fault_tested_is_not_said_to_have_held() -> None:
     good = verdict("good-run")
     results = [msgspec.structs.replace(one, tested=one.name != "stepping-down") for one in good.results]
-    found = answer(prepare(PLAN, cold_start=True), msgspec.structs.replace(good, results=results), rounds())
-    assert [promise.held for promise in found.promises if promise.promise == "stepping-down"] == ["not tested"]
-    assert (found.valid, found.summary) == (True, "Every promise that was tested held; not tested: stepping-down")
+    result = answer(prepare(PLAN, cold_start=True), msgspec.structs.replace(good, results=results), rounds())
+    assert [promise.held for promise in result.promises if promise.promise == "stepping-down"] == ["not tested"]
+    assert (result.valid, result.summary) == (True, "Every promise that was tested held; not tested: stepping-down")
 
 
 def test_a_fault_that_never_came_makes_the_answer_unknown() -> None:
-    found = answer(prepare(PLAN, cold_start=True), verdict("good-run"), rounds()[1:])
-    assert (found.valid, found.summary) == ("unknown", "Unknown: kill the leader: the run ended before it")
-    assert msgspec.json.decode(msgspec.json.encode(found))["faults"][0]["outcome"] == "unknown"
+    result = answer(prepare(PLAN, cold_start=True), verdict("good-run"), rounds()[1:])
+    assert (result.valid, result.summary) == ("unknown", "Unknown: kill the leader: the run ended before it")
+    assert msgspec.json.decode(msgspec.json.encode(result))["faults"][0]["outcome"] == "unknown"
 
 
 def test_what_the_plan_forbids_is_left_out_with_the_reason() -> None:

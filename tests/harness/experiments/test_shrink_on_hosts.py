@@ -39,7 +39,7 @@ class Hosts:
     def __init__(self, guilty: set[str], turns: Callable[[int], bool] = lambda run: True) -> None:
         self.guilty, self.turns, self.runs = guilty, turns, 0
 
-    def carry_out(self, plan: Plan, results: Path, _: Any) -> Any:
+    def execute(self, plan: Plan, results: Path, _: Any) -> Any:
         self.runs += 1
         there = {fault.id for fault in schedules.load(Path(plan.nemesis.schedule)).faults}
         breaks = self.guilty <= there and self.turns(self.runs)
@@ -59,7 +59,7 @@ def shrink(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, schedule: Schedule) 
         system: str = "etcd",
     ) -> ShrunkOnHosts:
         """Each run takes a second."""
-        monkeypatch.setattr(on_hosts, "carry_out", hosts.carry_out)
+        monkeypatch.setattr(on_hosts, "execute", hosts.execute)
         monkeypatch.setattr(on_hosts, "time", SimpleNamespace(monotonic=lambda: float(hosts.runs)))
         out = tmp_path / "small"
         return shrink_on_hosts(
@@ -81,8 +81,8 @@ def test_a_schedule_is_shrunk_to_the_fault_that_breaks_the_promise(
     shrink: Callable[..., ShrunkOnHosts], tmp_path: Path, schedule: Schedule
 ) -> None:
     assert len(schedule.faults) == 4
-    found = shrink(Hosts({"f2"}))
-    assert (found.faults_before, found.faults, found.whole) == (4, 1, True)
+    result = shrink(Hosts({"f2"}))
+    assert (result.faults_before, result.faults, result.whole) == (4, 1, True)
     (left,) = schedules.load(tmp_path / "small" / "schedule.json").faults
     assert left.id == "f2"
     assert load(tmp_path / "small" / "plan.toml").nemesis.schedule == str(tmp_path / "small" / "schedule.json")
@@ -101,7 +101,7 @@ def test_a_failure_that_does_not_come_again_is_no_beginning(shrink: Callable[...
         shrink(Hosts({"none of them"}))
 
 
-def test_a_search_that_goes_on_in_its_folder_makes_no_run_twice(shrink: Callable[..., ShrunkOnHosts]) -> None:
+def test_a_search_that_continues_in_its_folder_makes_no_run_twice(shrink: Callable[..., ShrunkOnHosts]) -> None:
     first = Hosts({"f2"})
     shrink(first)
     again = Hosts({"f2"})
@@ -112,14 +112,14 @@ def test_a_search_that_goes_on_in_its_folder_makes_no_run_twice(shrink: Callable
 
 @pytest.mark.parametrize("budget", [{"budget_s": 3.5}, {"runs_max": 4}])
 def test_a_spent_budget_keeps_the_best_so_far(shrink: Callable[..., ShrunkOnHosts], budget: dict[str, Any]) -> None:
-    found = shrink(Hosts({"f1"}), **budget)
-    assert (found.whole, found.runs) == (False, 4)
-    assert 1 <= found.faults < 4
+    result = shrink(Hosts({"f1"}), **budget)
+    assert (result.whole, result.runs) == (False, 4)
+    assert 1 <= result.faults < 4
 
 
-def test_a_search_that_was_interrupted_in_its_first_run_goes_on(shrink: Callable[..., ShrunkOnHosts]) -> None:
+def test_a_search_that_was_interrupted_in_its_first_run_continues(shrink: Callable[..., ShrunkOnHosts]) -> None:
     class Interrupted(Hosts):
-        def carry_out(self, plan: Plan, results: Path, _: Any) -> Any:
+        def execute(self, plan: Plan, results: Path, _: Any) -> Any:
             return SimpleNamespace(
                 repair="", interrupted=True, failure="interrupted", folder=folders.create(results, "shrunk")
             )

@@ -310,13 +310,13 @@ system.onethrone.tick_ms = 5   # 6
 
 [ time ]                       # 8
 'limit_s' = 7
-[[settings]]                   # 10
+[[targets]]                   # 10
 name = "one"
 ensemble = { bug = "x" }       # 12
-[settings.system.onethrone]    # 13
+[targets.system.onethrone]    # 13
 tick_ms = 1
-[[settings]]                   # 15
-[settings.ensemble]
+[[targets]]                   # 15
+[targets.ensemble]
 weights = { n1 = 1 }           # 17
 """
 
@@ -328,12 +328,12 @@ weights = { n1 = 1 }           # 17
         (Problem("system.onethrone", "tick_ms", "x"), 6),
         (Problem("time", "limit_s", "x"), 9),
         (Problem("time", "start_s", "x"), 8),
-        (Problem("ensemble", "bug", "x", within="settings 1"), 12),
-        (Problem("settings 1.ensemble", "bug", "x"), 12),
-        (Problem("system.onethrone", "tick_ms", "x", within="settings 1"), 14),
-        (Problem("settings 1", "on and servers", "x"), 10),
-        (Problem("settings 2", "servers", "x"), 15),
-        (Problem("ensemble", "weights", "x", within="settings 2"), 17),
+        (Problem("ensemble", "bug", "x", within="targets 1"), 12),
+        (Problem("targets 1.ensemble", "bug", "x"), 12),
+        (Problem("system.onethrone", "tick_ms", "x", within="targets 1"), 14),
+        (Problem("targets 1", "on and servers", "x"), 10),
+        (Problem("targets 2", "servers", "x"), 15),
+        (Problem("ensemble", "weights", "x", within="targets 2"), 17),
         (Problem("workload", "workers", "x"), None),
         (Problem("", "seed", "x"), None),
         (Problem("", "", "name: no key, whatever the sentence looks like"), None),

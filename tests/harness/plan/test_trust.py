@@ -329,7 +329,8 @@ def test_a_foreign_bisection_runs_its_installer_only_with_trust(onethrone: Comma
     installer = Installer(f"{TOUCH}; false {{version}}", str(Path.cwd()))
     releases = [Release("1"), Release("2")]
     found = Bisection(
-        onethrone="0", began="", source="", system="etcd", promise="votes", hosts="lab:3", asked=1, releases=releases,
+        onethrone="0", started="", source="", system="etcd", promise="votes", hosts="lab:3",
+        runs_per_release=1, releases=releases,
         failed="", installer=installer,
     )  # fmt: skip
     (folder / "bisect.json").write_bytes(msgspec.json.encode(found.to_dict()))
@@ -346,7 +347,8 @@ def test_a_foreign_measurement_lists_what_all_its_plans_bring(onethrone: Command
     (folder / "plan.toml").rename(folder / "plans" / "1.toml")
     (folder / "plans" / "2.toml").write_text(tomli_w.dumps({"hosts": {"names": NAMES, "power_command": "reboot"}}))
     found = Failover(
-        onethrone="0", began="", hosts="lab:3", cores=1, load=0.0, systems=["a", "b"], faults=["kill"], asked=1,
+        onethrone="0", started="", hosts="lab:3", cores=1, load=0.0, systems=["a", "b"], faults=["kill"],
+        rounds_per_fault=1,
         rows=[], broken=[],
     )  # fmt: skip
     (folder / "failover.json").write_bytes(msgspec.json.encode(found))

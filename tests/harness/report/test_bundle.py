@@ -9,7 +9,7 @@ import pytest
 
 from onethrone.harness.report.bundle import BundleError, bundle
 from onethrone.harness.report.page import ENTRY, scripts
-from onethrone.harness.serve.server import STATIC
+from onethrone.harness.serve.app import STATIC
 
 WORDS = "export const clock = (us) => `${us} µs`;\n"
 AXIS = "import { clock } from './words.js';\nexport const label = () => clock(3);\n"

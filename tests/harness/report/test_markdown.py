@@ -9,7 +9,7 @@ import pytest
 
 from onethrone.harness.cli.commands import main
 from onethrone.harness.report.markdown import fenced, text
-from tests.support.campaign_folders import broke, night
+from tests.support.campaign_folders import broke, fake_campaign
 from tests.support.paths import HISTORIES
 
 
@@ -49,13 +49,15 @@ def test_a_night_lists_each_distinct_failure_and_what_was_not_shown(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     lost = broke("lost-write", "value 7 was lost by n1")
-    output = markdown(night(tmp_path / "n", lost, lost, broke("epoch-decreased", "n2's epoch fell"), None), capsys)
+    output = markdown(
+        fake_campaign(tmp_path / "n", lost, lost, broke("epoch-decreased", "n2's epoch fell"), None), capsys
+    )
     assert output.startswith("## Invalid: 2 distinct failures; 3 of 4 runs")
     assert "### durability broken: value 7 was lost by n1" in output
     assert "2 runs of onethrone, first with 3 servers, mix all, seed 7, after 1.500 s." in output
     assert "### epochs broken" in output
-    ran_nothing = "### Not shown\n\n- nothing was run\n- the ensemble lab:3 gave no run\n"
-    assert markdown(night(tmp_path / "v"), capsys).endswith(ran_nothing)
+    ran_nothing = "### Not shown\n\n- nothing was run\n- the ensemble lab:3 completed no run\n"
+    assert markdown(fake_campaign(tmp_path / "v"), capsys).endswith(ran_nothing)
 
 
 def test_text_from_a_host_makes_no_markup_and_calls_nobody() -> None:

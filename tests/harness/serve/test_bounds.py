@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import threading
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -19,35 +19,27 @@ GET = b"GET / HTTP/1.1\r\nHost: localhost\r\n"
 
 @contextlib.contextmanager
 def serving(results: Path, connections_max: int) -> Iterator[ResultsServer]:
-    server = ResultsServer(results, "127.0.0.1", 0, connections_max=connections_max)
-    thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.02}, daemon=True)
-    thread.start()
-    try:
+    with patch.object(server_module, "CONNECTIONS_MAX", connections_max), server_module.serving(results) as server:
         yield server
-    finally:
-        server.shutdown()
-        server.server_close()
-        thread.join(10)
 
 
 def connect(server: ResultsServer, client: str) -> socket.socket:
-    return socket.create_connection(("127.0.0.1", server.server_port), 30, (client, 0))
+    return socket.create_connection(("127.0.0.1", server.port), 30, (client, 0))
 
 
-def begin_download(server: ResultsServer, client: str) -> socket.socket:
+def begin_download(server: ResultsServer, client: str, more: bytes = b"") -> socket.socket:
     """A connection that is being answered, and does not read."""
     connection = connect(server, client)
-    connection.sendall(b"GET /r/large.log HTTP/1.1\r\nHost: localhost\r\n\r\n")
+    connection.sendall(b"GET /r/large.log HTTP/1.1\r\nHost: localhost\r\n" + more + b"\r\n")
     assert connection.recv(8) == b"HTTP/1.1"
     return connection
 
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """No connection ends here because time has passed, and none is turned away because a thread is slow to end."""
-    for name in ("MAKING_ROOM_S", "REQUEST_S", "ANSWER_S"):
+    """No connection times out here."""
+    for name in ("REQUEST_S", "STALLED_S"):
         monkeypatch.setattr(server_module, name, 120.0)
-    monkeypatch.setattr(server_module.RequestHandler, "timeout", 120.0)
 
 
 @pytest.fixture
@@ -71,11 +63,11 @@ def test_400_silent_connections_of_one_address_are_in_nobodys_way(results: Path,
 def test_a_newcomer_displaces_who_waited_longest_of_the_client_that_has_the_most(results: Path) -> None:
     with serving(results, 4) as server, contextlib.ExitStack() as stack:
         single = stack.enter_context(connect(server, "127.0.0.3"))
-        until(lambda: len(server._connections) == 1, "the first connection has its thread")
+        until(lambda: len(server.connections) == 1, "the first connection is accepted")
         many = []
         for count in range(2, 5):
             many.append(stack.enter_context(connect(server, "127.0.0.2")))
-            until(lambda count=count: len(server._connections) == count, "it has its thread")  # type: ignore[misc]
+            until(lambda count=count: len(server.connections) == count, "it is accepted")  # type: ignore[misc]
         with connect(server, "127.0.0.4") as newcomer:
             newcomer.sendall(GET + b"\r\n")
             assert newcomer.recv(100).startswith(b"HTTP/1.1 200 ")
@@ -85,26 +77,22 @@ def test_a_newcomer_displaces_who_waited_longest_of_the_client_that_has_the_most
             assert connection.recv(100).startswith(b"HTTP/1.1 200 ")
 
 
-def test_more_connections_than_there_are_threads_for_get_503_while_all_are_answered(results: Path) -> None:
-    with serving(results, 3) as server, contextlib.ExitStack() as stack:
-        busy = [stack.enter_context(begin_download(server, "127.0.0.2")) for _ in range(3)]
-        with connect(server, "127.0.0.3") as newcomer:
-            assert newcomer.recv(100).startswith(b"HTTP/1.1 503 ")
-        for connection in busy:
-            connection.close()
-        until(lambda: not server._connections, "the threads are free again")
+def test_stalled_downloads_hold_no_thread(results: Path) -> None:
+    requests = [b"", b"Range: bytes=1-\r\n", b"\r\nGET /r/large.log HTTP/1.1\r\nHost: localhost\r\n"]
+    with serving(results, 100) as server, contextlib.ExitStack() as stack:
+        for more in requests * server_module.THREADS:  # whole, a range, pipelined
+            stack.enter_context(begin_download(server, "127.0.0.2", more))
         assert get(server, "/").status == 200
 
 
-def test_one_client_cannot_have_all_the_threads(results: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server_module, "CONNECTIONS_MAX_PER_CLIENT", 3)
-    with serving(results, 5) as server, contextlib.ExitStack() as stack:
+def test_one_client_cannot_have_all_the_connections(results: Path) -> None:
+    with serving(results, 3) as server, contextlib.ExitStack() as stack:
         for _ in range(3):
             stack.enter_context(begin_download(server, "127.0.0.2"))
         with connect(server, "127.0.0.2") as fourth:
-            assert fourth.recv(100).startswith(b"HTTP/1.1 503 ")
+            assert fourth.recv(100) == b"", "its downloads stay, and its newcomer goes"
         with connect(server, "127.0.0.3") as other:
-            other.sendall(GET + b"Connection: close\r\n\r\n")
+            other.sendall(GET + b"\r\n")
             assert other.recv(100).startswith(b"HTTP/1.1 200 ")
 
 

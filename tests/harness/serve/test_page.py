@@ -175,10 +175,10 @@ def test_without_scripts_everything_is_there_too(look: Look) -> None:
     assert verdicts(page) == ["invalid"]
 
 
-def test_a_run_that_goes_on_is_shown_as_it_grows_and_its_end_too(look: Look, results: Path) -> None:
+def test_a_run_that_continues_is_shown_as_it_grows_and_its_end_too(look: Look, results: Path) -> None:
     lines = (HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").read_text().splitlines(keepends=True)
     page = look("/live/")
-    expect(page.locator("h1")).to_contain_text("No run is going on")
+    expect(page.locator("h1")).to_contain_text("No run is in progress")
     folder = results / "nightly" / "20261128T100000Z"
     folder.mkdir()
     history = folder / "history.jsonl"

@@ -50,11 +50,11 @@ def test_a_link_that_leads_outside_is_listed_and_not_followed(server: ResultsSer
 
 def test_a_file_that_becomes_a_link_between_looking_and_opening_is_not_followed(results: Path) -> None:
     tree = Tree(results)
-    found = tree.find("nightly/20261127T180000Z/n1/server.log")
-    found.unlink()
-    found.symlink_to(results.parent / "secret.txt")
+    path = tree.find("nightly/20261127T180000Z/n1/server.log")
+    path.unlink()
+    path.symlink_to(results.parent / "secret.txt")
     with pytest.raises(NotFound):
-        tree.open(found)
+        tree.open(path)
     other = tree.find("nightly/20261127T180000Z/report.html")
     shutil.move(results / "nightly", results.parent / "moved")
     (results / "nightly").symlink_to(results.parent / "moved")
@@ -72,14 +72,23 @@ def test_a_fifo_a_device_and_a_socket_are_not_opened(server: ResultsServer, resu
 
 
 def test_other_methods_are_refused(server: ResultsServer) -> None:
-    for method in ("POST", "PUT", "DELETE", "PATCH", "OPTIONS", "TRACE", "CONNECT", "PROPFIND", "get"):
+    for method in ("POST", "PUT", "DELETE", "PATCH", "OPTIONS", "TRACE", "CONNECT", "PROPFIND"):
         answer = get(server, "/", method)
         assert answer.status == 405, method
         assert answer.headers["allow"] == "GET, HEAD"
+    assert get(server, "/", "get").status == 400
 
 
 def test_a_host_that_is_not_ours_is_refused(server: ResultsServer) -> None:
-    for host in ("evil.example", "evil.example:8470", "localhost.evil.example", "127.0.0.1.evil.example", "", "[::1"):
+    for host in (
+        "evil.example",
+        "evil.example:8470",
+        "localhost.evil.example",
+        "127.0.0.1.evil.example",
+        "",
+        "[::1",
+        "localhost:1, evil.example",
+    ):
         assert get(server, "/", host=host).status == 421, host
     for host in ("localhost", "LOCALHOST:8470", "127.0.0.1:1", "[::1]:8470", "192.0.2.7"):
         assert get(server, "/", host=host).status == 200, host
@@ -92,7 +101,7 @@ def test_a_host_that_is_not_ours_is_refused(server: ResultsServer) -> None:
     "request_",
     [
         b"\r\n\r\n", b"\0\0\0\0\r\n\r\n", b"GET\r\n\r\n", b"GET /\r\n\r\n", b"GET / HTTP/9.9\r\n\r\n",
-        b"GET / HTTP/1.x\r\n\r\n",
+        b"GET / HTTP/1.x\r\n\r\n", b"GET http://[/ HTTP/1.1\r\n\r\n",
         b"GET http://localhost/ HTTP/1.1\r\nHost: localhost\r\n\r\n", b"GET * HTTP/1.1\r\nHost: localhost\r\n\r\n",
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03\r\n\r\n", b"GET /" + b"a" * 70000 + b" HTTP/1.1\r\n\r\n",
         b"GET / HTTP/1.1\r\n" + b"".join(b"X-%d: y\r\n" % n for n in range(300)) + b"\r\n",
@@ -105,7 +114,7 @@ def test_a_host_that_is_not_ours_is_refused(server: ResultsServer) -> None:
 def test_garbage_ends_its_connection_and_nothing_else(
     server: ResultsServer, request_: bytes, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    with socket.create_connection(("127.0.0.1", server.server_port), timeout=20) as connection:
+    with socket.create_connection(("127.0.0.1", server.port), timeout=20) as connection:
         try:
             connection.sendall(request_)
             with contextlib.suppress(OSError):  # ENOTCONN: the server has reset the connection already
@@ -124,9 +133,11 @@ def test_garbage_ends_its_connection_and_nothing_else(
 # ---- bounds --------------------------------------------------------------------------------------------------------
 
 
-def test_a_client_that_sends_a_byte_now_and_then_is_cut_off(server: ResultsServer) -> None:
-    server.request_s = 1.0
-    with socket.create_connection(("127.0.0.1", server.server_port), timeout=20) as slow:
+def test_a_client_that_sends_a_byte_now_and_then_is_cut_off(
+    server: ResultsServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("onethrone.harness.serve.server.REQUEST_S", 1.0)
+    with socket.create_connection(("127.0.0.1", server.port), timeout=20) as slow:
         slow.sendall(b"GET / HTTP/1.1\r\nHost: localhost\r\nX: ")
 
         def gone() -> bool:
@@ -142,21 +153,20 @@ def test_a_client_that_sends_a_byte_now_and_then_is_cut_off(server: ResultsServe
                 slow.setblocking(True)
 
         until(gone, "a request that never ends was still listened to")
-    server.request_s = 60.0
+    monkeypatch.undo()
     assert get(server, "/").status == 200
 
 
 def test_a_client_that_takes_nothing_of_a_large_file_is_cut_off(
     server: ResultsServer, results: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("onethrone.harness.serve.server.ANSWER_S", 0.5)
-    monkeypatch.setattr("onethrone.harness.serve.server.SLOWEST_BYTES_PER_S", 1 << 30)
+    monkeypatch.setattr("onethrone.harness.serve.server.STALLED_S", 0.5)
     with (results / "large.log").open("wb") as file:
         file.truncate(64 << 20)
-    with socket.create_connection(("127.0.0.1", server.server_port), timeout=20) as idle:
+    with socket.create_connection(("127.0.0.1", server.port), timeout=20) as idle:
         idle.sendall(b"GET /r/large.log HTTP/1.1\r\nHost: localhost\r\n\r\n")
         got = len(idle.recv(100))
-        until(lambda: not server._connections, "it still waits to be read")
+        until(lambda: not server.connections, "it still waits to be read")
         with contextlib.suppress(ConnectionResetError):
             while chunk := idle.recv(1 << 20):
                 got += len(chunk)
@@ -179,10 +189,10 @@ def test_thousands_of_runs_are_read_once_and_paged(tmp_path: Path, monkeypatch: 
         assert body.count("<tr class=") == 200
         assert get(server, "/?page=5").body.count("<tr class=") == 200
         assert get(server, "/?q=20261127T000100Z").body.count("<tr class=") == 1
-        assert server.catalogue.read == 1000  # each folder once, for four pages
+        assert server.site.catalog.read == 1000  # each folder once, for four pages
         (folder / "results.json").write_text(json.dumps({"valid": False, "summary": "Invalid after all."}))
         assert "Invalid after all." in get(server, "/").body
-        assert server.catalogue.read == 1001
+        assert server.site.catalog.read == 1001
 
 
 def test_results_that_cannot_be_read_are_a_row_that_says_so(results: Path) -> None:
@@ -193,9 +203,9 @@ def test_results_that_cannot_be_read_are_a_row_that_says_so(results: Path) -> No
     put_run(results, "linked", "20261127T180000Z").joinpath("results.json").unlink()
     (results / "linked" / "20261127T180000Z" / "results.json").symlink_to("/etc/passwd")
     rows = Catalog(Tree(results)).rows()
-    said = {row.name: row.sentence for row in rows}
-    assert all("cannot be read" in said[f"broken{n}"] for n in range(7))
-    assert "cannot be read" in said["linked"]
+    messages = {row.name: row.sentence for row in rows}
+    assert all("cannot be read" in messages[f"broken{n}"] for n in range(7))
+    assert "cannot be read" in messages["linked"]
     assert len(rows) == 10
 
 

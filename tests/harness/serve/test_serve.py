@@ -104,8 +104,9 @@ def test_head_has_no_body_and_a_range_has_its_bytes(server: ResultsServer, resul
     part = get(server, target, Range="bytes=10-19")
     assert (part.status, part.body, part.headers["content-range"]) == (206, whole[10:20], f"bytes 10-19/{len(whole)}")
     assert get(server, target, Range="bytes=-30").body == whole[-30:]
+    assert get(server, target, Range="bytes=-99999999").body == whole
     assert get(server, target, Range="bytes=99999999-").status == 416
-    for garbage in ("bytes=9-1x", "lines=1-2", "bytes=", "bytes=-", "bytes=1-2,4-5", f"bytes={'9' * 400}-"):
+    for garbage in ("bytes=9-1x", "lines=1-2", "bytes=", "bytes=-", "bytes=1-2,4-5", f"bytes={'9' * 5000}-"):
         assert get(server, target, Range=garbage).body == whole, garbage
 
 
@@ -118,9 +119,9 @@ def test_a_page_that_did_not_change_is_not_sent_again(server: ResultsServer) -> 
 # ---- the run that is going on --------------------------------------------------------------------------------------
 
 
-def test_the_run_that_goes_on_is_shown_as_its_history_grows(server: ResultsServer, results: Path) -> None:
+def test_the_run_that_continues_is_shown_as_its_history_grows(server: ResultsServer, results: Path) -> None:
     lines = (HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").read_text().splitlines(keepends=True)
-    assert get(server, "/live/").body.count("No run is going on") == 1
+    assert get(server, "/live/").body.count("No run is in progress") == 1
     folder = results / "nightly" / "20261128T100000Z"
     folder.mkdir()
     (results / "current").symlink_to("nightly/20261128T100000Z")
@@ -128,8 +129,8 @@ def test_the_run_that_goes_on_is_shown_as_its_history_grows(server: ResultsServe
     history.write_text(lines[0])
     until(lambda: get(server, "/live/").status == 302, "the run that goes on is found")
     assert get(server, "/live/").headers["location"] == "/live/nightly/20261128T100000Z"
-    assert "not heard yet" in get(server, "/live/nightly/20261128T100000Z").body
-    until(lambda: '<tr class="going-on">' in get(server, "/").body, "the table says that it goes on")
+    assert "no report yet" in get(server, "/live/nightly/20261128T100000Z").body
+    until(lambda: '<tr class="running">' in get(server, "/").body, "the table says that it goes on")
     with history.open("a") as file:
         file.write("".join(lines[1:-1]))
         file.write(LATER)
@@ -145,7 +146,7 @@ def test_the_run_that_goes_on_is_shown_as_its_history_grows(server: ResultsServe
     )
 
 
-def test_a_campaign_that_goes_on_leads_to_its_run_that_does(server: ResultsServer, results: Path) -> None:
+def test_a_campaign_that_continues_leads_to_its_run_that_does(server: ResultsServer, results: Path) -> None:
     campaign = results / "night" / "20261128T100000Z"
     for run in ("h1", "h2"):
         (campaign / "runs" / run).mkdir(parents=True)
@@ -156,7 +157,7 @@ def test_a_campaign_that_goes_on_leads_to_its_run_that_does(server: ResultsServe
     until(lambda: get(server, "/live/").status == 302, "a run of the campaign that goes on")
     where = get(server, "/live/").headers["location"]
     assert where in {f"/live/night/20261128T100000Z/runs/{run}" for run in ("h1", "h2")}
-    assert "Also going on: " in get(server, where).body
+    assert "Also running: " in get(server, where).body
     assert "It has no summary yet." in get(server, "/?kind=campaign").body
 
 
@@ -172,7 +173,7 @@ def test_a_history_of_garbage_is_counted_and_looked_at_all_the_same(server: Resu
     garbage = ["\n", "{}\n", "[1]\n", '{"index":1,"time":5,"process":"n1","type":"info","f":"state","value":[]}\n']
     (folder / "history.jsonl").write_text("".join([lines[0], *garbage, *lines[1:8]]))
     body = get(server, "/live/garbage/20261128T100000Z").body
-    assert "3 lines of the history are no ops" in body
+    assert "3 lines of the history are malformed" in body
     assert "cannot be judged while it goes on" in body
     assert "n3" in body
 
@@ -214,19 +215,19 @@ def test_ctrl_c_ends_it_cleanly_and_a_port_in_use_is_an_error_that_says_so(resul
 def test_a_file_in_place_of_the_results_folder_is_called_a_file(tmp_path: Path) -> None:
     file = tmp_path / "history.jsonl"
     file.write_text("")
-    ended = subprocess.run(
+    process = subprocess.run(
         [*ONETHRONE, "--results", str(file)], capture_output=True, text=True, timeout=60, check=False
     )
-    assert ended.returncode == 254
-    assert f"--results {file}: it is a file, not a folder" in ended.stderr
-    assert "Give the folder" in ended.stderr
-    assert "no such" not in ended.stderr
-    assert "onethrone run" not in ended.stderr
+    assert process.returncode == 254
+    assert f"--results {file}: it is a file, not a folder" in process.stderr
+    assert "Give the folder" in process.stderr
+    assert "no such" not in process.stderr
+    assert "onethrone run" not in process.stderr
 
 
 def test_a_folder_that_is_not_there_is_an_error(tmp_path: Path) -> None:
-    ended = subprocess.run(
+    process = subprocess.run(
         [*ONETHRONE, "--results", str(tmp_path / "no")], capture_output=True, text=True, timeout=60, check=False
     )
-    assert ended.returncode == 254
-    assert "there is no such folder" in ended.stderr
+    assert process.returncode == 254
+    assert "there is no such folder" in process.stderr

@@ -18,8 +18,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import follow_up
-from onethrone.harness.campaign.journal import Job
-from onethrone.harness.campaign.plan import SIMULATOR
+from onethrone.harness.campaign.journal import SIMULATOR, Job
 from onethrone.harness.cli.commands import main
 from onethrone.harness.report.narrative import story
 from onethrone.harness.results import explanation

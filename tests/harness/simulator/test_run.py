@@ -267,8 +267,10 @@ def test_weather_is_as_much_milder_as_a_short_tick_has_shorter_time_outs_and_for
 def test_a_connection_whose_waiting_messages_were_all_delivered_goes_on(seed: int) -> None:
     """Its next try came when nothing was left to be sent again, and ended the run."""
     plan = CampaignPlan(simulator=SimulatorSection(limit_s=31))
-    settings = simulator_settings(plan, plan.settings[0], 3)
+    settings = simulator_settings(plan, plan.targets[0], 3)
     assert (
-        simulate(seed, servers=3, settings=settings, parameters=draw_parameters(seed, plan.mixes["network"])).broken
+        simulate(
+            seed, servers=3, settings=settings, parameters=draw_parameters(seed, plan.fault_sets["network"])
+        ).broken
         == []
     )

@@ -36,10 +36,10 @@ def from_plan(text: str) -> Plan:
 
 
 def from_campaign(text: str) -> Plan:
-    setting = f"[[settings]]\nsystem = '{text}'\non = ['hosts']\nservers = [3]\nmixes = ['all']\n"
+    setting = f"[[targets]]\nsystem = '{text}'\non = ['hosts']\nservers = [3]\nfault_sets = ['all']\n"
     Path("night.toml").write_text(f"simulator.processes = 0\n{setting}")
     plan = campaigns.load(Path("night.toml"))
-    return campaigns.run_plan(plan, LAB.hosts, plan.settings[0], "all", 0, "")
+    return campaigns.run_plan(plan, LAB.hosts, plan.targets[0], "all", 0, "")
 
 
 @pytest.mark.parametrize("read", [from_option, from_failover, from_plan, from_campaign])

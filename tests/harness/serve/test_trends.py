@@ -11,7 +11,7 @@ from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.report import write
 from onethrone.harness.experiments.bisect.bisection import Bisection, Outcome, Release, ReleaseRun
 from onethrone.harness.serve.server import serving
-from tests.support.campaign_folders import broke, night
+from tests.support.campaign_folders import broke, fake_campaign
 from tests.support.failover_results import measured, row
 from tests.support.serving import get
 
@@ -20,16 +20,16 @@ LOST = broke("lost-write", "<script>alert(1)</script> was lost")
 BISECTED: dict[str, Outcome] = {"1": "broken", "2": "held"}
 
 
-def test_each_night_says_which_of_its_failures_the_one_before_did_not_have(tmp_path: Path) -> None:
+def test_each_campaign_says_which_of_its_failures_the_one_before_did_not_have(tmp_path: Path) -> None:
     lengths = Histogram()
-    lengths.take(400.0)
+    lengths.record(400.0)
     for day, runs in enumerate([(FELL, None), (FELL, LOST), (Coverage(elections={"kill": lengths}),)], 1):
-        write(night(tmp_path / "nightly" / f"202612{day:02}T210000Z", *runs))
+        write(fake_campaign(tmp_path / "nightly" / f"202612{day:02}T210000Z", *runs))
     (tmp_path / "nightly" / "20261204T210000Z").mkdir()
     (tmp_path / "nightly" / "20261204T210000Z" / "summary.json").write_text("[")
     with serving(tmp_path) as server:
-        page = get(server, "/nights")
-        assert 'href="/nights"' in get(server, "/").body
+        page = get(server, "/campaigns")
+        assert 'href="/campaigns"' in get(server, "/").body
     assert page.status == 200
     rows = [
         re.sub(r"<[^>]+>", " ", row).split() for row in re.findall(r'<tr class="\w+">(.*?)</tr>', page.body, re.DOTALL)
@@ -47,7 +47,14 @@ def test_each_night_says_which_of_its_failures_the_one_before_did_not_have(tmp_p
 def test_a_measurement_a_bisection_and_a_preflight_have_rows_and_pages(tmp_path: Path) -> None:
     releases = [Release(v, [ReleaseRun(outcome, "", "")]) for v, outcome in BISECTED.items()]
     bisection = Bisection(
-        onethrone="1", began="", source="", system="nats", promise="votes", hosts="", asked=1, releases=releases
+        onethrone="1",
+        started="",
+        source="",
+        system="nats",
+        promise="votes",
+        hosts="",
+        runs_per_release=1,
+        releases=releases,
     )
     results = {
         "failover": measured(row([1200.0])),
@@ -60,7 +67,7 @@ def test_a_measurement_a_bisection_and_a_preflight_have_rows_and_pages(tmp_path:
         (folder / f"{kind}.json").write_bytes(msgspec.json.encode(result))
         (folder / "report.html").write_text("<p>a page")
     with serving(tmp_path) as server:
-        assert {each.kind: (each.verdict, each.sentence) for each in server.catalogue.rows()} == {
+        assert {each.kind: (each.verdict, each.sentence) for each in server.site.catalog.rows()} == {
             "failover": ("valid", "The longest median time without a leader is 1.20 s: onethrone, kill"),
             "bisect": ("valid", "nats 2 is the first good release: votes breaks up to 1"),
             "preflight": ("invalid", "No: votes did not hold"),
@@ -73,4 +80,4 @@ def test_a_measurement_a_bisection_and_a_preflight_have_rows_and_pages(tmp_path:
 
 def test_results_without_a_campaign_say_how_to_make_one(tmp_path: Path) -> None:
     with serving(tmp_path) as server:
-        assert "There is no campaign here yet." in get(server, "/nights").body
+        assert "There is no campaign here yet." in get(server, "/campaigns").body

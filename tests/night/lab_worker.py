@@ -1,7 +1,7 @@
-"""A place of the night: three lab hosts that can be broken one way each, and mended.
+"""A worker of the night: three lab hosts that can be broken one way each, and repaired.
 
-Campaigns reach all places through one OpenSSH config, `<base>/ssh_config`.  It calls the hosts of the place `frozen`
-frozen1, frozen2 and frozen3.  Everything that breaks a place breaks its second host.
+Campaigns reach all workers through one OpenSSH config, `<base>/ssh_config`.  It calls the hosts of the worker `frozen`
+frozen1, frozen2 and frozen3.  Everything that breaks a worker breaks its second host.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ DISK = "96M"
 COMMAND_S = 60.0
 
 
-class LabPlace:
+class LabWorker:
     """Made by `onethrone hosts up`; `down` removes it, and may be called twice."""
 
     def __init__(self, base: Path, name: str) -> None:
@@ -47,7 +47,7 @@ class LabPlace:
 
     @property
     def ensemble(self) -> str:
-        """As a campaign's plan names this place."""
+        """As a campaign's plan names this worker."""
         return ",".join(f"{self.name}{number}" for number in range(1, HOSTS + 1))
 
     @property
@@ -73,14 +73,14 @@ class LabPlace:
         return in_namespaces({self.namespaces[host]})
 
     def on_host(self, host: str, command: str) -> str:
-        words = ["ssh", "-F", str(self.lab.ssh_config), host, command]
-        return subprocess.run(words, capture_output=True, text=True, timeout=COMMAND_S, check=True).stdout
+        argv = ["ssh", "-F", str(self.lab.ssh_config), host, command]
+        return subprocess.run(argv, capture_output=True, text=True, timeout=COMMAND_S, check=True).stdout
 
     def down(self) -> None:
         self.thaw()
         if self._closed is not None:
             self._closed.close()
-        _places.get(self.base, {}).pop(self.name, None)
+        _workers.get(self.base, {}).pop(self.name, None)
         subprocess.run(
             [*ONETHRONE, "hosts", "down", "--dir", str(self.directory)], capture_output=True, timeout=120, check=False
         )
@@ -155,21 +155,21 @@ class LabPlace:
             self.on_host(host, f"kill -9 $(cat {RUNS_HERE}/{run.parent.name}-{run.name}/injector/pid)")
 
 
-def onethrone(*words: str) -> None:
-    ended = subprocess.run([*ONETHRONE, *words], capture_output=True, text=True, timeout=120, check=False)
+def onethrone(*argv: str) -> None:
+    ended = subprocess.run([*ONETHRONE, *argv], capture_output=True, text=True, timeout=120, check=False)
     if ended.returncode:
-        raise RuntimeError(f"onethrone {' '.join(words)} exited with {ended.returncode}: {ended.stderr}")
+        raise RuntimeError(f"onethrone {' '.join(argv)} exited with {ended.returncode}: {ended.stderr}")
 
 
-_places: dict[Path, dict[str, LabPlace]] = {}
+_workers: dict[Path, dict[str, LabWorker]] = {}
 
 
-def write_config(base: Path, *places: LabPlace) -> None:
-    """The OpenSSH config of all places, with these anew; whole, since a campaign may read it at any moment."""
-    known = _places.setdefault(base, {})
-    known.update({place.name: place for place in places})
+def write_config(base: Path, *workers: LabWorker) -> None:
+    """The OpenSSH config of all workers, with these anew; whole, since a campaign may read it at any moment."""
+    known = _workers.setdefault(base, {})
+    known.update({worker.name: worker for worker in workers})
     half = base / "ssh_config.half"
-    half.write_text("".join(place.config() for place in known.values()))
+    half.write_text("".join(worker.config() for worker in known.values()))
     half.replace(base / "ssh_config")
 
 
@@ -189,7 +189,7 @@ def command_of(pid: int) -> str:
         return ""
 
 
-def words_of(pid: int) -> str:
+def command_line(pid: int) -> str:
     try:
         return Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
     except OSError:

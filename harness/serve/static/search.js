@@ -1,35 +1,35 @@
-/* The form above the table: what is asked for, in the address and in the fields. */
+/* The form above the table: keeps its fields and the address in step. */
 import { byId } from './elements.js';
-import { fetchAnew, part } from './part.js';
+import { reloadPart, part } from './part.js';
 import { forgetChosen, step } from './rows.js';
 
 const TYPED_MS = 120;
-export const ask = byId('ask'); // null on a page without a table
+export const form = byId('search'); // null on a page without a table
 let typing = 0;
 export const isTyping = () => typing !== 0;
 
 const show = (url, push) => {
   history[push ? 'pushState' : 'replaceState'](null, '', url);
   forgetChosen();
-  return fetchAnew();
+  return reloadPart();
 };
 const fromForm = () => {
   const url = new URL('/', location.href);
-  for (const [name, value] of new FormData(ask)) {
+  for (const [name, value] of new FormData(form)) {
     if (value && !(name === 'sort' && value === 'when')) url.searchParams.set(name, value);
   }
   return url;
 };
 const intoForm = () => {
-  const asked = new URL(location.href).searchParams;
-  for (const field of ask.elements) {
-    if (field.name) field.value = asked.get(field.name) || (field.name === 'sort' ? 'when' : '');
+  const parameters = new URL(location.href).searchParams;
+  for (const field of form.elements) {
+    if (field.name) field.value = parameters.get(field.name) || (field.name === 'sort' ? 'when' : '');
   }
 };
 export const showAll = () => show('/', true).then(intoForm);
 export const focusSearch = () => {
-  ask.q.focus();
-  ask.q.select();
+  form.q.focus();
+  form.q.select();
 };
 
 const typed = () => {
@@ -56,19 +56,19 @@ const clicked = (event) => {
 };
 const pressed = (event) => {
   if (event.key === 'Escape') event.target.blur();
-  else if (event.key === 'ArrowDown' && event.target === ask.q) {
+  else if (event.key === 'ArrowDown' && event.target === form.q) {
     event.target.blur();
     step(1);
   } else return;
   event.preventDefault();
 };
-export const followForm = () => {
-  ask.addEventListener('input', typed);
-  ask.addEventListener('submit', submitted);
-  ask.addEventListener('keydown', pressed);
+export const bindForm = () => {
+  form.addEventListener('input', typed);
+  form.addEventListener('submit', submitted);
+  form.addEventListener('keydown', pressed);
   part.addEventListener('click', clicked);
   addEventListener('popstate', () => {
     intoForm();
-    fetchAnew();
+    reloadPart();
   });
 };

@@ -1,0 +1,67 @@
+"""A campaign of version 0.2 can be reported, compared, served and resumed; its plan's old keys name the new ones."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import plan, report
+from onethrone.harness.campaign.compare import compare
+from onethrone.harness.serve.server import serving
+from tests.support.campaigns import onethrone, summary
+from tests.support.serving import get
+
+V0_2 = Path(__file__).parent / "v0_2"
+RUNS = 156
+
+
+@pytest.fixture
+def campaign(tmp_path: Path) -> Path:
+    subprocess.run(["tar", "-xf", V0_2 / "campaign.tar.xz", "--no-same-owner", "-C", tmp_path], check=True)
+    (folder,) = tmp_path.glob("results/nightly/2*")
+    return folder
+
+
+def test_its_report_is_written_again_with_the_same_numbers_and_the_new_keys(campaign: Path) -> None:
+    old = summary(campaign)
+    report.write(campaign)
+    new = summary(campaign)
+    for key in ("valid", "canary", "faults", "epochs", "states_seen", "without_leader"):
+        assert new[key] == old[key], key
+    assert new["coverage_points"] == old["marks"] != {}
+    assert [(row["target"], row["fault_set"], row["runs"]) for row in new["targets"]] == [
+        (row["setting"], row["mix"], row["runs"]) for row in old["settings"]
+    ]
+    assert new["groups"][0]["shrink"]["narrative"] == old["groups"][0]["shrink"]["story"]
+
+
+def test_it_is_compared_and_served(campaign: Path) -> None:
+    comparison = compare(campaign, campaign)
+    assert (comparison.valid, comparison.in_both, comparison.coverage[0].runs) == (True, 1, RUNS)
+    with serving(campaign.parents[1]) as server:
+        assert f">{RUNS}<" in get(server, "/campaigns").body
+
+
+def test_it_is_resumed(campaign: Path) -> None:
+    assert plan.read(campaign / plan.PLAN).fail_on_reported_errors
+    onethrone("campaign", campaign, "--resume", "--for", "1s", "--quiet", code=0)
+    new = summary(campaign)
+    assert new["sessions"] == 2
+    assert new["runs"]["simulator"]["runs"] >= RUNS
+    assert [group["id"] for group in new["groups"]][:1] == ["g1"]
+
+
+def test_each_old_key_in_a_users_plan_is_an_error_that_names_the_new_one(tmp_path: Path) -> None:
+    with pytest.raises(UsageError) as error:
+        plan.load(V0_2 / "campaign.toml")
+    lines = error.value.message.splitlines()
+    renamed = [("fail_on_complaints", "fail_on_reported_errors"), ("mixes", "fault_sets"), ("settings", "targets")]
+    for (old, new), line in zip(renamed, lines, strict=True):
+        assert f" {old}: " in line
+        assert new in line
+    (tmp_path / "plan.toml").write_text("[[targets]]\nmixes = ['all']\n")
+    with pytest.raises(UsageError, match=r"plan.toml:2: \[targets 1\] mixes: .*fault_sets"):
+        plan.load(tmp_path / "plan.toml")
