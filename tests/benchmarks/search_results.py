@@ -110,7 +110,7 @@ Made from `{trials.FILE}` by `python -m tests.benchmarks.search_results`; do not
 [Search](search.md#what-it-is-worth) says what the figures mean. `make search` runs the trials that are missing.
 
 A trial searches for one bug until it finds it, or for {CENSORED_S:.0f} s of one core.
-Medians are in seconds. *A12* is the chance that a guided trial ends sooner than one of the other arm. *p* is from
+Medians are in seconds. *A12* is the probability that a guided trial ends sooner than one of the other arm. *p* is from
 Mann and Whitney's test, corrected for the comparisons of its table by Holm's method.
 A difference is clear if p is below {ALPHA}.
 
@@ -122,7 +122,7 @@ A difference is clear if p is below {ALPHA}.
 
 ## Each part turned off
 
-*Never going back* makes every short run a fresh one. *No new seeds* never draws chance anew at an instant. *No rarity*
+*Never going back* makes every short run a fresh one. *No new seeds* never reseeds at a branch point. *No rarity*
 goes back to all features equally often.
 
 {_table(tried, [(bug, arm) for bug in ABLATED for arm in ABLATIONS], ABLATION_TRIALS)}
