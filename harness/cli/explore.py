@@ -181,7 +181,7 @@ class _ExplorationWatch:
         self.memory_max = memory_max
         self.quiet = quiet
         self.stopped = ""
-        """Why, in words."""
+        """Why the exploration was stopped; "" if it was not."""
         self.interrupted_at: float | None = None
         self.out_of_memory = False
         self.lost = False
@@ -224,7 +224,7 @@ class _ExplorationWatch:
             self.stopped = self.stopped or f"the time is up after {self.until_s:g} s"
         elif self.exploration.memory_needed > self.memory_max:
             self.out_of_memory = True
-            self.stopped = self.stopped or f"it takes more than --memory {_format_size(self.memory_max)} to go on"
+            self.stopped = self.stopped or f"it needs more than --memory {_format_size(self.memory_max)} to continue"
         if not self.quiet and now - self.said_at >= LINE_EVERY_S:
             self.said_at = now
             for line in self._progress():
@@ -232,12 +232,12 @@ class _ExplorationWatch:
         return not self.stopped
 
     def _progress(self) -> list[str]:
-        it = self.exploration
-        levels, self.levels_said = it.growth[self.levels_said :], len(it.growth)
+        exploration = self.exploration
+        levels, self.levels_said = exploration.growth[self.levels_said :], len(exploration.growth)
         return [
             *[f"complete for {_orders(level.reorderings)}: {plural(level.states, 'state')}" for level in levels[-1:]],
-            f"{plural(it.states, 'state')}, {it.waiting} waiting, {plural(it.reorderings, 'reordering')} "
-            f"at depth {it.depth}, {it.transitions / (it.seconds or 1):.0f} transitions/s, {it.memory >> 20} MB",
+            f"{plural(exploration.states, 'state')}, {exploration.waiting} waiting, {plural(exploration.reorderings, 'reordering')} "
+            f"at depth {exploration.depth}, {exploration.transitions / (exploration.seconds or 1):.0f} transitions/s, {exploration.memory >> 20} MB",
         ]
 
 
@@ -332,7 +332,7 @@ def _format_result(result: dict[str, Any]) -> list[str]:
         if not result["settled"]:
             first.append("Unknown: the servers never agreed on a leader within these bounds, so nothing was shown.")
         elif result["valid"] == "unknown":
-            first.append("Unknown: a majority may stay without a leader, but the checkers do not say so.")
+            first.append("Unknown: a majority may stay without a leader, but the checkers do not confirm that.")
         else:
             first.append(f"Once nothing more goes wrong, a majority follows one leader within {longest_s:.1f} s.")
     else:

@@ -306,11 +306,11 @@ class _RunSaver:
         self._explain_jobs = explain_jobs
 
     def check_place(self) -> None:
-        """Raises UsageError where nothing could be kept, before anything is run."""
+        """Raise UsageError if no run could be saved, before anything is run."""
         folders.check_writable(self._results)
 
     def check_branches(self, recipe: RunRecipe) -> None:
-        """Raises UsageError for a time of --branches that the run does not reach; only running it tells."""
+        """Raise UsageError if the run ends before the last of --branches. That takes a trial run."""
         if self._branches and (last_s := self._branches[-1].at / SECOND) > (end_s := recipe.run().seconds):
             raise UsageError(
                 f"the run ends at {end_s:.3f} s, before {last_s:g} s",
@@ -345,7 +345,7 @@ class _RunSaver:
         return explain_if_possible(recipe, run, folder, self._explain_jobs)
 
     def command(self, seed: int, folder: Path | None) -> str:
-        """What repeats the seed.  A run that a guided search found is repeated from its folder, if it has one."""
+        """The command that repeats a seed. A run from a guided search is repeated from its folder, if saved."""
         spec, source, path = self.spec, self._source, self._schedule_path
         if spec.guided and folder is not None:
             return rerun_command(folder)
@@ -516,7 +516,7 @@ def _verdict_line(tally: SweepTally) -> str:
 
 
 def _format_sweep(result: dict[str, Any]) -> str:
-    """`result` is what `onethrone simulate --json` prints."""
+    """Format the `--json` result of a sweep for a terminal."""
     lines = [result["summary"]]
     if result["valid"] is False:  # otherwise the summary has them
         lines += [f"also: {problem}" for problem in result["problems"]]

@@ -49,7 +49,7 @@ from onethrone.node.protocol.server import Server
 NAME = "explored"
 """The name of every counterexample's run, and of its folder in the results."""
 _READERS = 1000
-"""Clients that read in the end have higher numbers than those that write."""
+"""The first process number of the clients that do the final reads."""
 BEGIN = 1_000 * MS
 """When all servers start; the run itself begins at 0."""
 
@@ -66,7 +66,7 @@ class _RealServer:
         self.server: Server | None = None
         self.conns: list[int] = []
         """By label."""
-        self.accepted = self.lives = self.events = 0
+        self.accepted = self.starts = self.events = 0
 
 
 class PathRunner:
@@ -86,7 +86,7 @@ class PathRunner:
             self.servers[sid] = _RealServer(f"n{sid}", space.steps.initial_state(sid), journal)
         self.code = code_version() if folder is not None else ""
         self.faults: list[tuple[Resolved, float]] = []
-        """With the time at which each was over, in seconds since the servers started."""
+        """Each fault with its end, in seconds since the servers started."""
 
     def run_path(self, choices: Iterable[int]) -> Verdict:
         value = run_value(0, self.space.bounds.servers, self.bug, SETTINGS) | {"name": NAME}
@@ -189,8 +189,8 @@ class PathRunner:
         config = self.space.steps.configs[int(real.name[1:])]
         real.server = self.space.steps.server_class(config, durable)
         real.conns, real.accepted = [], 0
-        real.lives += 1
-        self._report(real, "started", {"pid": 100 + real.lives, "sid": config.sid, "bug": self.bug})
+        real.starts += 1
+        self._report(real, "started", {"pid": 100 + real.starts, "sid": config.sid, "bug": self.bug})
         effects = real.server.start(self.now)
         if real.journal is not None:
             real.journal.start(self.now, effects, config=config, durable=durable, bug=self.bug, code=self.code)
@@ -225,7 +225,7 @@ class PathRunner:
     def _die(self, real: _RealServer) -> None:
         fault = Fault(f"f{len(self.faults) + 1}", "kill", self._since_begin(), targets="follower")
         real.server = None
-        self._report(real, "stopped", {"how": "signal", "code": 9, "pid": 100 + real.lives})
+        self._report(real, "stopped", {"how": "signal", "code": 9, "pid": 100 + real.starts})
         epochs = real.disk.epochs
         stored = {"accepted_epoch": epochs["acceptedEpoch"], "current_epoch": epochs["currentEpoch"]}
         self._report(real, "stored", stored)
@@ -242,7 +242,7 @@ class PathRunner:
     # ---- the end ---------------------------------------------------------------------------------------------------
 
     def _read_all(self, state: State) -> None:
-        """Clients read what the servers hold, if all of them serve.  A tick passes first, in the place of a sync."""
+        """Record a final read on every server, if all of them serve. A tick passes first, instead of a sync."""
         space, until = self.space, self.now + SETTINGS.tick_ms * MS
         for _ in range(STEPS_MAX):
             if state[2][PARTITION] or not space.agreed(state):
@@ -259,12 +259,12 @@ class PathRunner:
             self.record.operation(_READERS + sid, "ok", "read-all", values, real.name)
 
     def _end(self) -> None:
-        """The servers are stopped."""
+        """Stop the servers, and finish the history and the journals."""
         note = self.record.note
         for real in self.servers.values():
             if real.server is not None:
                 self._report(
-                    real, "stopped", {"how": "exit", "code": 0, "reason": "signal 15", "pid": 100 + real.lives}
+                    real, "stopped", {"how": "exit", "code": 0, "reason": "signal 15", "pid": 100 + real.starts}
                 )
         streams = {real.name: {"sent": real.events, "received": real.events} for real in self.servers.values()}
         note("controller", "info", "end", {"complete": True, "streams": streams})
@@ -276,7 +276,7 @@ class PathRunner:
         return (self.now - BEGIN) / 1e9
 
     def schedule(self) -> Schedule:
-        """The faults alone, for a run on hosts or in the simulator: there they hit at about these times."""
+        """Only the faults, for a run on hosts or in the simulator, where they hit at about the same times."""
         ended_s = self._since_begin()
         faults = tuple(
             msgspec.structs.replace(resolved.fault, for_s=max(0.001, fault_end_s - resolved.fault.at_s))

@@ -25,7 +25,7 @@ class StateQueue:
         self._last: list[QueuedState] = []
         self._file: IO[bytes] | None = None
         self._pieces: list[tuple[int, int]] = []
-        """Where each piece of the file begins that was not read yet, and its size."""
+        """The offset and size of each unread piece of the file."""
         self._count = 0
 
     def __len__(self) -> int:
@@ -48,10 +48,10 @@ class StateQueue:
             self._first = self._read(*self._pieces.pop(0))
         elif not self._first:
             self._first, self._last = self._last, []
-        taken = self._first[:count]
+        batch = self._first[:count]
         del self._first[:count]
-        self._count -= len(taken)
-        return taken
+        self._count -= len(batch)
+        return batch
 
     def pieces(self) -> Iterator[list[QueuedState]]:
         """All states in order, without removing them."""

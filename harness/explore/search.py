@@ -1,15 +1,15 @@
 """Breadth first through all states of an ensemble, those that take few reorderings first.
 
-The model.  A state is expanded once, and remembered by its 64-bit fingerprint.  What takes a reordering waits
-until everything with fewer is done.  So the search is complete again and again: for the default order, for every order
-with one reordering, with two ...; and when no state is left, for every order.
+The model.  A state is expanded once, and remembered by its 64-bit fingerprint.  A state that needs another reordering
+waits until all states with fewer are done.  So the search completes level by level: for the default order, for every
+order with one reordering, with two ...; and when no state is left, for every order.
 
 1.  Shards hold the states (`harness.explore.shard`).  The search goes in rounds: each shard expands some states, and
     then gets those that the others reached for it.  No count depends on the number of shards.
 2.  From each state in which a majority lacks a leader, the default transitions lead on to one.  How long that takes is
     worked out whenever a number of reorderings is done.  A server that waits for minutes makes new states all that
     time, so a few states are also followed on the path there.
-3.  What looks wrong is given to `confirm`, which judges the run.  If no promise is broken, the search goes on.
+3.  Each suspicious path goes to `confirm`, which judges its run.  If no promise is broken, the search continues.
 4.  `save` writes all that the search knows, and `load` resumes it, on any number of shards.  Python's pickle does
     both, and can run anything.  So the file has a checksum, and this user's seal on that (`harness.common.origin`).
 
@@ -66,10 +66,10 @@ class Exploration:
     def __init__(self, space: StateSpace, make_shards: ShardFactory = in_this_process) -> None:
         self.space = space
         self.longest_ms = 0
-        """The longest that any majority had no leader, when nothing more went wrong."""
+        """The longest wait of a majority for a leader, with no further fault."""
         self.transitions = 0
         self.settled = 0
-        """States in which all that the bounds allow has happened, and every server serves under one leader."""
+        """Number of terminal states: faults and writes are used up, and all servers serve under one leader."""
         self.out_of_bounds = 0
         """Number of transitions that were skipped because they leave the bounds."""
         self.dismissed = 0
@@ -120,10 +120,9 @@ class Exploration:
         return self.explored == self.reorderings and not self.waiting
 
     def run(self, confirm: Confirm, should_continue: Callable[[], bool], reorderings: int | None = None) -> bool:
-        """Searches until a promise is broken, no state within the limit of reorderings is left, or `should_continue`
-        says no.
+        """Search until a promise is broken, no state within `reorderings` is left, or `should_continue` is false.
 
-        Returns False in the last case, and may be called again then.
+        Returns False in the last case. The search can then be resumed with another call.
         """
         limit = math.inf if reorderings is None else reorderings
         if not self.states:
@@ -194,7 +193,7 @@ class Exploration:
         self._judge(choices + [DEFAULT] * wait_for_leader(self.space, state)[1], confirm)
 
     def _slowest(self) -> tuple[int, int]:
-        """Of the states whose wait for a leader was not known: the longest wait, in ms, and its state."""
+        """Compute the pending waits for a leader. Return the longest, in ms, and its state."""
         shards, longest = self._shards, (0, 0)
         for _ in range(STEPS_MAX.bit_length() + 1):
             unknown = max(shards.all(Shard.begin_pass, None))
@@ -228,7 +227,7 @@ class Exploration:
     # ---- save and resume -------------------------------------------------------------------------------------------
 
     def save(self, path: Path) -> None:
-        """Writes all of it, or nothing.  Raises OSError."""
+        """Save the exploration atomically. Raises OSError."""
         partial_file = files.temporary_path(path)
         try:
             with partial_file.open("w+b") as file:
@@ -277,7 +276,7 @@ class Exploration:
                 while piece := pickle.load(file):
                     exploration._restore(*piece)
                 exploration._count(exploration._shards.all(Shard.stats, None))
-            except BaseException:  # Ctrl-C, too: nobody else ends its shards
+            except BaseException:  # even on Ctrl-C, or the shards would keep running
                 exploration.close()
                 raise
             return exploration
@@ -291,7 +290,7 @@ class Exploration:
 
 
 def _delivered(sent: list[Mail]) -> list[Mail]:
-    """What each shard gets of what each has sent."""
+    """Transpose the mail: from each shard's outbox to each shard's inbox."""
     return [[*packets] for packets in zip(*sent, strict=True)]
 
 
@@ -304,5 +303,5 @@ def _digest(file: IO[bytes]) -> bytes:
 
 
 def _header() -> bytes:
-    """What a saved exploration begins with.  The states of other code would be other states."""
+    """The first line of a saved exploration. It has the version, because other code would number states differently."""
     return f"onethrone exploration {version()}\n".encode()

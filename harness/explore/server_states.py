@@ -144,11 +144,11 @@ class LocalStep(NamedTuple):
     up_to: tuple[int, ...]
     suspicion: str
     internal: bool = False
-    """It has no effect and changes no label, as most steps do."""
+    """Whether the step has no visible effect and changes no label, which holds for most steps."""
 
 
 class LocalSteps:
-    """All states and steps of servers that were seen so far."""
+    """The cache of all server states and steps so far."""
 
     def __init__(self, configs: dict[int, Config], server_class: type[Server]) -> None:
         self.configs = configs

@@ -44,7 +44,7 @@ Piece = tuple[str, list[Any]]
 """A part of what a shard knows: the name of a table or queue, and entries that begin with a fingerprint.  Or `SHARED`,
 and what every shard knows."""
 SHARED = "shared"
-_TABLES, _QUEUES = ("parents", "waits_ms", "default", "asleep"), ("now", "next", "later")
+_TABLES, _QUEUES = ("parents", "waits_ms", "successors", "asleep"), ("now", "next", "later")
 
 
 class Suspect(NamedTuple):
@@ -85,24 +85,22 @@ class ShardStats(NamedTuple):
 
 
 class Shard:
-    """Number `index` of `count`.  Each public method takes one argument, and all of it can be pickled."""
+    """Shard number `index` of `count`. Each public method takes one argument; arguments and results can be pickled."""
 
     def __init__(self, space: StateSpace, index: int, count: int) -> None:
         self.space, self.index, self.count = space, index, count
         self.parents: dict[int, int] = {}
-        """For each state that was seen, the one before it.  The first state is its own."""
+        """The parent of each known state. The initial state is its own parent."""
         self.waits_ms: dict[int, int] = {}
         """How long a majority waits for a leader from a state on, if that is known and more than 0."""
-        self.default: dict[int, tuple[int | None, int]] = {}
-        """Where it is not counted yet: a state that the default transitions lead to (None: a leader), and the ms until
-        then.
-        """
+        self.successors: dict[int, tuple[int | None, int]] = {}
+        """For waits that are still pending: a later state on the default path (None: a leader), and the ms to it."""
         self.asleep: dict[int, int] = {}
         """For each state that a reordering reached, and that was not expanded yet: the events that are asleep."""
         self.now, self.next, self.later = StateQueue(), StateQueue(), StateQueue()
         """States to be expanded now, one step on, and for their reorderings."""
         self._pending: list[int] = []
-        """The states of `default` that this pass has not got to yet."""
+        """The states of `successors` that this pass has not got to yet."""
         self._shared = [0] * len(space.steps.tables)
         """How many entries of each of the servers' tables the other shards have, too."""
         self._pieces: Iterator[Piece] = iter(())
@@ -166,13 +164,13 @@ class Shard:
         if not self.space.lacks_leader(state):
             return transitions
         if transitions and transitions[0].default:
-            self.default[fingerprint] = (hash(transitions[0].state), elapsed_ms(transitions[0]))
+            self.successors[fingerprint] = (hash(transitions[0].state), elapsed_ms(transitions[0]))
         else:  # it leads out of the bounds
-            self.default[fingerprint] = (None, wait_for_leader(self.space, state)[0])
+            self.successors[fingerprint] = (None, wait_for_leader(self.space, state)[0])
         return transitions
 
     def _reach(self, reached: list[tuple[int, int, int | None, State]]) -> None:
-        """Takes states, each after its fingerprint, its parent's, and what is asleep if a reordering led there."""
+        """Add states, each given as (fingerprint, parent, sleep set or None without a reordering, state)."""
         parents, sleeping = self.parents, self.asleep
         for fingerprint, parent, asleep, state in reached:
             if fingerprint not in parents:
@@ -194,7 +192,7 @@ class Shard:
         self._shared = [len(table) for table in self.space.steps.tables]
 
     def receive(self, delivery: tuple[Mail, list[bytes]]) -> ShardStats:
-        """Takes the mail of a round, and the other shards' news."""
+        """Process the mail of a round, and the other shards' cache updates."""
         mail, updates = delivery
         for packet in updates:
             self._merge_caches(pickle.loads(packet))
@@ -203,7 +201,7 @@ class Shard:
         return self.stats(None)
 
     def switch_to(self, queue: str) -> ShardStats:
-        """`now` is done, and the queue of this name takes its place."""
+        """Replace the exhausted queue `now` with the queue of this name."""
         self.now.close()
         self.now = getattr(self, queue)
         setattr(self, queue, StateQueue())
@@ -215,9 +213,9 @@ class Shard:
         return ShardStats(len(self.parents), *queues, memory(), self._headroom(), self._clock_s - before_s)
 
     def _headroom(self) -> int:
-        """A full table is copied to one of twice its size, and working out the waits fills one as large as `default`."""
+        """A full table doubles in size, and computing the waits fills a table as large as `successors`."""
         tables = (*(getattr(self, name) for name in _TABLES), *self.space.steps.tables)
-        return ROUND_BYTES + 2 * max(map(sys.getsizeof, tables)) + sys.getsizeof(self.default)
+        return ROUND_BYTES + 2 * max(map(sys.getsizeof, tables)) + sys.getsizeof(self.successors)
 
     def parent_of(self, fingerprint: int) -> int:
         return self.parents[fingerprint]
@@ -233,38 +231,38 @@ class Shard:
 
     def begin_pass(self, _: None) -> int:
         """Returns the number of waits that are not known."""
-        self._pending = [*self.default]
+        self._pending = [*self.successors]
         return len(self._pending)
 
     def ask(self, _: None) -> Mail:
-        """Asks the owners of the states that `default` leads to how it goes on from there, the deepest states first."""
+        """Ask the owners of the successor states how long their waits are, the deepest states first."""
         queries: list[set[int]] = [set() for _ in range(self.count)]
         for state in self._pending[-ASKED_MAX:]:
-            if (to := self.default[state][0]) is not None:
+            if (to := self.successors[state][0]) is not None:
                 queries[to % self.count].add(to)
         return [marshal.dumps([*packet]) for packet in queries]
 
     def answer(self, mail: Mail) -> Mail:
         """For each state: where it leads, or None if its wait is known; and the time in ms."""
-        default, waits_ms = self.default, self.waits_ms
+        successors, waits_ms = self.successors, self.waits_ms
         return [
             marshal.dumps(
-                {state: default.get(state) or (None, waits_ms.get(state, 0)) for state in marshal.loads(packet)}
+                {state: successors.get(state) or (None, waits_ms.get(state, 0)) for state in marshal.loads(packet)}
             )
             for packet in mail
         ]
 
     def jump(self, mail: Mail) -> tuple[int, int]:
         """Returns the longest wait that has become known, in ms, and its state."""
-        answers, default, longest = [marshal.loads(packet) for packet in mail], self.default, (0, 0)
+        answers, successors, longest = [marshal.loads(packet) for packet in mail], self.successors, (0, 0)
         for state in self._pending[-ASKED_MAX:]:
-            to, so_far_ms = default[state]
+            to, so_far_ms = successors[state]
             further, more_ms = (None, 0) if to is None else answers[to % self.count][to]
             wait_ms = min(so_far_ms + more_ms, NEVER_MS)
             if further is not None:
-                default[state] = (further, wait_ms)
+                successors[state] = (further, wait_ms)
                 continue
-            del default[state]
+            del successors[state]
             if wait_ms:
                 self.waits_ms[state] = wait_ms
                 longest = max(longest, (wait_ms, state))
@@ -272,8 +270,8 @@ class Shard:
         return longest
 
     def give_up(self, _: None) -> int | None:
-        """The waits that are still not known never end.  Returns the state of one of them, if there is one."""
-        endless, self.default = self.default, {}
+        """Record the waits that are still unknown as endless. Return the state of one of them, if any."""
+        endless, self.successors = self.successors, {}
         self.waits_ms.update(dict.fromkeys(endless, NEVER_MS))
         return next(iter(endless), None)
 

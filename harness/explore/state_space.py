@@ -7,8 +7,8 @@ and what is left of the bounds.  `transitions` lists everything that can happen 
     step.  When a server dies, what it sent arrives, or a part of it.
 2.  Messages take no time.  Time passes when none is in flight and no timer is due, up to the next timer.  What
     is due at one instant happens in any order, together with the messages that come of it.
-3.  A partition holds messages up, and everything on its way arrives when it is over.  So messages are late by as much
-    time as a partition lasts.  TCP and dials give up meanwhile, as in `harness.simulator.network`.
+3.  A partition holds messages, and delivers them when it ends.  So a message can be as late as a partition is long.
+    TCP and dials time out meanwhile, as in `harness.simulator.network`.
 4.  A server dies at any time, between any two effects, and starts again at any time.
 5.  The first transition of a state is the *default* one.  Taking another is a *reordering*.  A fault does not count as
     one, nor does its end while nothing else is pending.  The search visits states with few reorderings first.
@@ -64,7 +64,7 @@ SETTINGS = SimulatorSettings(swarm=False)
 
 PORTS = (ELECTION, QUORUM)
 FIN, DEAD = -1, -3  # not -2: in Python it has the hash of -1
-"""Ends of a queue: its sender has closed; or has died, and a reset may overtake what it sent."""
+"""Markers at the end of a queue: the sender has closed, or has died (then a reset may overtake its messages)."""
 UNANNOUNCED = -3
 """The label of an accepted connection that the server has not been notified of yet."""
 DIALING, OPEN, HALF_OPEN = range(3)
@@ -125,7 +125,7 @@ def asleep_after(servers: int, due: list[EnabledEvent]) -> int:
 
 
 class StateSpace:
-    """The states of an ensemble of these bounds."""
+    """The states of an ensemble within `bounds`."""
 
     def __init__(self, bounds: ExplorationBounds, server_class: type[Server], bug: str = "") -> None:
         self.bounds = bounds
@@ -158,7 +158,7 @@ class StateSpace:
         return StateSpace(self.bounds, self.steps.server_class, self.bug)
 
     def initial(self) -> Transition:
-        """All servers have started, and nothing has arrived yet."""
+        """The transition to the initial state: all servers have started, and no message has arrived yet."""
         bounds = self.bounds
         servers = tuple(self.steps.initial_state(sid) for sid in range(1, bounds.servers + 1))
         state: State = (servers, (), (bounds.crashes, bounds.partitions, bounds.writes, 0, (), 0))
@@ -185,7 +185,7 @@ class StateSpace:
         return leader > 0 and all(self.local[number].leader == leader for number in state[0])
 
     def lacks_leader(self, state: State) -> bool:
-        """Whether a majority is up and can talk, and not all of it serves under one of its own (`convergence`)."""
+        """Whether a connected majority is up, but does not agree on a leader among its own members."""
         return _lacks_leader(tuple([self.local[number].serves for number in state[0]]), state[2][PARTITION])
 
     # ---- what can happen next --------------------------------------------------------------------------------------
@@ -442,7 +442,7 @@ class StateSpace:
             link[7 - end] = (FIN,)  # a reset
 
     def _die(self, before: Transition, sid: int, dead: int) -> Transition:
-        """The server is gone; its peers get what it has sent, or a part, and then the end."""
+        """Crash a server. Its peers receive some or all of its messages, and then the end of the connection."""
         servers, links, rest = before.state
         after = []
         for link in links:
@@ -463,7 +463,7 @@ class StateSpace:
 
 @lru_cache(10_000)
 def _lacks_leader(leaders: tuple[tuple[int, int] | None, ...], cut: int) -> bool:
-    """Its arguments have few values: mostly all servers have the same leader, or none."""
+    """Cached, because its arguments take few values: mostly all servers have the same leader, or none."""
     quorum = len(leaders) // 2 + 1
     for side in (0, 1):
         up = {sid: of for sid, of in enumerate(leaders, 1) if of and cut >> sid & 1 == side}

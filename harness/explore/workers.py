@@ -48,7 +48,7 @@ class Shards:
         self._calls = calls
         self.close = close
         self.here = here
-        """They live in this process."""
+        """Whether the shards run in this process."""
 
     def __len__(self) -> int:
         return len(self._calls)
@@ -82,7 +82,7 @@ def _losses() -> Iterator[None]:
 
 
 def in_this_process(space: StateSpace, count: int = 1) -> Shards:
-    """They take turns, so more than one is of use only to tests."""
+    """Create shards in this process. They take turns, so only tests use more than one."""
     shards = [Shard(space.fresh_copy() if count > 1 else space, index, count) for index in range(count)]
 
     def call_of(shard: Shard) -> Call:
@@ -111,14 +111,14 @@ def in_processes(space: StateSpace, count: int) -> Shards:
 
 def _call_of_process(stack: contextlib.ExitStack, shard: tuple[StateSpace, int, int]) -> Call:
     """The process has a session of its own, so Ctrl-C does not reach it: the search needs it to save its states."""
-    ours, theirs = socket.socketpair()
-    stack.enter_context(ours).settimeout(CALL_S)
-    with theirs:
+    parent_socket, child_socket = socket.socketpair()
+    stack.enter_context(parent_socket).settimeout(CALL_S)
+    with child_socket:
         program = [sys.executable, "-P", "-c", f"import {__name__} as workers; workers.serve()"]
-        process = stack.enter_context(subprocess.Popen(program, stdin=theirs.fileno(), start_new_session=True))
+        process = stack.enter_context(subprocess.Popen(program, stdin=child_socket.fileno(), start_new_session=True))
     stack.callback(process.kill)  # it would take seconds to free millions of states one by one
-    answers = stack.enter_context(ours.makefile("rb"))
-    ours.sendall(pickle.dumps(shard))
+    answers = stack.enter_context(parent_socket.makefile("rb"))
+    parent_socket.sendall(pickle.dumps(shard))
 
     def wait() -> Any:
         result, error = pickle.load(answers)
@@ -127,18 +127,18 @@ def _call_of_process(stack: contextlib.ExitStack, shard: tuple[StateSpace, int, 
         return result
 
     def call(name: str, argument: Any) -> Callable[[], Any]:
-        ours.sendall(pickle.dumps((name, argument)))
+        parent_socket.sendall(pickle.dumps((name, argument)))
         return wait
 
     return call
 
 
 def serve() -> None:
-    """A process of `in_processes`.  It ends when its socket does, however the search has ended."""
+    """The main function of a shard's process. It exits when its socket closes."""
     for number in signals.TERMINATING:
         signal.signal(number, signal.SIG_IGN)
     gc.disable()  # no state refers to itself, and there are millions
-    with socket.socket(fileno=0) as ours, ours.makefile("rb") as calls, contextlib.suppress(*_CUT_OFF):
+    with socket.socket(fileno=0) as connection, connection.makefile("rb") as calls, contextlib.suppress(*_CUT_OFF):
         shard = Shard(*pickle.load(calls))
         while True:
             name, argument = pickle.load(calls)
@@ -146,7 +146,7 @@ def serve() -> None:
                 answer: tuple[Any, Exception | None] = (getattr(shard, name)(argument), None)
             except Exception as error:  # noqa: BLE001 - the search raises it
                 answer = (None, error)
-            ours.sendall(pickle.dumps(answer))
+            connection.sendall(pickle.dumps(answer))
 
 
 def on_cluster(space: StateSpace, scheduler: str) -> Shards:

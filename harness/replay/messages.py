@@ -5,11 +5,11 @@
         ->  Message('n3', 'n1', 9012345678, 9014000120, 'LEADERINFO', 'LEADERINFO, epoch 4', ...)
 
 The model.  A journal holds a server's inputs.  Replaying it yields the server's effects, and so each
-`Send`.   A connection is two numbers, one at either end, and no journal says which belong together.  The rules:
+`Send`.  A connection is two numbers, one at either end, and no journal says which belong together.  The rules:
 
 1.  An accepted connection is the youngest dial of its peer that succeeded, was aimed at this server and port, had sent
     something by then, and whose messages begin with those that came in on it, in their order, and the other way round:
-    TCP loses nothing in between.  Who the peer is, the first message says (an introduction, FOLLOWERINFO).
+    TCP loses nothing in between.  The first message (an introduction, or FOLLOWERINFO) identifies the peer.
 2.  So the k-th message received on a connection is the k-th that was sent on it, in each direction.  What was sent
     after the last that was received never arrived: lost with the connection, or the receiver stopped too early.
 3.  Times are the run's: a server's own clock, mapped by the transitions that the history has (`server.ClockMap`).
@@ -56,11 +56,11 @@ from onethrone.node.wire.messages import (
 from onethrone.node.wire.messages import Message as WireMessage
 
 VOTE, INTRODUCTION, SNAPSHOT = "vote", "introduction", "snapshot"
-"""What a message is, where it is no packet: `Message.kind`.  A packet's kind is its name, such as "LEADERINFO"."""
+"""Values of `Message.kind`. For a quorum packet, the kind is its name, such as "LEADERINFO"."""
 JOURNALS_BYTES_MAX = 64_000_000
-"""All journals of a run together.  It takes about 0.1 ms to repeat an input of 200 bytes."""
+"""Maximum size of a run's journals together. Replaying an input of 200 bytes takes about 0.1 ms."""
 _MAPPING_NS = 2_000_000
-"""By how much a dial may seem to come after its own acceptance, clocks being mapped with errors."""
+"""How much later than its acceptance a dial may appear, because mapping the clocks has errors."""
 _SKEW_NS = 2_000_000_000
 """... and if nothing else explains the acceptance, because a clock was skewed."""
 _DIALS_TRIED = 200
@@ -71,7 +71,7 @@ class Refusal(NamedTuple):
     """A dial that never became a connection."""
 
     at_ns: int
-    """When the dialling server learned it, in nanoseconds since the run began."""
+    """When the dialing server learned it, in nanoseconds since the run began."""
     sender: str
     receiver: str
     port: str
@@ -88,7 +88,7 @@ class Message(NamedTuple):
     """None: it never arrived."""
     kind: str
     text: str
-    """What it says, as `node.protocol.describe.message` puts it."""
+    """The content, as `node.protocol.describe.message` formats it."""
     label: str
     """The same in two or three words."""
     port: str
@@ -103,13 +103,13 @@ class Exchange:
     """All messages of a run, in the order of sending, with notes on what is missing."""
 
     hosts: list[str]
-    """Those whose journals were read."""
+    """The hosts whose journals were read."""
     notes: list[str] = field(default_factory=list)
     rows: list[tuple[int, int, int, int, int, str, int, int]] = field(default_factory=list)
     """sent, received or -1, sender, receiver, index in `descriptions`, port, line of sending, line of receiving or 0.
     """
     descriptions: list[tuple[str, str, str]] = field(default_factory=list)
-    """Kind, text and label, each kept once."""
+    """The distinct (kind, text, label) of all messages."""
     refusals: list[Refusal] = field(default_factory=list)
     """Dials that failed, by time."""
 
@@ -120,7 +120,7 @@ class Exchange:
         return self.within(-_FOREVER, _FOREVER)
 
     def within(self, since_ns: int, until_ns: int) -> Iterator[Message]:
-        """Those that were sent, received or on their way from `since_ns` to `until_ns`, both included."""
+        """The messages that were in flight at any time from `since_ns` to `until_ns`, inclusive."""
         for sent, received, source, target, description, port, sent_line, received_line in self.rows:
             if sent > until_ns:
                 return
@@ -185,7 +185,7 @@ def exchange(run: Path) -> Exchange:
 
 
 class _Column:
-    """What went one way over a connection, seen from one end: when, on which line of the journal, and what."""
+    """The messages of one direction of a connection, as one end saw them, in parallel arrays."""
 
     __slots__ = ("descriptions", "fingerprints", "lines", "times")
 
@@ -199,7 +199,7 @@ class _Column:
         self.fingerprints.append(fingerprint)
 
     def begins_with(self, other: _Column, is_cut: bool) -> bool:
-        """Whether `other` may be what arrived of this, or more than that if the journal of this end is cut."""
+        """Whether `other` is a prefix of this. If this end's journal `is_cut`, `other` may also be longer."""
         both = min(len(self.fingerprints), len(other.fingerprints)) if is_cut else len(other.fingerprints)
         return self.fingerprints[:both] == other.fingerprints[:both]
 
@@ -219,7 +219,7 @@ class _ConnectionEnd:
     known: bool = True
     """Whether the run times of this process are known."""
     cut: bool = False
-    """It went on after the last line that could be repeated."""
+    """Whether it was still open at the last line that could be replayed."""
     refused: tuple[int, int, str] | None = None
     """Of a dial that failed: when, on which line of the journal, and why."""
     sent: _Column = field(default_factory=_Column)
@@ -276,7 +276,7 @@ class _ConnectionTracker:
         return self._descriptions.setdefault(description, len(self._descriptions))
 
     def cut(self) -> None:
-        """What follows could not be repeated."""
+        """Note that the rest of the journal could not be replayed."""
         for end in self._open.values():
             end.cut = True
 
@@ -305,7 +305,7 @@ def _kind(message: WireMessage) -> str:
 
 
 def _fingerprint(message: WireMessage) -> int:
-    """The same for what was sent and what was received; of whole numbers only, whose hashes do not vary."""
+    """A hash that is equal at both ends. It uses only integers, whose hashes are the same in every process."""
     if isinstance(message, Notification):
         return hash((0, message.state, message.leader, message.zxid, message.round, message.peer_epoch))
     if isinstance(message, QuorumPacket):
@@ -393,7 +393,7 @@ def _directions(ends: list[_ConnectionEnd]) -> Iterator[tuple[_ConnectionEnd, st
 
 
 def _dial_of(accepted: _ConnectionEnd, dials: list[_ConnectionEnd]) -> _ConnectionEnd | None:
-    """Rule 1; `dials` are those that belong to no other, by time."""
+    """Find the dial of an accepted connection, by rule 1. `dials` are the unmatched ones, in time order."""
     later: _ConnectionEnd | None = None
     tried = 0
     for dial in reversed(dials):

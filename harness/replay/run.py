@@ -38,7 +38,7 @@ class Replay:
     """Hosts of the ensemble whose journal is not there."""
     notes: list[str]
     without: dict[str, str] = field(default_factory=dict)
-    """Hosts of a system that keeps no journal, which is named; the other servers are of another system."""
+    """The hosts of a mixed ensemble whose system writes no journal, each with the name of that system."""
     verdict: Verdict | None = None
     """The verdict on the replayed transitions; None if a server differed, or there is no history."""
     verdict_same: bool | None = None
@@ -57,7 +57,7 @@ class Replay:
         return not self.differences and not self.damaged and self.verdict_same is not False
 
     def lines(self) -> list[str]:
-        """For a terminal."""
+        """Format the result for a terminal."""
         width = max(map(len, [*(server.host for server in self.servers), *self.missing, *self.without]))
         output = []
         for server in self.servers:
@@ -125,7 +125,7 @@ class Replay:
 
 
 def replay_run(run: Path, only: str | None = None, bug: str | None = None) -> Replay:
-    """All journals of the run's folder (or those of one host).  Raises UsageError."""
+    """Replay all journals of a run, or only those of one host, optionally with another bug. Raises UsageError."""
     hosts = journals(run, only)
     history, ensemble, states, complete, notes = read_history(run)
     silent = [host for host in ensemble if host not in hosts] if only is None else []
@@ -206,7 +206,7 @@ def read_history(run: Path) -> tuple[History | None, dict[str, dict[str, Any]], 
 
 
 def _objects(value: Any, name: str) -> dict[str, dict[str, Any]]:
-    """The objects in the field `name` of an op's value: what else is there is refused when the history is judged."""
+    """The objects in the field `name` of an op's value. The checker rejects anything else later."""
     objects = value.get(name) if isinstance(value, dict) else None
     return (
         {key: about for key, about in objects.items() if isinstance(about, dict)} if isinstance(objects, dict) else {}

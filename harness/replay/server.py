@@ -62,13 +62,16 @@ class Difference:
     line: int
     time_s: float | None
     input: str
-    what: str
+    problem: str
     recorded: list[str]
     repeated: list[str]
 
     def lines(self) -> list[str]:
         when = "" if self.time_s is None else f" ({self.time_s:.3f} s)"
-        lines = [f"{self.host}: {self.what}, at {self.host}/{JOURNAL}:{self.line}{when}", f"  input:    {self.input}"]
+        lines = [
+            f"{self.host}: {self.problem}, at {self.host}/{JOURNAL}:{self.line}{when}",
+            f"  input:    {self.input}",
+        ]
         for name, descriptions in (("recorded", self.recorded), ("repeated", self.repeated)):
             first, *rest = descriptions or ["nothing"]
             lines += [f"  {name}: {first}", *(f"            {line}" for line in rest)]
@@ -93,7 +96,7 @@ class ClockMap:
             self._processes[-1][1].append((now, time))
 
     def at(self, line: int, now: int) -> int | None:
-        """The run time (ns) of the entry at `line`, whose server's clock showed `now`; None: the history is silent."""
+        """The run time in ns of the entry at `line`, at the server's time `now`; None if the history has no anchor."""
         process = bisect_right(self._processes, line, key=lambda process: process[0]) - 1
         points = self._processes[process][1] if process >= 0 else []
         if not points:
@@ -119,7 +122,7 @@ class ServerReplay:
     """Number of transitions that were never recorded because a crash followed their input."""
     difference: Difference | None = None
     damage: str = ""
-    """Why the journal cannot be read on, with file and line."""
+    """Why the rest of the journal cannot be read, with file and line."""
     notes: list[str] = field(default_factory=list)
     codes: set[str] = field(default_factory=set)
     """Digests of the programs that wrote it."""
@@ -316,13 +319,13 @@ def _missing_transition(
 ) -> Difference | None:
     for record in records:
         if record.next is not None:
-            what = f"a transition of {record.name} never came out"
-            return _difference(last, result, what, [_recorded_transition(record.next)], [])
+            problem = f"a transition of {record.name} never came out"
+            return _difference(last, result, problem, [_recorded_transition(record.next)], [])
     return None
 
 
 def _recorded_transition(value: Any) -> str:
-    """A transition of a file that anybody may have changed."""
+    """Describe a recorded transition, which may be malformed."""
     try:
         return describe.transition(value)
     except WRONG_TYPE:
@@ -377,7 +380,7 @@ def _transitions_differ(
 
 
 def _difference(
-    step: ReplayedStep, result: ServerReplay, what: str, recorded: list[str], repeated: list[str]
+    step: ReplayedStep, result: ServerReplay, problem: str, recorded: list[str], repeated: list[str]
 ) -> Difference:
     time = result.times.at(step.line, step.entry.now)
     return Difference(
@@ -385,7 +388,7 @@ def _difference(
         step.line,
         None if time is None else round(time / 1e9, 3),
         describe_input(step),
-        what,
+        problem,
         recorded,
         repeated,
     )

@@ -5,7 +5,7 @@
       {"id": "f4", ...}
      ]}}
 
-`settings` and `knobs` list only the values that differ from the defaults.
+`settings` and `parameters` list only the values that differ from the defaults.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def _non_defaults(struct: SimulatorSettings | SimulationParameters) -> dict[str,
 
 
 def parse(text: str | bytes, where: str = "case") -> SavedCase:
-    """Raises UsageError, which says what is wrong in `where`."""
+    """Parse a case, in the format of this or an earlier version. Raises UsageError, which names `where`."""
     try:
         document = json.loads(text)
         if not isinstance(document, dict):
@@ -87,7 +87,7 @@ _NO_FAULTS = msgspec.to_builtins(Schedule(0, 1, 0.0, 0.0, 0.0, 0.0, ()))
 
 
 def load(path: Path) -> SavedCase:
-    """Raises UsageError."""
+    """Read a case file. Raises UsageError."""
     try:
         return parse(files.read(path), str(path))
     except OSError as error:

@@ -32,11 +32,11 @@ from onethrone.node import bugs
 
 CASES = Path("tests/bugs")
 RUNS_MAX = 130
-"""For one bug: shorter times are worth less than the minutes that they take."""
+"""Maximum number of runs to shrink one bug. Shorter fault times are not worth the extra minutes."""
 
 
 def find_and_save(name: str, folder: Path, log: Callable[[str], None]) -> bool:
-    """Finds the bug, shrinks it and writes its file, if that is not smaller already; False: it was not found."""
+    """Find the bug, shrink it, and save the case unless the saved one is smaller. False if it was not found."""
     search = find_bug(with_bug(SweepSpec(), name), itertools.count())
     if search.recipe is None:
         log(f"{name}: NOT FOUND in {plural(search.runs, 'run')}, {search.took_s:.1f} s of a core")
@@ -81,7 +81,7 @@ def _size(case: SavedCase) -> tuple[int, ...]:
 
 
 def page(folder: Path, trials_file: Path) -> str:
-    """`docs/bugs.md`."""
+    """Render `docs/bugs.md`."""
     trials_by_arm = trials.read(trials_file)
     lines = [
         "# Planted bugs",
@@ -109,7 +109,7 @@ def page(folder: Path, trials_file: Path) -> str:
         random, guided = (trials_by_arm.get((name, arm), []) for arm in (trials.RANDOM, trials.GUIDED))
         cells = [f"`{name}`{' (rare)' if bug.rare else ''}", bug.description, "; ".join(bug.origin), f"`{bug.promise}`"]
         cells += [trials.format_density(random), trials.format_median(random), trials.format_median(guided)]
-        cells += [max((one.date for one in random + guided if one.found), default="-"), _size_cells(folder, name)]
+        cells += [max((trial.date for trial in random + guided if trial.found), default="-"), _size_cells(folder, name)]
         lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines) + "\n"
 

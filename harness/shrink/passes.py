@@ -1,18 +1,34 @@
-"""The size of a schedule, and the simplifications that the passes of `harness.shrink.search` try.
+"""The passes that shrink a case, the simplifications of a schedule that they try, and the size that they reduce.
 
-Each simplification returns a valid schedule (`nemesis.schedule`), or None if there is none.  Kinds are ranked by
+A pass offers candidates to the `Search`, which accepts the first one that is smaller and still fails.  Each
+simplification returns a valid schedule (`nemesis.schedule`), or None if there is none.  Kinds are ranked by
 `Kind.simplicity`.  Shapes and targets are ranked by the lists below; those that are not listed come last.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from itertools import pairwise
+from typing import TYPE_CHECKING
 
 import msgspec
 
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.nemesis.faults import KINDS, Fault, When
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.targets import REPORTER
+
+if TYPE_CHECKING:
+    from onethrone.harness.shrink.search import Search
+
+FAULT_MIN_S = 0.05
+CALM_S = 1.0
+END_S = 2.0
+"""The initial length of a permanent fault when it is given an end."""
+BISECTIONS_MAX = 6
+NEAR_S, NEAR = 0.05, 0.15
+"""Bisection stops within this many seconds, or this share, of a time that is known to be too short."""
 
 SIMPLE_SHAPES = ("", "isolate", "split", "halves", "deaf", "mute", "link", "one-way")
 SIMPLE_TARGETS = (
@@ -77,12 +93,12 @@ def _digits(number: float) -> int:
     return len(f"{number:f}".replace(".", "").strip("0"))
 
 
-def fault(schedule: Schedule, id_: str) -> Fault:
+def fault_by_id(schedule: Schedule, id_: str) -> Fault:
     return next(fault for fault in schedule.faults if fault.id == id_)
 
 
 def replaced(schedule: Schedule, **fields: object) -> Schedule | None:
-    """The schedule with other fields; None where that makes no sense."""
+    """The schedule with other fields; None if the result is not valid."""
     try:
         return parse(msgspec.structs.replace(schedule, **fields).to_json())
     except ScheduleError:
@@ -94,12 +110,185 @@ def _with_fault(schedule: Schedule, old: Fault, **fields: object) -> Schedule | 
     return replaced(schedule, faults=tuple(new if fault is old else fault for fault in schedule.faults))
 
 
+def non_default(parameters: SimulationParameters) -> list[str]:
+    """The names of the simulation parameters that differ from their defaults."""
+    defaults = SimulationParameters()
+    return [name for name in parameters.__struct_fields__ if getattr(parameters, name) != getattr(defaults, name)]
+
+
+# ---- the passes ------------------------------------------------------------------------------------------------------
+
+
+def choose(*, shorten_recovery: bool, slow: bool) -> list[Callable[[Search], None]]:
+    """The passes of a search, in order. The arguments are those of `Search`."""
+    if slow:
+        return [_fewer_faults, _simpler_faults, _plainer_params]
+    first = [_fewer_faults, _fewer_servers, _default_parameters, _simpler_faults, _plainer_params, _shorter_run]
+    return [*first, *([_shorter_recovery] if shorten_recovery else []), _shorter_faults, _rounder]
+
+
+def _fewer_faults(search: Search) -> None:
+    """Try the suspects. Then run ddmin over complements: drop all faults, halves, quarters, and so on."""
+    guesses, search.suspects = search.suspects, ()
+    search.try_each([
+        search.with_schedule(
+            replaced(search.best.schedule, faults=tuple(f for f in search.best.faults if f.id in guess)),
+            f"with {', '.join(sorted(guess)) or 'no fault at all'}",
+        )
+        for guess in (frozenset(), *guesses)
+    ])  # fmt: skip
+    _storm_ends_with_its_faults(search)
+    parts = 1
+    while search.best.faults:
+        faults = search.best.faults
+        parts = min(parts, len(faults))
+        bounds = [len(faults) * n // parts for n in range(parts + 1)]
+        without = [
+            search.with_schedule(
+                replaced(search.best.schedule, faults=faults[:begin] + faults[end:]),
+                "without " + ", ".join(fault.id for fault in faults[begin:end]),
+            )
+            for begin, end in reversed(list(pairwise(bounds)))
+        ]
+        if search.try_each(without) is not None:
+            parts = max(parts - 1, min(parts, 2))
+        elif parts == len(faults):
+            return
+        else:
+            parts = min(len(faults), 2 * parts)
+
+
+def _storm_ends_with_its_faults(search: Search) -> None:
+    """Cut the storm off after its last fault, so that later runs are faster."""
+    schedule = search.best.schedule
+    ends = [fault.latest_s + (END_S if fault.for_s is None else fault.for_s) for fault in schedule.faults]
+    end_s = min(schedule.majority_at_s, max([schedule.calm_s, *ends]))
+    search.try_each([search.with_schedule(majority_at(schedule, end_s), f"a storm of {end_s:g} s")])
+
+
+def _fewer_servers(search: Search) -> None:
+    numbers = range(search.servers_min, search.best.schedule.servers)
+    search.try_each([search.with_schedule(replaced(search.best.schedule, servers=n), f"{n} servers") for n in numbers])
+
+
+def _default_parameters(search: Search) -> None:
+    """Reset all simulation parameters at once, or else one by one."""
+    if search.try_one(search.with_parameters(SimulationParameters(), "default simulation parameters")):
+        return
+    for name in non_default(search.best.parameters):
+        parameters = msgspec.structs.replace(search.best.parameters, **{name: getattr(SimulationParameters(), name)})
+        search.try_one(search.with_parameters(parameters, f"the default for the simulation parameter {name}"))
+
+
+def _simpler_faults(search: Search) -> None:
+    """Try simpler kinds, shapes, targets and triggers, and an end for permanent faults."""
+    for id_ in _ids(search):
+        for simpler in (kinds, shapes, targets, ends, triggers):
+            search.try_each(
+                [
+                    search.with_schedule(simpler_schedule, description)
+                    for simpler_schedule, description in simpler(search.best.schedule, id_)
+                ]
+            )
+
+
+def _plainer_params(search: Search) -> None:
+    """Parameters left out, or numbers with fewer digits."""
+    for id_ in _ids(search):
+        for name in fault_by_id(search.best.schedule, id_).params:
+            search.try_each(
+                [
+                    search.with_schedule(simpler_schedule, description)
+                    for simpler_schedule, description in params(search.best.schedule, id_, name)
+                ]
+            )
+
+
+def _shorter_run(search: Search) -> None:
+    """Less time between the faults and before the recovery phases."""
+    for index, fault in enumerate(search.best.faults):
+        earliest = search.best.faults[index - 1].at_s if index else search.best.schedule.calm_s
+        _lower(
+            search,
+            search.best.faults[index].at_s,
+            earliest,
+            partial(earlier, index),
+            f"less time before {fault.id}",
+        )
+    schedule = search.best.schedule
+    end_s = [fault.latest_s + (fault.for_s or 0) for fault in schedule.faults]
+    _lower(search, schedule.majority_at_s, max([schedule.calm_s, *end_s]), majority_at, "a shorter storm")
+    _lower(search, search.best.schedule.calm_s, CALM_S, warm_up, "a shorter warm-up")
+
+
+def _shorter_recovery(search: Search) -> None:
+    """Shorten the recovery phases. The predicate checks that a correct server still converges."""
+    schedule = search.best.schedule
+    _lower(search, schedule.everyone_at_s, schedule.majority_at_s, everyone_at, "a shorter majority recovery")
+    schedule = search.best.schedule
+    _lower(search, schedule.duration_s, schedule.everyone_at_s, end_at, "a shorter full recovery")
+
+
+def _shorter_faults(search: Search) -> None:
+    for id_ in _ids(search):
+        when = fault_by_id(search.best.schedule, id_).when
+        if when is not None:
+            _lower(
+                search,
+                when.within_s,
+                FAULT_MIN_S,
+                partial(waiting, id_),
+                f"{id_} has a shorter wait for its trigger",
+            )
+        for_s = fault_by_id(search.best.schedule, id_).for_s
+        if for_s is not None:
+            _lower(
+                search,
+                for_s,
+                FAULT_MIN_S,
+                partial(lasting, id_),
+                f"{id_} is shorter",
+            )
+
+
+def _rounder(search: Search) -> None:
+    """The same times with fewer digits, and never later."""
+    for id_ in _ids(search):
+        search.try_each(
+            [
+                search.with_schedule(simpler_schedule, description)
+                for simpler_schedule, description in rounder(search.best.schedule, id_)
+            ]
+        )
+
+
+def _ids(search: Search) -> Iterator[str]:
+    return iter([fault.id for fault in search.best.faults])
+
+
+def _lower(
+    search: Search, value: float, floor: float, make: Callable[[Schedule, float], Schedule | None], description: str
+) -> None:
+    """The lowest value that fails, by bisection, in numbers that are short to write."""
+    low, high = min(floor, value), value
+    for step in range(BISECTIONS_MAX):
+        middle = low if step == 0 else between(low, high)
+        if middle is None or high - low < max(NEAR_S, NEAR * high):
+            return
+        if search.try_one(search.with_schedule(make(search.best.schedule, middle), f"{description}: {middle:g} s")):
+            if middle == low:
+                return
+            high = middle
+        else:
+            low = middle
+
+
 # ---- simpler faults --------------------------------------------------------------------------------------------------
 
 
 def kinds(schedule: Schedule, id_: str) -> Steps:
     """Simpler kinds, of those that need no parameters; a fault that had no targets or shape gets the simplest."""
-    old = fault(schedule, id_)
+    old = fault_by_id(schedule, id_)
     simpler = [kind for kind in KINDS.values() if kind.simplicity < KINDS[old.kind].simplicity]
     for kind in sorted(simpler, key=lambda kind: kind.simplicity):
         if all(param.optional for param in kind.params.values()):
@@ -110,7 +299,7 @@ def kinds(schedule: Schedule, id_: str) -> Steps:
 
 
 def shapes(schedule: Schedule, id_: str) -> Steps:
-    old = fault(schedule, id_)
+    old = fault_by_id(schedule, id_)
     for shape in SIMPLE_SHAPES[1 : _rank(old.shape, SIMPLE_SHAPES)] if old.shape else ():
         yield _with_fault(schedule, old, shape=shape), f"{id_} has the shape {shape}"
         if not old.targets:
@@ -118,14 +307,14 @@ def shapes(schedule: Schedule, id_: str) -> Steps:
 
 
 def targets(schedule: Schedule, id_: str) -> Steps:
-    old = fault(schedule, id_)
+    old = fault_by_id(schedule, id_)
     for word in SIMPLE_TARGETS[old.when is None : _rank(old.targets, SIMPLE_TARGETS)] if old.targets else ():
         yield _with_fault(schedule, old, targets=word), f"{id_} is aimed at {word!r}"
 
 
 def triggers(schedule: Schedule, id_: str) -> Steps:
     """A time in place of an event, or a simpler trigger."""
-    old = fault(schedule, id_)
+    old = fault_by_id(schedule, id_)
     if old.when is None:
         return
     for word in ("leader", "follower") if old.targets == REPORTER else (old.targets,):
@@ -141,7 +330,7 @@ def triggers(schedule: Schedule, id_: str) -> Steps:
 
 def ends(schedule: Schedule, id_: str) -> Steps:
     """Give a permanent fault an end."""
-    old = fault(schedule, id_)
+    old = fault_by_id(schedule, id_)
     if old.for_s is None and schedule.majority_at_s > old.at_s:
         for_s = round(schedule.majority_at_s - old.at_s, 3)
         yield _with_fault(schedule, old, for_s=for_s), f"{id_} is over when the storm is"
@@ -149,7 +338,7 @@ def ends(schedule: Schedule, id_: str) -> Steps:
 
 def params(schedule: Schedule, id_: str, name: str) -> Steps:
     """Without the parameter, or, for a number, with one digit or two."""
-    old = fault(schedule, id_)
+    old = fault_by_id(schedule, id_)
     value = old.params.get(name)
     yield (
         _with_fault(schedule, old, params={n: v for n, v in old.params.items() if n != name}),
@@ -191,23 +380,23 @@ def end_at(schedule: Schedule, at_s: float) -> Schedule | None:
     return replaced(schedule, duration_s=at_s)
 
 
-def calm(schedule: Schedule, calm_s: float) -> Schedule | None:
+def warm_up(schedule: Schedule, calm_s: float) -> Schedule | None:
     return replaced(schedule, calm_s=calm_s)
 
 
 def lasting(id_: str, schedule: Schedule, for_s: float) -> Schedule | None:
-    return _with_fault(schedule, fault(schedule, id_), for_s=for_s)
+    return _with_fault(schedule, fault_by_id(schedule, id_), for_s=for_s)
 
 
 def waiting(id_: str, schedule: Schedule, within_s: float) -> Schedule | None:
-    old = fault(schedule, id_)
+    old = fault_by_id(schedule, id_)
     assert old.when is not None
     return _with_fault(schedule, old, when=msgspec.structs.replace(old.when, within_s=within_s))
 
 
 def rounder(schedule: Schedule, id_: str) -> Steps:
     """The fault's start with fewer decimals, and not later."""
-    old = fault(schedule, id_)
+    old = fault_by_id(schedule, id_)
     for decimals in (0, 1, 2):
         scale = 10**decimals
         at_s = int(old.at_s * scale) / scale

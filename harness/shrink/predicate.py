@@ -45,13 +45,13 @@ class CaseInputs(NamedTuple):
 class CaseResult(NamedTuple):
     valid: Valid
     broken: list[str]
-    """Promises, that of the first violation first."""
+    """The broken promises, the earliest violation first."""
     vacuous: bool
     """Whether the verdict is unknown only because no fault happened."""
     suspects: dict[str, tuple[frozenset[str], ...]]
     """Guesses for each broken promise: ids of faults that may be all that its first violation needs."""
     codes: tuple[str, ...]
-    """Of the violations, each once, in the order of time."""
+    """The distinct codes of the violations, in time order."""
 
 
 def run_case(run: CaseInputs) -> CaseResult:
@@ -77,7 +77,7 @@ def run_case(run: CaseInputs) -> CaseResult:
 
 
 def _suspects(run: SimulatedRun, violation: Violation) -> tuple[frozenset[str], ...]:
-    """The faults in force at a violation, the last ones before it, and all before it; the fewest first."""
+    """Guess the cause of a violation: the active faults, the last few, or all before it. Smallest sets first."""
     faults = run.schedule.faults_by_part()
     started = [
         faults[op.value["fault"]].id

@@ -158,7 +158,7 @@ def write(case: SavedCase, out: Path) -> tuple[str, Path]:
 
 
 def _check_source(source: SourceRun, run: Path, promise: str) -> None:
-    """Raises UsageError when there is nothing to begin from."""
+    """Raise UsageError if the run cannot be shrunk."""
     if source.bug and source.bug not in bugs.names():
         raise UsageError(f"{run}: there is no bug {source.bug!r}", remedy="docs/bugs.md lists all planted bugs.")
     results = run / "results.json"

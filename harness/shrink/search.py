@@ -31,9 +31,7 @@ Example: a schedule of 18 faults fails whenever f4 and f11 overlap.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from functools import partial
-from itertools import pairwise
+from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
 
 import msgspec
@@ -44,13 +42,6 @@ from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 
 SERVERS_MIN = 3
-FAULT_MIN_S = 0.05
-CALM_S = 1.0
-END_S = 2.0
-"""The initial length of a permanent fault when it is given an end."""
-BISECTIONS_MAX = 6
-NEAR_S, NEAR = 0.05, 0.15
-"""A time is short enough when what is known to be too short is so near: nobody reads the difference."""
 
 Size = tuple[int, ...]
 Seeds = tuple[int, ...]
@@ -68,7 +59,7 @@ class Case(msgspec.Struct, frozen=True):
         return self.schedule.faults
 
     def key(self) -> bytes:
-        """Without its seeds, which are what the predicate answers."""
+        """Identifies the case apart from its seeds, which the predicate chooses."""
         return self.schedule.to_json().encode() + msgspec.json.encode(self.parameters)
 
 
@@ -91,7 +82,7 @@ class BudgetSpent(Exception):
 
 
 class Search:
-    """One search.  `best` is the smallest failing case so far, from the beginning on."""
+    """`best` always holds the smallest failing case so far."""
 
     def __init__(
         self,
@@ -130,21 +121,10 @@ class Search:
         self._prefetch = prefetch
         self._improved = improved
         self._answers: dict[bytes, Seeds] = {case.key(): case.seeds}
-        self._passes = [
-            _fewer_faults,
-            _fewer_servers,
-            _default_parameters,
-            _simpler_faults,
-            _plainer_params,
-            _shorter_run,
-        ]
-        self._passes += [_shorter_recovery] if shorten_recovery else []
-        self._passes += [_shorter_faults, _rounder]
-        if slow:
-            self._passes = [_fewer_faults, _simpler_faults, _plainer_params]
+        self._passes = passes.choose(shorten_recovery=shorten_recovery, slow=slow)
 
     def run(self) -> Case:
-        """Makes it as small as it gets, or as the budget allows."""
+        """Shrink until no pass makes progress or the budget is spent, and return the best case."""
         try:
             while not self.complete:
                 before = size(self.best)
@@ -189,171 +169,4 @@ class Search:
 
 def size(case: Case) -> Size:
     """How large a case is; the module's docstring names the parts."""
-    return passes.size(case.schedule, len(non_default(case.parameters)))
-
-
-def non_default(parameters: SimulationParameters) -> list[str]:
-    """The names of the simulation parameters that differ from their defaults."""
-    defaults = SimulationParameters()
-    return [name for name in parameters.__struct_fields__ if getattr(parameters, name) != getattr(defaults, name)]
-
-
-# ---- the passes ------------------------------------------------------------------------------------------------------
-
-
-def _fewer_faults(search: Search) -> None:
-    """The guesses; then ddmin over complements: without all, without halves, quarters, ..., each one."""
-    guesses, search.suspects = search.suspects, ()
-    search.try_each([
-        search.with_schedule(
-            passes.replaced(search.best.schedule, faults=tuple(f for f in search.best.faults if f.id in guess)),
-            f"with {', '.join(sorted(guess)) or 'no fault at all'}",
-        )
-        for guess in (frozenset(), *guesses)
-    ])  # fmt: skip
-    _storm_ends_with_its_faults(search)
-    parts = 1
-    while search.best.faults:
-        faults = search.best.faults
-        parts = min(parts, len(faults))
-        bounds = [len(faults) * n // parts for n in range(parts + 1)]
-        without = [
-            search.with_schedule(
-                passes.replaced(search.best.schedule, faults=faults[:begin] + faults[end:]),
-                "without " + ", ".join(fault.id for fault in faults[begin:end]),
-            )
-            for begin, end in reversed(list(pairwise(bounds)))
-        ]
-        if search.try_each(without) is not None:
-            parts = max(parts - 1, min(parts, 2))
-        elif parts == len(faults):
-            return
-        else:
-            parts = min(len(faults), 2 * parts)
-
-
-def _storm_ends_with_its_faults(search: Search) -> None:
-    """Cut the storm off after its last fault, so that later runs are faster."""
-    schedule = search.best.schedule
-    ends = [fault.latest_s + (END_S if fault.for_s is None else fault.for_s) for fault in schedule.faults]
-    end_s = min(schedule.majority_at_s, max([schedule.calm_s, *ends]))
-    search.try_each([search.with_schedule(passes.majority_at(schedule, end_s), f"a storm of {end_s:g} s")])
-
-
-def _fewer_servers(search: Search) -> None:
-    numbers = range(search.servers_min, search.best.schedule.servers)
-    search.try_each(
-        [search.with_schedule(passes.replaced(search.best.schedule, servers=n), f"{n} servers") for n in numbers]
-    )
-
-
-def _default_parameters(search: Search) -> None:
-    """Reset all simulation parameters at once, or else one by one."""
-    if search.try_one(search.with_parameters(SimulationParameters(), "default simulation parameters")):
-        return
-    for name in non_default(search.best.parameters):
-        parameters = msgspec.structs.replace(search.best.parameters, **{name: getattr(SimulationParameters(), name)})
-        search.try_one(search.with_parameters(parameters, f"the default for the simulation parameter {name}"))
-
-
-def _simpler_faults(search: Search) -> None:
-    """Try simpler kinds, shapes, targets and triggers, and an end for permanent faults."""
-    for id_ in _ids(search):
-        for simpler in (passes.kinds, passes.shapes, passes.targets, passes.ends, passes.triggers):
-            search.try_each(
-                [
-                    search.with_schedule(simpler_schedule, description)
-                    for simpler_schedule, description in simpler(search.best.schedule, id_)
-                ]
-            )
-
-
-def _plainer_params(search: Search) -> None:
-    """Parameters left out, or numbers with fewer digits."""
-    for id_ in _ids(search):
-        for name in passes.fault(search.best.schedule, id_).params:
-            search.try_each(
-                [
-                    search.with_schedule(simpler_schedule, description)
-                    for simpler_schedule, description in passes.params(search.best.schedule, id_, name)
-                ]
-            )
-
-
-def _shorter_run(search: Search) -> None:
-    """Less time between the faults and before the recovery phases."""
-    for index, fault in enumerate(search.best.faults):
-        earliest = search.best.faults[index - 1].at_s if index else search.best.schedule.calm_s
-        _lower(
-            search,
-            search.best.faults[index].at_s,
-            earliest,
-            partial(passes.earlier, index),
-            f"less time before {fault.id}",
-        )
-    schedule = search.best.schedule
-    end_s = [fault.latest_s + (fault.for_s or 0) for fault in schedule.faults]
-    _lower(search, schedule.majority_at_s, max([schedule.calm_s, *end_s]), passes.majority_at, "a shorter storm")
-    _lower(search, search.best.schedule.calm_s, CALM_S, passes.calm, "a shorter warm-up")
-
-
-def _shorter_recovery(search: Search) -> None:
-    """Shorten the recovery phases. The predicate checks that a correct server still converges."""
-    schedule = search.best.schedule
-    _lower(search, schedule.everyone_at_s, schedule.majority_at_s, passes.everyone_at, "a shorter majority recovery")
-    schedule = search.best.schedule
-    _lower(search, schedule.duration_s, schedule.everyone_at_s, passes.end_at, "a shorter full recovery")
-
-
-def _shorter_faults(search: Search) -> None:
-    for id_ in _ids(search):
-        when = passes.fault(search.best.schedule, id_).when
-        if when is not None:
-            _lower(
-                search,
-                when.within_s,
-                FAULT_MIN_S,
-                partial(passes.waiting, id_),
-                f"{id_} has a shorter wait for its trigger",
-            )
-        for_s = passes.fault(search.best.schedule, id_).for_s
-        if for_s is not None:
-            _lower(
-                search,
-                for_s,
-                FAULT_MIN_S,
-                partial(passes.lasting, id_),
-                f"{id_} is shorter",
-            )
-
-
-def _rounder(search: Search) -> None:
-    """The same times with fewer digits, and never later."""
-    for id_ in _ids(search):
-        search.try_each(
-            [
-                search.with_schedule(simpler_schedule, description)
-                for simpler_schedule, description in passes.rounder(search.best.schedule, id_)
-            ]
-        )
-
-
-def _ids(search: Search) -> Iterator[str]:
-    return iter([fault.id for fault in search.best.faults])
-
-
-def _lower(
-    search: Search, value: float, floor: float, make: Callable[[Schedule, float], Schedule | None], description: str
-) -> None:
-    """The lowest value that fails, by bisection, in numbers that are short to write."""
-    low, high = min(floor, value), value
-    for step in range(BISECTIONS_MAX):
-        middle = low if step == 0 else passes.between(low, high)
-        if middle is None or high - low < max(NEAR_S, NEAR * high):
-            return
-        if search.try_one(search.with_schedule(make(search.best.schedule, middle), f"{description}: {middle:g} s")):
-            if middle == low:
-                return
-            high = middle
-        else:
-            low = middle
+    return passes.size(case.schedule, len(passes.non_default(case.parameters)))

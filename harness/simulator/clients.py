@@ -23,7 +23,7 @@ from onethrone.node.wire import packets
 
 DEADLINE = 2 * SECOND
 PAUSE = 200 * MS
-"""Between two attempts of a worker to find a server that gives it a session."""
+"""The time between a worker's attempts to open a session."""
 TIMEOUT_MS = 10_000
 
 
@@ -113,7 +113,7 @@ class SimulatedClients:
     # ---- the end ---------------------------------------------------------------------------------------------------
 
     def read_all(self, name: str) -> None:
-        """Read everything from this server after a sync; again until it answers."""
+        """Sync this server and read all its registers. Retry until it answers."""
         process = self.world.hosts[name].process
         if process is None or process.suspended or not process.server.serving:
             self.world.at(self.world.now + PAUSE, self.read_all, name)

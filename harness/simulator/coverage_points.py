@@ -18,7 +18,7 @@ UNREACHABLE = {
     "leader-misbehaved": "a leader with a bug",
     "proposal-again": "a ZooKeeper leader, which may send a transaction in the synchronisation and once more after it",
     "stranger": "a server that is not in the configuration",
-    "too-many-unidentified": "somebody who floods a port",
+    "too-many-unidentified": "a peer that floods a port",
     "truncation-to-the-start-of-an-epoch": "a ZooKeeper leader, which names a snapshot by the start of its epoch",
     "zxid-rollover": "four billion transactions in one epoch",
 }

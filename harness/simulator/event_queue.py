@@ -72,9 +72,9 @@ class EventQueue:
         return first
 
 
-def _meld(one: Event, other: Event) -> Event:
+def _meld(first: Event, second: Event) -> Event:
     """Make the later event a child of the earlier one, and return the earlier one."""
-    if other.when < one.when or (other.when == one.when and other.number < one.number):
-        one, other = other, one
-    other.sibling, one.child = one.child, other
-    return one
+    if second.when < first.when or (second.when == first.when and second.number < first.number):
+        first, second = second, first
+    second.sibling, first.child = first.child, second
+    return first

@@ -64,7 +64,7 @@ def explain_if_possible(
 
 
 def explain(recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, promise: str = "") -> Explanation:
-    """Explain the first violation (of `promise`, if given) in the run of `recipe`, saved in `folder`. Raises OSError."""
+    """Explain the first violation (of `promise`, if given) of the run that is saved in `folder`. Raises OSError."""
     recipe = recipe._replace(schedule=run.schedule, settings=run.settings, parameters=run.parameters)
     violation = next(candidate for candidate in run.verdict.violations if promise in ("", candidate.promise))
     pool = make_pool(jobs)

@@ -328,7 +328,7 @@ class FlappingLinks(LinkFault):
 
 
 class DegradedLinks(LinkFault):
-    """The links do to packets what `disturb` says."""
+    """The links drop or delay packets, as `disturb` defines."""
 
     @staticmethod
     def disturb(path: Path, params: Params) -> None:

@@ -108,7 +108,7 @@ class SimulatedNemesis:
         self._random.seed(f"nemesis {seed}")
 
     def begin(self) -> None:
-        """The schedule's time 0 is now."""
+        """Queue the schedule's timeline, starting now."""
         for due in self._conductor.timeline():
             self._world.at(self._world.now + round(due.at_s * SECOND), self._due, due)
 

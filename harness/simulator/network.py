@@ -213,7 +213,7 @@ class Network:
             self.schedule(pipe, message)
 
     def user_timeout(self, pipe: Pipe, since: int) -> None:
-        """Rule 3."""
+        """Drop a connection whose data has been unacknowledged for too long (rule 3)."""
         link = pipe.link
         if pipe.since == since and not link.dead and (pipe.stalled or pipe.back.blocked):
             self.world.reached("unacknowledged-too-long")

@@ -142,7 +142,7 @@ def _swarm(rng: random.Random) -> tuple[str, ...]:
     probability = rng.choice((0.3, 0.5, 0.7))
     eligible = [name for name, kind in KINDS.items() if not kind.whole_host and not kind.on_request]
     chosen = {kind for kind in eligible if rng.random() < probability}
-    deposing = list(dict.fromkeys(card.kind for card in storm.deposing()))
+    deposing = list(dict.fromkeys(template.kind for template in storm.deposing()))
     if not chosen.intersection(deposing):
         chosen.add(rng.choice(deposing))
     return tuple(kind for kind in KINDS if kind in chosen)

@@ -38,7 +38,7 @@ from onethrone.node.config import OBSERVER, PARTICIPANT, SNAP_COUNT, Config, Mem
 from onethrone.node.protocol.server import Server
 
 START_S, READ_S = 30.0, 30.0
-"""Bounds of what comes before and after the schedule, in simulated seconds."""
+"""Maximum simulated seconds for the first election, and for the final reads."""
 
 CAPABILITIES = (storm.NFT, storm.TBF, storm.FRAMES, storm.FAKETIME, storm.NETEM, storm.MOUNT, storm.STEP_DOWN,
              storm.FREEZE, storm.POWER, storm.HOST_CLOCK, storm.DEVICE_MAPPER, storm.DUP)  # fmt: skip
@@ -56,7 +56,7 @@ class Fork(NamedTuple):
 
 
 class _Quiet:
-    """Nobody watches a simulated run."""
+    """Discards progress messages."""
 
     def log(self, text: str) -> None:
         pass
@@ -252,7 +252,7 @@ class _Simulation:
         )
         self.names = tuple(ensemble)
         self.waiting = True
-        """For a first leader."""
+        """Whether the run is still waiting for its first leader."""
         self.over = False
         self.watch: Watch | None = None
 

@@ -31,7 +31,7 @@ from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule, ScheduleError
 
 DURATION_MAX_S = 86_400.0
-"""Of simulated time, as with --time-limit; a schedule of a run on hosts may be longer."""
+"""Maximum length of a simulated run, as for --time-limit. A run on hosts may be longer."""
 
 
 class SourceRun(msgspec.Struct, frozen=True):
@@ -44,7 +44,7 @@ class SourceRun(msgspec.Struct, frozen=True):
     settings: SimulatorSettings = SimulatorSettings()
     bug: str = ""
     broken: tuple[str, ...] = ()
-    """Promises that the run broke, that of the first violation first."""
+    """The promises that the run broke, the earliest violation first."""
     parameters: SimulationParameters | None = None
     """None unless the run was simulated. After shrinking they differ from those that the seed draws."""
     is_run: bool = False
@@ -170,9 +170,10 @@ def check_ensemble(servers: int, settings: SimulatorSettings) -> None:
 
 
 def settings_from_plan(plan: plans.Plan) -> SimulatorSettings:
-    """The ensemble of a run on hosts.  Observers come last here; the others keep the order that elections go by.
+    """The simulator's settings for the ensemble of a plan.
 
-    The servers of a system that is configured otherwise than ours get the default settings.
+    Observers come last; the other servers keep their order, on which elections depend. A system whose configuration
+    differs from ours gets the default settings.
     """
     ensemble, servers = plan.ensemble, plan.system_settings
     servers = servers if isinstance(servers, ZooKeeperSettings) else ZooKeeperSettings()

@@ -68,7 +68,7 @@ CANARY_FIRST, CANARY_EVERY = 3, 200
 
 
 class SweepSpec(NamedTuple):
-    """What is the same for all runs of a sweep."""
+    """The inputs that all runs of a sweep share."""
 
     servers: int = 5
     schedule: Schedule | None = None
@@ -91,10 +91,10 @@ class SeedResult(NamedTuple):
     seed: int
     valid: Valid
     broken: tuple[str, ...]
-    """Promises."""
+    """The promises that it broke."""
     summary: str
     seconds: float
-    """Simulated."""
+    """Simulated time."""
     messages: int
     failures: tuple[str, ...]
     """Cores that raised, disks that did not load, or the simulator's own failure."""
@@ -121,7 +121,7 @@ class Batch(NamedTuple):
     canary: bool = False
     deaths: int = 0
     paused: PausedSearch | None = None
-    """Of the one seed of a guided batch, if its search has begun."""
+    """The state of a guided batch's search, once it has started."""
 
 
 class BatchResult(NamedTuple):
@@ -159,7 +159,7 @@ def classify(run: SimulatedRun) -> tuple[Valid, str]:
 
 
 def _run_seed(batch: Batch, seed: int, reached: Counter[str]) -> SeedResult | PausedSearch:
-    """The seed ends with its first invalid run; otherwise as its first unknown one, if there is one."""
+    """Run a seed. Its result is that of its first invalid run, or else of its first unknown one."""
     spec, until = batch.spec, time.monotonic() + SLICE_S
     worst = SeedResult(seed, True, (), "", 0.0, 0, (), runs=0)
     if batch.paused is not None:
@@ -194,7 +194,7 @@ class SweepTally:
 
     counts: Counter[Valid] = field(default_factory=Counter)
     failing: list[SeedResult] = field(default_factory=list)
-    """The first of those that were not valid."""
+    """The first `LISTED_MAX` seeds that were not valid."""
     broken: Counter[str] = field(default_factory=Counter)
     """Promise to the number of runs that broke it."""
     codes: Counter[str] = field(default_factory=Counter)

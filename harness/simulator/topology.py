@@ -221,7 +221,7 @@ class SimulatedProcess:
         self.suspended = False
         """Whether it is paused or waiting for its disk."""
         self.busy: list[Any] | None = None
-        """While it syncs: the effect that is under way, and the effects that come after it."""
+        """During a sync: the pending storage effect, and the effects that follow it."""
         self.rest: list[Effect] = []
         """Effects that are still to be performed by a process that was paused while it synced."""
         self.backlog: deque[Any] = deque()

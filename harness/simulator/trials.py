@@ -28,7 +28,7 @@ class SearchTrial(msgspec.Struct, frozen=True):
 
 
 def read(file: Path) -> dict[tuple[str, str], list[SearchTrial]]:
-    """By bug and arm.  Raises OSError, msgspec.DecodeError."""
+    """Read the trials, grouped by bug and arm. Raises OSError and msgspec.DecodeError."""
     trials: dict[tuple[str, str], list[SearchTrial]] = {}
     for trial in msgspec.json.Decoder(SearchTrial).decode_lines(file.read_bytes()):
         trials.setdefault((trial.bug, trial.arm), []).append(trial)

@@ -96,7 +96,7 @@ class Ensemble:
         assert leader is not None
         return leader
 
-    def carry_out(self, *faults: Fault, majority_at_s: float = 20.0, seed: int = 1) -> None:
+    def run_faults(self, *faults: Fault, majority_at_s: float = 20.0, seed: int = 1) -> None:
         """Start a schedule of these faults: its time 0 is now."""
         schedule = Schedule(
             seed, len(self.world.hosts), majority_at_s + 10, 0.5, majority_at_s, majority_at_s + 5, faults

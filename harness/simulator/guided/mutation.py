@@ -6,7 +6,7 @@ only what comes after an instant leads to that instant again.  From there on it 
     the earlier run    --- f1 ----- f2 ---|------ f3 ------
     the new one        --- f1 ----- f2 ---|f4 --- f5 -- f6 ---
 
-1.  Faults that had begun stay, and the others go.  One that is in force may end at another time.
+1.  Faults that had started stay, and the others are dropped.  An active one may end at another time.
 2.  Up to two faults begin at the very instant.  They wait for the last event before it (`when`), so they stay with
     that event when the run is shrunk.
 3.  Up to two more follow, at random times or events.
@@ -35,7 +35,7 @@ from onethrone.nemesis.targets import REPORTER
 
 FAULTS_MAX = 8
 SETTLE_S = 1.0
-"""The storm goes on after its last fault: servers that come back reach new features, too."""
+"""Seconds that the storm continues after its last fault: servers that come back reach new features, too."""
 RECOVERY_S = 0.1
 """The ensemble has nearly always converged by then.  If not, the search runs it again with longer recovery phases."""
 
@@ -53,7 +53,7 @@ class RunTimes(NamedTuple):
     """The schedule's time 0."""
     started: dict[str, int]
     stopped: dict[str, int]
-    """Both by the id of the fault."""
+    """When each fault started and stopped, by its id."""
 
 
 class BranchPoint(NamedTuple):

@@ -53,7 +53,7 @@ class Instant(NamedTuple):
 
 
 class Trace:
-    """Give `watch` to `simulate`.  Only the storm is traced, since no fault may begin before or after it."""
+    """Pass its `watch` to `simulate`. Only the storm is traced, since no fault may start before or after it."""
 
     def __init__(self) -> None:
         self.reached: dict[Feature, Instant] = {}

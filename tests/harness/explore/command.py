@@ -7,9 +7,9 @@ import pytest
 from onethrone.harness.cli.commands import main
 
 
-def explore(*words: object) -> int:
+def explore(*argv: object) -> int:
     """In this process; the exit code."""
-    with pytest.raises(SystemExit) as ended:
-        main(["explore", *map(str, words), "--quiet"])
-    assert isinstance(ended.value.code, int)
-    return ended.value.code
+    with pytest.raises(SystemExit) as process:
+        main(["explore", *map(str, argv), "--quiet"])
+    assert isinstance(process.value.code, int)
+    return process.value.code

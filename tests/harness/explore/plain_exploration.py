@@ -19,7 +19,7 @@ from onethrone.node.protocol.server import Server
 
 
 class Reached(NamedTuple):
-    """`suspicion` has every suspicion, in words; `settled` counts the terminal states."""
+    """`suspicion` has the text of every suspicion; `settled` counts the terminal states."""
 
     states: set[State]
     suspicion: set[str]
@@ -31,16 +31,16 @@ def of(bounds: ExplorationBounds, bug: str = "") -> StateSpace:
     return StateSpace(bounds, bugs.load(bug) if bug else Server, bug)
 
 
-def plainly(space: StateSpace, reorderings: int) -> tuple[Reached, int]:
-    """What every way with up to so many reorderings reaches, and the number of transitions."""
+def explore_plainly(space: StateSpace, reorderings: int) -> tuple[Reached, int]:
+    """What all paths within the limit of reorderings reach, and the number of transitions."""
     states: set[State] = set()
     default: dict[State, Transition] = {}
-    taken, transitions, suspicion = 0, [space.initial()], set()
-    for left in range(reorderings, -1, -1):
+    transition_count, transitions, suspicion = 0, [space.initial()], set()
+    for remaining in range(reorderings, -1, -1):
         reordered: list[Transition] = []
         while transitions:
             transition = transitions.pop()
-            taken += 1
+            transition_count += 1
             suspicion.add(transition.suspicion)
             is_new = transition.state not in states
             states.add(transition.state)
@@ -49,10 +49,10 @@ def plainly(space: StateSpace, reorderings: int) -> tuple[Reached, int]:
                 if in_order and in_order[0].default and space.lacks_leader(transition.state):
                     default[transition.state] = in_order[0]
                 transitions += in_order
-                reordered += space.reordered(transition.state, 0) if left else []
+                reordered += space.reordered(transition.state, 0) if remaining else []
         transitions = reordered
     longest_ms = max(_wait_ms(state, default) for state in states)
-    return Reached(states, suspicion - {""}, sum(map(space.settled, states)), longest_ms), taken - 1
+    return Reached(states, suspicion - {""}, sum(map(space.settled, states)), longest_ms), transition_count - 1
 
 
 def _wait_ms(state: State, default: dict[State, Transition]) -> int:
@@ -65,7 +65,7 @@ def _wait_ms(state: State, default: dict[State, Transition]) -> int:
     return wait_ms
 
 
-def really(space: StateSpace, reorderings: int) -> tuple[Reached, int]:
+def explore_with_reductions(space: StateSpace, reorderings: int) -> tuple[Reached, int]:
     """The same by the real exploration.  It goes on after a suspicion, as if no promise were ever broken."""
     states, suspicion = {space.initial().state}, set[str]()
     within = space._within_bounds
@@ -85,7 +85,7 @@ def really(space: StateSpace, reorderings: int) -> tuple[Reached, int]:
     return Reached(states, suspicion - {""}, exploration.settled, exploration.longest_ms), exploration.transitions
 
 
-def left_out_on_random_ways(bug: str, transitions: int) -> int:
+def skipped_on_random_paths(bug: str, transitions: int) -> int:
     """Checks that two other steps reach each state that a sleep set leaves out, far beyond what can be explored.
 
     Returns the number of such states.
@@ -135,7 +135,9 @@ COMPARED = [
 
 if __name__ == "__main__":
     for name, within, late in COMPARED:
-        (plain, all_), (real, fewer) = (explore(of(within, name), late) for explore in (plainly, really))
+        (plain, all_), (real, fewer) = (
+            explore(of(within, name), late) for explore in (explore_plainly, explore_with_reductions)
+        )
         assert real == plain, (name, within)
         print(
             f"{name or 'the correct server'}, {within}, reorderings={late}: the same {len(real.states):,} states, "
@@ -143,5 +145,5 @@ if __name__ == "__main__":
             flush=True,
         )
     for name in ("", *WITHIN_REACH):
-        count = left_out_on_random_ways(name, transitions=10)
+        count = skipped_on_random_paths(name, transitions=10)
         print(f"{name or 'the correct server'}, with faults: {count:,} states left out, all reached in another order")

@@ -49,12 +49,12 @@ def test_two_servers_elect_a_leader_in_every_order_of_events(
 
 
 def test_growth_has_the_figures_of_the_search_that_ends_at_each_number_of_reorderings() -> None:
-    whole = of(TWO)
-    whole.run(lambda transition: False, lambda: True, 2)
+    unreduced = of(TWO)
+    unreduced.run(lambda transition: False, lambda: True, 2)
     for limit in range(3):
         part = of(TWO)
         part.run(lambda transition: False, lambda: True, limit)
-        assert whole.growth[limit][:3] == (limit, part.states, part.transitions)
+        assert unreduced.growth[limit][:3] == (limit, part.states, part.transitions)
     part.run(lambda transition: False, lambda: True, 2)
     assert len(part.growth) == 3, "a search that is continued without more to do adds nothing"
 
@@ -76,7 +76,7 @@ def test_servers_that_are_all_down_start_again() -> None:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_real_servers_come_out_where_the_exploration_has_them(seed: int) -> None:
-    """Ways at random, with crashes, partitions and writes.  `run_path` compares after each step, and judges the run."""
+    """Random paths, with crashes, partitions and writes.  `run_path` compares after each step, and judges the run."""
     rng = random.Random(seed)
     space = StateSpace(ExplorationBounds(3, crashes=2, partitions=2, epochs=9, writes=2), Server)
     transition, choices = space.initial(), []
@@ -99,12 +99,12 @@ def seen_by_servers(bounds: ExplorationBounds, reorderings: int | None) -> tuple
     space, epochs_reported = exploration.space, set()
     transitions = space.in_order
 
-    def looked_at(state: State) -> tuple[list[Transition], bool]:
+    def expanded(state: State) -> tuple[list[Transition], bool]:
         servers = [space.local[number].server for number in state[0]]
         epochs_reported.add(tuple(str(server and server.state()) for server in servers))
         return transitions(state)
 
-    space.in_order = looked_at  # type: ignore[method-assign]
+    space.in_order = expanded  # type: ignore[method-assign]
     exploration.run(lambda choices: False, lambda: True, reorderings)
     return epochs_reported, exploration.states
 
@@ -157,8 +157,8 @@ def test_a_reduction_that_cuts_too_much_is_noticed(
 def test_sleep_sets_save_transitions_and_lose_no_state_no_suspicion_and_no_wait(
     bounds: ExplorationBounds, bug: str, reorderings: int
 ) -> None:
-    everything, transitions = plain.plainly(plain.of(bounds, bug), reorderings)
-    reached, fewer = plain.really(plain.of(bounds, bug), reorderings)
+    everything, transitions = plain.explore_plainly(plain.of(bounds, bug), reorderings)
+    reached, fewer = plain.explore_with_reductions(plain.of(bounds, bug), reorderings)
     assert reached == everything
     assert fewer < transitions
     assert bool(reached.suspicion) == bool(bug)
@@ -166,15 +166,15 @@ def test_sleep_sets_save_transitions_and_lose_no_state_no_suspicion_and_no_wait(
 
 @pytest.mark.parametrize("bug", ["", "forgets-epoch"])
 def test_what_is_asleep_is_reached_in_the_other_order_under_every_kind_of_fault(bug: str) -> None:
-    assert plain.left_out_on_random_ways(bug, transitions=3) > 20
+    assert plain.skipped_on_random_paths(bug, transitions=3) > 20
 
 
 def neither_order(servers: int, due: list[EnabledEvent]) -> int:
-    return sum(event for _, _, _, theirs, event in due if not theirs & servers)
+    return sum(event for _, _, _, involved, event in due if not involved & servers)
 
 
 def at_the_same_server_too(servers: int, due: list[EnabledEvent]) -> int:
-    return sum(event for _, _, _, theirs, event in due if theirs <= servers)
+    return sum(event for _, _, _, involved, event in due if involved <= servers)
 
 
 @pytest.mark.parametrize("broken", [neither_order, at_the_same_server_too])
@@ -182,7 +182,10 @@ def test_a_sleep_set_that_leaves_out_too_much_is_noticed(
     broken: Callable[[int, list[EnabledEvent]], int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(state_space, "asleep_after", broken)
-    assert plain.really(plain.of(plain.NO_FAULT), 2)[0].states < plain.plainly(plain.of(plain.NO_FAULT), 2)[0].states
+    assert (
+        plain.explore_with_reductions(plain.of(plain.NO_FAULT), 2)[0].states
+        < plain.explore_plainly(plain.of(plain.NO_FAULT), 2)[0].states
+    )
 
 
 # ---- bugs ------------------------------------------------------------------------------------------------------------
@@ -209,9 +212,9 @@ def test_a_planted_bug_ends_as_an_ordinary_run_that_can_be_replayed(
     assert str(run.resolve()) == str(Path(result["run"]).resolve())
     assert (run / "report.html").is_file()
     for command in ("check", "replay"):
-        with pytest.raises(SystemExit) as ended:
+        with pytest.raises(SystemExit) as process:
             main([command, str(run)])
-        assert ended.value.code == (1 if command == "check" else 0), capsys.readouterr()
+        assert process.value.code == (1 if command == "check" else 0), capsys.readouterr()
 
 
 class WaitsWithoutDeadline(Server):
@@ -224,7 +227,7 @@ class WaitsWithoutDeadline(Server):
     [(bugs.load("votes-for-the-dead"), ExplorationBounds(crashes=1, epochs=2)), (WaitsWithoutDeadline, TWO)],
     ids=["rounds go beyond the bounds", "no timer is left"],
 )
-def test_a_wait_for_a_leader_does_not_end_where_the_ways_end(
+def test_a_wait_for_a_leader_does_not_end_where_the_bounds_end(
     core: type[Server], bounds: ExplorationBounds, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(shard, "SAMPLE", 0)
@@ -286,10 +289,10 @@ def test_an_exploration_stays_within_its_memory(tmp_path: Path) -> None:
     peak_kb = "open('/proc/self/status').read().split('VmHWM:')[1].split()[0]"
     peak = f"import atexit; atexit.register(lambda: print({peak_kb}))"
     program = [sys.executable, "-c", f"{peak}; from onethrone.harness.cli import main; main()"]
-    words = ["explore", "--crashes", "1", "--memory", "100M", "--quiet", "--results", str(tmp_path)]
-    ended = subprocess.run([*program, *words], capture_output=True, text=True, timeout=120, check=False)
-    assert ended.stdout.startswith("Incomplete: it takes more than --memory 100M"), ended.stderr
-    assert int(ended.stdout.split()[-1]) <= 100 << 10
+    argv = ["explore", "--crashes", "1", "--memory", "100M", "--quiet", "--results", str(tmp_path)]
+    process = subprocess.run([*program, *argv], capture_output=True, text=True, timeout=120, check=False)
+    assert process.stdout.startswith("Incomplete: it takes more than --memory 100M"), process.stderr
+    assert int(process.stdout.split()[-1]) <= 100 << 10
 
 
 def test_an_exploration_is_not_continued_with_fewer_reorderings_than_it_has_begun(
@@ -304,7 +307,7 @@ def test_an_exploration_is_not_continued_with_fewer_reorderings_than_it_has_begu
 
 
 @pytest.mark.parametrize(
-    ("words", "why"),
+    ("argv", "reason"),
     [
         (("--bug", "none-such"), "there is no such bug"),
         (("--bug", "forgets-epok"), "Did you mean forgets-epoch?"),
@@ -315,6 +318,6 @@ def test_an_exploration_is_not_continued_with_fewer_reorderings_than_it_has_begu
         (("--scheduler", "tcp://127.0.0.1:9", "--jobs", "2"), "Leave out --jobs"),
     ],
 )
-def test_wrong_input_is_refused(words: tuple[str, ...], why: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert explore(*words) == 254
-    assert why in capsys.readouterr().err
+def test_wrong_input_is_refused(argv: tuple[str, ...], reason: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert explore(*argv) == 254
+    assert reason in capsys.readouterr().err

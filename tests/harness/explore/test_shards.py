@@ -48,8 +48,8 @@ def figures(it: Exploration) -> tuple[int, ...]:
     return it.states, it.transitions, it.settled, it.waiting, it.deepest, it.longest_ms, it.explored
 
 
-def explored(place: ShardFactory) -> tuple[int, ...]:
-    with contextlib.closing(Exploration(plain.of(BOUNDS), place)) as exploration:
+def explored(make_shards: ShardFactory) -> tuple[int, ...]:
+    with contextlib.closing(Exploration(plain.of(BOUNDS), make_shards)) as exploration:
         assert exploration.run(nobody, lambda: True, REORDERINGS)
         return figures(exploration)
 
@@ -62,8 +62,8 @@ def alone() -> tuple[int, ...]:
 @pytest.mark.parametrize(
     "place", [here(3), functools.partial(workers.in_processes, count=2)], ids=["here", "processes"]
 )
-def test_no_figure_depends_on_the_number_of_shards(place: ShardFactory, alone: tuple[int, ...]) -> None:
-    assert explored(place) == alone
+def test_no_figure_depends_on_the_number_of_shards(make_shards: ShardFactory, alone: tuple[int, ...]) -> None:
+    assert explored(make_shards) == alone
     assert workers_of(os.getpid()) == []
 
 
@@ -132,7 +132,7 @@ def test_a_search_that_is_stopped_and_continued_on_other_shards_ends_as_one_that
     ("bug", "bounds", "promise"),
     [("half-quorum", BOUNDS, "evidence"), ("own-vote-not-counted", ExplorationBounds(2), "convergence")],
 )
-def test_the_way_to_a_violation_leads_back_through_all_shards(
+def test_the_path_to_a_violation_leads_back_through_all_shards(
     bug: str, bounds: ExplorationBounds, promise: str
 ) -> None:
     with contextlib.closing(Exploration(plain.of(bounds, bug), here(3))) as exploration:
@@ -149,8 +149,8 @@ def test_a_cluster_finds_the_same_and_keeps_nothing_and_a_worker_that_dies_ends_
 ) -> None:
     from distributed import Client
 
-    place = functools.partial(workers.on_cluster, scheduler=cluster.address)
-    assert explored(place) == alone
+    make_shards = functools.partial(workers.on_cluster, scheduler=cluster.address)
+    assert explored(make_shards) == alone
     with Client(cluster.address) as client:  # type: ignore[no-untyped-call]
         deadline = time.monotonic() + DEADLINE_S
         while any(client.run(lambda dask_worker: len(dask_worker.state.actors)).values()):
@@ -162,7 +162,7 @@ def test_a_cluster_finds_the_same_and_keeps_nothing_and_a_worker_that_dies_ends_
         cluster.workers[0].wait(DEADLINE_S)
         return True
 
-    with contextlib.closing(Exploration(plain.of(BOUNDS), place)) as exploration:
+    with contextlib.closing(Exploration(plain.of(BOUNDS), make_shards)) as exploration:
         assert exploration.shards == 2
         with pytest.raises(workers.ShardLost, match="a worker died"):
             exploration.run(nobody, kill_one)
@@ -184,10 +184,10 @@ PROGRAM = "import onethrone.harness.cli.explore as e, harness.cli as c; e.LINE_E
 
 
 @contextlib.contextmanager
-def under_way(results: Path) -> Iterator[tuple[subprocess.Popen[str], list[int]]]:
+def running(results: Path) -> Iterator[tuple[subprocess.Popen[str], list[int]]]:
     """An exploration of some minutes in two processes, after its first rounds; and these two."""
-    words = [sys.executable, "-c", PROGRAM, "explore", "--jobs", "2", "--results", str(results), "--json"]
-    process = subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    argv = [sys.executable, "-c", PROGRAM, "explore", "--jobs", "2", "--results", str(results), "--json"]
+    process = subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     with process:
         try:
             assert process.stderr is not None
@@ -201,7 +201,7 @@ def under_way(results: Path) -> Iterator[tuple[subprocess.Popen[str], list[int]]
 def test_a_signal_to_all_processes_loses_nothing(
     number: signal.Signals, alone: tuple[int, ...], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with under_way(tmp_path) as (process, children):
+    with running(tmp_path) as (process, children):
         for pid in (*children, process.pid):
             os.kill(pid, number)
         epochs_reported, _ = process.communicate(timeout=DEADLINE_S)
@@ -223,7 +223,7 @@ def test_a_signal_to_all_processes_loses_nothing(
 
 
 def test_an_exploration_whose_worker_is_killed_is_unknown_and_saves_nothing(tmp_path: Path) -> None:
-    with under_way(tmp_path) as (process, (one, _)):
+    with running(tmp_path) as (process, (one, _)):
         os.kill(one, signal.SIGKILL)
         epochs_reported, complaints = process.communicate(timeout=DEADLINE_S)
     result = json.loads(epochs_reported)
@@ -233,7 +233,7 @@ def test_an_exploration_whose_worker_is_killed_is_unknown_and_saves_nothing(tmp_
 
 
 def test_a_second_signal_gives_up_a_worker_that_is_frozen(tmp_path: Path) -> None:
-    with under_way(tmp_path) as (process, (one, _)):
+    with running(tmp_path) as (process, (one, _)):
         assert process.stderr is not None
         os.kill(one, signal.SIGSTOP)
         try:
@@ -249,7 +249,7 @@ def test_a_second_signal_gives_up_a_worker_that_is_frozen(tmp_path: Path) -> Non
 
 
 def test_workers_end_with_an_exploration_that_is_killed(tmp_path: Path) -> None:
-    with under_way(tmp_path) as (process, children):
+    with running(tmp_path) as (process, children):
         assert len(children) == 2
         process.kill()
         process.communicate(timeout=DEADLINE_S)  # the workers have the same pipes, which end with the last of them

@@ -1,4 +1,4 @@
-"""Messages out of journals: held against what a simulated network truly carried, line by line."""
+"""Messages reconstructed from journals, compared with what the simulated network really delivered."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ from onethrone.node.protocol import describe
 from onethrone.node.protocol.events import Received, Send
 
 Truth = Counter[tuple[str, int, str, int, str]]
-"""Sender, line of its journal, receiver, line of its journal, and what was said."""
+"""Sender, line of its journal, receiver, line of its journal, and the message's text."""
 
 
-class Carried:
+class Traffic:
     """What a world's network truly carried, seen as it happens."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -48,8 +48,8 @@ class Carried:
             pipe = process.conns.get(event.conn) if isinstance(event, Received) else None
             if pipe is not None and isinstance(event, Received):
                 line = self.lines[id(process.host.journal)] + 1
-                said = describe.message(event.message)
-                self.arrived[*self.sent[pipe.other].pop(0), process.host.name, line, said] += 1
+                text = describe.message(event.message)
+                self.arrived[*self.sent[pipe.other].pop(0), process.host.name, line, text] += 1
             step(world, process, event)
 
         monkeypatch.setattr(Journal, "_write", counting_write)
@@ -61,15 +61,15 @@ class Carried:
 def test_every_message_that_a_simulated_network_carried_is_found_with_both_its_ends_and_no_other_arrived(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int, bug: str
 ) -> None:
-    carried = Carried(monkeypatch)
+    carried = Traffic(monkeypatch)
     simulate(seed, bug=bug, settings=SimulatorSettings(duration_s=35), save_to=tmp_path)
-    found = exchange(tmp_path)
+    exchanged = exchange(tmp_path)
     arrived = Counter(
-        (m.sender, m.sent_line, m.receiver, m.received_line, m.text) for m in found if m.received_line is not None
+        (m.sender, m.sent_line, m.receiver, m.received_line, m.text) for m in exchanged if m.received_line is not None
     )
     assert arrived.total() > 500
     assert arrived == carried.arrived
-    assert found.notes == []
+    assert exchanged.notes == []
 
 
 @pytest.fixture(scope="module")
@@ -80,23 +80,26 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def found(run: Path) -> Exchange:
+def exchanged(run: Path) -> Exchange:
     return exchange(run)
 
 
-def test_what_was_sent_and_never_arrived_is_told_too(run: Path, found: Exchange) -> None:
-    lost = [m for m in found if m.received_ns is None]
+def test_what_was_sent_and_never_arrived_is_listed_too(run: Path, exchanged: Exchange) -> None:
+    lost = [m for m in exchanged if m.received_ns is None]
     assert lost
     assert all(m.received_line is None for m in lost)
     sends = sum(
-        isinstance(effect, Send) for host in found.hosts for seen in moments_of(run, host) for effect in seen.effects
+        isinstance(effect, Send)
+        for host in exchanged.hosts
+        for step in moments_of(run, host)
+        for effect in step.effects
     )
-    assert len(found) == sends
+    assert len(exchanged) == sends
 
 
-def test_every_dial_that_failed_is_found_and_no_other(run: Path, found: Exchange) -> None:
+def test_every_dial_that_failed_is_found_and_no_other(run: Path, exchanged: Exchange) -> None:
     failed: Counter[tuple[str, str]] = Counter()
-    for host in found.hosts:
+    for host in exchanged.hosts:
         up: set[int] = set()
         for line in (run / host / "journal.jsonl").read_text().splitlines():
             entry = json.loads(line)
@@ -108,9 +111,9 @@ def test_every_dial_that_failed_is_found_and_no_other(run: Path, found: Exchange
             elif "Lost" in event and event["Lost"][0] % 2 and event["Lost"][0] not in up:
                 failed[host, event["Lost"][1]] += 1
     assert failed.total() > 10
-    assert Counter((r.sender, r.reason) for r in found.refusals) == failed
-    assert [r.at_ns for r in found.refusals] == sorted(r.at_ns for r in found.refusals)
-    assert all(r.receiver in found.hosts and r.receiver != r.sender for r in found.refusals)
+    assert Counter((r.sender, r.reason) for r in exchanged.refusals) == failed
+    assert [r.at_ns for r in exchanged.refusals] == sorted(r.at_ns for r in exchanged.refusals)
+    assert all(r.receiver in exchanged.hosts and r.receiver != r.sender for r in exchanged.refusals)
 
 
 def moments_of(run: Path, host: str) -> Any:
@@ -119,30 +122,30 @@ def moments_of(run: Path, host: str) -> Any:
     return replay_steps(run / host / JOURNAL)
 
 
-def test_no_message_arrives_before_it_was_sent_and_each_connection_keeps_its_order(found: Exchange) -> None:
-    assert all(m.received_ns >= m.sent_ns for m in found if m.received_ns is not None)
-    assert [m.sent_ns for m in found] == sorted(m.sent_ns for m in found)
+def test_no_message_arrives_before_it_was_sent_and_each_connection_keeps_its_order(exchanged: Exchange) -> None:
+    assert all(m.received_ns >= m.sent_ns for m in exchanged if m.received_ns is not None)
+    assert [m.sent_ns for m in exchanged] == sorted(m.sent_ns for m in exchanged)
 
 
-def test_a_window_has_what_was_sent_received_or_under_way_in_it(found: Exchange) -> None:
-    whole = list(found)
-    under_way = next(m for m in whole[len(whole) // 3 :] if (m.received_ns or 0) > m.sent_ns)
-    since, until = under_way.sent_ns + 1, whole[len(whole) // 2].sent_ns
-    inside = list(found.within(since, until))
+def test_a_window_has_what_was_sent_received_or_in_flight_in_it(exchanged: Exchange) -> None:
+    complete = list(exchanged)
+    under_way = next(m for m in complete[len(complete) // 3 :] if (m.received_ns or 0) > m.sent_ns)
+    since, until = under_way.sent_ns + 1, complete[len(complete) // 2].sent_ns
+    inside = list(exchanged.within(since, until))
 
     def belongs(m: Message) -> bool:
         return m.sent_ns <= until and max(m.sent_ns, m.received_ns or 0) >= since
 
-    assert inside == [m for m in whole if belongs(m)]
-    assert 0 < len(inside) < len(whole)
+    assert inside == [m for m in complete if belongs(m)]
+    assert 0 < len(inside) < len(complete)
     assert any(m.sent_ns < since for m in inside)
 
 
-def test_messages_are_said_in_the_fields_words(found: Exchange) -> None:
-    kinds = Counter(m.kind for m in found)
+def test_messages_are_described_in_the_fields_words(exchanged: Exchange) -> None:
+    kinds = Counter(m.kind for m in exchanged)
     for kind in ("vote", "introduction", "FOLLOWERINFO", "LEADERINFO", "ACKEPOCH", "NEWLEADER", "UPTODATE", "PING"):
         assert kinds[kind], kind
-    vote = next(m for m in found if m.kind == "vote")
+    vote = next(m for m in exchanged if m.kind == "vote")
     assert vote.text.startswith("vote for server ")
     assert vote.label.startswith("vote ")
     assert vote.port == "election"
@@ -156,43 +159,45 @@ def copy(run: Path, tmp_path: Path) -> Path:
     return Path(shutil.copytree(run, tmp_path / "copy"))
 
 
-def test_messages_from_and_to_a_server_without_a_journal_are_left_out_and_not_told_as_lost(
-    copy: Path, found: Exchange
+def test_messages_from_and_to_a_server_without_a_journal_are_left_out_and_not_shown_as_lost(
+    copy: Path, exchanged: Exchange
 ) -> None:
     (copy / "n2" / "journal.jsonl").unlink()
     rest = exchange(copy)
-    assert list(rest) == [m for m in found if "n2" not in (m.sender, m.receiver)]
+    assert list(rest) == [m for m in exchanged if "n2" not in (m.sender, m.receiver)]
     assert "no journal of n2" in rest.notes[0]
     assert "messages are left out" in rest.notes[1]
 
 
 def test_a_damaged_journal_is_used_up_to_the_damage_and_nothing_after_it_counts_as_lost(
-    copy: Path, found: Exchange
+    copy: Path, exchanged: Exchange
 ) -> None:
     path = copy / "n2" / "journal.jsonl"
-    kept = path.read_text().splitlines(keepends=True)
-    half = len(kept) // 2
-    path.write_text("".join([*kept[:half], kept[half].replace("now", "mow"), *kept[half + 1 :]]))
+    original_lines = path.read_text().splitlines(keepends=True)
+    half = len(original_lines) // 2
+    path.write_text(
+        "".join([*original_lines[:half], original_lines[half].replace("now", "mow"), *original_lines[half + 1 :]])
+    )
     rest = exchange(copy)
     assert f"n2/journal.jsonl:{half + 1}: changed" in rest.notes[0]
-    whole = {(m.sender, m.sent_line, m.receiver, m.received_line, m.text) for m in found}
-    assert {(m.sender, m.sent_line, m.receiver, m.received_line, m.text) for m in rest} < whole
+    complete = {(m.sender, m.sent_line, m.receiver, m.received_line, m.text) for m in exchanged}
+    assert {(m.sender, m.sent_line, m.receiver, m.received_line, m.text) for m in rest} < complete
     assert all(m.sent_line <= half for m in rest if m.sender == "n2")
     assert max(m.received_line or 0 for m in rest if m.receiver == "n2") == half
 
 
-def test_another_core_than_the_one_that_ran_is_noticed_at_its_first_difference(copy: Path, found: Exchange) -> None:
+def test_another_core_than_the_one_that_ran_is_noticed_at_its_first_difference(copy: Path, exchanged: Exchange) -> None:
     history = copy / "history.jsonl"
-    kept = history.read_text().splitlines(keepends=True)
-    number = next(n for n, line in enumerate(kept) if '"process":"n3"' in line and '"f":"state"' in line)
-    kept[number] = kept[number].replace('"reason":"', '"reason":"not ')
-    history.write_text("".join(kept))
+    original_lines = history.read_text().splitlines(keepends=True)
+    number = next(n for n, line in enumerate(original_lines) if '"process":"n3"' in line and '"f":"state"' in line)
+    original_lines[number] = original_lines[number].replace('"reason":"', '"reason":"not ')
+    history.write_text("".join(original_lines))
     rest = exchange(copy)
     assert "of its journal does not repeat" in rest.notes[0]
-    assert len(rest) < len(found)
+    assert len(rest) < len(exchanged)
 
 
-def test_what_cannot_be_told_is_refused_with_the_reason(
+def test_a_run_whose_messages_cannot_be_reconstructed_is_refused_with_the_reason(
     copy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(messages, "JOURNALS_BYTES_MAX", 1000)

@@ -68,28 +68,30 @@ def write(servers: Servers, host: str, path: str) -> None:
 
 
 def events(folder: Path) -> list[tuple[int, str, str, Any]]:
-    found = []
+    collected = []
     for path in folder.glob("*/events.jsonl"):
         for line in path.read_text().splitlines():
-            told = json.loads(line)
-            found.append((told["host_time"], path.parent.name, told["f"], told["value"]))
-    return sorted(found, key=lambda event: event[0])
+            result = json.loads(line)
+            collected.append((result["host_time"], path.parent.name, result["f"], result["value"]))
+    return sorted(collected, key=lambda event: event[0])
 
 
 def write_history(folder: Path) -> None:
-    found = events(folder)
-    origin = found[0][0]
+    collected = events(folder)
+    origin = collected[0][0]
     with Writer(folder / "history.jsonl") as history:
         ensemble = {f"n{sid}": {"sid": sid, "role": "participant"} for sid in (1, 2, 3)}
         settings = {"tick_ms": 500, "init_limit": 10, "sync_limit": 8, "max_notification_interval_ms": 1000}
         run = {"schema": 1, "name": "recorded", "seed": 0, "system": "onethrone", "ensemble": ensemble}
         run |= {"quorum": {"kind": "majority"}, "settings": settings, "bounds": {}}
         history.append("controller", "info", "run", run, time=0)
-        for host_time, host, f, value in found:
+        for host_time, host, f, value in collected:
             history.append(host, "info", f, value, time=host_time - origin, host_time=host_time, time_error=0)
-        counts = {host: sum(event[1] == host for event in found) for host in ensemble}
+        counts = {host: sum(event[1] == host for event in collected) for host in ensemble}
         streams = {host: {"sent": count, "received": count} for host, count in counts.items()}
-        history.append("controller", "info", "end", {"complete": True, "streams": streams}, time=found[-1][0] - origin)
+        history.append(
+            "controller", "info", "end", {"complete": True, "streams": streams}, time=collected[-1][0] - origin
+        )
 
 
 @pytest.fixture
@@ -122,11 +124,11 @@ def test_servers_that_were_killed_and_started_again_repeat_every_effect_and_tran
     assert result.verdict_same
 
 
-def test_the_command_ends_with_0_and_says_what_came_out(recorded: Path) -> None:
-    told = command(recorded)
-    assert told.return_value == 0, told.output
-    assert "The same: " in told.output
-    assert "Judged again, from the repeated transitions" in told.output
+def test_the_command_ends_with_0_and_prints_the_counts(recorded: Path) -> None:
+    result = command(recorded)
+    assert result.return_value == 0, result.output
+    assert "The same: " in result.output
+    assert "Judged again, from the repeated transitions" in result.output
     as_json = json.loads(command(recorded, "--json").output)
     assert as_json["same"] is True
     assert [server["host"] for server in as_json["servers"]] == ["n1", "n2", "n3"]
@@ -141,32 +143,32 @@ def test_a_run_without_a_history_is_repeated_and_not_judged(run: Path) -> None:
 
 
 def test_transitions_that_a_crash_kept_from_the_records_are_counted_and_no_difference(run: Path) -> None:
-    """Rule 2: the last input of a life may have let go of nothing."""
+    """Rule 2: a process may have died before it performed the effects of its last input."""
     path = run / "n1" / "journal.jsonl"
-    kept = lines(path)
-    last = max(n for n, line in enumerate(kept) if '"finalize"' in line)
-    path.write_text("".join(kept[: last + 1]))
-    seen = replay_run(run, "n1").servers[0].transitions
+    original_lines = lines(path)
+    last = max(n for n, line in enumerate(original_lines) if '"finalize"' in line)
+    path.write_text("".join(original_lines[: last + 1]))
+    transition_count = replay_run(run, "n1").servers[0].transitions
     states = [event for event in lines(run / "n1" / "events.jsonl") if '"f":"state"' in event]
-    (run / "n1" / "events.jsonl").write_text("".join(states[: seen - 1]))
+    (run / "n1" / "events.jsonl").write_text("".join(states[: transition_count - 1]))
     (run / "history.jsonl").unlink()
     server = replay_run(run, "n1").servers[0]
     assert server.same
     assert server.cut_short == 1
-    (run / "n1" / "events.jsonl").write_text("".join(states[: seen - 2]))
+    (run / "n1" / "events.jsonl").write_text("".join(states[: transition_count - 2]))
     assert replay_run(run, "n1").servers[0].difference is not None
 
 
 def test_the_messages_of_real_servers_are_found_with_sender_receiver_and_times(recorded: Path) -> None:
-    found = exchange(recorded)
-    assert found.notes == []
-    arrived = [message for message in found if message.received_ns is not None]
+    collected = exchange(recorded)
+    assert collected.notes == []
+    arrived = [message for message in collected if message.received_ns is not None]
     received = sum(
-        '"event":{"Received":' in line for host in found.hosts for line in lines(recorded / host / "journal.jsonl")
+        '"event":{"Received":' in line for host in collected.hosts for line in lines(recorded / host / "journal.jsonl")
     )
     assert len(arrived) == received > 100
-    took = sorted(message.received_ns - message.sent_ns for message in arrived if message.received_ns is not None)
-    assert took[len(took) // 2] < 100_000_000  # loopback, on a machine that is busy
+    latencies = sorted(message.received_ns - message.sent_ns for message in arrived if message.received_ns is not None)
+    assert latencies[len(latencies) // 2] < 100_000_000  # loopback, on a machine that is busy
     offered = [message for message in arrived if message.kind == "LEADERINFO"]
     assert all(m.text.startswith("LEADERINFO, epoch ") for m in offered)
     assert len({m.text for m in offered}) >= 2
@@ -178,34 +180,34 @@ def test_the_messages_of_real_servers_are_found_with_sender_receiver_and_times(r
 
 def test_any_changed_byte_of_a_journal_is_noticed_with_its_file_and_line(run: Path) -> None:
     path = run / "n2" / "journal.jsonl"
-    whole = path.read_bytes()
+    full = path.read_bytes()
     rng = random.Random(5)
     for _ in range(30):
-        at = rng.randrange(len(whole) - 1)
-        changed = bytes([(whole[at] + rng.randint(1, 255)) % 256])
-        path.write_bytes(whole[:at] + changed + whole[at + 1 :])
+        at = rng.randrange(len(full) - 1)
+        changed = bytes([(full[at] + rng.randint(1, 255)) % 256])
+        path.write_bytes(full[:at] + changed + full[at + 1 :])
         result = replay_run(run, "n2")
         assert not result.same
         # A newline that came or went moves the line's end by one.
-        line = whole.count(b"\n", 0, at) + 1
+        line = full.count(b"\n", 0, at) + 1
         assert result.damaged[0].startswith((f"{path}:{line}: ", f"{path}:{line + 1}: "))
 
 
 def test_a_damaged_journal_ends_the_command_with_254(run: Path) -> None:
     path = run / "n2" / "journal.jsonl"
     path.write_text("".join(lines(path)[:3] + lines(path)[4:]))
-    told = command(run)
-    assert told.return_value == 254
-    assert f"{path}:4: changed, or a line before it is missing" in told.output
-    assert "Damaged: 1 of 3" in told.output
+    result = command(run)
+    assert result.return_value == 254
+    assert f"{path}:4: changed, or a line before it is missing" in result.output
+    assert "Damaged: 1 of 3" in result.output
 
 
 def test_an_empty_journal_ends_the_command_with_254(run: Path) -> None:
     path = run / "n3" / "journal.jsonl"
     path.write_text("")
-    told = command(run)
-    assert told.return_value == 254, told.exception
-    assert f"{path}: the journal is empty" in told.output
+    result = command(run)
+    assert result.return_value == 254, result.exception
+    assert f"{path}: the journal is empty" in result.output
     walked = command(run, "--server", "n3", "--step")
     assert isinstance(walked.exception, UsageError), walked.output
     assert f"{path}: the journal is empty" in str(walked.exception)
@@ -215,29 +217,29 @@ def test_a_folder_in_the_place_of_a_journal_is_bad_input(run: Path) -> None:
     path = run / "n3" / "journal.jsonl"
     path.unlink()
     path.mkdir()
-    told = command(run)
-    assert isinstance(told.exception, UsageError), told.output
-    assert str(told.exception).startswith(f"{path}: cannot be read: Is a directory")
+    result = command(run)
+    assert isinstance(result.exception, UsageError), result.output
+    assert str(result.exception).startswith(f"{path}: cannot be read: Is a directory")
 
 
 def test_a_history_without_an_op_is_bad_input(run: Path) -> None:
     (run / "history.jsonl").write_text("")
-    told = command(run)
-    assert isinstance(told.exception, UsageError), told.output
-    assert str(told.exception).startswith(f"{run / 'history.jsonl'}: there is no op in it")
+    result = command(run)
+    assert isinstance(result.exception, UsageError), result.output
+    assert str(result.exception).startswith(f"{run / 'history.jsonl'}: there is no op in it")
 
 
 def test_a_cut_last_line_is_noted_and_the_rest_is_repeated(run: Path) -> None:
     path = run / "n3" / "journal.jsonl"
-    whole = path.read_bytes()
-    path.write_bytes(whole[:-20])
+    full = path.read_bytes()
+    path.write_bytes(full[:-20])
     result = replay_run(run)
     assert result.same
     assert "the last line is cut" in result.servers[2].notes[0]
-    assert result.servers[2].inputs == whole.count(b"\n") - 1
+    assert result.servers[2].inputs == full.count(b"\n") - 1
 
 
-def test_a_journal_that_lost_an_earlier_life_is_noticed(run: Path) -> None:
+def test_a_journal_that_lost_an_earlier_process_is_noticed(run: Path) -> None:
     """The chain of CRCs may be right: what the next start found on its disk does not follow."""
     path = next(path for path in run.glob("*/journal.jsonl") if sum('"start"' in line for line in lines(path)) == 2)
     number = next(n for n, line in enumerate(lines(path), 1) if '"start"' in line and n > 1)
@@ -254,19 +256,19 @@ def test_an_input_that_was_another_is_the_first_difference_shown(run: Path) -> N
     path, number = end_of_an_election(run)
     host = path.parent.name
     rewrite(path, number, lambda body: {**body, "event": {"TimerDue": ["connections"]}})
-    told = command(run)
-    assert told.return_value == 1
-    assert f"{host}: the effects differ, at {host}/journal.jsonl:{number}" in told.output
-    assert "input:    timer connections is due" in told.output
-    assert "repeated: nothing" in told.output
-    assert "Not the same: 1 of 3" in told.output
+    result = command(run)
+    assert result.return_value == 1
+    assert f"{host}: the effects differ, at {host}/journal.jsonl:{number}" in result.output
+    assert "input:    timer connections is due" in result.output
+    assert "repeated: nothing" in result.output
+    assert "Not the same: 1 of 3" in result.output
 
 
-def test_another_core_answers_otherwise_and_both_answers_are_told_in_words(recorded: Path) -> None:
-    told = command(recorded, "--bug", "half-quorum")
-    assert told.return_value == 1
-    assert "recorded: " in told.output
-    assert "set timer finalize" in told.output
+def test_another_core_behaves_differently_and_both_sets_of_effects_are_described(recorded: Path) -> None:
+    result = command(recorded, "--bug", "half-quorum")
+    assert result.return_value == 1
+    assert "recorded: " in result.output
+    assert "set timer finalize" in result.output
     difference = replay_run(recorded, bug="half-quorum").differences[0]
     assert set(difference.recorded) != set(difference.repeated)
     assert "with the digest" not in " ".join(difference.recorded)
@@ -275,17 +277,17 @@ def test_another_core_answers_otherwise_and_both_answers_are_told_in_words(recor
 @pytest.mark.parametrize("file", ["events.jsonl", "history.jsonl"])
 def test_a_transition_that_was_another_is_shown_with_its_input(run: Path, file: str) -> None:
     path = run / "history.jsonl" if file == "history.jsonl" else run / "n1" / "events.jsonl"
-    kept = lines(path)
+    original_lines = lines(path)
     number = next(
         n
-        for n, line in enumerate(kept)
+        for n, line in enumerate(original_lines)
         if '"phase":"discovery"' in line and (file == "events.jsonl" or '"process":"n1"' in line)
     )
-    kept[number] = kept[number].replace('"phase":"discovery"', '"phase":"broadcast"')
-    path.write_text("".join(kept))
+    original_lines[number] = original_lines[number].replace('"phase":"discovery"', '"phase":"broadcast"')
+    path.write_text("".join(original_lines))
     difference = replay_run(run).servers[0].difference
     assert difference is not None
-    assert difference.what == "a transition differs"
+    assert difference.problem == "a transition differs"
     assert file in difference.recorded[0]
     assert "broadcast" in difference.recorded[0]
     assert "discovery" in difference.repeated[0]
@@ -294,16 +296,16 @@ def test_a_transition_that_was_another_is_shown_with_its_input(run: Path, file: 
 
 def test_a_transition_too_many_and_one_too_few_in_the_records_are_differences(run: Path) -> None:
     path = run / "n1" / "events.jsonl"
-    kept = lines(path)
-    states = [n for n, line in enumerate(kept) if '"f":"state"' in line]
-    path.write_text("".join([*kept, kept[states[0]]]))
+    original_lines = lines(path)
+    states = [n for n, line in enumerate(original_lines) if '"f":"state"' in line]
+    path.write_text("".join([*original_lines, original_lines[states[0]]]))
     difference = replay_run(run).servers[0].difference
     assert difference is not None
-    assert "never came out" in difference.what
-    path.write_text("".join(kept[: states[1]] + kept[states[1] + 1 :]))
+    assert "never came out" in difference.problem
+    path.write_text("".join(original_lines[: states[1]] + original_lines[states[1] + 1 :]))
     difference = replay_run(run).servers[0].difference
     assert difference is not None
-    assert difference.what == "a transition differs"
+    assert difference.problem == "a transition differs"
 
 
 # ---- wrong input ---------------------------------------------------------------------------------------------------
@@ -311,10 +313,10 @@ def test_a_transition_too_many_and_one_too_few_in_the_records_are_differences(ru
 
 def test_a_host_without_a_journal_makes_the_result_unknown(run: Path) -> None:
     (run / "n2" / "journal.jsonl").unlink()
-    told = command(run)
-    assert told.return_value == 2
-    assert "n2" in told.output
-    assert "there is no journal of it" in told.output
+    result = command(run)
+    assert result.return_value == 2
+    assert "n2" in result.output
+    assert "there is no journal of it" in result.output
 
 
 def test_the_servers_of_a_mixed_run_that_keep_no_journal_are_named_and_the_others_are_replayed(run: Path) -> None:
@@ -325,18 +327,18 @@ def test_the_servers_of_a_mixed_run_that_keep_no_journal_are_named_and_the_other
         server["system"] = "ZooKeeper 3.8.0" if host == "n2" else "Onethrone"
     history.write_text(f"{json.dumps(about)}\n{rest}")
     (run / "n2" / "journal.jsonl").unlink()
-    told = command(run)
-    assert told.return_value == 0, told.output
-    assert "n2  not repeated: ZooKeeper 3.8.0 keeps no journal" in told.output
-    assert "Judged again, from the repeated transitions and the recorded ones of n2" in told.output
+    result = command(run)
+    assert result.return_value == 0, result.output
+    assert "n2  not repeated: ZooKeeper 3.8.0 keeps no journal" in result.output
+    assert "Judged again, from the repeated transitions and the recorded ones of n2" in result.output
     (run / "n1" / "journal.jsonl").unlink()
-    told = command(run)
-    assert told.return_value == 2
-    assert "n1  unknown: there is no journal of it" in told.output
+    result = command(run)
+    assert result.return_value == 2
+    assert "n1  unknown: there is no journal of it" in result.output
 
 
-def test_what_cannot_be_replayed_is_said_plainly(run: Path, tmp_path: Path) -> None:
-    for words, said in (
+def test_what_cannot_be_replayed_gets_a_clear_error(run: Path, tmp_path: Path) -> None:
+    for argv, expected in (
         ([tmp_path / "nowhere"], "there is no such folder"),
         ([tmp_path], "there is nothing to replay"),
         ([run, "--server", "n9"], "there are: n1, n2, n3"),
@@ -348,29 +350,29 @@ def test_what_cannot_be_replayed_is_said_plainly(run: Path, tmp_path: Path) -> N
         ([run, "--server", "n1", "--until", "-1s"], "--until '-1s': a run begins at 0 s"),
         ([run, "--server", "n1", "--from", "line:0"], "--from 'line:0': a journal's first line is line:1"),
     ):
-        result = command(*words)
+        result = command(*argv)
         assert isinstance(result.exception, UsageError), result.output
-        assert said in str(result.exception)
+        assert expected in str(result.exception)
 
 
-# ---- the walk ------------------------------------------------------------------------------------------------------
+# ---- stepping ------------------------------------------------------------------------------------------------------
 
 
 def state_of(output: str) -> dict[str, str]:
-    """The whole state that a walk ends with."""
+    """The full state that stepping ends with."""
     tail = output[output.index("its full state:") :].splitlines()[1:]
     return dict(line.strip().split(": ", 1) for line in tail)
 
 
-def test_a_walk_shows_each_input_its_effects_and_what_changed(recorded: Path) -> None:
+def test_stepping_shows_each_input_its_effects_and_what_changed(recorded: Path) -> None:
     """The changes, added up, are the state that is printed at the end."""
-    told = command(recorded, "--server", "n3", "--until", "line:40", "--step")
-    assert told.return_value == 0, told.exception
-    assert "line 1, " in told.output
-    assert "the server starts" in told.output
-    assert "=> REPORT LOOKING" in told.output
+    result = command(recorded, "--server", "n3", "--until", "line:40", "--step")
+    assert result.return_value == 0, result.exception
+    assert "line 1, " in result.output
+    assert "the server starts" in result.output
+    assert "=> REPORT LOOKING" in result.output
     state: dict[str, str] = {}
-    for line in told.output[: told.output.index("its full state:")].splitlines():
+    for line in result.output[: result.output.index("its full state:")].splitlines():
         if line.endswith("the server starts"):
             state = {}
         if not line.startswith("       "):
@@ -380,12 +382,12 @@ def test_a_walk_shows_each_input_its_effects_and_what_changed(recorded: Path) ->
             del state[name]
         else:
             state[name] = value.rpartition(" -> ")[2].removesuffix(" (new)")
-    assert {n: v for n, v in state_of(told.output).items() if v != "{}"} == {
+    assert {n: v for n, v in state_of(result.output).items() if v != "{}"} == {
         n: v for n, v in state.items() if v != "{}"
     }
 
 
-def test_a_walk_ends_at_the_run_time_that_it_was_given(recorded: Path) -> None:
+def test_stepping_ends_at_the_run_time_that_it_was_given(recorded: Path) -> None:
     """The server is in the state of its last transition before that time."""
     states = [(e[0], e[3]) for e in events(recorded) if e[1] == "n3" and e[2] == "state"]
     origin = events(recorded)[0][0]
@@ -395,22 +397,22 @@ def test_a_walk_ends_at_the_run_time_that_it_was_given(recorded: Path) -> None:
         if after - time < 10_000 or inputs[time] == inputs[after]:
             continue  # there is no whole microsecond between them, or one input made both: nothing is between them
         middle = (time + after - 2 * origin) / 2e9
-        told = command(recorded, "--server", "n3", "--until", f"{middle:.6f}s")
-        state = state_of(told.output)
+        result = command(recorded, "--server", "n3", "--until", f"{middle:.6f}s")
+        state = state_of(result.output)
         assert state["role"] == value["role"]
         assert state["phase"] == repr(value["phase"])
         assert state["current_epoch"] == str(value["current_epoch"])
 
 
-def test_a_walk_may_begin_later_and_shows_the_whole_state_then(recorded: Path) -> None:
-    told = command(recorded, "--server", "n3", "--from", "line:5", "--until", "line:6", "--step")
-    assert "line 4," not in told.output
-    assert told.output.count("database.log: ") == 2  # at its first input, and at the end
-    whole = command(recorded, "--server", "n3", "--from", "line:5", "--until", "line:6", "--step", "--full-state")
-    assert whole.output.count("database.log: ") == 3
+def test_stepping_may_begin_later_and_shows_the_full_state_then(recorded: Path) -> None:
+    result = command(recorded, "--server", "n3", "--from", "line:5", "--until", "line:6", "--step")
+    assert "line 4," not in result.output
+    assert result.output.count("database.log: ") == 2  # at its first input, and at the end
+    full = command(recorded, "--server", "n3", "--from", "line:5", "--until", "line:6", "--step", "--full-state")
+    assert full.output.count("database.log: ") == 3
 
 
-def test_times_are_mapped_between_the_transitions_of_a_life() -> None:
+def test_times_are_mapped_between_the_transitions_of_one_process() -> None:
     times = ClockMap()
     times.begin(1)
     times.add(100, 1000)

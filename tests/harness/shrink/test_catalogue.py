@@ -47,7 +47,7 @@ def test_the_smallest_case_shows_the_bug_and_the_correct_server_keeps_every_prom
     assert correct.valid is True or {*correct.verdict.reasons} <= too_short
 
 
-def test_a_case_is_kept_of_every_bug() -> None:
+def test_every_bug_has_a_saved_case() -> None:
     assert bugs.names() == KEPT
     assert len(KEPT) >= 30
 
@@ -71,23 +71,23 @@ def test_a_case_is_the_same_after_it_was_written_and_read() -> None:
         assert case.to_json() == file.read_text(encoding="utf-8")
 
 
-def test_simulate_looks_for_a_bug_until_it_is_found_and_keeps_the_run(
+def test_simulate_looks_for_a_bug_until_it_is_found_and_saves_the_run(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as result:
         main(["simulate", "--bug", "forgets-epoch", "--results", str(tmp_path), "--no-explain"])
-    assert ended.value.code == 1
-    told = capsys.readouterr()
-    assert "Invalid" in told.out
-    assert "s of a core" in told.err
+    assert result.value.code == 1
+    captured = capsys.readouterr()
+    assert "Invalid" in captured.out
+    assert "s of a core" in captured.err
     assert (tmp_path / "latest" / "report.html").exists()
 
 
 def test_a_bug_that_is_not_found_leaves_the_search_unknown() -> None:
-    found = find_bug(SweepSpec(bug="forgets-epoch"), range(100), budget_s=0)
-    assert (found.seed, found.runs) == (None, 0)
-    assert CatalogueResult((found,)).valid == "unknown"
-    assert "NOT FOUND" in CatalogueResult((found,)).summary
+    search = find_bug(SweepSpec(bug="forgets-epoch"), range(100), budget_s=0)
+    assert (search.seed, search.runs) == (None, 0)
+    assert CatalogueResult((search,)).valid == "unknown"
+    assert "NOT FOUND" in CatalogueResult((search,)).summary
 
 
 @pytest.mark.parametrize(
@@ -98,7 +98,7 @@ def test_a_case_that_is_none_is_an_error_that_says_where(text: str, tmp_path: Pa
     file.write_text(text, encoding="latin-1")
     with pytest.raises(UsageError, match=r"case\.json"):
         case_file.load(file)
-    whole = json.loads((HERE / "half-quorum.json").read_text(encoding="utf-8"))
-    file.write_text(json.dumps(whole | {"seed": "three"}), encoding="utf-8")
+    document = json.loads((HERE / "half-quorum.json").read_text(encoding="utf-8"))
+    file.write_text(json.dumps(document | {"seed": "three"}), encoding="utf-8")
     with pytest.raises(UsageError, match="seed"):
         case_file.load(file)

@@ -22,20 +22,20 @@ HARSH = draw_parameters(7)
 
 def case_of(faults: int) -> Case:
     """So many kills, a second apart."""
-    made = tuple(Fault(f"f{n}", "kill", 3.0 + n, 0.9, "leader") for n in range(1, faults + 1))
-    return Case(Schedule(7, 5, 60.0, 3.0, 36.0, 48.0, made), (7,), HARSH)
+    built = tuple(Fault(f"f{n}", "kill", 3.0 + n, 0.9, "leader") for n in range(1, faults + 1))
+    return Case(Schedule(7, 5, 60.0, 3.0, 36.0, 48.0, built), (7,), HARSH)
 
 
 def stormy(seed: int = 7) -> Case:
     return Case(storm.draw(seed, 5, capabilities=("nft", "tbf", "frames", "faketime", "netem", "dup")), (seed,), HARSH)
 
 
-def search(case: Case, fails: Callable[[Case], bool], *, acts: bool = False) -> Search:
+def search(case: Case, fails: Callable[[Case], bool], *, shorten_recovery: bool = False) -> Search:
     """Ended, by itself."""
-    made = Search(case, lambda case: case.seeds if fails(case) else (), shorten_recovery=acts)
-    made.run()
-    assert made.complete
-    return made
+    built = Search(case, lambda case: case.seeds if fails(case) else (), shorten_recovery=shorten_recovery)
+    built.run()
+    assert built.complete
+    return built
 
 
 def ids(case: Case) -> list[str]:
@@ -46,9 +46,9 @@ def ids(case: Case) -> list[str]:
 @given(st.integers(1, 12).flatmap(lambda n: st.tuples(st.just(n), st.sets(st.integers(1, n)))))
 def test_exactly_the_faults_that_are_needed_are_left(drawn: tuple[int, set[int]]) -> None:
     faults, needed = drawn
-    wanted = {f"f{n}" for n in needed}
-    found = search(case_of(faults), lambda case: wanted <= set(ids(case)))
-    assert set(ids(found.best)) == wanted
+    needed_ids = {f"f{n}" for n in needed}
+    best = search(case_of(faults), lambda case: needed_ids <= set(ids(case)))
+    assert set(ids(best.best)) == needed_ids
 
 
 @settings(max_examples=25)
@@ -58,9 +58,9 @@ def test_no_single_fault_can_be_left_out_whatever_fails(faults: int, salt: int) 
     everything = frozenset(f"f{n}" for n in range(1, faults + 1))
     subsets = [frozenset(s) for size in range(faults + 1) for s in itertools.combinations(sorted(everything), size)]
     failing = {s for s in subsets if s == everything or _coin(f"{salt} {sorted(s)}")}
-    left = frozenset(ids(search(case_of(faults), lambda case: frozenset(ids(case)) in failing).best))
-    assert left in failing
-    assert not [one for one in left if left - {one} in failing]
+    remaining = frozenset(ids(search(case_of(faults), lambda case: frozenset(ids(case)) in failing).best))
+    assert remaining in failing
+    assert not [one for one in remaining if remaining - {one} in failing]
 
 
 def _coin(text: str) -> bool:
@@ -70,17 +70,17 @@ def _coin(text: str) -> bool:
 @settings(max_examples=15)
 @given(st.floats(0.05, 0.9), st.floats(3.0, 4.0))
 def test_a_fault_is_as_short_as_it_may_be_and_as_early(for_s: float, at_s: float) -> None:
-    found = search(case_of(1), lambda case: bool(case.faults) and case.faults[0].for_s >= for_s).best  # type: ignore[operator]
-    assert for_s <= (found.faults[0].for_s or 0) <= max(for_s * 1.3, for_s + 0.1)
-    found = search(case_of(1), lambda case: bool(case.faults) and case.faults[0].at_s >= at_s).best
-    assert at_s <= found.faults[0].at_s <= at_s * 1.3
+    best = search(case_of(1), lambda case: bool(case.faults) and case.faults[0].for_s >= for_s).best  # type: ignore[operator]
+    assert for_s <= (best.faults[0].for_s or 0) <= max(for_s * 1.3, for_s + 0.1)
+    best = search(case_of(1), lambda case: bool(case.faults) and case.faults[0].at_s >= at_s).best
+    assert at_s <= best.faults[0].at_s <= at_s * 1.3
 
 
 def test_what_fails_always_ends_with_nothing_at_all() -> None:
-    found = search(stormy(), lambda case: True, acts=True).best
-    assert not found.faults
-    assert found.parameters == SimulationParameters()
-    assert (found.schedule.servers, found.schedule.majority_at_s, found.schedule.duration_s) == (3, 1.0, 1.0)
+    best = search(stormy(), lambda case: True, shorten_recovery=True).best
+    assert not best.faults
+    assert best.parameters == SimulationParameters()
+    assert (best.schedule.servers, best.schedule.majority_at_s, best.schedule.duration_s) == (3, 1.0, 1.0)
 
 
 def test_kinds_shapes_targets_and_params_become_simple() -> None:
@@ -89,81 +89,83 @@ def test_kinds_shapes_targets_and_params_become_simple() -> None:
     assert (anything.kind, anything.targets, anything.shape, anything.params) == ("kill", "leader", "", {})
     late = Fault("f1", "delay", 4.25, 2.375, "follower", "bridge", {"delay_ms": 437, "jitter_ms": 12})
     case = Case(Schedule(7, 5, 60.0, 3.0, 36.0, 48.0, (late,)), (7,), HARSH)
-    kept = search(case, lambda case: [fault.kind for fault in case.faults] == ["delay"]).best.faults[0]
-    assert (kept.targets, kept.shape, kept.params) == ("leader", "isolate", {"delay_ms": 400})
+    shrunk = search(case, lambda case: [fault.kind for fault in case.faults] == ["delay"]).best.faults[0]
+    assert (shrunk.targets, shrunk.shape, shrunk.params) == ("leader", "isolate", {"delay_ms": 400})
 
 
-def test_what_is_for_good_gets_an_end_if_that_fails_too() -> None:
+def test_a_permanent_fault_gets_an_end_if_that_fails_too() -> None:
     for_good = Fault("f1", "kill", 35.5, None, "leader")
     case = Case(Schedule(7, 5, 60.0, 3.0, 36.0, 48.0, (for_good,)), (7,), HARSH)
     assert search(case, lambda case: len(case.faults) == 1).best.faults[0].for_s is not None
-    kept = search(case, lambda case: [fault.for_s for fault in case.faults] == [None])
-    assert kept.best.faults[0].for_s is None
+    shrunk = search(case, lambda case: [fault.for_s for fault in case.faults] == [None])
+    assert shrunk.best.faults[0].for_s is None
 
 
-def test_the_acts_keep_their_length_unless_they_may_not() -> None:
+def test_the_recovery_phases_keep_their_length_unless_they_may_not() -> None:
     acts = search(case_of(3), lambda case: True).best.schedule
     assert (acts.everyone_at_s - acts.majority_at_s, acts.duration_s - acts.everyone_at_s) == (12.0, 12.0)
-    nine = search(case_of(3), lambda case: case.schedule.duration_s - case.schedule.majority_at_s >= 9, acts=True)
+    nine = search(
+        case_of(3), lambda case: case.schedule.duration_s - case.schedule.majority_at_s >= 9, shorten_recovery=True
+    )
     assert 9 <= nine.best.schedule.duration_s - nine.best.schedule.majority_at_s < 11
 
 
 @settings(max_examples=8)
 @given(st.integers(0, 10**6))
 def test_it_ends_whatever_the_predicate_says_and_asks_once_for_each_valid_case(salt: int) -> None:
-    asked: list[bytes] = []
+    evaluated: list[bytes] = []
     sizes = [size(stormy())]
 
     def fails(case: Case) -> bool:
         assert parse(case.schedule.to_json()) == case.schedule
-        asked.append(case.key())
+        evaluated.append(case.key())
         return _coin(f"{salt} {case.key()!r}")
 
-    made = Search(
+    built = Search(
         stormy(),
         lambda case: case.seeds if fails(case) else (),
         improved=lambda best, how: sizes.append(size(best)),
         shorten_recovery=True,
     )
-    made.run()
-    assert made.complete
-    assert len(set(asked)) == len(asked) == made.evaluations
+    built.run()
+    assert built.complete
+    assert len(set(evaluated)) == len(evaluated) == built.evaluations
     assert sizes == sorted(set(sizes), reverse=True)
 
 
 @pytest.mark.parametrize("budget", [0, 1, 8, 20])
 def test_a_spent_budget_leaves_the_best_so_far(budget: int) -> None:
     runs = 0
-    wanted = {"f4", "f11"}
+    needed_ids = {"f4", "f11"}
 
     def fails(case: Case) -> Seeds:
         nonlocal runs
         if runs == budget:
             raise BudgetSpent
         runs += 1
-        return case.seeds if wanted <= set(ids(case)) else ()
+        return case.seeds if needed_ids <= set(ids(case)) else ()
 
-    made = Search(case_of(18), fails)
-    best = made.run()
-    assert best is made.best
+    built = Search(case_of(18), fails)
+    best = built.run()
+    assert best is built.best
     assert runs == budget
-    assert not made.complete
-    assert wanted <= set(ids(best))
+    assert not built.complete
+    assert needed_ids <= set(ids(best))
     assert len(best.faults) <= (18 if budget < 2 else 17)
 
 
 def test_two_related_faults_of_eighteen_are_found_in_a_few_dozen_runs() -> None:
-    found = search(case_of(18), lambda case: {"f4", "f11"} <= set(ids(case)))
-    assert ids(found.best) == ["f4", "f11"]
-    assert found.evaluations < 100
+    best = search(case_of(18), lambda case: {"f4", "f11"} <= set(ids(case)))
+    assert ids(best.best) == ["f4", "f11"]
+    assert best.evaluations < 100
 
 
 def test_what_may_be_asked_next_is_foreseen_in_its_order() -> None:
     prefetched: list[bytes] = []
-    asked: list[bytes] = []
+    evaluated: list[bytes] = []
 
     def fails(case: Case) -> Seeds:
-        asked.append(case.key())
+        evaluated.append(case.key())
         assert case.key() == prefetched.pop(0)
         return case.seeds if {"f4", "f11"} <= set(ids(case)) else ()
 
@@ -171,13 +173,13 @@ def test_what_may_be_asked_next_is_foreseen_in_its_order() -> None:
         prefetched[:] = [case.key() for case in cases]
 
     Search(case_of(18), fails, prefetch=prefetch).run()
-    assert asked
+    assert evaluated
 
 
 def test_the_seeds_that_fail_are_kept_with_the_case() -> None:
-    made = Search(case_of(4), lambda case: (3, 7) if case.faults else ())
-    assert made.run().seeds == (3, 7)
-    assert msgspec.structs.replace(made.best, seeds=(1,)).key() == made.best.key()
+    built = Search(case_of(4), lambda case: (3, 7) if case.faults else ())
+    assert built.run().seeds == (3, 7)
+    assert msgspec.structs.replace(built.best, seeds=(1,)).key() == built.best.key()
 
 
 def test_a_trigger_becomes_a_time_or_as_simple_as_it_may_be() -> None:

@@ -38,16 +38,16 @@ ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of a simulated run with a planted bug, which breaks its promise."""
     folder = tmp_path_factory.mktemp("run")
-    ended = simulate(SEED, servers=5, bug=BUG, settings=SimulatorSettings(duration_s=45), save_to=folder)
-    assert PROMISE in ended.broken
+    result = simulate(SEED, servers=5, bug=BUG, settings=SimulatorSettings(duration_s=45), save_to=folder)
+    assert PROMISE in result.broken
     return folder
 
 
 @pytest.fixture(scope="module")
 def shrunk(run: Path, tmp_path_factory: pytest.TempPathFactory) -> ShrinkResult:
-    said: list[str] = []
-    done = shrink(run, tmp_path_factory.mktemp("shrunk") / "small", runs_max=250, log=said.append)
-    assert any(" left: " in line for line in said)
+    logged: list[str] = []
+    done = shrink(run, tmp_path_factory.mktemp("shrunk") / "small", runs_max=250, log=logged.append)
+    assert any(" left: " in line for line in logged)
     return done
 
 
@@ -71,21 +71,21 @@ def test_what_is_left_is_an_ordinary_run_that_breaks_the_same_promise(shrunk: Sh
 
 
 def test_its_journals_replay_to_the_same_violation(shrunk: ShrinkResult, capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as result:
         main(["replay", str(shrunk.folder)])
-    assert ended.value.code == 0, capsys.readouterr().out
+    assert result.value.code == 0, capsys.readouterr().out
 
 
 def test_simulate_repeats_it_from_its_folder_alone(shrunk: ShrinkResult, tmp_path: Path) -> None:
-    """Its knobs are not those of its seed any more."""
-    again = subprocess.run(
+    """Its simulation parameters are not those of its seed any more."""
+    rerun = subprocess.run(
         [*ONETHRONE, "simulate", "--schedule", str(shrunk.folder), "--results", str(tmp_path), "--no-explain"],
         capture_output=True,
         check=False,
     )
-    assert again.returncode == 1, again.stderr
-    kept = (tmp_path / "latest").resolve()
-    assert (kept / "history.jsonl").read_bytes() == (shrunk.folder / "history.jsonl").read_bytes()
+    assert rerun.returncode == 1, rerun.stderr
+    saved = (tmp_path / "latest").resolve()
+    assert (saved / "history.jsonl").read_bytes() == (shrunk.folder / "history.jsonl").read_bytes()
 
 
 def test_the_story_tells_who_led_what_went_wrong_and_what_broke(shrunk: ShrinkResult) -> None:
@@ -96,17 +96,17 @@ def test_the_story_tells_who_led_what_went_wrong_and_what_broke(shrunk: ShrinkRe
 
 
 def test_the_smallest_case_is_explained_and_a_campaign_passes_that_on(shrunk: ShrinkResult, tmp_path: Path) -> None:
-    words = ["shrink", str(shrunk.folder), "--runs", "2", "--out", str(tmp_path / "small"), "--json"]
+    argv = ["shrink", str(shrunk.folder), "--runs", "2", "--out", str(tmp_path / "small"), "--json"]
     with (tmp_path / "out").open("wb") as out:
-        ended = subprocess.run([*ONETHRONE, *words], stdout=out, stderr=subprocess.PIPE, check=False)
-    assert ended.returncode == 0, ended.stderr
-    found = explanation.read(tmp_path / "small")
-    assert found is not None
-    assert found.difference is not None
-    assert found.difference.passing.startswith("without f")
-    said = follow_up.result_of(Job("g1", "shrink", SIMULATOR), tmp_path, 0, "", tmp_path)
-    assert said["folder"] == "small"
-    assert said["why"] == found.in_words() != []
+        result = subprocess.run([*ONETHRONE, *argv], stdout=out, stderr=subprocess.PIPE, check=False)
+    assert result.returncode == 0, result.stderr
+    outcome = explanation.read(tmp_path / "small")
+    assert outcome is not None
+    assert outcome.difference is not None
+    assert outcome.difference.passing.startswith("without f")
+    logged = follow_up.result_of(Job("g1", "shrink", SIMULATOR), tmp_path, 0, "", tmp_path)
+    assert logged["folder"] == "small"
+    assert logged["why"] == outcome.in_words() != []
 
 
 def test_the_emitted_test_fails_with_the_bug_and_passes_without_it(shrunk: ShrinkResult, tmp_path: Path) -> None:
@@ -130,53 +130,55 @@ def test_the_emitted_test_fails_with_the_bug_and_passes_without_it(shrunk: Shrin
 
 
 def test_more_cores_give_the_same_result(run: Path, tmp_path: Path) -> None:
-    found = [shrink(run, tmp_path / str(jobs), runs_max=12, jobs=jobs, log=lambda text: None).folder for jobs in (1, 2)]
-    assert (found[0] / "schedule.json").read_bytes() == (found[1] / "schedule.json").read_bytes()
-    assert (found[0] / "history.jsonl").read_bytes() == (found[1] / "history.jsonl").read_bytes()
+    outcome = [
+        shrink(run, tmp_path / str(jobs), runs_max=12, jobs=jobs, log=lambda text: None).folder for jobs in (1, 2)
+    ]
+    assert (outcome[0] / "schedule.json").read_bytes() == (outcome[1] / "schedule.json").read_bytes()
+    assert (outcome[0] / "history.jsonl").read_bytes() == (outcome[1] / "history.jsonl").read_bytes()
 
 
-def test_of_a_run_on_hosts_a_world_is_searched_that_breaks_the_promise(run: Path, tmp_path: Path) -> None:
-    said: list[str] = []
+def test_of_a_run_on_hosts_a_seed_is_searched_that_breaks_the_promise(run: Path, tmp_path: Path) -> None:
+    logged: list[str] = []
     hosts = like_hosts(run, tmp_path / "hosts")
-    done = shrink(hosts, tmp_path / "small", runs_max=120, log=said.append)
+    done = shrink(hosts, tmp_path / "small", runs_max=120, log=logged.append)
     assert done.promise == PROMISE
     assert done.faults <= done.faults_before
-    assert any("looking for a world" in line for line in said)
+    assert any("looking for a world" in line for line in logged)
 
 
-def test_where_no_world_breaks_it_the_command_says_so(run: Path, tmp_path: Path) -> None:
+def test_where_no_seed_breaks_it_the_command_says_so(run: Path, tmp_path: Path) -> None:
     hosts = like_hosts(run, tmp_path / "hosts")
     with pytest.raises(NotReproduced, match=f"did not break {PROMISE} in 3 simulated worlds"):
         shrink(hosts, tmp_path / "small", bug="", runs_max=6, log=lambda text: None)
     assert not (tmp_path / "small").exists()
-    words = ["shrink", str(hosts), "--bug", "none", "--runs", "4", "--out", str(tmp_path / "small")]
-    ended = subprocess.run([*ONETHRONE, *words], capture_output=True, text=True, check=False)
-    assert ended.returncode == 2
-    assert "did not break" in ended.stderr
+    argv = ["shrink", str(hosts), "--bug", "none", "--runs", "4", "--out", str(tmp_path / "small")]
+    result = subprocess.run([*ONETHRONE, *argv], capture_output=True, text=True, check=False)
+    assert result.returncode == 2
+    assert "did not break" in result.stderr
 
 
 @pytest.mark.parametrize("runs_max", [1, 2])
-def test_a_budget_that_ends_before_the_first_step_keeps_the_case_that_was_found(
+def test_a_budget_that_ends_before_the_first_step_saves_the_case_that_was_found(
     runs_max: int, run: Path, tmp_path: Path
 ) -> None:
-    said: list[str] = []
-    done = shrink(run, tmp_path / "small", runs_max=runs_max, log=said.append)
+    logged: list[str] = []
+    done = shrink(run, tmp_path / "small", runs_max=runs_max, log=logged.append)
     assert (done.promise, done.runs, done.complete, done.interrupted) == (PROMISE, runs_max, False, False)
     assert done.faults == done.faults_before
     assert done.test.exists()
-    assert said[-1].endswith("the budget is spent")
+    assert logged[-1].endswith("the budget is spent")
 
 
 def test_a_budget_that_ends_before_anything_is_found_says_so(run: Path, tmp_path: Path) -> None:
-    words = ["shrink", str(like_hosts(run, tmp_path / "hosts")), "--budget", "0.01s", "--out", str(tmp_path / "small")]
-    ended = subprocess.run([*ONETHRONE, *words], capture_output=True, text=True, check=False)
-    assert ended.returncode == 2, ended.stderr
-    assert f"did not break {PROMISE} in 0 simulated worlds" in ended.stderr
-    assert "--budget" in ended.stderr
+    argv = ["shrink", str(like_hosts(run, tmp_path / "hosts")), "--budget", "0.01s", "--out", str(tmp_path / "small")]
+    result = subprocess.run([*ONETHRONE, *argv], capture_output=True, text=True, check=False)
+    assert result.returncode == 2, result.stderr
+    assert f"did not break {PROMISE} in 0 simulated worlds" in result.stderr
+    assert "--budget" in result.stderr
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_interrupted_it_keeps_the_best_so_far(number: signal.Signals, run: Path, tmp_path: Path) -> None:
+def test_interrupted_it_saves_the_best_so_far(number: signal.Signals, run: Path, tmp_path: Path) -> None:
     small = tmp_path / "small"
     shrinking = subprocess.Popen(
         [*ONETHRONE, "shrink", str(run), "--out", str(small), "--jobs", "1", "--json"],
@@ -194,12 +196,12 @@ def test_interrupted_it_keeps_the_best_so_far(number: signal.Signals, run: Path,
     finally:
         shrinking.kill()
     assert shrinking.returncode == 255, err
-    told = json.loads(out)
-    assert told["interrupted"]
-    assert not told["complete"]
-    assert told["faults"] < told["faults_before"]
+    printed = json.loads(out)
+    assert printed["interrupted"]
+    assert not printed["complete"]
+    assert printed["faults"] < printed["faults_before"]
     assert PROMISE in {violation.promise for violation in check(small).violations}
-    assert Path(told["test"]).exists()
+    assert Path(printed["test"]).exists()
 
 
 def test_a_killed_shrink_leaves_no_worker_behind(run: Path, tmp_path: Path) -> None:
@@ -228,11 +230,11 @@ def _runs(pid: str) -> bool:
         return False
 
 
-def refused(*words: str | Path) -> str:
-    ended = subprocess.run([*ONETHRONE, "shrink", *map(str, words)], capture_output=True, text=True, check=False)
-    assert ended.returncode == 254, ended.stderr
-    assert "Traceback" not in ended.stderr
-    return ended.stderr
+def refused(*argv: str | Path) -> str:
+    result = subprocess.run([*ONETHRONE, "shrink", *map(str, argv)], capture_output=True, text=True, check=False)
+    assert result.returncode == 254, result.stderr
+    assert "Traceback" not in result.stderr
+    return result.stderr
 
 
 def test_what_cannot_be_shrunk_is_refused_with_the_reason(run: Path, tmp_path: Path) -> None:
@@ -278,7 +280,7 @@ def test_a_verdict_that_is_none_is_bad_input_and_not_a_run_that_broke_nothing(
     assert "onethrone check --json" in str(refused.value)
 
 
-def test_a_fault_is_told_by_what_it_did() -> None:
+def test_a_fault_is_described_by_what_it_did() -> None:
     def op(index: int, f: str, value: dict[str, object], process: str = "nemesis", kind: str = "ok") -> Op:
         return Op(index, index * 10**9, process, kind, f, value)  # type: ignore[arg-type]
 
@@ -299,11 +301,11 @@ def test_a_fault_is_told_by_what_it_did() -> None:
 
 
 def test_a_case_has_to_break_the_promise_in_the_same_way() -> None:
-    kept = case_file.load(TESTS / "bugs" / "trunc-skipped.json")
-    case = Case(kept.schedule, (kept.seed,), kept.parameters)
-    failing = FailurePredicate("durability", kept.bug, kept.settings, runs_max=3)
-    (code, *_) = (code for code in failing.outcome(case, kept.seed).codes if CODES[code].promise == "durability")
+    saved = case_file.load(TESTS / "bugs" / "trunc-skipped.json")
+    case = Case(saved.schedule, (saved.seed,), saved.parameters)
+    failing = FailurePredicate("durability", saved.bug, saved.settings, runs_max=3)
+    (code, *_) = (code for code in failing.outcome(case, saved.seed).codes if CODES[code].promise == "durability")
     failing.code = code
-    assert failing.fails(case, kept.seed)
+    assert failing.fails(case, saved.seed)
     failing.code = "garbage-read"
-    assert not failing.fails(case, kept.seed)
+    assert not failing.fails(case, saved.seed)

@@ -1,4 +1,4 @@
-"""`onethrone simulate`: what it prints, what it keeps, how it ends, and what it refuses."""
+"""`onethrone simulate`: what it prints, what it saves, how it ends, and what it refuses."""
 
 from __future__ import annotations
 
@@ -37,16 +37,16 @@ DEADLINE_S = 120.0
 # ---- one seed --------------------------------------------------------------------------------------------------------
 
 
-def test_one_seed_keeps_its_folder_valid_or_not_and_ends_with_the_command_that_repeats_it(
+def test_one_seed_saves_its_folder_valid_or_not_and_ends_with_the_command_that_repeats_it(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert simulate("--seed", 7, "--results", tmp_path) == 0
-    said = capsys.readouterr().out.splitlines()
+    output = capsys.readouterr().out.splitlines()
     first = (tmp_path / "latest").resolve()
     assert (first / "report.html").is_file()
-    assert said[-1] == "again: onethrone simulate --seed 7 --servers 5"
-    again = shlex.split(said[-1].removeprefix("again: onethrone simulate "))
-    assert simulate(*again, "--results", tmp_path, "--json") == 0
+    assert output[-1] == "again: onethrone simulate --seed 7 --servers 5"
+    repeated = shlex.split(output[-1].removeprefix("again: onethrone simulate "))
+    assert simulate(*repeated, "--results", tmp_path, "--json") == 0
     second = Path(json.loads(capsys.readouterr().out)["run"])
     assert second != first
     assert (second / "history.jsonl").read_bytes() == (first / "history.jsonl").read_bytes()
@@ -55,13 +55,13 @@ def test_one_seed_keeps_its_folder_valid_or_not_and_ends_with_the_command_that_r
 def test_a_branched_run_is_repeated_by_its_command_and_from_its_folder(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    words = ("--seed", 4, "--servers", 3, "--time-limit", "40s", "--observers", 0)
-    simulate(*words, "--branches", "2.000000001:7,5:1", "--results", tmp_path / "a", "--json")
-    again = shlex.split(json.loads(capsys.readouterr().out)["repeat"])[2:]
-    assert again[-2:] == ["--branches", "2.000000001:7,5:1"]
-    simulate(*again, "--results", tmp_path / "b")
+    argv = ("--seed", 4, "--servers", 3, "--time-limit", "40s", "--observers", 0)
+    simulate(*argv, "--branches", "2.000000001:7,5:1", "--results", tmp_path / "a", "--json")
+    repeated = shlex.split(json.loads(capsys.readouterr().out)["repeat"])[2:]
+    assert repeated[-2:] == ["--branches", "2.000000001:7,5:1"]
+    simulate(*repeated, "--results", tmp_path / "b")
     simulate("--schedule", tmp_path / "a" / "latest", "--results", tmp_path / "c")
-    simulate(*words, "--results", tmp_path / "unbranched")
+    simulate(*argv, "--results", tmp_path / "unbranched")
     of = {name: (tmp_path / name / "latest" / "history.jsonl").read_bytes() for name in ("a", "b", "c", "unbranched")}
     assert of["a"] == of["b"] == of["c"] != of["unbranched"]
 
@@ -75,27 +75,27 @@ def test_branches_that_are_none_are_refused(wrong: str, capsys: pytest.CaptureFi
 # ---- many ------------------------------------------------------------------------------------------------------------
 
 
-def test_many_seeds_keep_only_the_failing_ones_and_each_is_repeated_by_its_command(
+def test_many_seeds_save_only_the_failing_ones_and_each_is_repeated_by_its_command(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    words = ("--seeds", "0:2", "--servers", 3, "--jobs", 1, "--results", tmp_path, "--quiet", "--no-explain")
-    assert simulate(*words) == 0
+    argv = ("--seeds", "0:2", "--servers", 3, "--jobs", 1, "--results", tmp_path, "--quiet", "--no-explain")
+    assert simulate(*argv) == 0
     assert capsys.readouterr().out.startswith("Valid: 2 seeds")
     assert not list(tmp_path.rglob("history.jsonl"))
 
-    code = simulate(*words, "--bug", "forgets-epoch", "--json")
+    code = simulate(*argv, "--bug", "forgets-epoch", "--json")
     result = json.loads(capsys.readouterr().out)
     assert code == 1
     failing = [seed for seed in result["failing"] if seed["valid"] is False]
     assert failing
     assert len(list(tmp_path.rglob("history.jsonl"))) == len(result["failing"])
     assert simulate(*shlex.split(failing[0]["repeat"])[2:], "--results", tmp_path / "again", "--no-explain") == 1
-    again = (tmp_path / "again" / "latest" / "history.jsonl").read_bytes()
-    assert again == (Path(failing[0]["run"]) / "history.jsonl").read_bytes()
+    repeated = (tmp_path / "again" / "latest" / "history.jsonl").read_bytes()
+    assert repeated == (Path(failing[0]["run"]) / "history.jsonl").read_bytes()
     assert result["canary"] == {"runs": 0, "found": 0}  # the bug is its own
 
 
-def test_the_same_faults_in_many_worlds_show_how_often_the_promise_breaks_again_with_an_interval(
+def test_the_same_faults_with_many_seeds_show_how_often_the_promise_breaks_again_with_an_interval(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert simulate("--seed", 5, "--bug", "half-quorum", "--results", tmp_path, "--no-explain") == 1
@@ -104,15 +104,15 @@ def test_the_same_faults_in_many_worlds_show_how_often_the_promise_breaks_again_
     code = simulate(
         "--schedule", run, "--seeds", "4:7", "--jobs", 1, "--results", tmp_path / "more", "--quiet", "--no-explain"
     )
-    said = capsys.readouterr().out
+    output = capsys.readouterr().out
     assert code == 1
-    broke = re.search(r"evidence broke in (\d) of 3 runs: ([\d.]+) % \(95 % interval ([\d.]+) to ([\d.]+) %\)", said)
+    broke = re.search(r"evidence broke in (\d) of 3 runs: ([\d.]+) % \(95 % interval ([\d.]+) to ([\d.]+) %\)", output)
     assert broke is not None
     hits, share, low, high = (float(group) for group in broke.groups())
     assert hits > 0
     assert share == pytest.approx(100 * hits / 3, abs=0.05)
     assert low < share <= high
-    assert said.splitlines()[-1].strip().startswith("again: onethrone simulate --seed ")
+    assert output.splitlines()[-1].strip().startswith("again: onethrone simulate --seed ")
 
 
 def test_a_run_of_a_hierarchical_ensemble_on_hosts_is_simulated_with_its_groups_weights_and_observers(
@@ -150,8 +150,8 @@ def test_the_commands_that_repeat_name_the_run_that_latest_was_when_the_command_
         Path("results/latest").symlink_to(run.relative_to("results"))
         capsys.readouterr()
         assert simulate("--schedule", "results/latest", *seeds, "--no-explain") == 1
-        again = capsys.readouterr().out.splitlines()[-1].strip()
-        assert again == f"again: onethrone simulate --seed 0 --servers 3 --schedule {run}"
+        repeated = capsys.readouterr().out.splitlines()[-1].strip()
+        assert repeated == f"again: onethrone simulate --seed 0 --servers 3 --schedule {run}"
 
 
 # ---- interrupted -----------------------------------------------------------------------------------------------------
@@ -161,21 +161,21 @@ def test_the_commands_that_repeat_name_the_run_that_latest_was_when_the_command_
 def test_an_interrupted_campaign_prints_what_it_has_counted_and_leaves_no_process(
     number: signal.Signals, tmp_path: Path
 ) -> None:
-    words = ["simulate", "--seeds", "0:100000", "--servers", "3", "--jobs", "2", "--results", str(tmp_path)]
+    argv = ["simulate", "--seeds", "0:100000", "--servers", "3", "--jobs", "2", "--results", str(tmp_path)]
     errors = tmp_path / "stderr"
     with errors.open("w") as stderr:
-        process = subprocess.Popen([*ONETHRONE, *words], stdout=subprocess.PIPE, stderr=stderr, start_new_session=True)
+        process = subprocess.Popen([*ONETHRONE, *argv], stdout=subprocess.PIPE, stderr=stderr, start_new_session=True)
         try:
             _until(lambda: re.search(r"\b[1-9]\d* of 100000 seeds", errors.read_text()) is not None)
             if number == signal.SIGINT:
                 os.killpg(process.pid, number)  # as Ctrl-C does: everybody in the foreground gets it
             else:
                 process.terminate()
-            said, _ = process.communicate(timeout=DEADLINE_S)
+            output, _ = process.communicate(timeout=DEADLINE_S)
         finally:
             process.kill()
     assert process.returncode == 2
-    assert re.match(rb"Unknown: it was interrupted \([1-9]\d* seeds, ", said), said
+    assert re.match(rb"Unknown: it was interrupted \([1-9]\d* seeds, ", output), output
     assert "Traceback" not in errors.read_text()
     _until(lambda: not _alive(process.pid))
 
@@ -199,11 +199,11 @@ def _until(condition: object) -> None:
 # ---- what does not work ----------------------------------------------------------------------------------------------
 
 
-def test_without_room_one_seed_fails_with_a_reason_and_a_campaign_still_tells_what_it_counted(tmp_path: Path) -> None:
-    def without_room(*words: str) -> subprocess.CompletedProcess[str]:
+def test_without_room_one_seed_fails_with_a_reason_and_a_campaign_still_reports_what_it_counted(tmp_path: Path) -> None:
+    def without_room(*argv: str) -> subprocess.CompletedProcess[str]:
         onethrone = [sys.executable, "-c", WITHOUT_ROOM + "from onethrone.harness.cli import main; main()"]
         return subprocess.run(
-            [*onethrone, "simulate", *words, "--results", str(tmp_path)],
+            [*onethrone, "simulate", *argv, "--results", str(tmp_path)],
             capture_output=True, text=True, timeout=DEADLINE_S, check=False,
         )  # fmt: skip
 
@@ -218,7 +218,7 @@ def test_without_room_one_seed_fails_with_a_reason_and_a_campaign_still_tells_wh
 
 
 @pytest.mark.parametrize(
-    ("words", "says"),
+    ("argv", "expected"),
     [
         (["--seeds", "7"], "give A:B"),
         (["--seeds", "9:3"], "there is no seed from 9 up to 3"),
@@ -257,11 +257,11 @@ def test_without_room_one_seed_fails_with_a_reason_and_a_campaign_still_tells_wh
     ],
 )
 def test_bad_input_is_refused_with_what_is_wrong(
-    words: list[str], says: str, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    argv: list[str], expected: str, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    assert simulate(*words) == 254
-    assert says in capsys.readouterr().err
+    assert simulate(*argv) == 254
+    assert expected in capsys.readouterr().err
     assert not list(tmp_path.rglob("history.jsonl"))
 
 
@@ -302,13 +302,13 @@ def test_an_emptied_plan_of_a_run_on_hosts_is_refused(tmp_path: Path, capsys: py
     (tmp_path / "history.jsonl").touch()
     (tmp_path / "plan.toml").touch()
     assert simulate("--schedule", tmp_path, "--seeds", "0:1", "--jobs", 1, "--results", tmp_path / "results") == 254
-    said = capsys.readouterr().err
-    assert f"{tmp_path / 'plan.toml'}: [hosts] no hosts are given" in said
-    assert "Restore" in said
+    output = capsys.readouterr().err
+    assert f"{tmp_path / 'plan.toml'}: [hosts] no hosts are given" in output
+    assert "Restore" in output
 
 
 @pytest.mark.parametrize(
-    ("at", "changes", "says"),
+    ("at", "changes", "expected"),
     [
         ("settings", {"tick_ms": -5}, "settings.tick_ms: from 1 to 60000, not -5"),
         ("settings", {"sync_limit": 0}, "settings.sync_limit: from 1 to 1000, not 0"),
@@ -321,7 +321,7 @@ def test_an_emptied_plan_of_a_run_on_hosts_is_refused(tmp_path: Path, capsys: py
     ],
 )
 def test_a_number_of_simulated_json_out_of_bounds_is_refused_with_its_file_and_field(
-    at: str, changes: dict[str, Any], says: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    at: str, changes: dict[str, Any], expected: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     Schedule(1, 3, 30.0, 1.0, 14.0, 22.0, ()).save(tmp_path / "schedule.json")
     document = msgspec.to_builtins(RunInputs(1, 3, "", SimulatorSettings(), SimulationParameters()))
@@ -329,10 +329,10 @@ def test_a_number_of_simulated_json_out_of_bounds_is_refused_with_its_file_and_f
     file = tmp_path / "simulated.json"
     file.write_text(json.dumps(document))
     assert simulate("--schedule", tmp_path, "--results", tmp_path / "results") == 254
-    assert f"{file}: {says}" in capsys.readouterr().err
+    assert f"{file}: {expected}" in capsys.readouterr().err
 
 
-def test_where_no_run_can_be_kept_no_campaign_begins(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_where_no_run_can_be_saved_no_campaign_begins(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "file"
     file.touch()
     for results in (file, file / "below"):
@@ -362,9 +362,9 @@ def test_a_run_of_another_system_is_refused_with_the_command_that_fits(
     SHORT.save(tmp_path / "schedule.json")
     (tmp_path / "plan.toml").write_text(f"{plan}\n[hosts]\nlab = 3\n")
     assert simulate("--schedule", tmp_path / name, "--seeds", "0:2", "--results", tmp_path / "results") == 254
-    said = capsys.readouterr().err
-    assert f"{system}, and the simulator runs only" in said
-    assert f"`onethrone run --schedule {tmp_path}`" in said
+    output = capsys.readouterr().err
+    assert f"{system}, and the simulator runs only" in output
+    assert f"`onethrone run --schedule {tmp_path}`" in output
 
 
 def test_without_a_plan_the_history_says_what_was_tested(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -377,28 +377,30 @@ def test_without_a_plan_the_history_says_what_was_tested(tmp_path: Path, capsys:
     assert "tested onethrone with the planted bug forgets-epoch" in source_plan(None, tmp_path, "lab:3")[1][0]
 
 
-def test_what_differs_from_the_given_run_is_said(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    def said(plan: Plan, *words: str) -> str:
+def test_what_differs_from_the_source_run_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    def messages_of(plan: Plan, *argv: str) -> str:
         (tmp_path / "plan.toml").write_text(plan.to_toml())
-        simulate("--schedule", tmp_path, "--seed", 1, "--no-explain", "--results", tmp_path / "results", *words)
+        simulate("--schedule", tmp_path, "--seed", 1, "--no-explain", "--results", tmp_path / "results", *argv)
         return capsys.readouterr().err
 
     SHORT.save(tmp_path / "schedule.json")
     planted = Plan(hosts=LAB, ensemble=EnsemblePlan(bug="forgets-epoch"))
-    assert said(planted) == ""
-    assert "the planted bug forgets-epoch; what follows is about the correct server" in said(planted, "--bug", "none")
-    assert "ignores [bounds]" in said(Plan(hosts=LAB, bounds=BoundsPlan(convergence_s=1)))
+    assert messages_of(planted) == ""
+    assert "the planted bug forgets-epoch; what follows is about the correct server" in messages_of(
+        planted, "--bug", "none"
+    )
+    assert "ignores [bounds]" in messages_of(Plan(hosts=LAB, bounds=BoundsPlan(convergence_s=1)))
 
 
 def test_a_run_with_two_branches_at_one_instant_is_repeated_and_branched_again(tmp_path: Path) -> None:
-    def again(*words: str) -> bytes:
-        assert simulate("--schedule", tmp_path / "run", "--results", tmp_path, *words) == 0
+    def repeated(*argv: str) -> bytes:
+        assert simulate("--schedule", tmp_path / "run", "--results", tmp_path, *argv) == 0
         return (tmp_path / "latest" / "history.jsonl").read_bytes()
 
     (tmp_path / "run").mkdir()
     recipe = RunRecipe(1, 3, SHORT).branch(SECOND, 9).branch(SECOND, 2)
-    assert recipe.run(save_to=tmp_path / "run").history() == again()
-    assert recipe.branch(3 * SECOND, 5).run().history() == again("--seed", "1", "--branches", "3:5")
+    assert recipe.run(save_to=tmp_path / "run").history() == repeated()
+    assert recipe.branch(3 * SECOND, 5).run().history() == repeated("--seed", "1", "--branches", "3:5")
 
 
 def test_a_branch_after_the_end_of_the_run_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

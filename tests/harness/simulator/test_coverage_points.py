@@ -1,11 +1,11 @@
-"""The marks that a campaign can miss are those of the source, without those that are beyond our ensembles."""
+"""The coverage points that a campaign can miss: those in the sources, except the unreachable ones."""
 
 from __future__ import annotations
 
 from onethrone.harness.simulator import coverage_points
 
 
-def test_the_branches_that_a_simulation_should_reach_are_marked_in_the_core_and_in_the_world() -> None:
+def test_the_branches_that_a_simulation_should_reach_have_coverage_points_in_the_core_and_in_the_world() -> None:
     core = {
         "round-jump",
         "joined-out-of-election",
@@ -22,7 +22,7 @@ def test_the_branches_that_a_simulation_should_reach_are_marked_in_the_core_and_
     assert core | world <= coverage_points.all_points()
 
 
-def test_what_was_not_reached_is_told_but_not_what_nobody_here_could_reach() -> None:
+def test_unreached_points_are_listed_except_the_unreachable_ones() -> None:
     assert coverage_points.UNREACHABLE.keys() <= coverage_points.all_points()
     assert set(coverage_points.unreached([])) == coverage_points.all_points() - coverage_points.UNREACHABLE.keys()
     assert "round-jump" not in coverage_points.unreached(["round-jump"])

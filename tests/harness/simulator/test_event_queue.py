@@ -1,4 +1,4 @@
-"""The agenda of a simulated world gives things in the order of time, and those of one instant as they were added."""
+"""The event queue returns events in time order, and simultaneous ones in the order in which they were added."""
 
 from __future__ import annotations
 

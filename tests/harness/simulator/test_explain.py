@@ -37,10 +37,10 @@ def test_a_run_continued_by_forking_is_the_run_of_its_recipe_byte_for_byte() -> 
 
 def test_a_branch_changes_nothing_before_its_time() -> None:
     recipe = RunRecipe(5, 3, killed_leader())
-    whole, branched = recipe.run().ops, recipe.branch(5 * SECOND, 1).run().ops
-    before = [op for op in whole if op.time < 5 * SECOND]
+    original, branched = recipe.run().ops, recipe.branch(5 * SECOND, 1).run().ops
+    before = [op for op in original if op.time < 5 * SECOND]
     assert branched[: len(before)] == before
-    assert branched != whole
+    assert branched != original
 
 
 def test_a_run_that_is_over_is_not_continued() -> None:
@@ -64,15 +64,15 @@ def test_the_turning_point_is_the_step_after_which_the_others_fail_too(monkeypat
     last = max(op.time for op in run.ops if op.f == "stopped" and op.time <= violation.time)
     monkeypatch.setattr(explain, "count_failures", lambda recipe, at, promise: 10 if at > last else 2)
     with ThreadPoolExecutor(1) as pool:
-        found = explain.find_turning_point(RECIPE, run.ops, violation, pool)
-    assert found is not None
-    assert (found.before, found.after) == (2, 10)
-    assert found.at == last
-    assert run.ops[found.op].f == "stopped"
-    assert found.points[-1] == (violation.time, 10) or found.points[-1][1] == 10
+        result = explain.find_turning_point(RECIPE, run.ops, violation, pool)
+    assert result is not None
+    assert (result.before, result.after) == (2, 10)
+    assert result.at == last
+    assert run.ops[result.op].f == "stopped"
+    assert result.points[-1] == (violation.time, 10) or result.points[-1][1] == 10
 
 
-def test_once_the_server_was_killed_its_epoch_is_forgotten_in_every_world() -> None:
+def test_once_the_server_was_killed_its_epoch_is_forgotten_with_every_seed() -> None:
     promise = RECIPE.run().verdict.violations[0].promise
     assert explain.count_failures(RECIPE, round((KILL_AT_S + 1.5) * SECOND), promise) == explain.SEEDS
 
@@ -96,9 +96,9 @@ def test_a_failure_is_called_inevitable_only_where_no_later_continuation_escaped
 
 
 def test_the_report_shows_the_turning_point_and_links_to_the_run_that_passes(tmp_path: Path) -> None:
-    found = explain.explain(RECIPE, RECIPE.run(save_to=tmp_path), tmp_path, 1)
+    result = explain.explain(RECIPE, RECIPE.run(save_to=tmp_path), tmp_path, 1)
     page = (tmp_path / "report.html").read_text()
-    assert found.difference is not None
+    assert result.difference is not None
     assert 'href="#turned"' in page
     assert 'id="turned"' in page
     assert "The first difference from the run without f1 (kill), which passes" in page
@@ -113,9 +113,9 @@ def test_the_nearest_passing_run_is_that_without_the_fault_that_matters() -> Non
     harmless = Fault(id="f0", kind="pause", at_s=2.0, for_s=0.2, targets="follower")
     recipe = RECIPE._replace(schedule=killed_leader(harmless))
     run = recipe.run()
-    found = explain.find_passing_run(recipe, run.ops, run.verdict.violations[0])
-    assert found is not None
-    nearest, difference = found
+    result = explain.find_passing_run(recipe, run.ops, run.verdict.violations[0])
+    assert result is not None
+    nearest, difference = result
     assert nearest.schedule is not None
     assert [fault.id for fault in nearest.schedule.faults] == ["f0"]
     assert difference.passing == "without f1 (kill)"
@@ -131,16 +131,16 @@ def test_a_fault_of_many_parts_is_left_out_as_a_whole() -> None:
     run = recipe.run()
     last = run.verdict.violations[-1]
     assert any(op.process == "nemesis" and op.value["fault"] == "f1_2" and op.time < last.time for op in run.ops)
-    found = explain.find_passing_run(recipe, run.ops, last)
-    assert found is not None
-    assert found[1].passing == "without f1 (rolling-restart)"
+    result = explain.find_passing_run(recipe, run.ops, last)
+    assert result is not None
+    assert result[1].passing == "without f1 (rolling-restart)"
 
 
-def reports(*said: tuple[int, str, str]) -> list[Op]:
+def reports(*expected: tuple[int, str, str]) -> list[Op]:
     state = {"phase": "discovery", "round": 1, "vote": {"leader": 2}, "leader": 2, "epoch": None}
     return [
         Op(index, time, host, "info", "state", state | {"role": role, "reason": f"at {time}"})
-        for index, (time, host, role) in enumerate(said)
+        for index, (time, host, role) in enumerate(expected)
     ]
 
 
@@ -150,13 +150,13 @@ def test_another_time_order_or_reason_is_no_difference() -> None:
     assert explain.first_difference(here, there, "") is None
 
 
-def test_the_difference_that_came_first_is_told_and_may_be_silence() -> None:
+def test_the_difference_that_came_first_is_reported_and_may_be_silence() -> None:
     here = reports((1, "n1", "LOOKING"), (2, "n2", "LOOKING"), (9, "n1", "LEADING"))
     there = reports((1, "n1", "LOOKING"), (2, "n2", "LOOKING"), (5, "n2", "LEADING"))
-    found = explain.first_difference(here, there, "without f3")
-    assert found is not None
-    assert (found.server, found.at, found.op, found.other_op) == ("n2", 5, None, 2)
-    assert found.here == "it reports nothing more"
+    result = explain.first_difference(here, there, "without f3")
+    assert result is not None
+    assert (result.server, result.at, result.op, result.other_op) == ("n2", 5, None, 2)
+    assert result.here == "it reports nothing more"
 
 
 # ---- the file --------------------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""Kinds of fault in the simulated world of which more is to be said than what their effects claim."""
+"""Kinds of fault in the simulated world that do more than their declared effects."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_what_waits_for_a_slow_link_arrives_soon_after_the_link_is_fast_again() 
     ensemble = Ensemble()
     leader = ensemble.settle()
     follower = next(name for name in ensemble.world.hosts if name != leader)
-    ensemble.carry_out(Fault("f1", "slow", 1.0, 0.5, "leader", "isolate", params={"bytes_per_s": 200}))
+    ensemble.run_faults(Fault("f1", "slow", 1.0, 0.5, "leader", "isolate", params={"bytes_per_s": 200}))
     ensemble.until(lambda: ensemble.is_in_force("f1"))
     since, (_, pipe) = ensemble.world.now, ensemble.connection(leader, follower)
     packet = QuorumPacket(PING, 0, bytes(1000))
@@ -47,18 +47,18 @@ def test_what_waits_for_a_slow_link_arrives_soon_after_the_link_is_fast_again() 
 def test_a_fault_of_links_says_how_many_packets_it_hit() -> None:
     ensemble = Ensemble()
     ensemble.settle()
-    ensemble.carry_out(
+    ensemble.run_faults(
         Fault("f1", "hold", 1.0, 2.0, "", "shatter"), Fault("f2", "partition", 5.0, 2.0, "leader", "isolate")
     )
     ensemble.until(lambda: ensemble.is_over("f2"))
     stops = [op for op in ensemble.record.ops if op.type == "ok" and op.value["step"] == "stop"]
-    assert all(sum(seen["packets"] for seen in op.value["evidence"].values()) > 0 for op in stops)
+    assert all(sum(evidence["packets"] for evidence in op.value["evidence"].values()) > 0 for op in stops)
 
 
 def test_after_a_cold_start_the_one_that_was_kept_back_joins_those_that_elected_and_wrote_without_it() -> None:
     ensemble = Ensemble()
     ensemble.settle()
-    ensemble.carry_out(Fault("f1", "cold-start", 1.0, 8.0, "all", params={"start": "one-late"}))
+    ensemble.run_faults(Fault("f1", "cold-start", 1.0, 8.0, "all", params={"start": "one-late"}))
     ensemble.until(lambda: ensemble.is_in_force("f1_2"))
     [late] = [host.name for host in ensemble.world.hosts.values() if host.down]
     ensemble.until(lambda: ensemble.is_in_force("f1"))
@@ -77,7 +77,7 @@ def test_a_rolling_restart_is_each_server_in_turn() -> None:
     ensemble = Ensemble(servers=5)
     ensemble.settle()
     since = ensemble.world.now
-    ensemble.carry_out(Fault("f1", "rolling-restart", 1.0, 15.0, "oldest"))
+    ensemble.run_faults(Fault("f1", "rolling-restart", 1.0, 15.0, "oldest"))
     ensemble.until(lambda: ensemble.is_over("f1_5"))
     stopped = [host for at, host, f, _ in ensemble.reports if f == "stopped" and at > since]
     assert sorted(stopped) == ["n1", "n2", "n3", "n4", "n5"]
@@ -87,7 +87,7 @@ def test_a_rolling_restart_is_each_server_in_turn() -> None:
 def test_a_server_without_space_ends_at_its_next_write_and_is_started_again_when_there_is_some() -> None:
     ensemble = Ensemble()
     leader = ensemble.settle()
-    ensemble.carry_out(Fault("f1", "disk-full", 1.0, 6.0, "leader"), Fault("f2", "step-down", 2.0, 0.1, "leader"))
+    ensemble.run_faults(Fault("f1", "disk-full", 1.0, 6.0, "leader"), Fault("f2", "step-down", 2.0, 0.1, "leader"))
     ensemble.until(lambda: any(f == "stopped" for *_, f, _ in ensemble.reports))
     [(_, host, _, value)] = [report for report in ensemble.reports if report[2] == "stopped"]
     assert (host, value["how"], value["code"]) == (leader, "exit", 10), "the next epoch is to be stored"
@@ -101,7 +101,7 @@ def time_to_the_next_epoch(delay_ms: int) -> int:
     ensemble = Ensemble()
     epoch = ensemble.process(ensemble.settle()).server.current_epoch
     slow = Fault("f1", "disk-slow", 1.0, 60.0, "all", params={"delay_ms": delay_ms})
-    ensemble.carry_out(slow, Fault("f2", "step-down", 2.0, 0.1, "leader"))
+    ensemble.run_faults(slow, Fault("f2", "step-down", 2.0, 0.1, "leader"))
     ensemble.until(lambda: ensemble.is_over("f2"))
     since = ensemble.world.now
     ensemble.until(lambda: all(ensemble.process(host).server.current_epoch > epoch for host in ensemble.world.hosts))
@@ -119,9 +119,9 @@ def test_a_leader_that_is_asked_to_steps_down_and_another_server_goes_on_as_befo
     follower = next(name for name in ensemble.world.hosts if name != leader)
     ensemble.world.notify(ensemble.process(follower), StepDown())
     assert ensemble.observer.converged(ensemble.world.hosts)
-    ensemble.carry_out(Fault("f1", "step-down", 1.0, 0.1, "leader"))
+    ensemble.run_faults(Fault("f1", "step-down", 1.0, 0.1, "leader"))
     ensemble.until(lambda: ensemble.is_over("f1"))
-    [*_, said] = [value for _, host, f, value in ensemble.reports if (host, f) == (leader, "state")]
-    assert said["reason"] == "asked to step down"
+    [*_, reports] = [value for _, host, f, value in ensemble.reports if (host, f) == (leader, "state")]
+    assert reports["reason"] == "asked to step down"
     ensemble.settle()
     assert ensemble.process(leader).server.current_epoch == epoch + 1

@@ -43,15 +43,17 @@ def branch_points(count: int) -> Iterator[tuple[BranchPoint, SimulatedRun, rando
     for number in range(count):
         trace = Trace()
         run = recipe.run(watch=trace.watch)
-        found = [point for _, point in mutation.branch_points(recipe, run.ops, trace)]
-        if found:
-            yield rng.choice(found), run, rng
+        discovered = [point for _, point in mutation.branch_points(recipe, run.ops, trace)]
+        if discovered:
+            yield rng.choice(discovered), run, rng
         recipe = (
-            mutation.mutate(rng.choice(found), True, rng) if found and number % 4 else mutation.fresh_recipe(THREE, rng)
+            mutation.mutate(rng.choice(discovered), True, rng)
+            if discovered and number % 4
+            else mutation.fresh_recipe(THREE, rng)
         )
 
 
-def said_before(run: SimulatedRun, time: int) -> list[tuple[object, ...]]:
+def reports_before(run: SimulatedRun, time: int) -> list[tuple[object, ...]]:
     def of_a_server_or_client(op: Op) -> bool:
         return op.time < time and op.process not in ("nemesis", "controller")
 
@@ -72,8 +74,8 @@ def test_a_run_that_leaves_another_is_the_same_up_to_the_instant_and_then_differ
     for point, earlier, rng in branch_points(40):
         later, at = mutation.mutate(point, rng.random() < 0.5, rng).run(), point.instant.at
         a_ms_before = at - 1_000_000  # an event that comes twice within it may start a fault early
-        assert said_before(later, a_ms_before) == said_before(earlier, a_ms_before)
-        differ += said_before(later, at + 2 * 10**9) != said_before(earlier, at + 2 * 10**9)
+        assert reports_before(later, a_ms_before) == reports_before(earlier, a_ms_before)
+        differ += reports_before(later, at + 2 * 10**9) != reports_before(earlier, at + 2 * 10**9)
     assert differ >= 25
 
 
@@ -82,10 +84,10 @@ def test_a_fault_that_is_aimed_at_an_instant_begins_right_after_its_feature_was_
     for _ in range(8):
         recipe, trace = mutation.fresh_recipe(THREE, rng), Trace()
         for feature, point in list(mutation.branch_points(recipe, recipe.run(watch=trace.watch).ops, trace))[::3]:
-            again, at = Trace(), point.instant.at
-            ops = mutation.mutate(point, False, rng).run(watch=again.watch).ops
+            repeated, at = Trace(), point.instant.at
+            ops = mutation.mutate(point, False, rng).run(watch=repeated.watch).ops
             hit = any(op.process == "nemesis" and op.type == "invoke" and op.time - at in (0, 1) for op in ops)
-            outcomes.append((again.reached.get(feature) == point.instant, hit))
+            outcomes.append((repeated.reached.get(feature) == point.instant, hit))
     assert len(outcomes) >= 30
     assert sum(reached for reached, _ in outcomes) >= 0.96 * len(outcomes)
     assert sum(hit for _, hit in outcomes) >= 0.5 * len(outcomes)
@@ -98,7 +100,7 @@ def test_what_the_first_election_reached_is_still_news_in_the_storm() -> None:
     assert min(instant.at for instant in trace.reached.values()) > zero
 
 
-def test_the_corpus_goes_back_to_what_is_rare_and_keeps_the_ways_with_the_fewest_faults() -> None:
+def test_the_corpus_goes_back_to_what_is_rare_and_keeps_the_branch_points_with_the_fewest_faults() -> None:
     def by(faults: int, at: int) -> BranchPoint:
         return BranchPoint(RunTimes(THREE, 0, {}, {}), Instant(at, None), faults)
 
@@ -119,7 +121,7 @@ def test_the_same_state_is_a_new_feature_when_it_is_reached_from_another() -> No
     assert all(feature[:2] != feature[2] for feature in edges)
 
 
-def test_to_aim_at_a_mark_the_corpus_goes_back_to_the_nearest_one_that_was_reached() -> None:
+def test_to_aim_at_a_coverage_point_the_corpus_goes_back_to_the_nearest_one_that_was_reached() -> None:
     nearest, further, *_ = coverage_points.neighbors("follower-ahead")
     corpus = Corpus(random.Random(1), rarity=1.0)
 
@@ -149,8 +151,8 @@ def test_every_run_of_the_correct_server_is_valid_and_has_a_schedule_that_a_file
 
 @pytest.mark.usefixtures("short_runs_alone")
 def test_a_search_is_a_function_of_its_seed() -> None:
-    once, again, other = ([r for r, _ in islice(search.runs(THREE._replace(seed=s)), 25)] for s in (3, 3, 4))
-    assert once == again
+    once, repeated, other = ([r for r, _ in islice(search.runs(THREE._replace(seed=s)), 25)] for s in (3, 3, 4))
+    assert once == repeated
     assert once != other
 
 
@@ -159,38 +161,38 @@ def test_a_search_in_slices_is_the_same_as_in_one_piece(monkeypatch: pytest.Monk
     monkeypatch.setattr(search, "RUNS", 12)
     batch = Batch(SweepSpec(3, guided=True), (3,))
     monkeypatch.setattr(sweep, "SLICE_S", math.inf)
-    whole = run_batch(batch)
+    unsliced = run_batch(batch)
     monkeypatch.setattr(sweep, "SLICE_S", 0)
     slices = [run_batch(batch)]
     while slices[-1].paused is not None:
         slices.append(run_batch(batch._replace(paused=slices[-1].paused)))
     assert len(slices) > 8
-    assert slices[-1].results == whole.results
-    assert sum((Counter(done.reached) for done in slices), Counter()) == whole.reached
+    assert slices[-1].results == unsliced.results
+    assert sum((Counter(done.reached) for done in slices), Counter()) == unsliced.reached
 
 
 @pytest.mark.parametrize("interrupted", [False, True])
 def test_a_search_that_is_cut_short_counts_the_runs_that_it_made(interrupted: bool) -> None:
-    seen: list[int] = []
+    counts: list[int] = []
 
     def stop_after_a_slice(tally: SweepTally) -> None:
-        seen.extend(so_far.runs for so_far in tally.searching)
-        if seen and interrupted:
+        counts.extend(so_far.runs for so_far in tally.searching)
+        if counts and interrupted:
             raise KeyboardInterrupt
-        if seen:
+        if counts:
             searching._until_s = 0
 
     searching = Sweep(SweepSpec(3, guided=True), range(5), jobs=1, watch=stop_after_a_slice)
     tally = searching.run()
-    assert (tally.runs, tally.simulations) == (1, seen[0])
+    assert (tally.runs, tally.simulations) == (1, counts[0])
     assert tally.valid == ("unknown" if interrupted else True)
 
 
 def test_only_a_rare_bug_without_a_schedule_gets_a_guided_search_by_itself() -> None:
-    given = SweepSpec(schedule=schedules.Schedule(0, 3, 1, 0, 1, 1, ()))
+    with_schedule = SweepSpec(schedule=schedules.Schedule(0, 3, 1, 0, 1, 1, ()))
     assert with_bug(SweepSpec(), "zxid-before-quorum").guided
     assert not with_bug(SweepSpec(), "zxid-before-quorum", guided=False).guided
-    assert not with_bug(given, "zxid-before-quorum").guided
+    assert not with_bug(with_schedule, "zxid-before-quorum").guided
     assert not with_bug(SweepSpec(), "half-quorum").guided
 
 
@@ -214,9 +216,9 @@ def test_a_seed_ends_as_the_worst_run_of_its_search(
     monkeypatch.setattr(
         search, "GuidedSearch", lambda base: [(RunRecipe(n, 3), real[v]) for n, v in enumerate(verdicts)]
     )
-    [ended] = run_batch(Batch(SweepSpec(3, guided=True), (9,))).results
-    assert (ended.seed, ended.valid, ended.runs) == (9, ends_as, runs)
-    assert (ended.recipe and ended.recipe.seed) == decided_by
+    [result] = run_batch(Batch(SweepSpec(3, guided=True), (9,))).results
+    assert (result.seed, result.valid, result.runs) == (9, ends_as, runs)
+    assert (result.recipe and result.recipe.seed) == decided_by
 
 
 # ---- the command -----------------------------------------------------------------------------------------------------
@@ -225,28 +227,28 @@ def test_a_seed_ends_as_the_worst_run_of_its_search(
 def test_a_rare_bug_is_found_and_its_folder_repeats_it_byte_for_byte(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    words = ["--search", "guided", "--bug", "current-epoch-before-history", "--servers", 3, "--seeds", "0:1"]
-    assert simulate(*words, "--jobs", 1, "--no-explain", "--json", "--results", tmp_path) == 1
+    argv = ["--search", "guided", "--bug", "current-epoch-before-history", "--servers", 3, "--seeds", "0:1"]
+    assert simulate(*argv, "--jobs", 1, "--no-explain", "--json", "--results", tmp_path) == 1
     result = json.loads(capsys.readouterr().out)
     [failing] = result["failing"]
     assert (failing["broken"], result["problems"]) == (["durability"], [])
     assert result["runs"] > search.DRAWN_FIRST
-    found = Path(failing["run"])
-    assert len(schedules.load(found / "schedule.json").faults) <= mutation.FAULTS_MAX
-    again = shlex.split(failing["repeat"])[2:]
-    assert simulate(*again, "--no-explain", "--results", tmp_path) == 1
-    assert (tmp_path / "latest").resolve() != found
-    assert (tmp_path / "latest" / "history.jsonl").read_bytes() == (found / "history.jsonl").read_bytes()
-    assert simulate(*again, "--bug", "none", "--results", tmp_path) == 0
+    discovered = Path(failing["run"])
+    assert len(schedules.load(discovered / "schedule.json").faults) <= mutation.FAULTS_MAX
+    repeated = shlex.split(failing["repeat"])[2:]
+    assert simulate(*repeated, "--no-explain", "--results", tmp_path) == 1
+    assert (tmp_path / "latest").resolve() != discovered
+    assert (tmp_path / "latest" / "history.jsonl").read_bytes() == (discovered / "history.jsonl").read_bytes()
+    assert simulate(*repeated, "--bug", "none", "--results", tmp_path) == 0
 
 
 @pytest.mark.parametrize(
-    ("words", "why"),
+    ("argv", "reason"),
     [
         (["--seed", "4"], "Give --seeds 4:5."),
         (["--schedule", "tests/schedules/one-cut.json"], "Leave out --schedule."),
     ],
 )
-def test_what_describes_one_run_is_refused(words: list[str], why: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert simulate("--search", "guided", *words) == 254
-    assert why in capsys.readouterr().err
+def test_what_describes_one_run_is_refused(argv: list[str], reason: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert simulate("--search", "guided", *argv) == 254
+    assert reason in capsys.readouterr().err

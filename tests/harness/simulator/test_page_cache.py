@@ -1,4 +1,4 @@
-"""What a simulated power cut takes back of what a server did not sync."""
+"""Which unsynced writes a simulated power cut loses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One seed is one history; a run's folder is an ordinary one; each seed turns its own knobs."""
+"""One seed is one history; a run's folder is an ordinary one; each seed draws its own parameters."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ def test_one_seed_gives_one_folder_byte_for_byte_in_processes_with_different_has
     folders = []
     for hash_seed, malloc in (("1", "pymalloc"), ("4242", "malloc")):  # other hashes, and other addresses
         results = tmp_path / hash_seed
-        words = [*ONETHRONE, "simulate", "--seed", str(seed), "--time-limit", "40", "--results", str(results)]
+        argv = [*ONETHRONE, "simulate", "--seed", str(seed), "--time-limit", "40", "--results", str(results)]
         environment = os.environ | {"PYTHONHASHSEED": hash_seed, "PYTHONMALLOC": malloc}
-        subprocess.run(words, env=environment, check=True, capture_output=True, timeout=120)
+        subprocess.run(argv, env=environment, check=True, capture_output=True, timeout=120)
         folders.append((results / "latest").resolve())
     files = sorted(path.relative_to(folders[0]) for path in folders[0].rglob("*") if path.is_file())
     assert Path("history.jsonl") in files
@@ -59,63 +59,63 @@ def test_one_seed_gives_one_folder_byte_for_byte_in_processes_with_different_has
 
 
 def test_a_second_run_in_one_process_gives_the_same_and_another_seed_does_not() -> None:
-    first, again, other = (simulate(seed, settings=SHORT).history() for seed in (3, 3, 4))
-    assert first == again
+    first, repeated, other = (simulate(seed, settings=SHORT).history() for seed in (3, 3, 4))
+    assert first == repeated
     assert first != other
 
 
 def test_keeping_a_run_changes_nothing_of_it(tmp_path: Path) -> None:
-    kept = simulate(3, settings=SHORT, save_to=tmp_path)
+    saved = simulate(3, settings=SHORT, save_to=tmp_path)
     assert (tmp_path / "history.jsonl").read_bytes() == simulate(3, settings=SHORT).history()
-    assert kept.valid is True
+    assert saved.valid is True
 
 
 # ---- a run's folder --------------------------------------------------------------------------------------------------
 
 
 @pytest.fixture(scope="module")
-def kept(tmp_path_factory: pytest.TempPathFactory) -> tuple[SimulatedRun, Path]:
+def saved(tmp_path_factory: pytest.TempPathFactory) -> tuple[SimulatedRun, Path]:
     folder = tmp_path_factory.mktemp("kept")
     return simulate(5, bug="half-quorum", save_to=folder), folder
 
 
-def test_the_folders_verdict_is_what_checking_its_history_gives(kept: tuple[SimulatedRun, Path]) -> None:
-    run, folder = kept
-    said = json.loads((folder / "results.json").read_text())
-    assert said.pop("onethrone")["version"] == version.number()
-    assert said == check(folder / "history.jsonl").to_dict() == run.verdict.to_dict()
+def test_the_folders_verdict_is_what_checking_its_history_gives(saved: tuple[SimulatedRun, Path]) -> None:
+    run, folder = saved
+    output = json.loads((folder / "results.json").read_text())
+    assert output.pop("onethrone")["version"] == version.number()
+    assert output == check(folder / "history.jsonl").to_dict() == run.verdict.to_dict()
 
 
-@pytest.mark.parametrize(("words", "code"), [(["check"], 1), (["report"], 0), (["replay"], 0)])
+@pytest.mark.parametrize(("argv", "code"), [(["check"], 1), (["report"], 0), (["replay"], 0)])
 def test_check_report_and_replay_work_on_the_folder_and_agree(
-    kept: tuple[SimulatedRun, Path], words: list[str], code: int
+    saved: tuple[SimulatedRun, Path], argv: list[str], code: int
 ) -> None:
-    run, folder = kept
+    run, folder = saved
     assert run.valid is False
-    said = subprocess.run([*ONETHRONE, *words, str(folder)], capture_output=True, text=True, timeout=120, check=False)
-    assert said.returncode == code, said.stderr
-    if words == ["replay"]:
-        assert "The same: " in said.stdout
-        assert "another version" not in said.stdout
-    if words != ["report"]:
-        assert run.verdict.summary.splitlines()[0] in said.stdout
+    output = subprocess.run([*ONETHRONE, *argv, str(folder)], capture_output=True, text=True, timeout=120, check=False)
+    assert output.returncode == code, output.stderr
+    if argv == ["replay"]:
+        assert "The same: " in output.stdout
+        assert "another version" not in output.stdout
+    if argv != ["report"]:
+        assert run.verdict.summary.splitlines()[0] in output.stdout
 
 
-def test_the_folder_says_what_the_run_is_a_function_of(kept: tuple[SimulatedRun, Path]) -> None:
-    run, folder = kept
+def test_the_folder_says_what_the_run_is_a_function_of(saved: tuple[SimulatedRun, Path]) -> None:
+    run, folder = saved
     inputs = RunInputs.load(folder)
     assert inputs is not None
     assert (inputs.seed, inputs.servers, inputs.bug, inputs.parameters) == (5, 5, "half-quorum", draw_parameters(5))
-    again = simulate(
+    repeated = simulate(
         inputs.seed, servers=inputs.servers, schedule=run.schedule, bug=inputs.bug, settings=inputs.settings
     )
-    assert again.history() == (folder / "history.jsonl").read_bytes()
+    assert repeated.history() == (folder / "history.jsonl").read_bytes()
 
 
-# ---- knobs -----------------------------------------------------------------------------------------------------------
+# ---- parameters ------------------------------------------------------------------------------------------------------
 
 
-def test_each_seed_turns_its_own_knobs_and_each_of_them_is_off_in_some_worlds_and_on_in_others() -> None:
+def test_each_seed_draws_its_own_parameters_and_each_is_zero_for_some_seeds_only() -> None:
     samples = [draw_parameters(seed) for seed in range(200)]
     assert len(set(samples)) == len(samples)
     may_be_off = (
@@ -142,7 +142,7 @@ def test_a_seeds_faults_are_of_its_own_kinds() -> None:
 
 
 @pytest.mark.parametrize(
-    ("parameters", "mark"),
+    ("parameters", "point"),
     [
         (SimulationParameters(resets=1.5, half_open=0.8), "half-open"),
         (SimulationParameters(worst_instant=1.0, sync=200_000), "died-between-two-effects"),
@@ -151,46 +151,48 @@ def test_a_seeds_faults_are_of_its_own_kinds() -> None:
         (SimulationParameters(snap_count=16, client_rate=8.0), "log-compacted"),
     ],
 )
-def test_a_knob_that_is_turned_up_does_what_it_is_for_and_turned_down_never_does_it(
-    parameters: SimulationParameters, mark: str
+def test_a_parameter_has_its_effect_when_it_is_high_and_never_when_it_is_zero(
+    parameters: SimulationParameters, point: str
 ) -> None:
     kills = [Fault(f"k{n}", "kill", 2.0 + n, 0.5, "leader" if n % 2 else "follower") for n in range(0, 11)]
     up = [simulate(seed, schedule=_calm(3, *kills), parameters=parameters) for seed in range(3)]
     down = simulate(0, schedule=_calm(3, *kills), parameters=SimulationParameters())
-    assert sum(run.reached.get(mark, 0) for run in up) > 0
-    assert mark not in down.reached
+    assert sum(run.reached.get(point, 0) for run in up) > 0
+    assert point not in down.reached
     assert all(run.valid is True for run in up)
 
 
-def test_a_server_that_starts_again_may_die_once_more_before_the_fault_is_said_to_be_over() -> None:
+def test_a_server_that_starts_again_may_die_once_more_before_the_fault_ends() -> None:
     run = simulate(
         1,
         schedule=_calm(3, Fault("k", "kill", 3.0, 1.0, "leader")),
         parameters=SimulationParameters(restart_crashes=1.0),
     )
-    over = next(op for op in run.ops if op.process == "nemesis" and op.type == "ok" and op.value["step"] == "stop")
-    lives = [
-        op for op in run.ops if op.f == "started" and op.process == over.value["hosts"][0] and op.time <= over.time
+    stop_op = next(op for op in run.ops if op.process == "nemesis" and op.type == "ok" and op.value["step"] == "stop")
+    processes = [
+        op
+        for op in run.ops
+        if op.f == "started" and op.process == stop_op.value["hosts"][0] and op.time <= stop_op.time
     ]
-    assert len(lives) >= 3
+    assert len(processes) >= 3
 
 
-# ---- the two acts ----------------------------------------------------------------------------------------------------
+# ---- the recovery phases ---------------------------------------------------------------------------------------------
 
 
-def test_a_run_ends_in_two_acts_the_core_without_those_broken_for_good_and_then_everyone() -> None:
+def test_a_run_ends_with_majority_recovery_and_then_full_recovery() -> None:
     run = simulate(2)
     phases = {op.value["phase"]: op.time for op in run.ops if op.f == "phase"}
     assert list(phases) == ["calm", "storm", "majority", "everyone", "end"]
     for_good = [fault.id for fault in run.schedule.faults if fault.for_s is None]
     assert for_good
-    ended = {
+    endings = {
         op.value["fault"]: op.time
         for op in run.ops
         if op.process == "nemesis" and op.type == "invoke" and op.value["step"] == "stop"
     }
-    assert all(ended[fault] >= phases["everyone"] for fault in for_good if fault in ended)
-    assert all(at <= phases["majority"] + 5e9 for fault, at in ended.items() if fault not in for_good)
+    assert all(endings[fault] >= phases["everyone"] for fault in for_good if fault in endings)
+    assert all(at <= phases["majority"] + 5e9 for fault, at in endings.items() if fault not in for_good)
     last = {op.process: op.value for op in run.ops if op.f == "state" and op.time < phases["end"]}
     assert {state["phase"] for state in last.values()} == {"broadcast"}
     assert run.verdict.results
@@ -239,7 +241,7 @@ def test_a_hierarchical_ensemble_is_led_by_quorums_of_its_groups_and_judged_by_t
 
 
 class Echoing(Server):
-    """Tells every notification back, twice."""
+    """Answers every notification twice."""
 
     def on_notification(self, sid: int, n: Notification) -> None:
         super().on_notification(sid, n)
@@ -253,7 +255,7 @@ def test_servers_that_multiply_their_messages_end_their_run_as_unknown() -> None
     assert any("steps each in one second" in reason for reason in run.verdict.reasons)
 
 
-def test_weather_is_as_much_milder_as_a_short_tick_has_shorter_time_outs_and_for_longer_ones_as_it_is() -> None:
+def test_background_noise_shrinks_with_a_short_tick_and_does_not_grow_with_a_long_one() -> None:
     """With delays of up to 300 ms, followers of a leader that waits 200 ms for them come and go (seed 29)."""
     quick = SimulatorSettings(tick_ms=100, max_notification_interval_ms=300, duration_s=20.0)
     parameters = msgspec.structs.replace(draw_parameters(29), kinds=("partition", "flap", "loss", "rate", "slow"))

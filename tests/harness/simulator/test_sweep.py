@@ -34,16 +34,16 @@ SPEC = SweepSpec(3, settings=SimulatorSettings(duration_s=31.0))
 @pytest.fixture
 def counted(monkeypatch: pytest.MonkeyPatch) -> Counter[int]:
     """How often each seed was counted."""
-    seen: Counter[int] = Counter()
+    counts: Counter[int] = Counter()
     add = SweepTally.add
 
     def watched(tally: SweepTally, batch: Batch, done: BatchResult) -> None:
         if not batch.canary:
-            seen.update(ended.seed for ended in done.results)
+            counts.update(result.seed for result in done.results)
         add(tally, batch, done)
 
     monkeypatch.setattr(SweepTally, "add", watched)
-    return seen
+    return counts
 
 
 # ---- workers that die ------------------------------------------------------------------------------------------------
@@ -84,7 +84,7 @@ def test_a_seed_that_always_kills_its_worker_is_found_and_unknown_and_all_others
     tally = Sweep(SPEC._replace(bug="half-quorum"), range(1 + BATCH), jobs=1).run()
     assert counted == Counter(range(1 + BATCH))
     assert tally.counts == {True: BATCH, "unknown": 1}
-    assert [ended.seed for ended in tally.failing] == [KILLER]
+    assert [result.seed for result in tally.failing] == [KILLER]
     assert "worker died" in tally.failing[0].summary
     assert tally.valid == "unknown"
 
@@ -95,8 +95,8 @@ def test_a_simulator_that_raises_names_its_seed_and_loses_no_other(monkeypatch: 
 
     monkeypatch.setattr("onethrone.harness.simulator.branching.simulate", breaks)
     done = sweep.run_batch(Batch(SPEC, (1, 2)))
-    assert [(ended.seed, ended.valid) for ended in done.results] == [(1, "unknown"), (2, "unknown")]
-    assert all("ZeroDivisionError" in ended.failures[0] for ended in done.results)
+    assert [(result.seed, result.valid) for result in done.results] == [(1, "unknown"), (2, "unknown")]
+    assert all("ZeroDivisionError" in result.failures[0] for result in done.results)
 
 
 def quick(batch: Batch) -> BatchResult:
@@ -117,7 +117,7 @@ def test_a_campaign_on_one_worker_ends_however_many_batches_it_has(
 # ---- a cluster -------------------------------------------------------------------------------------------------------
 
 
-def test_a_cluster_that_loses_a_worker_loses_no_seed_and_repeats_none_and_one_without_workers_is_said_to_be_gone(
+def test_a_cluster_that_loses_a_worker_loses_no_seed_and_repeats_none_and_one_without_workers_is_reported_gone(
     cluster: Cluster, counted: Counter[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sweep, "SILENCE_S", 1.0)
@@ -128,21 +128,21 @@ def test_a_cluster_that_loses_a_worker_loses_no_seed_and_repeats_none_and_one_wi
             worker.wait(30)
 
     first, second = cluster.workers
-    tally = Sweep(SPEC, range(30), jobs=2, scheduler=cluster.address, watch=lambda seen: kill(first, seen)).run()
+    tally = Sweep(SPEC, range(30), jobs=2, scheduler=cluster.address, watch=lambda counts: kill(first, counts)).run()
     assert first.poll() == -signal.SIGKILL
     assert counted == Counter(range(30))
     assert tally.valid is True
     assert tally.canary_found > 0
 
     counted.clear()
-    tally = Sweep(SPEC, range(9999), jobs=1, scheduler=cluster.address, watch=lambda seen: kill(second, seen)).run()
+    tally = Sweep(SPEC, range(9999), jobs=1, scheduler=cluster.address, watch=lambda counts: kill(second, counts)).run()
     assert tally.valid == "unknown"
     assert "the cluster is gone: it has no worker" in tally.problems
     assert 0 < tally.runs == len(counted) < 9999
     assert set(counted.values()) == {1}
 
 
-def test_a_scheduler_that_is_not_there_is_said(
+def test_a_scheduler_that_is_not_there_is_reported(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(sweep, "CONNECT_S", 1)
@@ -198,9 +198,9 @@ def test_the_canarys_runs_count_for_the_canary_alone() -> None:
 def test_of_many_failing_seeds_the_lowest_that_broke_a_promise_are_named() -> None:
     tally = SweepTally()
     for first in range(400, -1, -40):
-        ended = [SeedResult(first + n, "unknown" if n % 2 else False, (), "", 1.0, 1, ()) for n in range(40)]
-        tally.add(Batch(SPEC, ()), BatchResult(tuple(ended), {}, 0.0))
-    named = sorted(ended.seed for ended in tally.failing)
+        result = [SeedResult(first + n, "unknown" if n % 2 else False, (), "", 1.0, 1, ()) for n in range(40)]
+        tally.add(Batch(SPEC, ()), BatchResult(tuple(result), {}, 0.0))
+    named = sorted(result.seed for result in tally.failing)
     assert named == list(range(0, 200, 2))
     assert tally.counts == {False: 220, "unknown": 220}
 

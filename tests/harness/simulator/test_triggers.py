@@ -21,7 +21,7 @@ ACCEPTED = When("epoch accepted", within_s=5.0)
 
 
 def run_of(*faults: Fault, seed: int = 1, bug: str = "") -> SimulatedRun:
-    """In a calm world."""
+    """With the default simulation parameters."""
     schedule = Schedule(seed, 3, 20.0, 1.0, 9.0, 14.0, faults)
     return simulate(seed, schedule=schedule, bug=bug, parameters=SimulationParameters())
 
@@ -44,14 +44,14 @@ def test_a_vote_lost_on_a_trigger_is_found_shrunk_with_its_trigger_and_replayed(
     voter_dies = Fault("f2", "kill", 1.5, 1.0, "reporter", when=When("vote granted", within_s=5.0))
     harmless = Fault("f3", "pause", 6.0, 0.5, "follower"), Fault("f4", "pause", 7.0, 0.5, "leader")
     bug, file = "promise-after-answer", tmp_path / "schedule.json"
-    found = run_of(voter_dies, LEADER_DIES, *harmless, bug=bug)
-    assert "stored" in found.broken
+    failing_run = run_of(voter_dies, LEADER_DIES, *harmless, bug=bug)
+    assert "stored" in failing_run.broken
 
-    found.schedule.save(file)
+    failing_run.schedule.save(file)
     shrunk = shrink(file, tmp_path / "small", bug=bug, promise="stored", log=lambda text: None)
-    left = load(shrunk.folder / "schedule.json").faults
-    assert len(left) <= 3
-    assert [fault.when.event for fault in left if fault.when] == ["vote granted"]
+    remaining = load(shrunk.folder / "schedule.json").faults
+    assert len(remaining) <= 3
+    assert [fault.when.event for fault in remaining if fault.when] == ["vote granted"]
 
     replayed = replay_run(shrunk.folder)
     assert replayed.same
@@ -61,8 +61,8 @@ def test_a_vote_lost_on_a_trigger_is_found_shrunk_with_its_trigger_and_replayed(
 
 def test_a_fault_begins_exactly_so_long_after_the_nth_event() -> None:
     when = When("looking", "follower", nth=2, after_ms=30, within_s=7.0)
-    again = Fault("f3", "kill", 4.5, 1.0, "leader")
-    run = run_of(LEADER_DIES, again, Fault("f2", "pause", 1.0, 0.5, "reporter", when=when))
+    second_kill = Fault("f3", "kill", 4.5, 1.0, "leader")
+    run = run_of(LEADER_DIES, second_kill, Fault("f2", "pause", 1.0, 0.5, "reporter", when=when))
     armed, came, invoke, ok, *_ = ops_of(run, "f2")
     assert [(op.type, op.value["step"]) for op in (armed, came, invoke, ok)] == [
         ("invoke", "arm"), ("ok", "arm"), ("invoke", "start"), ("ok", "start"),

@@ -154,7 +154,7 @@ def test_a_connection_whose_wait_for_an_acknowledgement_was_over_once_times_out_
     assert link.dead
 
 
-def test_of_what_is_under_way_when_a_server_dies_only_a_beginning_arrives() -> None:
+def test_of_the_messages_in_flight_when_a_server_dies_only_a_prefix_arrives() -> None:
     lengths = set()
     for seed in range(8):
         ensemble = Ensemble(seed=seed)
@@ -168,13 +168,13 @@ def test_of_what_is_under_way_when_a_server_dies_only_a_beginning_arrives() -> N
         for packet in packets:
             ensemble.world.network.send(pipe, packet)
         ensemble.world.kill(ensemble.process(leader))
-        left = [message for message in pipe.queue if message in packets]
+        remaining = [message for message in pipe.queue if message in packets]
         ensemble.run(0.5)
         arrived = [message for message in ensemble.deliveries(since, leader, other) if message in packets]
-        assert left == packets[: len(left)]
-        assert arrived == left[: len(arrived)]
+        assert remaining == packets[: len(remaining)]
+        assert arrived == remaining[: len(arrived)]
         assert any(isinstance(event, Lost) for event in ensemble.steps(since, other))
-        lengths.add(len(left))
+        lengths.add(len(remaining))
     assert len(packets) in lengths
     assert min(lengths) < len(packets)
 
@@ -194,7 +194,7 @@ def test_a_dial_that_is_answered_by_a_server_that_dies_at_once_is_lost() -> None
     assert Lost(dial.conn, "reset by the peer") in ensemble.steps(since, "n1")
 
 
-def test_weather_holds_paths_back_and_resets_connections_and_ends_in_time() -> None:
+def test_background_noise_stalls_paths_and_resets_connections_and_ends_in_time() -> None:
     ensemble = Ensemble(parameters=SimulationParameters(stalls=3.0, resets=3.0, half_open=0.5))
     ensemble.settle()
     ends = ensemble.world.now + 20 * SECOND
@@ -203,11 +203,11 @@ def test_weather_holds_paths_back_and_resets_connections_and_ends_in_time() -> N
     assert any(path.disturbed for path in ensemble.world.network.paths.values()) or ensemble.world.coverage["half-open"]
     assert ensemble.world.coverage["half-open"] > 0
     ensemble.run(5)
-    marks, seen = dict(ensemble.world.coverage), len(ensemble.delivered)
+    coverage, delivered_count = dict(ensemble.world.coverage), len(ensemble.delivered)
     assert not any(path.disturbed for path in ensemble.world.network.paths.values())
     ensemble.run(10)
-    assert ensemble.world.coverage.get("half-open") == marks["half-open"]
-    assert len(ensemble.delivered) > seen
+    assert ensemble.world.coverage.get("half-open") == coverage["half-open"]
+    assert len(ensemble.delivered) > delivered_count
     ensemble.settle()
 
 
@@ -277,7 +277,7 @@ def test_a_server_doomed_to_die_after_so_many_effects_performs_just_these() -> N
 
 
 def test_a_write_that_a_crash_interrupts_is_there_as_a_whole_or_not_at_all_and_both_happen() -> None:
-    found = set()
+    collected = set()
     for seed in range(12):
         ensemble = Ensemble(seed=seed, parameters=SimulationParameters(sync=100 * MS))
         host = ensemble.host("n1")
@@ -286,8 +286,8 @@ def test_a_write_that_a_crash_interrupts_is_there_as_a_whole_or_not_at_all_and_b
         effect = AppendTxns((Txn(1, 1, 1, 1, 1, b""), Txn(2, 1, 2, 1, 1, b"")))
         ensemble.process("n1").busy = [effect, []]
         ensemble.world.kill(ensemble.process("n1"))
-        found.add(tuple(txn.zxid for txn in host.disk.log))
-    assert found == {(), (1, 2)}
+        collected.add(tuple(txn.zxid for txn in host.disk.log))
+    assert collected == {(), (1, 2)}
 
 
 def test_a_core_that_raises_ends_its_server_and_the_run_says_so() -> None:
@@ -348,7 +348,7 @@ def test_a_drifting_clock_is_off_by_its_drift_and_never_runs_backwards() -> None
         assert when == 0 or clock.read(when - 1) < reading + 1
 
 
-# ---- faults: each takes what its effects say, and gives it back ------------------------------------------------------
+# ---- faults: each has its declared effects, and is undone ------ -----------------------------------------------------
 
 PARAMS: dict[str, dict[str, Any]] = {
     "flap": {"cut_ms": 300, "whole_ms": 300},
@@ -368,11 +368,11 @@ HARMLESS_TO_TCP = ("duplicate",)
 
 
 @pytest.mark.parametrize("kind", list(KINDS))
-def test_while_a_fault_is_in_force_it_takes_what_its_effects_say_and_then_gives_it_back(kind: str) -> None:
+def test_a_fault_has_its_declared_effects_while_it_is_active_and_is_then_undone(kind: str) -> None:
     ensemble = Ensemble(servers=5, parameters=SimulationParameters(fault_latency=20 * MS))
     leader = ensemble.settle()
     fault = Fault("f1", kind, 1.0, 4.0, "leader", "isolate" if KINDS[kind].shaped else "", PARAMS.get(kind, {}))
-    ensemble.carry_out(fault)
+    ensemble.run_faults(fault)
     ensemble.until(lambda: ensemble.is_in_force("f1"))
     op = ensemble.record.ops[-1]
     assert op.value["effects"] or KINDS[kind].effect == "-"
@@ -380,35 +380,35 @@ def test_while_a_fault_is_in_force_it_takes_what_its_effects_say_and_then_gives_
     since = ensemble.world.now
     ensemble.until(lambda: not ensemble.is_in_force("f1"))
     for effect in op.value["effects"]:
-        for what, whom in effect.items():
-            assert_taken(ensemble, kind, what, whom, since)
+        for effect_name, whom in effect.items():
+            assert_taken(ensemble, kind, effect_name, whom, since)
     ensemble.until(lambda: ensemble.is_over("f1"))
     host = ensemble.host(leader)
     assert (host.paused, host.down, host.clock_faults) == ({}, {}, {})
     assert host.clock.rate == host.clock.normal_rate
     assert all(path.blocked == 0 and not path.disturbed for path in ensemble.world.network.paths.values())
-    over = ensemble.world.now
+    end_time = ensemble.world.now
     ensemble.settle()
     ensemble.run(3)
-    assert ensemble.steps(over, leader)
+    assert ensemble.steps(end_time, leader)
 
 
-def assert_taken(ensemble: Ensemble, kind: str, what: str, whom: Any, since: int) -> None:
+def assert_taken(ensemble: Ensemble, kind: str, effect_name: str, whom: Any, since: int) -> None:
     end = ensemble.world.now
-    if what in ("down", "paused"):
+    if effect_name in ("down", "paused"):
         assert all(ensemble.steps(since, host) == [] for host in whom)
-    elif what == "drops":
+    elif effect_name == "drops":
         assert whom
         assert all(ensemble.deliveries(since, b, a) == [] for a, others in whom.items() for b in others)
-    elif what == "disk":
+    elif effect_name == "disk":
         assert whom  # what a server does then has a test of its own
     elif kind == "host-clock":
         assert all(ensemble.steps(since, host) for host in whom), "our server waits by the monotonic clock"
-    elif what == "clock":
+    elif effect_name == "clock":
         for host in whom:
             assert not any(isinstance(event, TimerDue) for event in ensemble.steps(since, host))
     else:
-        assert what == "degraded"
+        assert effect_name == "degraded"
         through = [m for a, others in whom.items() for b in others for m in ensemble.deliveries(since, b, a)]
         if kind in ("loss", "corrupt", "hold"):
             assert through == []
@@ -430,7 +430,7 @@ def assert_taken(ensemble: Ensemble, kind: str, what: str, whom: Any, since: int
 def test_two_faults_that_hold_one_server_give_it_back_when_the_last_is_over() -> None:
     ensemble = Ensemble()
     leader = ensemble.settle()
-    ensemble.carry_out(Fault("a", "pause", 1.0, 2.0, "elected"), Fault("b", "pause", 1.5, 3.0, "elected"))
+    ensemble.run_faults(Fault("a", "pause", 1.0, 2.0, "elected"), Fault("b", "pause", 1.5, 3.0, "elected"))
     ensemble.until(lambda: ensemble.is_over("a"))
     since = ensemble.world.now
     assert ensemble.is_in_force("b")
@@ -457,7 +457,7 @@ def test_a_start_that_waited_for_a_pause_does_not_happen_while_another_fault_has
     ensemble = Ensemble()
     ensemble.settle()
     faults = (("p", "pause", 1.0, 3.0), ("a", "kill", 1.5, 0.5), ("b", "kill", 3.0, 5.0))
-    ensemble.carry_out(*(Fault(*fault, "all") for fault in faults))
+    ensemble.run_faults(*(Fault(*fault, "all") for fault in faults))
     ensemble.until(lambda: ensemble.is_over("p"))
     assert [host.process for host in ensemble.world.hosts.values()] == [None] * 3
     ensemble.until(lambda: ensemble.is_over("b"))

@@ -33,7 +33,7 @@ def kind() -> Iterator[str]:
         yield name
 
 
-def made(kind: str) -> Fault:
+def fault_of(kind: str) -> Fault:
     return Fault("f1", kind, 1.0, 4.0, "leader", "isolate", PARAMS)
 
 
@@ -46,17 +46,17 @@ def test_a_storm_draws_it_and_its_schedule_is_read_again(kind: str) -> None:
 
 
 def test_a_host_is_asked_for_what_its_injector_understands(kind: str) -> None:
-    resolved = resolve(made(kind), View(servers=("n1", "n2"), leader="n2"), seed=1)
+    resolved = resolve(fault_of(kind), View(servers=("n1", "n2"), leader="n2"), seed=1)
     assert resolved.effects == [{"degraded": {"n1": ["n2"], "n2": ["n1"]}}]
     orders = resolved.requests({"n1": ["10.0.0.1"], "n2": ["10.0.0.2"]})
     assert orders["n1"]["do"] == "net"
     assert net.check_links(orders["n1"]["links"]) == {"10.0.0.2": {"loss_percent": 20, "bytes_per_s": 4000}}
 
 
-def test_the_simulator_carries_it_out_and_takes_it_back(kind: str) -> None:
+def test_the_simulator_injects_and_undoes_it(kind: str) -> None:
     ensemble = Ensemble(servers=3)
     leader = ensemble.settle()
-    ensemble.carry_out(made(kind))
+    ensemble.run_faults(fault_of(kind))
     ensemble.until(lambda: ensemble.is_in_force("f1"))
     paths = {ends: path for ends, path in ensemble.world.network.paths.items() if leader in ends and ends[0] != ends[1]}
     assert {(round(path.lost, 6), path.rate) for path in paths.values()} == {(0.2, 4000)}
@@ -65,7 +65,7 @@ def test_the_simulator_carries_it_out_and_takes_it_back(kind: str) -> None:
 
 
 def test_a_whole_run_with_it_keeps_its_promises_and_its_report_names_it(kind: str) -> None:
-    schedule = Schedule(7, 3, 30.0, 1.0, 20.0, 25.0, (made(kind),))
+    schedule = Schedule(7, 3, 30.0, 1.0, 20.0, 25.0, (fault_of(kind),))
     run = simulate(7, servers=3, schedule=schedule)
     assert not run.broken
     [fault] = Timeline.of(run.ops).faults.values()
@@ -73,29 +73,29 @@ def test_a_whole_run_with_it_keeps_its_promises_and_its_report_names_it(kind: st
 
 
 def search(case: Case, fails: Callable[[Case], bool]) -> Case:
-    made = Search(case, lambda case: case.seeds if fails(case) else ())
-    made.run()
-    return made.best
+    shrinking = Search(case, lambda case: case.seeds if fails(case) else ())
+    shrinking.run()
+    return shrinking.best
 
 
 def test_the_shrinker_makes_it_simpler_and_keeps_it_where_it_has_to(kind: str) -> None:
-    case = Case(Schedule(7, 5, 60.0, 3.0, 36.0, 48.0, (made(kind),)), (7,), SimulationParameters())
+    case = Case(Schedule(7, 5, 60.0, 3.0, 36.0, 48.0, (fault_of(kind),)), (7,), SimulationParameters())
     assert search(case, lambda case: bool(case.faults)).faults[0].kind == "kill"
-    kept = search(case, lambda case: [fault.kind for fault in case.faults] == [kind]).faults[0]
-    assert kept.params.keys() == PARAMS.keys(), "it needs both"
-    assert (kept.for_s or 0) < 4.0
+    shrunk = search(case, lambda case: [fault.kind for fault in case.faults] == [kind]).faults[0]
+    assert shrunk.params.keys() == PARAMS.keys(), "it needs both"
+    assert (shrunk.for_s or 0) < 4.0
 
 
 def test_a_narrative_and_the_page_on_faults_name_it(kind: str) -> None:
-    value = resolve(made(kind), View(servers=("n1", "n2"), leader="n2"), seed=1).value("start")
+    value = resolve(fault_of(kind), View(servers=("n1", "n2"), leader="n2"), seed=1).value("start")
     assert KINDS[kind].describe(True, ["n1", "n2"], value) == f"the links between n1 and n2 are disturbed ({kind})"
     assert f"| `{kind}` |" in catalogue()
 
 
-def test_a_kind_without_a_carrier_is_refused_by_the_simulator(kind: str) -> None:
+def test_a_kind_without_a_fault_model_is_refused_by_the_simulator(kind: str) -> None:
     del FAULT_MODELS[kind]
     with pytest.raises(UsageError, match=f"f1: {kind} cannot be simulated"):
-        simulate(7, servers=3, schedule=Schedule(7, 3, 30.0, 1.0, 20.0, 25.0, (made(kind),)))
+        simulate(7, servers=3, schedule=Schedule(7, 3, 30.0, 1.0, 20.0, 25.0, (fault_of(kind),)))
 
 
 def test_a_name_is_registered_once(kind: str) -> None:
