@@ -9,7 +9,6 @@ import json
 import os
 import re
 import shlex
-import sys
 import time
 from datetime import UTC, datetime
 from pathlib import Path
@@ -23,6 +22,7 @@ from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.cli.options import RESULTS, TRUST, Duration, dask_workers
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.common.bug_names import check_bug
+from onethrone.harness.common.progress import Progress
 from onethrone.harness.explore import workers
 from onethrone.harness.explore.convergence import CONVERGENCE_MS, NEVER_MS
 from onethrone.harness.explore.counterexample import NAME, PathRunner, save_counterexample
@@ -34,7 +34,6 @@ from onethrone.harness.simulator.sweep import ClusterGone
 from onethrone.node import bugs
 from onethrone.node.protocol.server import Server
 
-LINE_EVERY_S = 5.0
 GIVE_UP_S = 10.0
 """Seconds after the first Ctrl-C in which further ones are ignored."""
 _UNITS = {"M": 20, "G": 30, "T": 40}
@@ -179,23 +178,24 @@ class _ExplorationWatch:
         self.reorderings = reorderings
         self.until_s = until_s
         self.memory_max = memory_max
-        self.quiet = quiet
+        self.progress = Progress(quiet=quiet)
         self.stopped = ""
         """Why the exploration was stopped; "" if it was not."""
         self.interrupted_at: float | None = None
         self.out_of_memory = False
         self.lost = False
         """A shard is lost, so nothing can be saved."""
-        self.started = self.said_at = time.monotonic()
-        self.levels_said = len(exploration.growth)
+        self.started = time.monotonic()
+        self.levels_logged = len(exploration.growth)
 
     def run(self) -> None:
         gc.collect()
         gc.freeze()
         gc.disable()  # no state refers to itself, and there are millions
         try:
-            if self.exploration.run(self._is_broken, self._should_continue, self.reorderings):
-                self.stopped = ""  # it finished before it noticed the signal
+            with self.progress.task():
+                if self.exploration.run(self._is_broken, self._should_continue, self.reorderings):
+                    self.stopped = ""  # it finished before it noticed the signal
         except workers.ShardLost as error:
             self.lose(error)
         finally:
@@ -209,7 +209,7 @@ class _ExplorationWatch:
         self.stopped = self.stopped or "interrupted"
         if self.interrupted_at is None:
             self.interrupted_at = time.monotonic()
-            if not self.quiet:  # not by `print`: the signal may have come in the middle of one
+            if not self.progress.quiet:  # not by `print`: the signal may have come in the middle of one
                 with contextlib.suppress(OSError):
                     os.write(2, f"saving; to quit without saving, press Ctrl-C after {GIVE_UP_S:g} s\n".encode())
         elif time.monotonic() - self.interrupted_at > GIVE_UP_S:
@@ -225,20 +225,19 @@ class _ExplorationWatch:
         elif self.exploration.memory_needed > self.memory_max:
             self.out_of_memory = True
             self.stopped = self.stopped or f"it needs more than --memory {_format_size(self.memory_max)} to continue"
-        if not self.quiet and now - self.said_at >= LINE_EVERY_S:
-            self.said_at = now
-            for line in self._progress():
-                print(f"{now - self.started:7.1f}s  {line}", file=sys.stderr, flush=True)
+        self._show_progress()
         return not self.stopped
 
-    def _progress(self) -> list[str]:
-        exploration = self.exploration
-        levels, self.levels_said = exploration.growth[self.levels_said :], len(exploration.growth)
-        return [
-            *[f"complete for {_orders(level.reorderings)}: {plural(level.states, 'state')}" for level in levels[-1:]],
-            f"{plural(exploration.states, 'state')}, {exploration.waiting} waiting, {plural(exploration.reorderings, 'reordering')} "
-            f"at depth {exploration.depth}, {exploration.transitions / (exploration.seconds or 1):.0f} transitions/s, {exploration.memory >> 20} MB",
-        ]
+    def _show_progress(self) -> None:
+        search = self.exploration
+        if len(search.growth) > self.levels_logged:
+            self.levels_logged, level = len(search.growth), search.growth[-1]
+            self.progress.log(f"complete for {_orders(level.reorderings)}: {plural(level.states, 'state')}")
+        self.progress.update(
+            f"{plural(search.states, 'state')}, {search.waiting} waiting, {plural(search.reorderings, 'reordering')} "
+            f"at depth {search.depth}, {search.transitions / (search.seconds or 1):.0f} transitions/s, "
+            f"{search.memory >> 20} MB"
+        )
 
 
 def _result(exploration: Exploration, watch: _ExplorationWatch, results: Path, resumed: Path | None) -> dict[str, Any]:

@@ -25,6 +25,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, Duration, RunPath
 from onethrone.harness.cli.run import schedule_file
 from onethrone.harness.common import exit_codes, signals
+from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.best_effort import report_in, warn_on_error
@@ -66,9 +67,6 @@ class _Options:
         """The bug to plant: "" for none, and None for the run's own."""
         return "" if self.bug == "none" else self.bug
 
-    def log(self, text: str) -> None:
-        if not self.quiet:
-            print(text, file=sys.stderr, flush=True)
 
 
 @click.command()
@@ -160,14 +158,16 @@ def _in_simulator(options: _Options, folder: Path) -> int:
     from onethrone.harness.shrink import shrink
 
     jobs = options.jobs or len(os.sched_getaffinity(0))
-    with signals.handled(signals.TERMINATING, _Interrupt()):
+    progress = Progress(quiet=options.quiet)
+    with signals.handled(signals.TERMINATING, _Interrupt()), progress.task():
         shrunk = shrink(
             options.run,
             folder,
             budget_s=options.budget,
             runs_max=options.runs_max,
             jobs=jobs,
-            log=options.log,
+            log=progress.log,
+            update=progress.update,
             promise=options.promise,
             bug=options.planted_bug,
         )
@@ -229,7 +229,8 @@ def _explain(shrunk: ShrinkResult, jobs: int) -> Explanation | None:
 
 def _plan_on_hosts(run: Path, trusted: bool) -> Plan | None:
     """The plan of a run that the simulator cannot repeat; None if it can, or if there is no plan."""
-    from onethrone.harness.plan import checks
+    from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan import checks
     from onethrone.harness.plan.file import load, read
     from onethrone.harness.plan.trust import Trust
     from onethrone.harness.systems import registry
@@ -246,7 +247,8 @@ def _plan_on_hosts(run: Path, trusted: bool) -> Plan | None:
 
 def _with_limits(plan: Plan | None, run: Path, max_down: int | None, never: tuple[str, ...]) -> Plan | None:
     """The plan with the limits of the options.  Raises UsageError if the run's schedule exceeds them."""
-    from onethrone.harness.plan import checks
+    from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan import checks
     from onethrone.harness.runs.scheduling import load_schedule
 
     if not (max_down or never):
@@ -280,7 +282,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
         failures=options.failures,
         budget_s=options.budget,
         runs_max=options.runs_max,
-        say=options.log,
+        say=Progress(quiet=options.quiet).log,
     )
     if options.as_json:
         click.echo(json.dumps({**msgspec.to_builtins(shrunk, enc_hook=str), "schedule": str(folder / "schedule.json")}))

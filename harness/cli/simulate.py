@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import os
 import re
@@ -23,6 +24,7 @@ from onethrone.harness.cli.compile import LONG_RUNS, LONG_S, suggest_compiling
 from onethrone.harness.cli.options import RESULTS, Duration, RunPath, dask_workers
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.bug_names import check_bug
+from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.best_effort import report_in
@@ -39,7 +41,6 @@ from onethrone.harness.simulator.bug_search import (
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.guided.search import RUNS
 from onethrone.harness.simulator.parameters import Branch, draw_parameters
-from onethrone.harness.simulator.progress import SeedsProgress, length
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.source_run import SourceRun, check_ensemble, load_source_run
 from onethrone.harness.simulator.sweep import LISTED_MAX, Sweep, SweepSpec, SweepTally, classify, wilson
@@ -187,7 +188,7 @@ def simulate_command(**values: Any) -> int:
     try:
         if seed is not None:
             return _run_one(saver, saver.recipe(seed), options.as_json)
-        progress = SeedsProgress(options.quiet)
+        progress = Progress(quiet=options.quiet)
         if spec.bug == "all":
             return _find_all_bugs(spec, sizes, options, progress)
         if spec.bug and not (options.many or options.scheduler):
@@ -217,7 +218,7 @@ def _sweep_spec(options: _Options, source: SourceRun, seed: int | None) -> Sweep
     return with_bug(spec, bug, options.guided) if bug not in ("", "all") and seed is None else spec
 
 
-def _find_all_bugs(spec: SweepSpec, sizes: Sequence[int], options: _Options, progress: SeedsProgress) -> int:
+def _find_all_bugs(spec: SweepSpec, sizes: Sequence[int], options: _Options, progress: Progress) -> int:
     seeds = range(SEED_MAX) if options.seeds is None else _parse_seeds(options.seeds)
     if not progress.quiet:
         suggest_compiling()
@@ -226,7 +227,7 @@ def _find_all_bugs(spec: SweepSpec, sizes: Sequence[int], options: _Options, pro
     return exit_codes.of(result.valid)
 
 
-def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: SeedsProgress, as_json: bool) -> int:
+def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: Progress, as_json: bool) -> int:
     """Search for one planted bug, and save the run that shows it."""
     saver.check_place()
     if saver.spec.guided:
@@ -388,7 +389,7 @@ def _repeat_command(
 # ---- many seeds ------------------------------------------------------------------------------------------------------
 
 
-def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress: SeedsProgress) -> int:
+def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress: Progress) -> int:
     seeds, until, workers, scheduler = options.seeds, options.until, options.workers, options.scheduler or ""
     until_s = float("inf") if until is None else until
     if seeds is None:
@@ -401,14 +402,13 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
         workers = dask_workers(scheduler, progress.quiet)
     if not progress.quiet and _is_long(saver.spec, numbers, until_s):
         suggest_compiling(scheduler)
-    sweep = Sweep(saver.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=progress.told)
+    total = len(numbers) if isinstance(numbers, range) else None
+    watch = functools.partial(_show_tally, progress, total)
+    sweep = Sweep(saver.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=watch)
     if saver.spec.guided:
         progress.log(f"each seed is a guided search of up to {plural(RUNS, 'run')}")
-    progress.begin(len(numbers) if isinstance(numbers, range) else None, until_s)
-    try:
+    with progress.task(total):
         tally = sweep.run()
-    finally:
-        progress.end()
     saved = _save_failing(saver, tally)
     result = _sweep_json(saver, source, tally, saved, workers)
     click.echo(json.dumps(result) if options.as_json else _format_sweep(result))
@@ -418,6 +418,21 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
 def _is_long(spec: SweepSpec, seeds: Iterable[int], until_s: float) -> bool:
     is_few = not spec.guided and isinstance(seeds, range) and not seeds[LONG_RUNS - 1 :]
     return until_s >= LONG_S and not is_few
+
+
+def _show_tally(progress: Progress, total: int | None, tally: SweepTally) -> None:
+    runs = tally.simulations + sum(search.runs for search in tally.searching)
+    simulated_s = tally.seconds + sum(search.seconds for search in tally.searching)
+    seeds = f"{tally.runs} of {plural(total, 'seed')}" if total else plural(tally.runs, "seed")
+    pace = plural(runs, "run") if runs > tally.runs else f"{tally.runs / (tally.wall_s or 1):.1f} seeds/s"
+    failing = tally.runs - tally.counts[True]
+    progress.update(f"{seeds}, {pace}, {_format_length(simulated_s)} simulated, {failing} failing", tally.runs)
+
+
+def _format_length(seconds: float) -> str:
+    if seconds < 120:
+        return f"{seconds:.0f} s"
+    return f"{seconds / 3600:.1f} h" if seconds >= 7200 else f"{seconds / 60:.1f} min"
 
 
 def _save_failing(saver: _RunSaver, tally: SweepTally) -> dict[int, Path]:
@@ -501,7 +516,7 @@ def _summary(tally: SweepTally) -> str:
 
 def _verdict_line(tally: SweepTally) -> str:
     runs = f" ({plural(tally.simulations, 'run')})" if tally.simulations > tally.runs else ""
-    totals = f"{plural(tally.runs, 'seed')}{runs}, {length(tally.seconds)} of simulated time"
+    totals = f"{plural(tally.runs, 'seed')}{runs}, {_format_length(tally.seconds)} of simulated time"
     if tally.valid is False:
         promises = ", ".join(f"{promise} in {count}" for promise, count in sorted(tally.broken.items()))
         return f"Invalid: {tally.counts[False]} of {totals}: {promises}."

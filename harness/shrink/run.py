@@ -33,7 +33,6 @@ from onethrone.node import bugs
 STORY = "story.txt"
 SEEDS_MAX = 500
 """Maximum number of seeds to search for one that breaks the promise, using at most half of the budget."""
-LINE_EVERY_S = 5.0
 
 
 class NotReproduced(UsageError):
@@ -68,6 +67,7 @@ def shrink(
     runs_max: int = 2000,
     jobs: int = 1,
     log: Callable[[str], None],
+    update: Callable[[str], None] = lambda text: None,
     promise: str = "",
     bug: str | None = None,
 ) -> ShrinkResult:
@@ -79,7 +79,8 @@ def shrink(
         budget_s: Maximum seconds to search.
         runs_max: Maximum number of simulated runs.
         jobs: Number of processes.
-        log: Receives lines of progress.
+        log: Receives a line for each improvement.
+        update: Receives the state of the search after each run.
         promise: The promise to keep broken. Default: the planted bug's, or that of the first violation.
         bug: The planted bug ("" for none). Default: the run's.
 
@@ -95,7 +96,7 @@ def shrink(
     _check_source(source, run, promise)
     with _empty_folder(out):
         case, predicate, search = smallest(
-            source, promise, run, budget_s=budget_s, runs_max=runs_max, jobs=jobs, log=log
+            source, promise, run, budget_s=budget_s, runs_max=runs_max, jobs=jobs, log=log, update=update
         )
         narrative, test = write(case, out)
     return ShrinkResult(
@@ -123,11 +124,12 @@ def smallest(
     runs_max: int = 2000,
     jobs: int = 1,
     log: Callable[[str], None],
+    update: Callable[[str], None] = lambda text: None,
 ) -> tuple[SavedCase, FailurePredicate, Search]:
     """Search for the smallest case of `source`, called `run` in errors. Also return the predicate and the search."""
     predicate = FailurePredicate(promise, source.bug, source.settings, runs_max=runs_max, budget_s=budget_s, jobs=jobs)
     with contextlib.closing(predicate):
-        search = _run_search(_initial_case(source, run, promise, predicate, budget_s, log), predicate, log)
+        search = _run_search(_initial_case(source, run, promise, predicate, budget_s, log), predicate, log, update)
     best = search.best
     servers = best.schedule.servers + source.settings.observers
     case = SavedCase(
@@ -274,23 +276,18 @@ def _or(broken: tuple[str, ...]) -> str:
 # ---- the search ------------------------------------------------------------------------------------------------------
 
 
-def _run_search(case: Case, predicate: FailurePredicate, log: Callable[[str], None]) -> Search:
+def _run_search(
+    case: Case, predicate: FailurePredicate, log: Callable[[str], None], update: Callable[[str], None]
+) -> Search:
     """Run the search to its end, and log its progress."""
-    logged_at = time.monotonic()
 
-    def improved(best: Case, how: str) -> None:
-        nonlocal logged_at
-        logged_at = time.monotonic()
-        log(f"{plural(predicate.runs, 'run'):>9}, {plural(len(best.faults), 'fault'):>9} left: {how}")
-
-    def watch() -> None:
-        if time.monotonic() - logged_at >= LINE_EVERY_S:
-            improved(search.best, "nothing smaller yet")
+    def size(best: Case) -> str:
+        return f"{plural(predicate.runs, 'run'):>9}, {plural(len(best.faults), 'fault'):>9} left"
 
     suspects: tuple[frozenset[str], ...] = ()
     with contextlib.suppress(BudgetSpent):  # without guesses the search still knows its case, which is the best so far
         suspects = predicate.suspects(case, case.seeds[0])
-    predicate.on_run = watch
+    predicate.on_run = lambda: update(f"{size(search.best)}: nothing smaller yet")
     search = Search(
         case,
         predicate,
@@ -298,7 +295,7 @@ def _run_search(case: Case, predicate: FailurePredicate, log: Callable[[str], No
         servers_min=case.schedule.servers if predicate.settings.groups else SERVERS_MIN,  # groups name their servers
         suspects=suspects,
         prefetch=predicate.prefetch,
-        improved=improved,
+        improved=lambda best, how: log(f"{size(best)}: {how}"),
     )
     try:
         search.run()

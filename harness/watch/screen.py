@@ -54,19 +54,11 @@ Part = tuple[str, str]
 """Some text and its style."""
 
 
-def supports_view(file: TextIO) -> bool:
-    """Whether a view can be drawn there: a terminal that can move its cursor."""
-    try:
-        return file.isatty() and os.environ.get("TERM", "dumb") not in ("", "dumb")
-    except ValueError:  # it is closed
-        return False
-
-
 @contextmanager
 def view(history: Path, schedule: Path, progress: Progress) -> Iterator[None]:
     """Shows the run of that history for as long as the block lasts, if `progress` prints to a terminal."""
     file = progress.terminal
-    if file is None or not supports_view(file):
+    if file is None:
         yield
         return
     screen = Screen(history, schedule, progress, file)

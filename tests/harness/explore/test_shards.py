@@ -180,7 +180,12 @@ def test_a_full_temporary_folder_is_named(monkeypatch: pytest.MonkeyPatch) -> No
 
 # ---- the command -----------------------------------------------------------------------------------------------------
 
-PROGRAM = "import onethrone.harness.cli.explore as e, harness.cli as c; e.LINE_EVERY_S = e.GIVE_UP_S = 0; c.main()"
+PROGRAM = """
+from onethrone.harness.cli import explore, main
+from onethrone.harness.common import progress
+progress.LINE_EVERY_MAX_S = explore.GIVE_UP_S = 0
+main()
+"""
 
 
 @contextlib.contextmanager
@@ -191,7 +196,8 @@ def running(results: Path) -> Iterator[tuple[subprocess.Popen[str], list[int]]]:
     with process:
         try:
             assert process.stderr is not None
-            assert all("waiting" in process.stderr.readline() for _ in range(5))
+            updates = (line for line in process.stderr if "waiting" in line)
+            assert all(next(updates) for _ in range(5))
             yield process, workers_of(process.pid)
         finally:
             process.kill()
