@@ -68,7 +68,6 @@ class _Options:
         return "" if self.bug == "none" else self.bug
 
 
-
 @click.command()
 @click.argument("run", type=RunPath())
 @click.option("--out", type=click.Path(path_type=Path), help="The folder to write. Default: a new one in --results.")
@@ -229,8 +228,7 @@ def _explain(shrunk: ShrinkResult, jobs: int) -> Explanation | None:
 
 def _plan_on_hosts(run: Path, trusted: bool) -> Plan | None:
     """The plan of a run that the simulator cannot repeat; None if it can, or if there is no plan."""
-    from onethrone.harness.common.progress import Progress
-from onethrone.harness.plan import checks
+    from onethrone.harness.plan import checks
     from onethrone.harness.plan.file import load, read
     from onethrone.harness.plan.trust import Trust
     from onethrone.harness.systems import registry
@@ -247,8 +245,7 @@ from onethrone.harness.plan import checks
 
 def _with_limits(plan: Plan | None, run: Path, max_down: int | None, never: tuple[str, ...]) -> Plan | None:
     """The plan with the limits of the options.  Raises UsageError if the run's schedule exceeds them."""
-    from onethrone.harness.common.progress import Progress
-from onethrone.harness.plan import checks
+    from onethrone.harness.plan import checks
     from onethrone.harness.runs.scheduling import load_schedule
 
     if not (max_down or never):

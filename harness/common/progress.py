@@ -76,11 +76,12 @@ class Progress:
     def log(self, text: str) -> None:
         """Prints a line that stays."""
         LOG.info("%s", text)
+        self._shown_at = time.monotonic()
         if self.quiet:
             return
         with self._lock:
-            self._shown_at, self._timed = time.monotonic(), self._start is not None
-            stamp = "" if self._start is None else _stamp(self._shown_at - self._start)
+            self._timed = self._start is not None
+            stamp = "" if self._start is None else _stamp(time.monotonic() - self._start)
             (self._diverted or self.print)(f"{stamp:>8}  {printable(text)}")
 
     def print(self, line: str) -> None:
@@ -117,9 +118,8 @@ class Progress:
                 self._shown_at = now
                 with contextlib.suppress(OSError):
                     self._bar.refresh()
-        elif not self.quiet:
-            if now - self._shown_at >= min(max(LINE_EVERY_S, (now - self._created) / 10), LINE_EVERY_MAX_S):
-                self.log(text)
+        elif now - self._shown_at >= min(max(LINE_EVERY_S, (now - self._created) / 10), LINE_EVERY_MAX_S):
+            self.log(text)
 
 
 def _stamp(seconds: float) -> str:
