@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import shlex
-import sys
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -21,6 +20,7 @@ from onethrone.harness.cli import system_option
 from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath
 from onethrone.harness.cli.run import schedule_file, source_plan, trust_from_options
 from onethrone.harness.common import exit_codes
+from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.plan import checks, trust
 from onethrone.harness.plan.file import load
@@ -139,10 +139,7 @@ def _search(run_folder: folders.RunFolder, plan: Plan, bisection: Bisection, qui
     """Try releases until there is an answer."""
     from onethrone.harness.experiments.bisect.runner import BisectRunner
 
-    def log(text: str) -> None:
-        if not quiet:
-            print(text, file=sys.stderr, flush=True)
-
+    log = Progress(quiet=quiet).log
     runner = BisectRunner(run_folder.path, plan, bisection, log)
     log(f"this bisection is saved in {run_folder.path}")
     try:

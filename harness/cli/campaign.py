@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import sys
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -24,6 +23,7 @@ from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.webhook import url_of
 from onethrone.harness.cli.compile import suggest_compiling
 from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, Duration
+from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan import trust
 
 DEFAULT = Path("campaign.toml")
@@ -82,7 +82,7 @@ def campaign(
         if plan.hosts.ensembles:
             from onethrone.harness.campaign import host_check
 
-            host_check.check(plan, _Lines(quiet).log)
+            host_check.check(plan, Progress(quiet=quiet).log)
         remaining_s, folder = plan.length_s, _create_folder(plan, results)
     return _run_session(folder, plan, max(0.0, remaining_s), resume, as_json, quiet)
 
@@ -144,7 +144,7 @@ def _run_session(
 ) -> int:
     from onethrone.harness.results import folder as folders
 
-    log = _Lines(quiet).log
+    log = Progress(quiet=quiet).log
     run_folder = folders.reopen(folder)
     session = Controller(folder, plan, length_s, log)
     log(f"this campaign is saved in {folder}, and its report in {folder / 'report.html'}")
@@ -232,20 +232,3 @@ def _folder(path: Path | None, results: Path) -> Path:
     if not journals:
         raise UsageError(f"{results}: there is no campaign to resume", remedy="Name its folder, or its --results.")
     return journals[-1].parent.resolve()
-
-
-class _Lines:
-    """What happens, a line each, on standard error."""
-
-    def __init__(self, quiet: bool) -> None:
-        self._quiet = quiet
-        self._began = time.monotonic()
-
-    def log(self, text: str) -> None:
-        if not self._quiet:
-            seconds = round(time.monotonic() - self._began)
-            clock = f"{seconds // 3600}:{seconds // 60 % 60:02}:{seconds % 60:02}"
-            try:
-                print(f"{clock}  {text}", file=sys.stderr, flush=True)
-            except OSError:
-                self._quiet = True  # standard error is closed; the campaign continues

@@ -295,7 +295,7 @@ def test_a_fault_is_described_by_what_it_did() -> None:
     ]
     verdict = judge(simulate(1, servers=3, settings=SimulatorSettings(duration_s=40)).ops)
     assert story(ops, verdict, "epochs") == (
-        "n1 leads epoch 4; the links between n1 and n2 and n3 are cut; n1 leads epoch 4 no more; "
+        "n1 leads epoch 4; the links between n1 and n2 and n3 are cut; n1 stops leading epoch 4; "
         "n2 is killed; n2 is started again."
     )
 
