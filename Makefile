@@ -100,6 +100,9 @@ vms: $(TOOLS) host-packages test-packages ## Every kind of fault on virtual mach
 	@tools/require qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils
 	$(PYTEST) -m vms
 
+wheel-test: $(TOOLS) host-packages ## The wheel on another Python, as an ordinary user: make wheel-test PYTHON=/path/to/python3
+	ONETHRONE_WHEEL_PYTHON=$(PYTHON) $(PYTEST) tests/test_package.py -k 'not editable'
+
 bench: host-packages test-packages compiled ## The benchmarks; needs a quiet machine
 	$(PYTEST) -m benchmark -s tests/benchmarks
 

@@ -1,12 +1,19 @@
-"""The wheel, used as somebody who has no checkout uses it.
+"""The wheel, used by somebody who has no checkout.
 
-It is built, and installed into a fresh environment beside nothing but the packages that it declares.  An ordinary user
-then runs it in an empty directory: what it forgets to pack, to declare or to find shows here.
+It is built, and installed into a fresh environment with only the packages that it declares, and pytest.  An ordinary
+user then runs it, so anything that we forget to pack or declare shows here.  Every command runs beside the user's own
+`node.py`, `harness.py`, `nemesis.py` and `checker/`, which are also on PYTHONPATH and fail if they are imported.  The
+commands run in the same way with the editable install that runs these tests.
+
+`make wheel-test PYTHON=...` installs the wheel for another Python, with the newest dependencies from PyPI.
 """
 
 from __future__ import annotations
 
+import inspect
 import json
+import os
+import re
 import shutil
 import subprocess
 import sys
@@ -21,34 +28,37 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
+from onethrone import systems
 from tests.support import ordinary_user
+from tests.support.campaigns import QUICK
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).parents[1]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+OTHER_PYTHON = os.environ.get("ONETHRONE_WHEEL_PYTHON")
+PIP = (sys.executable, "-m", "pip", "--disable-pip-version-check")
 SHORTEST_S = 31
-"""The shortest run that there is with the default settings: two acts and a storm."""
-DEADLINE_S = 240.0
+"""The shortest run with the default settings: a storm and both recovery phases."""
+DEADLINE_S = 300.0
+USERS_MODULES = ("node.py", "harness.py", "nemesis.py", "checker/__init__.py")
 
 
-def quietly(*command: str | Path) -> None:
-    done = subprocess.run(
-        [*map(str, command)], capture_output=True, text=True, timeout=DEADLINE_S, check=False, cwd=ROOT
-    )
-    assert done.returncode == 0, f"{command}\n{done.stdout}{done.stderr}"
+def check_call(*command: str | Path) -> None:
+    result = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False, cwd=ROOT)
+    assert result.returncode == 0, f"{command}\n{result.stdout}{result.stderr}"
 
 
-def needed(requirements: list[str]) -> set[str]:
-    """The distributions that these requirements lead to, extras left out."""
-    found: set[str] = set()
-    wanted = list(requirements)
-    while wanted:
-        requirement = Requirement(wanted.pop())
-        if requirement.name not in found and (not requirement.marker or requirement.marker.evaluate({"extra": ""})):
-            found.add(requirement.name)
-            wanted += metadata.requires(requirement.name) or []
-    return found
+def closure(requirements: list[str]) -> set[str]:
+    """The distributions that these requirements need, directly or not, without extras."""
+    names: set[str] = set()
+    pending = list(requirements)
+    while pending:
+        requirement = Requirement(pending.pop())
+        if requirement.name not in names and (not requirement.marker or requirement.marker.evaluate({"extra": ""})):
+            names.add(requirement.name)
+            pending += metadata.requires(requirement.name) or []
+    return names
 
 
 def copy_distribution(name: str, site_packages: Path) -> None:
@@ -59,96 +69,154 @@ def copy_distribution(name: str, site_packages: Path) -> None:
             shutil.copyfile(str(file.locate()), target)
 
 
+def build_wheel(source: Path, folder: Path) -> Path:
+    check_call(*PIP, "wheel", "--no-deps", "--no-build-isolation", "--no-index", "--wheel-dir", folder, source)
+    (wheel,) = folder.glob("*.whl")
+    return wheel
+
+
+def contents(wheel: Path) -> dict[str, bytes]:
+    with zipfile.ZipFile(wheel) as archive:
+        return {name: archive.read(name) for name in archive.namelist() if ".dist-info/" not in name}
+
+
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("wheel")
-    pip = (sys.executable, "-m", "pip", "--disable-pip-version-check", "wheel")
-    quietly(*pip, "--no-deps", "--no-build-isolation", "--no-index", "--wheel-dir", folder, ROOT)
-    (built,) = folder.glob("*.whl")
-    return built
+    return build_wheel(ROOT, tmp_path_factory.mktemp("wheel"))
+
+
+@pytest.fixture(scope="module")
+def venv(wheel: Path) -> Iterator[Path]:
+    """An environment with the wheel, which an ordinary user can read."""
+    with tempfile.TemporaryDirectory(prefix="onethrone-package-") as name:
+        Path(name).chmod(0o755)
+        folder = Path(name, "venv")
+        check_call(OTHER_PYTHON or ordinary_user.python(), "-m", "venv", "--without-pip", folder)
+        install = (*PIP, "--python", folder / "bin/python", "install", wheel)
+        if OTHER_PYTHON:
+            check_call(*install, "pytest")
+        else:
+            for distribution in closure([*PROJECT["dependencies"], "pytest"]):
+                copy_distribution(distribution, next(folder.glob("lib/python3*/site-packages")))
+            check_call(*install, "--no-deps", "--no-index")
+        yield folder
 
 
 @dataclass(frozen=True)
-class Installed:
-    """An environment in a folder that an ordinary user can read, and that user's own empty directories."""
+class User:
+    """Somebody who runs the programs of an environment in a folder with modules that are named like ours."""
 
-    folder: Path
+    venv: Path
+    home: Path
 
-    @property
-    def python(self) -> Path:
-        return self.folder / "venv/bin/python"
-
-    def run(self, *command: str, user: str) -> subprocess.CompletedProcess[str]:
-        """Run a program of the environment in the directory `user`, which is empty at first."""
-        cwd = self.folder / user
-        if not cwd.exists():
-            cwd.mkdir()
-            ordinary_user.own(cwd)
-        program, *words = command
-        argv = [str(self.folder / "venv/bin" / program), *words]
-        return ordinary_user.run(self.folder / "etc", cwd, argv, DEADLINE_S)
-
-
-@pytest.fixture(scope="module")
-def installed(wheel: Path) -> Iterator[Installed]:
-    with tempfile.TemporaryDirectory(prefix="onethrone-package-") as name:
-        folder = Path(name)
-        folder.chmod(0o755)
-        quietly(ordinary_user.python(), "-m", "venv", "--without-pip", folder / "venv")
-        (site_packages,) = folder.glob("venv/lib/python3*/site-packages")
-        for distribution in needed(PROJECT["dependencies"]):
-            copy_distribution(distribution, site_packages)
-        pip = (sys.executable, "-m", "pip", "--disable-pip-version-check", "--python", folder / "venv/bin/python")
-        quietly(*pip, "install", "--no-deps", "--no-index", wheel)
-        yield Installed(folder)
+    def run(self, program: str, *arguments: str, codes: tuple[int, ...] = (0,)) -> str:
+        """Run a program, check its exit code, and return its output."""
+        argv = ["env", f"PYTHONPATH={self.home}", str(self.venv / "bin" / program), *arguments]
+        if self.venv == Path(sys.prefix):  # an ordinary user may not be able to read the checkout
+            result = subprocess.run(
+                argv, cwd=self.home, capture_output=True, text=True, timeout=DEADLINE_S, check=False
+            )
+        else:
+            result = ordinary_user.run(self.venv.parent / "etc", self.home, argv, DEADLINE_S)
+        assert result.returncode in codes, result.stdout + result.stderr
+        assert not (self.home / "imported").exists(), (self.home / "imported").read_text()
+        return result.stdout
 
 
-def test_the_wheel_has_every_file_of_the_four_folders_and_no_other(wheel: Path) -> None:
-    ours = {
-        path.relative_to(ROOT).as_posix()
+@pytest.fixture(params=["wheel", "editable"])
+def user(request: pytest.FixtureRequest) -> Iterator[User]:
+    with tempfile.TemporaryDirectory(prefix="onethrone-user-") as name:
+        home = Path(name)
+        (home / "checker").mkdir()
+        for module in USERS_MODULES:  # the file shows the import even if a child process hides the exception
+            (home / module).write_text(f"open('{home}/imported', 'a').write(__file__)\nraise RuntimeError(__file__)\n")
+        if request.param == "editable":
+            yield User(Path(sys.prefix), home)
+        else:
+            ordinary_user.own(home)
+            yield User(request.getfixturevalue("venv"), home)
+
+
+# ---- what is built ---------------------------------------------------------------------------------------------------
+
+
+def test_the_wheel_claims_one_name_and_has_every_file_of_the_four_folders(wheel: Path) -> None:
+    internal = {
+        f"onethrone/{path.relative_to(ROOT)}"
         for top in ("node", "nemesis", "checker", "harness")
         for path in (ROOT / top).rglob("*")
         if path.is_file() and "__pycache__" not in path.parts
     }
-    assert {Path(name).suffix for name in ours} >= {".py", ".html", ".css", ".js", ".svg"}
-    with zipfile.ZipFile(wheel) as packed:
-        names = {name for name in packed.namelist() if ".dist-info/" not in name}
-    assert names == ours | {"onethrone/testing.py"}
+    public = {str(path.relative_to(ROOT)) for path in (ROOT / "onethrone").glob("*.py")}
+    assert {Path(name).suffix for name in internal} >= {".py", ".html", ".css", ".js", ".svg"}
+    assert contents(wheel).keys() == internal | public | {"onethrone/py.typed"}
 
 
-def test_the_wheel_says_what_it_is_and_under_which_license(wheel: Path) -> None:
-    with zipfile.ZipFile(wheel) as packed:
-        (file,) = (name for name in packed.namelist() if name.endswith(".dist-info/METADATA"))
-        described = packed.read(file).decode()
-        assert any(name.endswith("/licenses/LICENSE") for name in packed.namelist())
-    head, _, readme = described.partition("\n\n")
+def test_the_source_archive_builds_the_same_wheel(wheel: Path, tmp_path: Path) -> None:
+    check_call(sys.executable, "-m", "hatchling", "build", "--target", "sdist", "--directory", tmp_path)
+    (sdist,) = tmp_path.glob("*.tar.gz")
+    assert contents(build_wheel(sdist, tmp_path)) == contents(wheel)
+
+
+def test_the_wheel_has_the_version_the_license_and_the_readme(wheel: Path) -> None:
+    with zipfile.ZipFile(wheel) as archive:
+        (file,) = (name for name in archive.namelist() if name.endswith(".dist-info/METADATA"))
+        head, _, readme = archive.read(file).decode().partition("\n\n")
+        assert any(name.endswith("/licenses/LICENSE") for name in archive.namelist())
     assert f"Version: {PROJECT['version']}" in head
     assert "License-Expression: Apache-2.0" in head
     assert readme.strip() == (ROOT / "README.md").read_text(encoding="utf-8").strip()
 
 
-def test_what_is_imported_is_the_installed_package(installed: Installed) -> None:
-    done = installed.run("python", "-c", "import harness, onethrone.testing; print(harness.__file__)", user="imports")
-    assert done.stdout.startswith(str(installed.folder)), done.stderr
+def test_mypy_checks_a_plug_in_against_the_types_in_the_wheel(venv: Path, tmp_path: Path) -> None:
+    (example,) = re.findall(r"```python\n(.*?)```", systems.__doc__, re.DOTALL)
+    checks = 'plug_in: type[systems.System] = Thing\nsystems.StateReport(systems.HostTime(), "RULING")\n'
+    (tmp_path / "thing.py").write_text(inspect.cleandoc(f"\n{example}") + f"\n{checks}")
+    mypy = [sys.executable, "-m", "mypy", "--strict", "--python-executable", str(venv / "bin/python"), "thing.py"]
+    result = subprocess.run(mypy, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+    (error,) = (line for line in result.stdout.splitlines() if ": error: " in line)
+    assert "RULING" in error
 
 
-def test_an_installed_onethrone_says_its_version(installed: Installed) -> None:
-    done = installed.run("onethrone", "--version", user="version")
-    assert done.returncode == 0, done.stderr
-    assert PROJECT["version"] in done.stdout
-    assert "commit" not in done.stdout  # it is no checkout
+# ---- what a user does with it ----------------------------------------------------------------------------------------
 
 
-def test_an_ordinary_user_simulates_with_an_installed_onethrone(installed: Installed) -> None:
-    done = installed.run("onethrone", "simulate", "--seeds", "0:2", user="simulates")
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert done.stdout.startswith("Valid"), done.stdout
+@pytest.mark.parametrize("user", ["wheel"], indirect=True)
+def test_the_installed_copy_is_the_one_that_runs(user: User) -> None:
+    (site_packages,) = user.venv.glob("lib/python3*/site-packages")
+    (site_packages / "pyproject.toml").write_text("# Some packages leave theirs here by mistake.\n")
+    code = (
+        "import onethrone.errors, onethrone.hosts, onethrone.systems, onethrone.testing as last; print(last.__file__)"
+    )
+    assert user.run("python", "-c", code).startswith(str(site_packages))
+    version = user.run("python", "-m", "onethrone", "--version")
+    assert PROJECT["version"] in version
+    assert "commit" not in version  # it is not a checkout
+    user.run("onethrone", "system", "check", "zookeeper")  # found by its entry point
 
 
-def test_an_ordinary_user_runs_a_lab_with_an_installed_onethrone(installed: Installed) -> None:
-    words = ("run", "--hosts", "lab:3", "--time-limit", str(SHORTEST_S), "--seed", "7")
-    done = installed.run("onethrone", *words, user="runs")
-    assert done.returncode == 0, done.stdout + done.stderr
-    run = installed.folder / "runs/results/latest"
+def test_simulate_shrink_and_run_the_emitted_test(user: User) -> None:
+    assert user.run("onethrone", "simulate", "--seeds", "0:2", "--servers", "3", "--jobs", "2").startswith("Valid")
+    user.run(
+        "onethrone", "simulate", "--seed", "1", "--servers", "4", "--bug", "half-quorum", "--no-explain", codes=(1,)
+    )
+    user.run("onethrone", "shrink", "results/latest", "--runs", "8", "--jobs", "2", "--no-explain", "--out", "small")
+    (test,) = user.home.glob("small/test_*.py")
+    assert "1 failed" in user.run("python", "-m", "pytest", "-q", str(test), codes=(1,))
+    test.write_text(test.read_text().replace('"half-quorum")', '"none")'))
+    assert "1 passed" in user.run("python", "-m", "pytest", "-q", str(test))
+
+
+def test_the_workers_of_a_campaign_and_of_an_exploration(user: User) -> None:
+    """A busy machine may not get far enough for a verdict."""
+    (user.home / "quick.toml").write_text(QUICK)
+    user.run("onethrone", "campaign", "quick.toml", "--for", "10s", codes=(0, 2))
+    user.run("onethrone", "explore", "--servers", "2", "--jobs", "2", "--until", "10s", codes=(0, 2))
+
+
+@pytest.mark.lab
+def test_a_run_on_a_lab(user: User) -> None:
+    user.run("onethrone", "run", "--hosts", "lab:3", "--time-limit", str(SHORTEST_S), "--seed", "7")
+    run = user.home / "results/latest"
     assert json.loads((run / "results.json").read_text())["valid"] is True
     assert "<style>" in (run / "report.html").read_text(encoding="utf-8")
