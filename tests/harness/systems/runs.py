@@ -11,7 +11,7 @@ from typing import Any
 from tests.support.paths import ROOT
 
 
-def run(folder: Path, code: int, *words: str) -> dict[str, Any]:
+def run(folder: Path, code: int, *arguments: str) -> dict[str, Any]:
     """A run of 20 s, and what `--json` says of it."""
     command = [
         sys.executable,
@@ -22,10 +22,10 @@ def run(folder: Path, code: int, *words: str) -> dict[str, Any]:
         "lab:3",
         "--json",
     ]
-    ended = subprocess.run(
-        [*command, "--seed", "5", "--results", str(folder), *words],
+    process = subprocess.run(
+        [*command, "--seed", "5", "--results", str(folder), *arguments],
         cwd=ROOT, capture_output=True, text=True, timeout=240, check=False,
     )  # fmt: skip
-    assert ended.returncode == code, ended.stdout + ended.stderr
-    found: dict[str, Any] = json.loads(ended.stdout)
-    return found | {"progress": ended.stderr}
+    assert process.returncode == code, process.stdout + process.stderr
+    result: dict[str, Any] = json.loads(process.stdout)
+    return result | {"progress": process.stderr}

@@ -48,7 +48,7 @@ LOGGED = f"""\
 """Of a server of 3.8.0, which follows and then leads."""
 
 
-def found(event: EventLines, lines: Iterable[str]) -> list[int]:
+def matches(event: EventLines, lines: Iterable[str]) -> list[int]:
     """The numbers of the lines with which the event came."""
     step, numbers = 0, []
     for number, line in enumerate(lines):
@@ -60,7 +60,7 @@ def found(event: EventLines, lines: Iterable[str]) -> list[int]:
 
 def test_each_event_of_a_follower_and_a_leader_is_in_the_log_of_zookeeper() -> None:
     events = events_of(registry.create("zookeeper", None, Ensemble({})))
-    assert {name: found(event, LOGGED) for name, event in events.items()} == {
+    assert {name: matches(event, LOGGED) for name, event in events.items()} == {
         "looking": [0, 15],
         "elected": [17],
         "epoch accepted": [7],
@@ -80,13 +80,13 @@ def test_each_event_is_in_what_our_own_server_reports() -> None:
     events = events_of(registry.create("onethrone", None, Ensemble({})))
 
     def reasons(name: str) -> set[str]:
-        return {reports[number]["reason"].split(" ")[0] for number in found(events[name], lines)}
+        return {reports[number]["reason"].split(" ")[0] for number in matches(events[name], lines)}
 
-    assert len(found(events["elected"], lines)) == len(found(events["established"], lines)) == 2
-    assert len(found(events["serving"], lines)) == 2 * 3, "and one that comes back late, or was down"
+    assert len(matches(events["elected"], lines)) == len(matches(events["established"], lines)) == 2
+    assert len(matches(events["serving"], lines)) == 2 * 3, "and one that comes back late, or was down"
     assert reasons("epoch accepted") == reasons("vote granted") == {"accepted"}
     assert reasons("NEWLEADER acknowledged") == {"synchronised"}
-    assert len(found(events["looking"], lines)) >= 5
+    assert len(matches(events["looking"], lines)) >= 5
 
 
 @pytest.mark.parametrize("system", ["onethrone", "zookeeper"])

@@ -22,9 +22,9 @@ pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.timeout(300)]
 def test_a_bug_of_one_system_is_found_and_named_in_a_mixed_ensemble(tmp_path: Path) -> None:
     """Our servers forget their epochs when they are killed; ZooKeeper's does not."""
     mix = ("--system", "onethrone,n1=zookeeper", "--bug", "forgets-epoch")
-    found = run(tmp_path, 1, *mix, "--schedule", str(SCHEDULE))
-    assert "(Onethrone" in found["summary"]
-    folder = Path(found["run"])
+    result = run(tmp_path, 1, *mix, "--schedule", str(SCHEDULE))
+    assert "(Onethrone" in result["summary"]
+    folder = Path(result["run"])
     states = [op for op in read(folder) if op.f == "state"]
     followed = {(op.process, op.value["leader"]) for op in states if op.value["phase"] == "broadcast"}
     assert {process for process, _ in followed} == {"n1", "n2", "n3"}, "all took part in one ensemble"

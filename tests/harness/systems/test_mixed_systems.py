@@ -82,11 +82,11 @@ def test_the_weakest_claim_counts_with_the_longest_bound(monkeypatch: pytest.Mon
     )
     monkeypatch.setattr(Other, "changes", {"claims": claims, "detect_s": 7.0, "observers": False})
     profile = mixed.create("zookeeper", {"n1": OTHER}, None, THREE).profile()
-    found = {claim.promise: claim for claim in profile.claims}
+    actual = {claim.promise: claim for claim in profile.claims}
     ours = {claim.promise: claim for claim in ZooKeeperSettings().bounds()}
-    assert found["convergence"] == ours["convergence"], "9 s are weaker than 2 s"
-    assert found["stepping-down"] == claims[1]
-    assert found["evidence"].kind == "reported", "what one system is silent about is judged, unless another reports it"
+    assert actual["convergence"] == ours["convergence"], "9 s are weaker than 2 s"
+    assert actual["stepping-down"] == claims[1]
+    assert actual["evidence"].kind == "reported", "what one system is silent about is judged, unless another reports it"
     assert (profile.detect_s, profile.observers, profile.groups) == (7.0, False, True)
 
 
@@ -96,13 +96,13 @@ def test_a_system_that_only_reports_takes_the_longest_bound_of_the_others(monkey
         PromiseClaim("stepping-down"),
     )
     monkeypatch.setattr(Other, "changes", {"claims": claims})
-    found = {c.promise: c for c in mixed.create("zookeeper", {"n1": OTHER}, None, THREE).profile().claims}
+    actual = {c.promise: c for c in mixed.create("zookeeper", {"n1": OTHER}, None, THREE).profile().claims}
     longest = ZooKeeperSettings().bounds()[0]
-    assert found["convergence"] == replace(longest, kind="reported", why="it cannot know")
+    assert actual["convergence"] == replace(longest, kind="reported", why="it cannot know")
 
 
 @pytest.mark.parametrize(
-    ("changes", "says"),
+    ("changes", "message"),
     [
         ({"protocol": ""}, "zookeeper and other cannot share an ensemble: other can only be tested alone"),
         ({"protocol": "Raft"}, "zookeeper and other cannot share an ensemble: they speak different protocols"),
@@ -111,12 +111,12 @@ def test_a_system_that_only_reports_takes_the_longest_bound_of_the_others(monkey
     ],
 )
 def test_systems_that_cannot_share_an_ensemble_are_refused_in_one_sentence(
-    monkeypatch: pytest.MonkeyPatch, changes: dict[str, Any], says: str
+    monkeypatch: pytest.MonkeyPatch, changes: dict[str, Any], message: str
 ) -> None:
     monkeypatch.setattr(Other, "changes", changes)
     with pytest.raises(UsageError) as caught:
         mixed.create("zookeeper", {"n3": OTHER}, None, THREE)
-    assert str(caught.value) == says
+    assert str(caught.value) == message
 
 
 def test_a_planted_bug_is_in_the_servers_that_can_have_it_alone(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -130,8 +130,8 @@ def test_a_planted_bug_is_in_the_servers_that_can_have_it_alone(monkeypatch: pyt
 
 def test_the_first_op_names_the_system_of_each_host_only_where_there_are_several() -> None:
     def ensemble(by_host: dict[str, str]) -> dict[str, Any]:
-        found: dict[str, Any] = run_value("x", 1, mixed.create("zookeeper", by_host, None, THREE), THREE)["ensemble"]
-        return found
+        actual: dict[str, Any] = run_value("x", 1, mixed.create("zookeeper", by_host, None, THREE), THREE)["ensemble"]
+        return actual
 
     assert [server["system"] for server in ensemble({"n2": "onethrone"}).values()] == [
         "ZooKeeper 3.8.0", "Onethrone", "ZooKeeper 3.8.0",
@@ -157,7 +157,7 @@ def test_a_plan_names_the_mix_and_gives_it_back(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("systems", "says"),
+    ("systems", "message"),
     [
         ("{ n4 = 'zookeeper' }", "n4 is not one of the hosts"),
         ("{ n1 = 'zookeper' }", "there is no 'zookeper' (there are: "),
@@ -166,21 +166,21 @@ def test_a_plan_names_the_mix_and_gives_it_back(tmp_path: Path) -> None:
     ],
 )
 def test_a_mix_that_cannot_be_is_refused_with_its_line(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], systems: str, says: str
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], systems: str, message: str
 ) -> None:
     file = tmp_path / "plan.toml"
     file.write_text(f"[hosts]\nmake = 'lab:3'\nsystems = {systems}\n", encoding="utf-8")
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as process:
         main(["run", "--plan", str(file), "--results", str(tmp_path / "results")])
-    said = capsys.readouterr().err.splitlines()
-    assert ended.value.code == 254
-    assert len(said) == 1, said
-    assert f"{file}:3: [hosts] systems: " in said[0]
-    assert says in said[0]
+    lines = capsys.readouterr().err.splitlines()
+    assert process.value.code == 254
+    assert len(lines) == 1, lines
+    assert f"{file}:3: [hosts] systems: " in lines[0]
+    assert message in lines[0]
 
 
 @pytest.mark.parametrize(
-    ("words", "system", "by_host"),
+    ("arguments", "system", "by_host"),
     [
         ("zookeeper", "zookeeper", {}),
         ("n1=zookeeper, n2=onethrone", "onethrone", {"n1": "zookeeper", "n2": "onethrone", "n3": "zookeeper"}),
@@ -189,16 +189,16 @@ def test_a_mix_that_cannot_be_is_refused_with_its_line(
         ("n1=tests.toys.claimant:Claimant,zookeeper", "zookeeper", {"n1": "tests.toys.claimant:Claimant"}),
     ],
 )
-def test_the_option_changes_the_systems_that_it_names(words: str, system: str, by_host: dict[str, str]) -> None:
+def test_the_option_changes_the_systems_that_it_names(arguments: str, system: str, by_host: dict[str, str]) -> None:
     plan = Plan(system_settings=ZooKeeperSettings(tick_ms=300), hosts=HostsPlan(systems={"n3": "zookeeper"}))
-    found = option.apply(plan, words)
-    assert (found.system, found.hosts.systems) == (system, by_host)
-    assert isinstance(found.system_settings, ZooKeeperSettings)
-    assert found.system_settings.tick_ms == 300, "both have this setting"
+    actual = option.apply(plan, arguments)
+    assert (actual.system, actual.hosts.systems) == (system, by_host)
+    assert isinstance(actual.system_settings, ZooKeeperSettings)
+    assert actual.system_settings.tick_ms == 300, "both have this setting"
 
 
 @pytest.mark.parametrize(
-    ("words", "says"),
+    ("arguments", "message"),
     [
         ("zookeper", "there is no 'zookeper'"),
         ("n1=zookeper", "there is no 'zookeper'"),
@@ -209,11 +209,11 @@ def test_the_option_changes_the_systems_that_it_names(words: str, system: str, b
         ("n1=zookeeper,n1=onethrone", "gives n1 two systems"),
     ],
 )
-def test_an_option_that_makes_no_sense_is_refused(words: str, says: str) -> None:
+def test_an_option_that_makes_no_sense_is_refused(arguments: str, message: str) -> None:
     with pytest.raises(UsageError) as caught:
-        option.apply(Plan(), words)
+        option.apply(Plan(), arguments)
     assert str(caught.value).startswith("--system: ")
-    assert says in str(caught.value)
+    assert message in str(caught.value)
 
 
 def test_the_names_of_systems_are_completed_behind_a_host() -> None:
@@ -240,13 +240,13 @@ def test_a_violation_says_of_which_system_the_servers_are(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
         ("n1 leads, and n1 stays", "n1 (A) leads, and n1 stays"),
         ("leaders: n1 (op 3) and n10 (op 9)", "leaders: n1 (A, op 3) and n10 (B, op 9)"),
         ("n1.rack and n1-b and xn1 are others; n1.", "n1.rack and n1-b and xn1 are others; n1 (A)."),
     ],
 )
-def test_the_system_stands_behind_the_first_mention_of_a_host(text: str, says: str) -> None:
-    assert name_systems(text, {"n1": "A", "n10": "B"}) == says
+def test_the_system_stands_behind_the_first_mention_of_a_host(text: str, message: str) -> None:
+    assert name_systems(text, {"n1": "A", "n10": "B"}) == message
     assert name_systems(text, {}) == text

@@ -101,20 +101,20 @@ def test_releases_of_one_system_share_an_ensemble(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(release, "sha256", str)
     plan = from_option("nats@2.12.4,n3=nats@2.15.1")
     system = system_of(plan)
-    profile, life = system.profile(), system.lifecycle()
+    profile, lifecycle = system.profile(), system.lifecycle()
     assert (system_name(plan), profile.many_leaders) == ("nats", True)
     assert profile.systems == {"n1": "NATS 2.12.4", "n2": "NATS 2.12.4", "n3": "NATS 2.15.1"}
-    assert [life.files(host)["nats-server"] for host in ("n1", "n3")] == [b"2.12.4", b"2.15.1"]
-    assert isinstance(life, SupportsLiveStoredState)
-    assert isinstance(life, SupportsPrepare)
-    assert "streams" in life.prepare("n1")
+    assert [lifecycle.files(host)["nats-server"] for host in ("n1", "n3")] == [b"2.12.4", b"2.15.1"]
+    assert isinstance(lifecycle, SupportsLiveStoredState)
+    assert isinstance(lifecycle, SupportsPrepare)
+    assert "streams" in lifecycle.prepare("n1")
     assert not isinstance(system_of(from_option("zookeeper,n3=onethrone")).lifecycle(), SupportsLiveStoredState)
 
 
 def test_a_log_is_tried_with_an_installed_system(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     log = tmp_path / "etcd.log"
     log.write_text('{"level":"info","ts":"2031-03-04T10:20:01.21Z","msg":"a1a1 became leader at term 8"}\n')
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as process:
         main(["system", "check", "etcd", "--log", str(log)])
-    assert ended.value.code == 0
+    assert process.value.code == 0
     assert "line 1: leads term 8" in capsys.readouterr().out

@@ -38,8 +38,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.timeout(900)]
 def environment(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     """In which the plug-in is installed."""
     folder = tmp_path_factory.mktemp("installed")
-    words = ("--quiet", "--no-deps", "--no-build-isolation", "--target", folder, ROOT / "examples/rabbitmq")
-    subprocess.run([sys.executable, "-m", "pip", "install", *words], check=True, timeout=120)
+    arguments = ("--quiet", "--no-deps", "--no-build-isolation", "--target", folder, ROOT / "examples/rabbitmq")
+    subprocess.run([sys.executable, "-m", "pip", "install", *arguments], check=True, timeout=120)
     return {**os.environ, "PYTHONPATH": f"{ROOT}:{folder}"}
 
 
@@ -50,10 +50,10 @@ def run(environment: dict[str, str], tmp_path_factory: pytest.TempPathFactory) -
     (folder / "schedule.json").write_text(json.dumps(SCHEDULE))
     (folder / "plan.toml").write_text(PLAN)
     command = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "run", "--plan", "plan.toml"]
-    done = subprocess.run(
+    process = subprocess.run(
         command, cwd=folder, env=environment, capture_output=True, text=True, timeout=800, check=False
     )
-    assert done.returncode in (0, 2), done.stderr + done.stdout
+    assert process.returncode in (0, 2), process.stderr + process.stdout
     return folder / "results" / "latest"
 
 

@@ -31,7 +31,7 @@ from tests.toys.claimant import Claimant
 THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)})
 
 
-def test_a_system_is_found_by_its_name_or_by_the_place_of_its_class() -> None:
+def test_a_system_is_found_by_its_name_or_by_its_class() -> None:
     assert {"onethrone", "zookeeper", "etcd"} <= set(registry.names())
     assert registry.load("onethrone") is Onethrone
     assert registry.load("zookeeper") is ZooKeeper
@@ -48,7 +48,7 @@ def test_every_system_that_is_named_answers_before_there_are_hosts() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "says"),
+    ("name", "message"),
     [
         ("zookeper", "there is no 'zookeper' (there are: etcd, "),
         ("tests.toys.nowhere:Claimant", "cannot be imported"),
@@ -57,10 +57,10 @@ def test_every_system_that_is_named_answers_before_there_are_hosts() -> None:
         ("tests.toys.claimant:", "is not a system"),
     ],
 )
-def test_what_is_no_system_is_refused_with_what_there_is(name: str, says: str) -> None:
+def test_what_is_no_system_is_refused_with_what_there_is(name: str, message: str) -> None:
     with pytest.raises(UsageError) as caught:
         registry.load(name)
-    assert says in str(caught.value)
+    assert message in str(caught.value)
 
 
 def test_a_plug_in_of_the_working_directory_is_found_by_the_installed_command(tmp_path: Path) -> None:
@@ -69,10 +69,10 @@ def test_a_plug_in_of_the_working_directory_is_found_by_the_installed_command(tm
     code += "print(registry.load('mine:Mine'))"
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     command = [sys.executable, "-c", code]
-    ended = subprocess.run(
+    process = subprocess.run(
         command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=60, check=False
     )
-    assert "tests.toys.claimant.Claimant" in ended.stdout, ended.stderr
+    assert "tests.toys.claimant.Claimant" in process.stdout, process.stderr
 
 
 def test_an_installed_plug_in_is_found_by_its_entry_point(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -97,7 +97,7 @@ def test_only_a_system_whose_core_the_simulator_runs_is_simulated() -> None:
     assert not registry.is_simulated("a plug-in of somebody else's")
 
 
-def test_a_statement_becomes_an_op_with_sids_in_place_of_the_systems_own_ids() -> None:
+def test_a_report_becomes_an_op_with_sids_in_place_of_the_systems_own_ids() -> None:
     at = HostTime(5)
     sid_of = {"a": 1, "b": 2}
     follows = StateReport(at, "FOLLOWING", "b", 7, serving=True)
@@ -111,10 +111,10 @@ def test_a_statement_becomes_an_op_with_sids_in_place_of_the_systems_own_ids() -
 def test_the_events_of_our_server_are_told_apart_from_lines_that_are_damaged() -> None:
     log = OnethroneEvents()
     state = '{"host_time": 5, "f": "state", "value": {"role": "LEADING", "sid": 2, "leader": 2, "round": 9}}'
-    (said,) = log.parse(state)
-    assert isinstance(said, StateReport)
-    assert (said.at, said.leader) == (HostTime(5), "2")
-    assert said.value(2, {"2": 2})["round"] == 9
+    (report,) = log.parse(state)
+    assert isinstance(report, StateReport)
+    assert (report.at, report.leader) == (HostTime(5), "2")
+    assert report.value(2, {"2": 2})["round"] == 9
     assert list(log.parse('{"host_time": 5, "f": "started", "value": {"pid": 1}}')) == [
         ProcessStarted(HostTime(5), {"pid": 1})
     ]

@@ -1,4 +1,4 @@
-"""A system that the harness has never heard of is put on hosts, tormented and judged by its plug-in alone."""
+"""A system that the harness has never heard of is put on hosts, given faults and judged by its plug-in alone."""
 
 from __future__ import annotations
 
@@ -63,17 +63,17 @@ def test_its_settings_stand_in_its_own_table_and_a_bug_that_they_make_is_found(t
     (tmp_path / "plan.toml").write_text(
         f'[system."{NAME}"]\nvotes = 1\n[time]\nstart_s = "1m"\n[nemesis]\nschedule = "cut.json"\n'
     )
-    found = run(tmp_path, 1, "--plan", str(tmp_path / "plan.toml"))
-    assert found["valid"] is False
-    assert "unique-leader" in found["summary"]
-    bounds = next(iter(read(Path(found["run"])))).value["bounds"]
+    result = run(tmp_path, 1, "--plan", str(tmp_path / "plan.toml"))
+    assert result["valid"] is False
+    assert "unique-leader" in result["summary"]
+    bounds = next(iter(read(Path(result["run"])))).value["bounds"]
     assert bounds == {"convergence_s": 6.0, "stepping_down_s": 2.5, "boot_s": 15.0, "detection_s": 1.2}
 
 
 def test_a_mistake_in_a_plug_in_ends_the_run_with_a_verdict_that_names_it(tmp_path: Path) -> None:
-    found = run(tmp_path, 255, "--system", "tests.toys.clueless:Clueless", "--time-limit", "26")
-    assert found["failure"] == "KeyError: 'n1'"
-    assert found["valid"] == "unknown"
-    folder = Path(found["run"])
+    result = run(tmp_path, 255, "--system", "tests.toys.clueless:Clueless", "--time-limit", "26")
+    assert result["failure"] == "KeyError: 'n1'"
+    assert result["valid"] == "unknown"
+    folder = Path(result["run"])
     assert (folder / "report.html").exists()
     assert [op.value["reason"] for op in read(folder) if op.f == "end"] == ["KeyError: 'n1'"]

@@ -76,7 +76,7 @@ def test_an_answer_that_trickles_in_does_not_hold_a_call_beyond_its_deadline() -
 
     thread = threading.Thread(target=trickle)
     thread.start()
-    began = time.monotonic()
+    started = time.monotonic()
     try:
         with pytest.raises(OutcomeUnknown, match="no answer in time"):
             JsonLinesRegisters(ours, 0.3).write(7)
@@ -84,4 +84,4 @@ def test_an_answer_that_trickles_in_does_not_hold_a_call_beyond_its_deadline() -
         over.set()
         thread.join(10)
         ours.close()
-    assert time.monotonic() - began < 60
+    assert time.monotonic() - started < 60

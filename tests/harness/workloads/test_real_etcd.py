@@ -66,9 +66,9 @@ def test_what_one_server_acknowledged_every_server_has(etcd: Servers) -> None:
 
 
 def ask_to_step_down(servers: Servers, host: str) -> str:
-    life = servers.systems[host].lifecycle()
-    assert isinstance(life, SupportsStepDown)
-    return subprocess.check_output(life.step_down(host) or (), text=True, timeout=DEADLINE_S)
+    lifecycle = servers.systems[host].lifecycle()
+    assert isinstance(lifecycle, SupportsStepDown)
+    return subprocess.check_output(lifecycle.step_down(host) or (), text=True, timeout=DEADLINE_S)
 
 
 def test_a_leader_steps_down_when_it_is_asked_and_then_answers_that_it_does_not_lead(etcd: Servers) -> None:

@@ -14,10 +14,10 @@ pytestmark = pytest.mark.system
 
 
 def test_what_is_created_through_one_server_is_read_through_another(zookeeper: Servers) -> None:
-    with zookeeper.client("n1") as one, zookeeper.client("n2") as two:
-        assert one.create("/client", b"parent") == "/client"
+    with zookeeper.client("n1") as item, zookeeper.client("n2") as two:
+        assert item.create("/client", b"parent") == "/client"
         for name in ("a", "b"):
-            one.create(f"/client/{name}", name.encode())
+            item.create(f"/client/{name}", name.encode())
         two.sync("/client")
         assert sorted(two.get_children("/client")) == ["a", "b"]
         assert two.get_data("/client/b") == b"b"

@@ -58,7 +58,7 @@ def until(what: Callable[[], object]) -> None:
 @pytest.mark.parametrize(
     "error", [KeyError("x"), RuntimeError("no"), UnicodeDecodeError("utf-8", b"\xff", 0, 1, "bad")]
 )
-def test_a_client_that_ends_by_whatever_error_is_said_to_have_ended(error: Exception, tmp_path: Path) -> None:
+def test_a_client_that_crashes_is_reported(error: Exception, tmp_path: Path) -> None:
     def writing() -> None:
         raise error
 

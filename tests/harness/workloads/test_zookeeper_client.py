@@ -1,4 +1,4 @@
-"""The client against a peer that misbehaves, over a real socket pair: what is `OperationFailed`, what is `OutcomeUnknown`, and when."""
+"""The client against a misbehaving peer, over a real socket pair: which outcome each error has, and when."""
 
 from __future__ import annotations
 
@@ -125,11 +125,11 @@ def test_a_peer_that_drips_bytes_does_not_stretch_the_deadline(pair: Pair) -> No
 
     thread = threading.Thread(target=drip)
     thread.start()
-    began = time.monotonic()
+    started = time.monotonic()
     try:
         with pytest.raises(OutcomeUnknown, match="no answer in time"):
             client.get_data("/a", deadline_s=0.5)
-        assert time.monotonic() - began < 60
+        assert time.monotonic() - started < 60
     finally:
         stop.set()
         thread.join()

@@ -80,10 +80,10 @@ def test_no_acknowledged_write_is_missing_after_faults_and_every_operation_ends_
     finals = [op for op in clients if (op.f, op.type) == ("read-all", "ok")]
     assert {op.server for op in finals} == set(zookeeper.hosts)
     for final in finals:
-        found = {value for low, high in final.value for value in range(low, high + 1)}
-        assert acknowledged <= found
+        present = {value for low, high in final.value for value in range(low, high + 1)}
+        assert acknowledged <= present
         failed = {op.value for op in clients if (op.f, op.type) == ("create", "fail")}
-        assert not failed & found, "what surely did not happen is not there"
+        assert not failed & present, "what surely did not happen is not there"
     one_thing_after_the_other(clients)
     values = [op.value for op in clients if (op.f, op.type) == ("create", "invoke")]
     assert len(values) == len(set(values)), "every value is written by one request"

@@ -30,24 +30,24 @@ def line(message: str, level: str = "info", **more: str) -> str:
 
 def read(*lines: str) -> list[ServerReport]:
     log = EtcdLog()
-    return [statement for text in lines for statement in log.parse(text)]
+    return [report for text in lines for report in log.parse(text)]
 
 
-def said(*messages: str) -> Iterator[tuple[str, str | None, int | None, bool | None]]:
-    for statement in read(*map(line, messages)):
-        assert isinstance(statement, StateReport)
-        yield statement.role, statement.leader, statement.epoch, statement.established
+def states(*messages: str) -> Iterator[tuple[str, str | None, int | None, bool | None]]:
+    for report in read(*map(line, messages)):
+        assert isinstance(report, StateReport)
+        yield report.role, report.leader, report.epoch, report.established
 
 
-def test_a_server_that_becomes_leader_leads_its_term_and_says_so_once() -> None:
-    assert [*said(f"{N2} became leader at term 2", f"raft.node: {N2} elected leader {N2} at term 2")] == [
+def test_a_server_that_becomes_leader_leads_its_term_and_reports_it_once() -> None:
+    assert [*states(f"{N2} became leader at term 2", f"raft.node: {N2} elected leader {N2} at term 2")] == [
         ("LEADING", N2, 2, True)
     ]
 
 
-def test_a_server_follows_whom_it_has_heard_from() -> None:
+def test_a_server_follows_the_leader_that_it_logs() -> None:
     assert [
-        *said(
+        *states(
             f"{N2} became follower at term 3",
             f"raft.node: {N2} elected leader {N1} at term 3",
             f"raft.node: {N2} lost leader {N1} at term 4",
@@ -79,14 +79,14 @@ def test_a_line_is_dated_within_its_millisecond() -> None:
     assert started.at.error_ns == 500_000
 
 
-def test_what_etcd_reports_as_wrong_is_a_complaint_with_one_signature() -> None:
-    found = read(
+def test_what_etcd_reports_as_wrong_is_a_reported_error_with_one_signature() -> None:
+    reports = read(
         line("failed to save", "error", error="write wal: 17 bytes short"),
         line("failed to save", "error", error="write wal: 4 bytes short"),
         "panic: tocommit(17) is out of range [lastIndex(12)]",
         "goroutine 1 [running]:",
     )
-    assert [complaint.signature for complaint in found if isinstance(complaint, ReportedError)] == [
+    assert [error.signature for error in reports if isinstance(error, ReportedError)] == [
         "failed to save: write wal: N bytes short",
         "failed to save: write wal: N bytes short",
         "panic: tocommit(N) is out of range [lastIndex(N)]",
@@ -97,11 +97,11 @@ def test_what_etcd_reports_as_wrong_is_a_complaint_with_one_signature() -> None:
     "text", ['{"level":"info","ts":"2026-12-18T15:3', "{}", line("x").replace("419Z", "419"), '{"ts":"","msg":"x"}']
 )
 def test_a_line_that_was_cut_is_unreadable(text: str) -> None:
-    (statement,) = read(text)
-    assert isinstance(statement, UnreadableLine)
+    (report,) = read(text)
+    assert isinstance(report, UnreadableLine)
 
 
-def test_a_message_that_quotes_another_says_nothing() -> None:
+def test_a_message_that_quotes_another_reports_nothing() -> None:
     assert not read(line(f'apply request took too long: "{N2} became leader at term 9"'))
 
 
@@ -116,10 +116,18 @@ def test_a_follower_whose_leader_wins_the_next_term_goes_on_following() -> None:
         "c3 became follower at term 28",
     )
     lines = [f'{{"ts": "2026-12-25T02:10:27.800Z", "msg": "{message}"}}' for message in messages]
-    found = [
-        (one.role, one.leader, one.epoch) for text in lines for one in log.parse(text) if isinstance(one, StateReport)
+    reports = [
+        (item.role, item.leader, item.epoch)
+        for text in lines
+        for item in log.parse(text)
+        if isinstance(item, StateReport)
     ]
-    assert found == [("FOLLOWING", "a1", 21), ("FOLLOWING", None, 26), ("FOLLOWING", None, 27), ("LOOKING", None, None)]
+    assert reports == [
+        ("FOLLOWING", "a1", 21),
+        ("FOLLOWING", None, 26),
+        ("FOLLOWING", None, 27),
+        ("LOOKING", None, None),
+    ]
 
 
 @pytest.mark.parametrize(

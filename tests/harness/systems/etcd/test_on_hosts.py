@@ -29,11 +29,11 @@ def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     folder = tmp_path_factory.mktemp("etcd")
     (folder / "plan.toml").write_text(PLAN)
     command = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "run", "--json", "--quiet"]
-    words = ["--plan", str(folder / "plan.toml"), "--results", str(folder / "results")]
-    ended = subprocess.run([*command, *words], capture_output=True, text=True, timeout=400, check=False)
-    assert ended.returncode in (0, 2), ended.stderr + ended.stdout
-    found: dict[str, Any] = json.loads(ended.stdout)
-    return found
+    arguments = ["--plan", str(folder / "plan.toml"), "--results", str(folder / "results")]
+    process = subprocess.run([*command, *arguments], capture_output=True, text=True, timeout=400, check=False)
+    assert process.returncode in (0, 2), process.stderr + process.stdout
+    result: dict[str, Any] = json.loads(process.stdout)
+    return result
 
 
 @pytest.fixture(scope="module")
@@ -53,7 +53,7 @@ def test_it_was_put_to_the_test(judged: dict[str, Any], ops: list[Op]) -> None:
     assert not [op for op in ops if op.f == "unreadable"]
 
 
-def test_its_status_was_asked_and_names_servers_of_the_run(ops: list[Op]) -> None:
+def test_its_status_was_polled_and_names_servers_of_the_run(ops: list[Op]) -> None:
     answers = [op.value for op in ops if op.f == "status"]
     assert {"LEADING", "FOLLOWING"} <= {answer["role"] for answer in answers}
     assert all(("leader" in answer) == (answer["role"] != "LOOKING") for answer in answers)

@@ -36,26 +36,26 @@ def logged() -> Iterator[tuple[str, StateReport]]:
     for host in THREE.nodes:
         log = ETCD.log_parser(host)
         for line in (RECORDED / f"{host}.log").read_text().splitlines():
-            yield from ((host, said) for said in log.parse(line) if isinstance(said, StateReport))
+            yield from ((host, report) for report in log.parse(line) if isinstance(report, StateReport))
 
 
-def broken(statements: Iterable[tuple[str, StateReport]], folder: Path) -> list[str]:
-    """The promises that a history of these statements breaks."""
-    sid_of = {ETCD.identity(host): place.sid for host, place in THREE.nodes.items()}
-    dated = sorted(((said.at.wall_ns or 0, host, said) for host, said in statements), key=lambda one: one[0])
+def broken(reports: Iterable[tuple[str, StateReport]], folder: Path) -> list[str]:
+    """The promises that a history of these reports breaks."""
+    sid_of = {ETCD.identity(host): node.sid for host, node in THREE.nodes.items()}
+    dated = sorted(((report.at.wall_ns or 0, host, report) for host, report in reports), key=lambda item: item[0])
     ops = [Op(0, 0, "controller", "info", "run", run_value("etcd", 1, ETCD, THREE))]
-    for wall_ns, host, said in dated:
-        value = said.value(THREE.nodes[host].sid, sid_of)
+    for wall_ns, host, report in dated:
+        value = report.value(THREE.nodes[host].sid, sid_of)
         ops.append(Op(len(ops), wall_ns - dated[0][0], host, "info", "state", value))
     (folder / "history.jsonl").write_bytes(b"".join(encode(op).rstrip() + b"\n" for op in ops))
     return [violation.promise for violation in check(folder).violations]
 
 
 def test_the_polled_status_shows_two_leaders_in_one_term(tmp_path: Path) -> None:
-    assert [(host, said.epoch) for host, said in polled()] == [("n1", 2), ("n2", 2), ("n2", 3)]
+    assert [(host, report.epoch) for host, report in polled()] == [("n1", 2), ("n2", 2), ("n2", 3)]
     assert broken(polled(), tmp_path) == ["unique-leader"]
 
 
 def test_the_log_of_the_same_election_shows_one_leader_in_each_term(tmp_path: Path) -> None:
-    assert [(host, said.epoch) for host, said in logged() if said.established] == [("n1", 2), ("n2", 3)]
+    assert [(host, report.epoch) for host, report in logged() if report.established] == [("n1", 2), ("n2", 3)]
     assert broken(logged(), tmp_path) == []

@@ -49,13 +49,13 @@ def raft(*messages: str, server: str = N2, group: str = "S1") -> list[str]:
 
 def read(*lines: str) -> list[ServerReport]:
     log = NatsLog(SIDS)
-    return [statement for text in lines for statement in log.parse(text)]
+    return [report for text in lines for report in log.parse(text)]
 
 
-def said(*lines: str) -> Iterator[tuple[str, str | None, int | None, GrantedEpoch | None]]:
-    for statement in read(*lines):
-        assert isinstance(statement, StateReport)
-        yield statement.role, statement.leader, statement.epoch, statement.granted
+def states(*lines: str) -> Iterator[tuple[str, str | None, int | None, GrantedEpoch | None]]:
+    for report in read(*lines):
+        assert isinstance(report, StateReport)
+        yield report.role, report.leader, report.epoch, report.granted
 
 
 WINS = raft(
@@ -69,7 +69,7 @@ WINS = raft(
 
 def test_a_server_leads_in_the_term_of_its_request_with_the_votes_of_that_term() -> None:
     own = GrantedEpoch(1, N2)
-    assert [*said(*WINS)] == [
+    assert [*states(*WINS)] == [
         ("LOOKING", None, None, None), ("LOOKING", None, None, own), ("LEADING", N2, 1, own),
     ]  # fmt: skip
     leads = read(*WINS)[-1]
@@ -97,7 +97,7 @@ def test_a_vote_counts_when_it_was_granted_and_is_of_the_term_that_was_asked_for
     """2.9.10 answers with the term before it."""
     asks = "Received a voteRequest &{term:6 lastTerm:5 lastIndex:7 candidate:%s reply:$NRG.R.%s}"
     assert [
-        *said(
+        *states(
             *raft(
                 asks % (N1, "aaaa"),
                 asks % (N3, "bbbb"),
@@ -110,41 +110,46 @@ def test_a_vote_counts_when_it_was_granted_and_is_of_the_term_that_was_asked_for
 
 def test_a_leader_that_steps_down_follows_whom_the_line_before_names() -> None:
     to_nobody = [*WINS, *raft("Being asked to stepdown", "Stepping down", "Switching to follower")]
-    assert [*said(*to_nobody)][-1][:3] == ("LOOKING", None, None)
+    assert [*states(*to_nobody)][-1][:3] == ("LOOKING", None, None)
     to_n1 = raft(f'Received append entry from another leader, stepping down to "{N1}"', "Switching to follower")
-    assert [*said(*WINS, *to_n1)][-1][:3] == ("FOLLOWING", N1, None)
-    heard = raft(f'AppendEntry updating leader to "{N3}"')
-    assert [*said(*to_nobody, *heard)][-1][:3] == ("FOLLOWING", N3, None)
+    assert [*states(*WINS, *to_n1)][-1][:3] == ("FOLLOWING", N1, None)
+    messages = raft(f'AppendEntry updating leader to "{N3}"')
+    assert [*states(*to_nobody, *messages)][-1][:3] == ("FOLLOWING", N3, None)
 
 
-def test_a_candidate_that_steps_down_more_than_once_follows_the_leader_that_it_heard_of() -> None:
+def test_a_candidate_that_steps_down_more_than_once_follows_the_leader_that_it_logged() -> None:
     """2.9.10 steps down once for the vote, and once for each message of the new leader."""
-    heard = f'Received append entry in candidate state from "{N1}", converting to follower'
-    steps = ["Stepping down from candidate, detected higher term: 3 vs 2", heard, heard, *["Switching to follower"] * 3]
-    assert [*said(*WINS[:3], *raft(*steps))][-1][:3] == ("FOLLOWING", N1, None)
+    messages = f'Received append entry in candidate state from "{N1}", converting to follower'
+    steps = [
+        "Stepping down from candidate, detected higher term: 3 vs 2",
+        messages,
+        messages,
+        *["Switching to follower"] * 3,
+    ]
+    assert [*states(*WINS[:3], *raft(*steps))][-1][:3] == ("FOLLOWING", N1, None)
     again = raft("Sending out voteRequest {term:4 lastTerm:1 lastIndex:1 candidate:44jzkV9D reply:}", steps[-1])
-    assert [*said(*WINS[:3], *raft(*steps), *again)][-1][:3] == ("LOOKING", None, None)
+    assert [*states(*WINS[:3], *raft(*steps), *again)][-1][:3] == ("LOOKING", None, None)
 
 
 def test_groups_are_apart_and_forgotten_with_the_process_that_was_in_them() -> None:
-    made = "JetStream cluster creating raft group:&{Name:S1 Peers:[BXScrY9i fjFyEjc1 44jzkV9D] Storage:File}"
+    created = "JetStream cluster creating raft group:&{Name:S1 Peers:[BXScrY9i fjFyEjc1 44jzkV9D] Storage:File}"
     other = raft("Started", "Switching to leader", group="_meta_")
-    found = read(line(made), *WINS, *other, line("Starting nats-server", "INF"), *raft("Started"))
-    assert found[0] == GroupCreated("S1", [N3, N1, N2])
-    assert GroupCreated("_meta_", (N1, N2, N3)) in found
-    of_meta = [statement for statement in found if isinstance(statement, StateReport) and statement.group == "_meta_"]
-    assert [(one.role, one.epoch, one.established) for one in of_meta] == [
+    parsed = read(line(created), *WINS, *other, line("Starting nats-server", "INF"), *raft("Started"))
+    assert parsed[0] == GroupCreated("S1", [N3, N1, N2])
+    assert GroupCreated("_meta_", (N1, N2, N3)) in parsed
+    of_meta = [report for report in parsed if isinstance(report, StateReport) and report.group == "_meta_"]
+    assert [(item.role, item.epoch, item.established) for item in of_meta] == [
         ("LOOKING", None, False), ("LEADING", None, False),
     ], "a term that nobody said is not made up"  # fmt: skip
-    assert isinstance(found[-2], ProcessStarted)
-    assert isinstance(found[-1], StateReport)
-    assert (found[-1].role, found[-1].granted) == ("LOOKING", None)
+    assert isinstance(parsed[-2], ProcessStarted)
+    assert isinstance(parsed[-1], StateReport)
+    assert (parsed[-1].role, parsed[-1].granted) == ("LOOKING", None)
 
 
 def test_a_group_that_starts_with_its_size_is_known() -> None:
     """As 2.12.8 says it, and 2.15.1."""
-    (made, *_) = read(*raft("Started (cluster size 2, quorum 2)", group="_meta_"))
-    assert made == GroupCreated("_meta_", (N1, N2, N3))
+    (created, *_) = read(*raft("Started (cluster size 2, quorum 2)", group="_meta_"))
+    assert created == GroupCreated("_meta_", (N1, N2, N3))
 
 
 def test_a_line_is_dated_within_a_microsecond() -> None:
@@ -153,8 +158,8 @@ def test_a_line_is_dated_within_a_microsecond() -> None:
     assert started.at == HostTime(wall_ns=1_797_703_546_006_171_000, error_ns=1000)
 
 
-def test_errors_are_complaints_but_those_of_connections_which_faults_cut() -> None:
-    found = read(
+def test_errors_are_reported_errors_but_those_of_connections_which_faults_cut() -> None:
+    parsed = read(
         line(
             "Error trying to connect to route (attempt 3): dial tcp 10.0.0.1:6222: connect: connection refused", "ERR"
         ),
@@ -164,17 +169,17 @@ def test_errors_are_complaints_but_those_of_connections_which_faults_cut() -> No
         "goroutine 1 [running]:",
         "[signal SIGSEGV: segmentation violation]",
     )
-    assert [one.signature for one in found if isinstance(one, ReportedError)] == [
+    assert [item.signature for item in parsed if isinstance(item, ReportedError)] == [
         "RAFT [fjFyEjc1 - S1] Critical write error: write N bytes: no space left on device",
         "panic: runtime error: index out of range [N]",
     ]
-    assert len(found) == 2
+    assert len(parsed) == 2
 
 
 @pytest.mark.parametrize("text", [WINS[0][:30], WINS[0].replace("12/19", "13/19")])
 def test_a_line_that_was_cut_is_unreadable(text: str) -> None:
-    (statement,) = read(text)
-    assert isinstance(statement, UnreadableLine)
+    (report,) = read(text)
+    assert isinstance(report, UnreadableLine)
 
 
 # ---- tav.idx ----
@@ -187,7 +192,7 @@ def file(term: int, vote: str = "") -> dict[str, bytes]:
 def watched(*files: dict[str, bytes]) -> list[GrantedEpoch | None]:
     """What N1's file says while it runs."""
     of_n1 = VoteFiles(N1)
-    return [stored.granted for one in files for stored in of_n1.changed(one)]
+    return [stored.granted for item in files for stored in of_n1.changed(item)]
 
 
 def test_a_vote_that_vanishes_within_its_term_is_seen() -> None:
@@ -201,7 +206,7 @@ def test_the_vote_of_the_term_before_is_not_taken_for_one_of_the_new_term() -> N
     assert watched(file(1, N2), file(2, N2), file(2, N1)) == [GrantedEpoch(1, N2), GrantedEpoch(2, N1)]
 
 
-def test_a_file_that_is_just_written_says_nothing_and_one_that_stays_empty_has_lost_all() -> None:
+def test_a_file_that_is_just_written_reports_nothing_and_one_that_stays_empty_has_lost_all() -> None:
     empty = dict.fromkeys(file(1), b"")
     assert watched(file(3, N1), empty, file(4, N1)) == [GrantedEpoch(3, N1), GrantedEpoch(4, N1)]
     assert list(VoteFiles(N1).after_exit(empty)) == [StoredState(0, None, GrantedEpoch(0, None), "S1")]
@@ -218,19 +223,19 @@ def test_a_server_is_known_in_its_cluster_by_the_hash_of_its_name() -> None:
 
 def test_two_servers_that_send_messages_as_leaders_of_one_term_are_named(tmp_path: Path) -> None:
     def sent(term: int, leader: str) -> str:
-        found = tap.leader_of("$NRG.AE.S1", leader.encode() + term.to_bytes(8, "little") + bytes(26))
-        return json.dumps(dict(zip(("group", "term", "leader"), found or (), strict=True)))
+        parsed = tap.leader_of("$NRG.AE.S1", leader.encode() + term.to_bytes(8, "little") + bytes(26))
+        return json.dumps(dict(zip(("group", "term", "leader"), parsed or (), strict=True)))
 
-    heard = {"n1": [sent(1, N1), sent(2, N2)], "n2": [sent(1, N1), sent(2, N3), sent(3, N3)[:-9]], "n3": []}
-    for host, lines in heard.items():
+    messages = {"n1": [sent(1, N1), sent(2, N2)], "n2": [sent(1, N1), sent(2, N3), sent(3, N3)[:-9]], "n3": []}
+    for host, lines in messages.items():
         (tmp_path / host).mkdir()
         (tmp_path / host / "411.jsonl").write_text("\n".join(lines))
-    places = {f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)}
-    life = registry.create("nats", None, Ensemble(places)).lifecycle()
-    assert isinstance(life, SupportsInspection)
-    [(host, complaint)] = life.inspect({host: tmp_path / host for host in heard})
-    assert (host, complaint.line) == ("n2", "n2 and n3 sent messages as leaders of S1 in term 2")
-    assert describe_count(2, complaint.signature) == "2 second leaders in a term on the wire"
+    nodes = {f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)}
+    lifecycle = registry.create("nats", None, Ensemble(nodes)).lifecycle()
+    assert isinstance(lifecycle, SupportsInspection)
+    [(host, error)] = lifecycle.inspect({host: tmp_path / host for host in messages})
+    assert (host, error.line) == ("n2", "n2 and n3 sent messages as leaders of S1 in term 2")
+    assert describe_count(2, error.signature) == "2 second leaders in a term on the wire"
     assert tap.leader_of("$NRG.AE.S1", b"short") is None
 
 
@@ -238,13 +243,13 @@ def test_two_servers_that_send_messages_as_leaders_of_one_term_are_named(tmp_pat
 
 
 def test_more_replicas_than_hosts_are_refused() -> None:
-    places = {f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)}
+    nodes = {f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)}
     with pytest.raises(UsageError, match="5 replicas of a stream need as many hosts, not 3"):
-        registry.create("nats", NatsSettings(replicas=5), Ensemble(places))
+        registry.create("nats", NatsSettings(replicas=5), Ensemble(nodes))
 
 
 @pytest.mark.pypy
-def test_what_hosts_run_is_fit_for_an_old_python_and_says_what_failed(tmp_path: Path) -> None:
+def test_what_hosts_run_runs_on_an_old_python_and_says_what_failed(tmp_path: Path) -> None:
     """Hosts have Python 3.9; pypy3 is the one that Debian packages everywhere."""
     old = shutil.which("pypy3")
     assert old, "install pypy3"
@@ -252,16 +257,19 @@ def test_what_hosts_run_is_fit_for_an_old_python_and_says_what_failed(tmp_path: 
         (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / path).write_bytes(content)
     command = [old, "-m", "onethrone.harness.systems.nats.on_host", "127.0.0.1:1", "step-down"]
-    ended = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
-    assert ended.returncode == 1
-    assert ended.stdout.startswith("ConnectionRefusedError: ")
-    assert ended.stderr == ""
+    process = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+    assert process.returncode == 1
+    assert process.stdout.startswith("ConnectionRefusedError: ")
+    assert process.stderr == ""
 
 
 def test_a_release_that_cannot_be_had_is_refused_with_what_to_do(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(release, "_version_of", lambda path: "")  # nothing is installed
-    for version, says in (("newest", "'newest' is not a version"), ("2.9.10", "Install Debian's package nats-server")):
-        with pytest.raises(UsageError, match=says):
+    for version, message in (
+        ("newest", "'newest' is not a version"),
+        ("2.9.10", "Install Debian's package nats-server"),
+    ):
+        with pytest.raises(UsageError, match=message):
             registry.create("nats", NatsSettings(version), Ensemble({}))
 
 

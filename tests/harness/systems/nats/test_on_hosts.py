@@ -19,14 +19,14 @@ pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.pypi, pytest.mark
 
 def judged(version: str, results: Path) -> dict[str, Any]:
     """A run in which leaders are asked to step down, and what `results.json` says of it."""
-    words = ["--hosts", "lab:3", "--system", f"nats@{version}", "--set", f"streams={STREAMS}"]
-    ended = onethrone("run", *words, "--schedule", HERE / "nats-votes.json", "--results", results, "--json")
-    assert ended.returncode in (0, 1, 2), ended.stderr + ended.stdout
+    arguments = ["--hosts", "lab:3", "--system", f"nats@{version}", "--set", f"streams={STREAMS}"]
+    process = onethrone("run", *arguments, "--schedule", HERE / "nats-votes.json", "--results", results, "--json")
+    assert process.returncode in (0, 1, 2), process.stderr + process.stdout
     verdict: dict[str, Any] = json.loads((results / "latest" / "results.json").read_text())
     return verdict
 
 
-def test_a_release_that_forgets_votes_is_found_out(tmp_path: Path) -> None:
+def test_a_release_that_forgets_votes_is_caught(tmp_path: Path) -> None:
     verdict = judged("2.12.3", tmp_path)
     assert verdict["valid"] is False
     broken = [name for name, result in verdict["results"].items() if result["judged"] and result["valid"] is False]

@@ -30,11 +30,11 @@ def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     folder = tmp_path_factory.mktemp("pysyncobj")
     (folder / "plan.toml").write_text(PLAN)
     command = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "run", "--quiet"]
-    words = ["--plan", str(folder / "plan.toml"), "--results", str(folder / "results")]
-    ended = subprocess.run([*command, *words], capture_output=True, text=True, timeout=400, check=False)
-    assert ended.returncode in (0, 2), ended.stderr + ended.stdout
-    found: dict[str, Any] = json.loads((folder / "results" / "latest" / "results.json").read_text())
-    return found | {"folder": folder / "results" / "latest"}
+    arguments = ["--plan", str(folder / "plan.toml"), "--results", str(folder / "results")]
+    process = subprocess.run([*command, *arguments], capture_output=True, text=True, timeout=400, check=False)
+    assert process.returncode in (0, 2), process.stderr + process.stdout
+    result: dict[str, Any] = json.loads((folder / "results" / "latest" / "results.json").read_text())
+    return result | {"folder": folder / "results" / "latest"}
 
 
 @pytest.fixture(scope="module")

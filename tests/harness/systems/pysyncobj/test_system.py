@@ -40,13 +40,13 @@ N1, N2 = "10.0.0.1:4321", "10.0.0.2:4321"
 def read(*events: dict[str, object] | str) -> list[ServerReport]:
     log = PySyncObjEvents()
     lines = [event if isinstance(event, str) else json.dumps({"at": 5, **event}) for event in events]
-    return [statement for line in lines for statement in log.parse(line)]
+    return [report for line in lines for report in log.parse(line)]
 
 
 def state(role: int, term: int, leader: str | None, vote: list[object] | None = None) -> StateReport:
-    (said,) = read({"role": role, "term": term, "leader": leader, "vote": vote})
-    assert isinstance(said, StateReport)
-    return said
+    (reported,) = read({"role": role, "term": term, "leader": leader, "vote": vote})
+    assert isinstance(reported, StateReport)
+    return reported
 
 
 def test_only_a_leader_is_established_in_its_term() -> None:
@@ -57,8 +57,8 @@ def test_only_a_leader_is_established_in_its_term() -> None:
 
 
 def test_a_server_without_a_leader_follows_nobody_whether_it_campaigns_or_not() -> None:
-    for said in (state(0, 7, None), state(1, 8, None)):
-        assert (said.role, said.leader, said.epoch, said.established) == ("LOOKING", None, None, False)
+    for reported in (state(0, 7, None), state(1, 8, None)):
+        assert (reported.role, reported.leader, reported.epoch, reported.established) == ("LOOKING", None, None, False)
     assert state(1, 8, None).extra == {"accepted_epoch": 8}
 
 
@@ -115,20 +115,20 @@ def test_an_archive_with_another_hash_than_the_pinned_one_is_refused() -> None:
 
 @pytest.mark.pypi
 def test_releases_are_listed_from_the_oldest() -> None:
-    known = pypi.list_releases(release.PROJECT)
-    assert [version for version in known if version in release.PINNED] == list(release.PINNED)
+    versions = pypi.list_releases(release.PROJECT)
+    assert [version for version in versions if version in release.PINNED] == list(release.PINNED)
 
 
 @pytest.mark.parametrize(
-    ("settings", "says"),
+    ("settings", "message"),
     [
         (PySyncObjSettings(raft_min_timeout_s=2), "raft_min_timeout_s"),
         (PySyncObjSettings(client_port=4321), "client_port is the same as peer_port"),
     ],
 )
-def test_settings_with_which_no_server_would_start_are_refused(settings: PySyncObjSettings, says: str) -> None:
+def test_settings_with_which_no_server_would_start_are_refused(settings: PySyncObjSettings, message: str) -> None:
     plan = Plan(system="pysyncobj", system_settings=settings, hosts=HostsPlan(make="lab:3"))
-    assert any(says in str(problem) for problem in checks.problems(plan))
+    assert any(message in str(problem) for problem in checks.problems(plan))
 
 
 def test_a_version_that_is_none_is_refused() -> None:
@@ -174,7 +174,7 @@ def test_a_server_alone_keeps_what_it_acknowledged_when_it_is_killed(
             finally:
                 server.kill()
     log = PySyncObjEvents()
-    said = [one for line in (tmp_path / "events.jsonl").read_text().splitlines() for one in log.parse(line)]
-    assert sum(isinstance(one, ProcessStarted) for one in said) == 2
-    terms = [one.epoch for one in said if isinstance(one, StateReport) and one.established]
+    reported = [item for line in (tmp_path / "events.jsonl").read_text().splitlines() for item in log.parse(line)]
+    assert sum(isinstance(item, ProcessStarted) for item in reported) == 2
+    terms = [item.epoch for item in reported if isinstance(item, StateReport) and item.established]
     assert terms == ([1, 2] if version == "0.3.17" else [1, 1]), "up to 0.3.15 the library forgets its term"

@@ -58,10 +58,10 @@ class Server:
             time.sleep(0.02)
 
     def group(self) -> list[str]:
-        found = subprocess.run(
+        process = subprocess.run(
             ["pgrep", "-r", "D,R,S,T", "-g", str(self.process.pid)], capture_output=True, text=True, check=False
         )
-        return found.stdout.split()
+        return process.stdout.split()
 
 
 @contextlib.contextmanager
@@ -142,7 +142,7 @@ def test_a_command_that_changes_its_directory_changes_nobody_elses(python: str) 
         assert {event["answer"] for event in server.events()[1:]} == {f"{server.folder}/data\n"}
 
 
-def test_a_server_that_prints_without_end_is_ended() -> None:
+def test_a_server_that_prints_without_end_is_killed() -> None:
     with running(sys.executable, "truncate -s 257M /dev/stdout; sleep 1000") as server:
         assert server.process.wait(30) == 128 + signal.SIGKILL
         with (server.folder / "server.log").open("rb") as log:
@@ -150,7 +150,7 @@ def test_a_server_that_prints_without_end_is_ended() -> None:
             assert b"the server printed more than 256 MB" in log.read()
 
 
-def test_a_server_ends_when_its_time_is_over(python: str) -> None:
+def test_a_server_is_killed_when_its_time_is_up(python: str) -> None:
     with running(python, "sleep 1000 & sleep 1000", for_s=0.5) as server:
         assert server.process.wait(30) == 128 + signal.SIGKILL
         assert server.events()[-1] == {"ended": "the server's time is up"}
@@ -188,7 +188,7 @@ def test_clients_write_and_read_with_commands(python: str) -> None:
         client.close()
 
 
-def test_a_question_that_cannot_be_started_has_no_answer_and_is_asked_again(python: str) -> None:
+def test_a_poll_that_cannot_start_has_no_output_and_is_retried(python: str) -> None:
     """If the questions ended in silence, the server would be judged by its last answer for the rest of the run."""
     with running(python, "sleep 1000", poll="printf leader") as server:
         server.wait(lambda: '"answer": "leader"' in server.log)
@@ -210,19 +210,19 @@ with socket.socket() as connection:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become other users")
 def test_only_root_and_the_login_user_may_run_the_commands_of_clients(python: str) -> None:
-    login, stranger, address = 4242, 4243, "127.0.0.1"
+    login, outsider, address = 4242, 4243, "127.0.0.1"
     with socket.create_server((address, 0)) as probe:
         port = probe.getsockname()[1]
     clients = {"address": address, "port": port, "write": "echo {value} >> written", "read": "", "read_all": ""}
     with running(python, "sleep 1000", clients=clients) as server:
 
         def ask(uid: int) -> int:
-            words = [sys.executable, "-S", "-c", ASK_AS, str(uid), address, str(port)]
-            return subprocess.run(words, capture_output=True, timeout=60, check=False).returncode
+            arguments = [sys.executable, "-S", "-c", ASK_AS, str(uid), address, str(port)]
+            return subprocess.run(arguments, capture_output=True, timeout=60, check=False).returncode
 
         os.chown(server.folder, login, login)
         server.wait(lambda: ask(0) == 0)
-        ask(stranger)
+        ask(outsider)
         assert ask(login) == 0
         assert (server.folder / "data" / "written").read_text().split() == ["0", str(login)]
 

@@ -36,7 +36,7 @@ from onethrone.harness.systems.toml_system.schema import read
 from tests.support.addresses import network
 from tests.support.campaigns import until
 
-PLACES = {f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run/7") for sid in (1, 2, 3)}
+NODES = {f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run/7") for sid in (1, 2, 3)}
 
 THING = r"""
 start = "thingd --me {id} --peers {peers} --friends {others} --join {first} ${HOME}"
@@ -52,7 +52,7 @@ votes = 'vote for (?P<leader>\w+) in (?P<epoch>\d+)'
 error = 'panic.*'
 """
 
-ASKED = r"""
+POLLED = r"""
 start = "thingd"
 poll.command = "thingctl status"
 poll.every_s = 0.5
@@ -66,26 +66,26 @@ no_leader = '"role": "candidate"'
 """
 
 
-def made(folder: Path, text: str) -> System:
+def load_system(folder: Path, text: str) -> System:
     """The system that this text describes."""
     path = folder / f"thing{time.monotonic_ns()}.toml"
     path.write_text(text)
-    return registry.create(str(path), None, Ensemble(PLACES))
+    return registry.create(str(path), None, Ensemble(NODES))
 
 
 def refused(folder: Path, text: str) -> list[str]:
     with pytest.raises(UsageError) as caught:
-        made(folder, text)
+        load_system(folder, text)
     return [line.partition(".toml:")[2] for line in str(caught.value).splitlines()]
 
 
-def said(log: LogParser, *lines: str) -> list[ServerReport]:
-    return [statement for line in lines for statement in log.parse(line)]
+def parse(log: LogParser, *lines: str) -> list[ServerReport]:
+    return [report for line in lines for report in log.parse(line)]
 
 
 def states(log: LogParser, *lines: str) -> list[tuple[str, str | None, int | None, bool | None]]:
-    found = [statement for statement in said(log, *lines) if isinstance(statement, StateReport)]
-    return [(one.role, one.leader, one.epoch, one.established) for one in found]
+    reports = [report for report in parse(log, *lines) if isinstance(report, StateReport)]
+    return [(item.role, item.leader, item.epoch, item.established) for item in reports]
 
 
 # ---- what servers print ----------------------------------------------------------------------------------------------
@@ -93,10 +93,10 @@ def states(log: LogParser, *lines: str) -> list[tuple[str, str | None, int | Non
 
 @pytest.fixture
 def log(tmp_path: Path) -> LogParser:
-    return made(tmp_path, THING).log_parser("n2")
+    return load_system(tmp_path, THING).log_parser("n2")
 
 
-def test_lines_say_who_leads_whom_in_which_epoch(log: LogParser) -> None:
+def test_lines_show_who_leads_whom_in_which_epoch(log: LogParser) -> None:
     lines = ("election begins", "noise", "n1 leads term 4", "election begins", "I lead term 5", "somebody leads")
     assert states(log, *lines) == [
         ("LOOKING", None, None, False),
@@ -111,42 +111,44 @@ def test_a_server_that_names_itself_as_the_leader_leads(log: LogParser) -> None:
     assert states(log, "n2 leads term 4") == [("LEADING", "n2", 4, True)]
 
 
-def test_a_server_takes_part_from_when_it_first_says_what_it_is(log: LogParser) -> None:
-    assert said(log, "booting") == []
-    assert [type(one) for one in said(log, "election begins")] == [ProcessStarted, StateReport]
-    assert [type(one) for one in said(log, f'{PREFIX}{{"started": 7}}', "booting", "election begins")] == [
+def test_a_server_counts_as_started_from_its_first_state(log: LogParser) -> None:
+    assert parse(log, "booting") == []
+    assert [type(item) for item in parse(log, "election begins")] == [ProcessStarted, StateReport]
+    assert [type(item) for item in parse(log, f'{PREFIX}{{"started": 7}}', "booting", "election begins")] == [
         ProcessStarted,
         StateReport,
     ]
 
 
-def test_with_ready_it_takes_part_when_that_succeeds_and_nothing_is_lost(tmp_path: Path) -> None:
-    log = made(tmp_path, f'ready = "true"\n{THING}').log_parser("n2")
-    assert said(log, "I lead term 4", "election begins") == []
-    found = said(log, f'{PREFIX}{{"ready": true}}', "I lead term 5")
-    assert [type(one) for one in found] == [ProcessStarted, StateReport, StateReport, StateReport]
+def test_with_ready_it_counts_as_started_when_that_succeeds_and_nothing_is_lost(tmp_path: Path) -> None:
+    log = load_system(tmp_path, f'ready = "true"\n{THING}').log_parser("n2")
+    assert parse(log, "I lead term 4", "election begins") == []
+    reports = parse(log, f'{PREFIX}{{"ready": true}}', "I lead term 5")
+    assert [type(item) for item in reports] == [ProcessStarted, StateReport, StateReport, StateReport]
 
 
-def test_a_vote_is_a_statement_of_its_own(log: LogParser) -> None:
-    *_, vote = said(log, "vote for n3 in 6")
+def test_a_vote_is_a_report_of_its_own(log: LogParser) -> None:
+    *_, vote = parse(log, "vote for n3 in 6")
     assert isinstance(vote, StateReport)
     assert vote.granted is not None
     assert (vote.role, vote.granted.epoch, vote.granted.leader) == ("LOOKING", 6, "n3")
 
 
-def test_what_is_complained_of_has_a_signature_without_times_and_numbers(log: LogParser) -> None:
-    (complaint,) = said(log, "12:03:04 panic in line 17")
-    assert isinstance(complaint, ReportedError)
-    assert (complaint.signature, complaint.line) == ("panic in line N", "12:03:04 panic in line 17")
+def test_a_reported_error_has_a_signature_without_times_and_numbers(log: LogParser) -> None:
+    (error,) = parse(log, "12:03:04 panic in line 17")
+    assert isinstance(error, ReportedError)
+    assert (error.signature, error.line) == ("panic in line N", "12:03:04 panic in line 17")
 
 
 def test_an_epoch_with_the_prefix_0x_is_hexadecimal(tmp_path: Path) -> None:
     hexadecimal = THING.replace(r"I lead term (?P<epoch>\d+)", "zxid (?P<epoch>0x[0-9a-f]+)00000000")
-    assert states(made(tmp_path, hexadecimal).log_parser("n2"), "zxid 0x1f00000000") == [("LEADING", "n2", 31, True)]
+    assert states(load_system(tmp_path, hexadecimal).log_parser("n2"), "zxid 0x1f00000000") == [
+        ("LEADING", "n2", 31, True)
+    ]
 
 
 def test_an_epoch_of_thousands_of_digits_is_unreadable(log: LogParser) -> None:
-    (unreadable,) = said(log, f"I lead term {'9' * 5000}")
+    (unreadable,) = parse(log, f"I lead term {'9' * 5000}")
     assert isinstance(unreadable, UnreadableLine)
 
 
@@ -159,9 +161,9 @@ def test_a_pattern_of_several_lines_is_one_event_in_a_log() -> None:
 
 def test_no_pattern_takes_longer_than_its_text_allows() -> None:
     """Backtracking would take 2 ** 200000 steps."""
-    began = time.thread_time()
+    started = time.thread_time()
     assert Pattern("(a|a)*(a*)*b").match_line("a" * 200_000) is None
-    assert time.thread_time() - began < 5
+    assert time.thread_time() - started < 5
 
 
 # ---- answers ---------------------------------------------------------------------------------------------------------
@@ -175,51 +177,51 @@ LEADER, FOLLOWER = '{"term": 5, "role": "leader"}', '{"leader": "n1", "term": 5}
 
 
 @pytest.fixture
-def asked(tmp_path: Path) -> LogParser:
-    return made(tmp_path, ASKED).log_parser("n2")
+def polled(tmp_path: Path) -> LogParser:
+    return load_system(tmp_path, POLLED).log_parser("n2")
 
 
-def test_all_of_an_answer_is_of_one_instant_and_two_answers_are_never_combined(asked: LogParser) -> None:
-    assert states(asked, answer(LEADER)) == [("LEADING", "n2", 5, True)]
-    assert states(asked, answer('{"role": "leader"}'), answer('{"term": 6}')) == [("LEADING", "n2", 5, None)]
+def test_all_of_an_answer_is_of_one_instant_and_two_answers_are_never_combined(polled: LogParser) -> None:
+    assert states(polled, answer(LEADER)) == [("LEADING", "n2", 5, True)]
+    assert states(polled, answer('{"role": "leader"}'), answer('{"term": 6}')) == [("LEADING", "n2", 5, None)]
 
 
-def test_an_answer_is_true_at_some_time_while_it_was_awaited(asked: LogParser) -> None:
-    *_, state = said(asked, answer(LEADER, took_s=0.25))
+def test_an_answer_is_true_at_some_time_while_it_was_awaited(polled: LogParser) -> None:
+    *_, state = parse(polled, answer(LEADER, took_s=0.25))
     assert isinstance(state, StateReport)
     assert state.at.error_ns == 250_000_000
 
 
-def test_a_server_that_does_not_answer_is_accused_of_nothing(asked: LogParser) -> None:
+def test_a_server_that_does_not_answer_is_accused_of_nothing(polled: LogParser) -> None:
     """A leader that was silent for one answer is not established a second time, and a follower follows whom it may."""
-    assert states(asked, answer(LEADER), answer(None), answer(LEADER)) == [
+    assert states(polled, answer(LEADER), answer(None), answer(LEADER)) == [
         ("LEADING", "n2", 5, True),
         ("LEADING", "n2", 5, None),
         ("LEADING", "n2", 5, True),
     ]
-    assert states(asked, answer(FOLLOWER), answer("connection refused")) == [
+    assert states(polled, answer(FOLLOWER), answer("connection refused")) == [
         ("FOLLOWING", "n1", 5, False),
         ("FOLLOWING", None, None, False),
     ]
 
 
-def test_a_long_silence_is_unreadable_so_that_the_verdict_is_unknown(asked: LogParser) -> None:
+def test_a_long_silence_is_unreadable_so_that_the_verdict_is_unknown(polled: LogParser) -> None:
     before = [answer("booting", at_s) for at_s in range(100)]
-    assert said(asked, *before) == []
-    *_, last = said(asked, answer(LEADER, 100), *(answer("what?", at_s) for at_s in range(101, 113)))
+    assert parse(polled, *before) == []
+    *_, last = parse(polled, answer(LEADER, 100), *(answer("what?", at_s) for at_s in range(101, 113)))
     assert isinstance(last, UnreadableLine)
     assert "no pattern matches" in last.why
 
 
-def test_lines_of_the_log_say_nothing_where_answers_do(asked: LogParser) -> None:
-    assert said(asked, LEADER) == []
+def test_lines_of_the_log_report_no_state_where_polls_do(polled: LogParser) -> None:
+    assert parse(polled, LEADER) == []
 
 
 # ---- the file --------------------------------------------------------------------------------------------------------
 
 
 def test_placeholders_have_the_values_of_each_host(tmp_path: Path) -> None:
-    commands = json.loads(made(tmp_path, THING).lifecycle().files("n2")["commands.json"])
+    commands = json.loads(load_system(tmp_path, THING).lifecycle().files("n2")["commands.json"])
     assert commands["start"] == (
         "thingd --me n2 --peers n1=10.0.0.1:7000,n2=10.0.0.2:7000,n3=10.0.0.3:7000 "
         "--friends n1=10.0.0.1:7000,n3=10.0.0.3:7000 --join 10.0.0.1 ${HOME}"
@@ -228,15 +230,15 @@ def test_placeholders_have_the_values_of_each_host(tmp_path: Path) -> None:
 
 
 def test_what_the_file_does_not_claim_is_not_judged(tmp_path: Path) -> None:
-    system = made(tmp_path, f'name = "thing"\n{THING}[claims]\nunique-leader = "always"\nconvergence = "10s"\n')
-    value = run_value("thing", 1, system, Ensemble(PLACES))
+    system = load_system(tmp_path, f'name = "thing"\n{THING}[claims]\nunique-leader = "always"\nconvergence = "10s"\n')
+    value = run_value("thing", 1, system, Ensemble(NODES))
     assert value["bounds"] == {"convergence_s": 10.0, "stepping_down_s": 15.0, "boot_s": 15.0, "detection_s": 5.0}
     assert {"stepping-down", "votes", "stored", "epochs", "durability"} <= set(value["unjudged"])
     assert not {"unique-leader", "convergence"} & set(value["unjudged"])
     assert value["why"]["votes"] == "thing does not claim it"
 
 
-def test_every_mistake_is_said_at_once_with_its_line(tmp_path: Path) -> None:
+def test_every_mistake_is_reported_at_once_with_its_line(tmp_path: Path) -> None:
     text = """stat = "x"
 start = 3
 ports = [1, 70000]
@@ -272,7 +274,7 @@ unique = "always"
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
         ("", "start: is missing"),
         ('start = "x"', "patterns: is missing"),
@@ -285,20 +287,20 @@ unique = "always"
         ('start = "x"\n[patterns]\nleads = "x"\n[claims]\nconvergence = nan', "needs the longest time"),
     ],
 )
-def test_a_file_that_cannot_be_used_says_why(tmp_path: Path, text: str, says: str) -> None:
-    assert says in "\n".join(refused(tmp_path, text))
+def test_a_file_that_cannot_be_used_says_why(tmp_path: Path, text: str, message: str) -> None:
+    assert message in "\n".join(refused(tmp_path, text))
 
 
 def checked(capsys: pytest.CaptureFixture[str], folder: Path, text: str, log: str) -> tuple[int, list[str]]:
     """The exit code and the output of `onethrone system check`."""
     (folder / "thing.toml").write_text(text)
     (folder / "it.log").write_text(log)
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as process:
         main(["system", "check", str(folder / "thing.toml"), "--log", str(folder / "it.log"), "--server", "2"])
-    return int(str(ended.value.code)), capsys.readouterr().out.splitlines()
+    return int(str(process.value.code)), capsys.readouterr().out.splitlines()
 
 
-def test_the_check_of_a_file_says_which_lines_became_what(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_the_check_of_a_file_explains_each_matching_line(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     log = "election begins\nnoise\nvote for n3 in 6\nn1 leads term 7\nI lead term 8\npanic in line 7\n"
     code, lines = checked(capsys, tmp_path, THING + '[claims]\nconvergence = "10s"\n', log)
     assert code == 0
@@ -318,22 +320,22 @@ def test_the_check_of_a_file_says_which_lines_became_what(capsys: pytest.Capture
     ]
 
 
-def test_a_log_without_a_leader_is_said_to_have_none(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_a_log_without_a_leader_is_reported_as_such(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     code, lines = checked(capsys, tmp_path, THING, "noise\n")
     assert (code, lines[-1]) == (2, "no line shows a leader")
 
 
-def test_a_recorded_answer_is_understood_as_a_whole(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
-    code, lines = checked(capsys, tmp_path, ASKED, '{\n"term": 5,\n"role": "leader"\n}')
+def test_a_recorded_answer_is_parsed_as_a_whole(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+    code, lines = checked(capsys, tmp_path, POLLED, '{\n"term": 5,\n"role": "leader"\n}')
     assert (code, lines[2]) == (0, "line 1: leads epoch 5")
 
 
-def test_a_server_is_started_here_to_try_every_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_server_is_started_locally_to_try_every_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     connect = socket.create_connection
 
-    def connected(place: tuple[str, int], deadline_s: float) -> socket.socket | None:
+    def connected(node: tuple[str, int], deadline_s: float) -> socket.socket | None:
         with contextlib.suppress(ConnectionRefusedError):  # Python may take longer to start than the server is given
-            return connect(place, deadline_s)
+            return connect(node, deadline_s)
         return None
 
     monkeypatch.setattr(socket, "create_connection", lambda *to: until(lambda: connected(*to), "it listens", 60))
@@ -349,16 +351,16 @@ read_all = "ls no-such-folder"
 leads = 'lead term (?P<epoch>\\d+)'
 """
     )
-    described, log, said = run_local_server(read(tmp_path / "thing.toml"), 2.0, f"{network()}.1")
-    assert [line.meaning for line in LogExplainer(described, "n1").explain(log)] == ["leads epoch 3"]
-    assert said[:2] == ["[clients] write: wrote 1", "[clients] read: found 1"]
-    assert said[2].startswith("[clients] read_all: failed: ls: ")
+    system, log, parse = run_local_server(read(tmp_path / "thing.toml"), 2.0, f"{network()}.1")
+    assert [line.meaning for line in LogExplainer(system, "n1").explain(log)] == ["leads epoch 3"]
+    assert parse[:2] == ["[clients] write: wrote 1", "[clients] read: found 1"]
+    assert parse[2].startswith("[clients] read_all: failed: ls: ")
 
 
-def test_a_server_that_does_not_start_is_said_to_have_ended(tmp_path: Path) -> None:
+def test_a_server_that_does_not_start_is_reported_with_its_exit_code(tmp_path: Path) -> None:
     (tmp_path / "thing.toml").write_text('start = "no-such-thing"\npatterns.leads = "x"\n')
-    _, log, (said,) = run_local_server(read(tmp_path / "thing.toml"), 30.0)
-    assert said.endswith("with exit code 127")
+    _, log, (parse,) = run_local_server(read(tmp_path / "thing.toml"), 30.0)
+    assert parse.endswith("with exit code 127")
     assert "no-such-thing" in log
 
 

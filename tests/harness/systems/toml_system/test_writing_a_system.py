@@ -27,15 +27,15 @@ PAGE = (ROOT / "docs/writing-a-system.md").read_text()
 EXAMPLE = "examples/redis-sentinel.toml"
 HOSTS = ("n1", "n2", "n3")
 
-WALK = PAGE[: PAGE.index("## Ask instead")]
+WALK = PAGE[: PAGE.index("## Poll instead")]
 FILE = "\n".join(re.findall(r"^```toml\n(.*?)^```", WALK, re.MULTILINE | re.DOTALL))
 COMMANDS = [line[2:] for line in WALK.splitlines() if line.startswith("$ onethrone ")]
 
 
 def onethrone(folder: Path, command: str) -> subprocess.CompletedProcess[str]:
     """A command of the page, in a folder that has the file of the page."""
-    words = shlex.split(command)[1:]
-    program = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", *words]
+    arguments = shlex.split(command)[1:]
+    program = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", *arguments]
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     return subprocess.run(
         program, cwd=folder, env=environment, capture_output=True, text=True, timeout=240, check=False
@@ -49,8 +49,8 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (folder / "examples").mkdir()
     (folder / EXAMPLE).write_text(FILE)
     (command,) = (command for command in COMMANDS if command.startswith("onethrone run"))
-    ended = onethrone(folder, f"{command} --seed 5")
-    assert ended.returncode in (0, 2), ended.stdout + ended.stderr
+    process = onethrone(folder, f"{command} --seed 5")
+    assert process.returncode in (0, 2), process.stdout + process.stderr
     return (folder / "results/latest").resolve()
 
 
@@ -73,27 +73,27 @@ def test_the_folder_of_the_run_is_all_that_a_rerun_needs(run: Path) -> None:
     assert Path(system).read_text() == FILE
 
 
-def test_the_log_of_the_run_says_which_lines_became_what(run: Path) -> None:
+def test_the_log_of_the_run_explains_each_matching_line(run: Path) -> None:
     command = next(command for command in COMMANDS if "--log results/latest" in command)
-    ended = onethrone(run.parents[2], command)
-    assert ended.returncode == 0, ended.stdout + ended.stderr
-    assert re.search(r"^line \d+: leads epoch 1\n.*\+elected-leader master main", ended.stdout, re.MULTILINE)
+    process = onethrone(run.parents[2], command)
+    assert process.returncode == 0, process.stdout + process.stderr
+    assert re.search(r"^line \d+: leads epoch 1\n.*\+elected-leader master main", process.stdout, re.MULTILINE)
 
 
 def judged(logs: dict[str, str], folder: Path) -> Verdict:
     """The verdict on servers that print these logs, one after the other."""
     ensemble = Ensemble({host: Node(host, sid) for sid, host in enumerate(HOSTS, 1)})
     system = registry.create(str(ROOT / EXAMPLE), None, ensemble)
-    sids = {system.identity(host): place.sid for host, place in ensemble.nodes.items()}
+    sids = {system.identity(host): node.sid for host, node in ensemble.nodes.items()}
     folder.mkdir()
     record = Recorder(folder / "history.jsonl")
     record.note("controller", "info", "run", run_value("forged", 1, system, ensemble))
     for host, log in logs.items():
-        follow = system.log_parser(host)
+        parser = system.log_parser(host)
         for line in log.splitlines():
-            for said in follow.parse(line):
-                if isinstance(said, StateReport):
-                    record.note(host, "info", "state", said.value(ensemble.nodes[host].sid, sids))
+            for report in parser.parse(line):
+                if isinstance(report, StateReport):
+                    record.note(host, "info", "state", report.value(ensemble.nodes[host].sid, sids))
     record.note("controller", "info", "end", {"complete": True, "streams": {}})
     record.close()
     return check(folder)

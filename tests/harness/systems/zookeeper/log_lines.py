@@ -6,7 +6,7 @@ from onethrone.harness.systems.base import Ensemble, Node, ServerReport, StateRe
 from onethrone.harness.systems.zookeeper.log import ZooKeeperLog
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 
-PLACES = {f"n{sid}": Node(f"n{sid}", sid, f"10.42.0.{sid}", "/run") for sid in range(1, 8)}
+NODES = {f"n{sid}": Node(f"n{sid}", sid, f"10.42.0.{sid}", "/run") for sid in range(1, 8)}
 PEER = "QuorumPeer[myid={sid}](plain=[0:0:0:0:0:0:0:0]:2181)(secure=disabled):QuorumPeer"
 LEARNER = "QuorumPeer[myid={sid}](plain=[0:0:0:0:0:0:0:0]:2181)(secure=disabled):Learner"
 LEADER = "QuorumPeer[myid={sid}](plain=[0:0:0:0:0:0:0:0]:2181)(secure=disabled):Leader"
@@ -20,14 +20,14 @@ class Server:
 
     def __init__(self, sid: int, hosts: str = "n1 n2 n3", observers: str = "", **ensemble: object) -> None:
         self.sid = sid
-        places = {host: PLACES[host] for host in hosts.split()}
+        nodes = {host: NODES[host] for host in hosts.split()}
         self.log = ZooKeeperLog(
             ZooKeeperSettings(),
-            Ensemble(places, observers=observers.split(), **ensemble),  # type: ignore[arg-type]
+            Ensemble(nodes, observers=observers.split(), **ensemble),  # type: ignore[arg-type]
             f"n{sid}",
         )
         self.lines = 0
-        self.statements: list[ServerReport] = []
+        self.reports: list[ServerReport] = []
 
     def line(self, source: str, message: str) -> str:
         self.lines += 1
@@ -36,9 +36,9 @@ class Server:
         return f"{time} [myid:{self.sid}] - INFO  [{source.format(sid=self.sid)}] - {message}"
 
     def parse(self, line: str) -> list[ServerReport]:
-        found = list(self.log.parse(line))
-        self.statements += found
-        return found
+        parsed = list(self.log.parse(line))
+        self.reports += parsed
+        return parsed
 
     def logs(self, *lines: tuple[str, str]) -> Server:
         for source, message in lines:
@@ -47,7 +47,7 @@ class Server:
 
     @property
     def states(self) -> list[StateReport]:
-        return [statement for statement in self.statements if isinstance(statement, StateReport)]
+        return [report for report in self.reports if isinstance(report, StateReport)]
 
     @property
     def last(self) -> StateReport:
@@ -55,12 +55,12 @@ class Server:
 
     def established(self) -> list[int | None]:
         """The epoch of each establishment."""
-        found, was = [], False
-        for said in self.states:
-            if said.established and not was:
-                found.append(said.epoch)
-            was = said.established is True
-        return found
+        parsed, was = [], False
+        for report in self.states:
+            if report.established and not was:
+                parsed.append(report.epoch)
+            was = report.established is True
+        return parsed
 
 
 def vote(sid: int, leader: int, epoch: int = 4, state: str = "LOOKING", mine: str = "LOOKING") -> tuple[str, str]:
@@ -71,8 +71,8 @@ def vote(sid: int, leader: int, epoch: int = 4, state: str = "LOOKING", mine: st
     )
 
 
-def phase(words: str) -> tuple[str, str]:
-    return PEER, f"Peer state changed: {words}"
+def phase(arguments: str) -> tuple[str, str]:
+    return PEER, f"Peer state changed: {arguments}"
 
 
 def elected(sid: int, leader: int, *voters: int, epoch: int = 4) -> Lines:

@@ -23,18 +23,18 @@ COMMAND = ("java", "-cp", "x", "org.apache.zookeeper.server.quorum.QuorumPeerMai
 SAYS = "Zookeeper version: 3.8.0\nZxid: 0x{zxid}\nMode: {mode}\nNode count: 5\n"
 
 
-def server(host: str, sid: str, says: str = "", config: str = ZOO_CFG, **more: object) -> RunningServer:
+def server(host: str, sid: str, message: str = "", config: str = ZOO_CFG, **more: object) -> RunningServer:
     files = {"/etc/zoo.cfg": config, "/data/myid": sid + "\n", "/etc/zoo.dynamic": ZOO_CFG}
-    given = {"argv": COMMAND, "listens": frozenset({3888, 2182}), "backlog": list, **more}
+    fields = {"argv": COMMAND, "listens": frozenset({3888, 2182}), "backlog": list, **more}
     return RunningServer(
         host=host,
         label="zk.service",
         pid=38,
         read=lambda path: files[path].encode(),
-        query=lambda port, text: says if (port, text) == (2182, "srvr") else "",
+        query=lambda port, text: message if (port, text) == (2182, "srvr") else "",
         log=["true"],
         attach={},
-        **given,  # type: ignore[arg-type]
+        **fields,  # type: ignore[arg-type]
     )
 
 
@@ -56,9 +56,9 @@ def test_everything_comes_from_the_servers_own_configuration() -> None:
     assert (found.settings.tick_ms, found.settings.client_port, found.settings.detect_s) == (2000, 2182, 4.5)
 
 
-def test_a_leader_says_its_epoch_and_who_does_not_answer_says_nothing() -> None:
-    said = configured(ensemble()).states
-    assert {host: (one.role, one.epoch) for host, one in said.items()} == {
+def test_a_leader_reports_its_epoch_and_a_silent_server_reports_nothing() -> None:
+    expected = configured(ensemble()).states
+    assert {host: (item.role, item.epoch) for host, item in expected.items()} == {
         "a": ("OBSERVING", None),
         "b": ("LEADING", 5),
     }
@@ -110,7 +110,7 @@ def test_members_may_stand_in_the_dynamic_file() -> None:
 
 
 @pytest.mark.parametrize(
-    ("changed", "said"),
+    ("changed", "expected"),
     [
         ({"b": server("b", "2")}, "b and c are both server 2"),
         ({"b": server("b", "4")}, "b is server 4, which the configuration of a does not have"),
@@ -129,7 +129,7 @@ def test_members_may_stand_in_the_dynamic_file() -> None:
         ({"b": server("b", "1" * 5000)}, "which is not a server id"),
     ],
 )
-def test_servers_that_are_no_whole_ensemble_are_refused(changed: dict[str, RunningServer], said: str) -> None:
+def test_servers_that_are_no_whole_ensemble_are_refused(changed: dict[str, RunningServer], expected: str) -> None:
     with pytest.raises(UsageError) as refused:
         configured(ensemble(**changed))
-    assert said in refused.value.message
+    assert expected in refused.value.message

@@ -22,27 +22,27 @@ PLACE = "\tat org.apache.zookeeper.server.quorum.Learner.syncWithLeader(Learner.
 
 def log(server: Server, *lines: tuple[str, str, str] | str) -> list[str]:
     """The signatures after these lines: level, source and message, or a bare line."""
-    before = len(server.statements)
+    before = len(server.reports)
     for line in lines:
         if isinstance(line, str):
             server.parse(line)
         else:
             level, source, message = line
             server.parse(server.line(source, message).replace(" - INFO ", f" - {level} ", 1))
-    return [s.signature for s in server.statements[before:] if isinstance(s, ReportedError)]
+    return [s.signature for s in server.reports[before:] if isinstance(s, ReportedError)]
 
 
-def test_an_exception_that_is_no_fault_of_the_network_is_a_complaint() -> None:
+def test_an_exception_that_is_no_fault_of_the_network_is_a_reported_error() -> None:
     server = Server(1)
     following = ("WARN", FOLLOWER, "Exception when following the leader")
     of_java = "\tat java.base/java.util.Objects.requireNonNull(Objects.java:208)"
     assert log(server, following, NULL, of_java, PLACE, PLACE) == [SIGNATURE]
-    (found,) = server.statements
-    assert isinstance(found, ReportedError)
-    assert found.line == NULL
-    assert found.at is not None
-    assert found.at.wall_ns is not None
-    assert found.at.wall_ns % 10**9 == 7_500_000, "of the line above it"
+    (reported,) = server.reports
+    assert isinstance(reported, ReportedError)
+    assert reported.line == NULL
+    assert reported.at is not None
+    assert reported.at.wall_ns is not None
+    assert reported.at.wall_ns % 10**9 == 7_500_000, "of the line above it"
     assert log(server, following, NULL, ("INFO", PEER, "LOOKING")) == ["NullPointerException in Follower"], (
         "a JVM leaves out the places of an exception that comes often"
     )
@@ -64,7 +64,7 @@ def test_what_faults_make_it_log_all_day_is_none() -> None:
     assert log(server, ("WARN", PEER, "PeerState set to LOOKING"), ("INFO", PEER, "LOOKING")) == []
 
 
-def test_an_error_without_an_exception_and_a_warning_of_damaged_data_are_complaints() -> None:
+def test_an_error_without_an_exception_and_a_warning_of_damaged_data_are_reported_errors() -> None:
     server = Server(1)
     lines = [
         ("ERROR", "main:FileTxnSnapLog", "111669149704(highestZxid) > 111669149697(next log) for type -11"),
@@ -78,14 +78,14 @@ def test_an_error_without_an_exception_and_a_warning_of_damaged_data_are_complai
         "write out of order",
         "digest mismatch",
     ], "the last line says again what the one before said, at most once a minute"
-    first = next(s for s in server.statements if isinstance(s, ReportedError))
+    first = next(s for s in server.reports if isinstance(s, ReportedError))
     assert first.line.endswith(lines[0][2]), "it is the line that the server wrote, numbers and all"
     log(server, ("ERROR", "main:DataTree", "long " * 1000), ("INFO", PEER, "LOOKING"))
-    last = [s for s in server.statements if isinstance(s, ReportedError)][-1]
+    last = [s for s in server.reports if isinstance(s, ReportedError)][-1]
     assert len(last.line) == LINE_MAX
 
 
-def test_a_complaint_takes_nothing_from_what_the_line_says_of_leadership() -> None:
+def test_a_reported_error_takes_nothing_from_what_the_line_says_of_leadership() -> None:
     server = Server(1)
     server.logs((PEER, "LOOKING"), vote(1, 1))
     assert log(
@@ -94,18 +94,18 @@ def test_a_complaint_takes_nothing_from_what_the_line_says_of_leadership() -> No
     assert server.last.role == "LEADING"
 
 
-def test_complaints_are_bounded() -> None:
+def test_reported_errors_are_bounded() -> None:
     at = HostTime(1)
 
     def complain(*messages: str) -> list[ReportedError]:
-        found = [complaints.entry(at, "ERROR", "X", message, message) for message in messages]
-        return [one for one in found if one is not None]
+        reported = [errors.entry(at, "ERROR", "X", message, message) for message in messages]
+        return [item for item in reported if item is not None]
 
-    complaints = ErrorDetector()
+    errors = ErrorDetector()
     assert len(complain(*["the same"] * (PER_SIGNATURE_MAX + 50))) == PER_SIGNATURE_MAX
     others = complain(*("other " + chr(1000 + n) for n in range(SIGNATURES_MAX + 50)))
     assert len(others) == SIGNATURES_MAX - 1
-    complaints = ErrorDetector()
+    errors = ErrorDetector()
     (long,) = complain("long" * 1000, "")
     assert (len(long.signature), len(long.line)) == (LENGTH_MAX, LINE_MAX)
 

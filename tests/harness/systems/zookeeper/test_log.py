@@ -39,7 +39,7 @@ def newleader(epoch: int, connection: str) -> tuple[str, str]:
 # ---- when a server can take part, and what is on its disk ------------------------------------------------------------
 
 
-def test_a_process_says_nothing_of_itself_before_its_first_own_vote() -> None:
+def test_a_process_reports_nothing_of_itself_before_its_first_own_vote() -> None:
     """Until then a JVM boots, which takes up to ten seconds where it gets little of the processor."""
     server = Server(1).logs(
         ("main:QuorumPeerMain", "Starting quorum peer, myid=1"),
@@ -47,7 +47,7 @@ def test_a_process_says_nothing_of_itself_before_its_first_own_vote() -> None:
         vote(2, 3),  # of a peer: the receiver runs before the election does
         (PEER, "LOOKING"),
     )
-    assert [type(statement) for statement in server.statements] == [ProcessStarted]
+    assert [type(report) for report in server.reports] == [ProcessStarted]
     server.logs(vote(1, 1))
     assert server.last.role == "LOOKING"
 
@@ -64,7 +64,7 @@ def test_an_epoch_is_accepted_from_the_line_after_it_was_written() -> None:
     assert server.last.extra["current_epoch"] == 5
 
 
-def test_epochs_are_unknown_after_a_reign_whose_epoch_was_not_logged() -> None:
+def test_epochs_are_unknown_after_a_leadership_whose_epoch_was_not_logged() -> None:
     """Without TRACE a follower's epoch is nowhere, so what it had accepted before is out of date afterwards."""
     server = Server(1).logs(*elected(1, 1, 1, 3), phase("leading - synchronization"), supported("[1, 3]", 5))
     assert server.last.extra["accepted_epoch"] == 5
@@ -93,12 +93,12 @@ def test_the_accepted_epoch_is_unknown_after_leading_an_epoch_that_was_not_logge
 # ---- who acknowledged ------------------------------------------------------------------------------------------------
 
 
-def test_an_observer_reports_its_roles_although_it_never_hears_a_vote_of_its_own() -> None:
+def test_an_observer_reports_its_roles_although_it_never_receives_a_vote_of_its_own() -> None:
     server = Server(4, "n1 n2 n3 n4", observers="n4")
     peer = "QuorumPeer[myid={sid}]:QuorumPeer"
     assert server.logs(("main:ZKDatabase", "Snapshot loaded in 5 ms, highest zxid is 0x0")).states == []
     server.logs((peer, "LOOKING"), (peer, "Peer state changed: observing - broadcast"))
-    assert [(said.role, said.serving) for said in server.states] == [("LOOKING", False), ("OBSERVING", True)]
+    assert [(state.role, state.serving) for state in server.states] == [("LOOKING", False), ("OBSERVING", True)]
 
 
 def test_an_observer_is_no_part_of_the_majority_that_acknowledges_an_epoch() -> None:
@@ -115,9 +115,9 @@ def test_groups_and_weights_say_who_is_a_quorum() -> None:
     groups = (("n1", "n2"), ("n3", "n4"), ("n5", "n6"))
 
     def server() -> Server:
-        made = Server(1, "n1 n2 n3 n4 n5 n6", groups=groups, weights={"n1": 2, "n3": 2})
-        made.logs(*elected(1, 1, 1, 2, 3), phase("leading - synchronization"), newleader(5, "/10.42.0.9:1"))
-        return made
+        instance = Server(1, "n1 n2 n3 n4 n5 n6", groups=groups, weights={"n1": 2, "n3": 2})
+        instance.logs(*elected(1, 1, 1, 2, 3), phase("leading - synchronization"), newleader(5, "/10.42.0.9:1"))
+        return instance
 
     majority = server().logs(acked(2), acked(4), acked(6))  # four of six, and one group
     assert majority.established() == []
@@ -132,8 +132,8 @@ def test_a_follower_knows_its_leader_from_the_votes_of_a_quorum() -> None:
 
 
 @pytest.mark.parametrize("connection", ["/10.42.0.2:45224", "/10.42.0.9:999"])
-def test_what_a_connection_of_the_last_reign_still_logs_establishes_nothing(connection: str) -> None:
-    """One that was heard in that reign, and one that was not."""
+def test_what_a_connection_of_the_last_leadership_still_logs_establishes_nothing(connection: str) -> None:
+    """One that was heard in that leadership, and one that was not."""
     first = "/10.42.0.2:45224"
     server = Server(1).logs(*elected(1, 1, 1, 2), newleader(5, first), acked(2), phase("leading - synchronization"))
     assert server.established() == [5]
@@ -146,7 +146,7 @@ def test_what_a_connection_of_the_last_reign_still_logs_establishes_nothing(conn
     assert server.last.epoch == 6
 
 
-def test_a_connection_that_outlives_its_reign_gives_the_next_no_acknowledgement() -> None:
+def test_a_connection_that_outlives_its_leadership_gives_the_next_no_acknowledgement() -> None:
     server = Server(1).logs(*elected(1, 1, 1, 2), newleader(5, "/10.42.0.2:45224"), acked(2))
     server.logs(*elected(1, 1, 1, 3, epoch=5), acked(2))
     server.logs(newleader(6, "/10.42.0.3:50100"), phase("leading - synchronization"))
@@ -154,7 +154,7 @@ def test_a_connection_that_outlives_its_reign_gives_the_next_no_acknowledgement(
 
 
 def test_a_leader_that_leads_an_epoch_twice_is_not_spared() -> None:
-    """What the leader's own thread says is of this reign, however odd it is."""
+    """What the leader's own thread says is of this leadership, however odd it is."""
     server = Server(1).logs(*elected(1, 1, 1, 2), phase("leading - synchronization"), supported("[1, 2]", 5))
     server.logs(*elected(1, 1, 1, 2), phase("leading - synchronization"), supported("[1, 2]", 5))
     assert server.established() == [5, 5]
@@ -173,26 +173,26 @@ def test_a_message_cannot_forge_a_line() -> None:
     quoted = "path:/" + server.line(PEER, "Peer state changed: leading")
     server.logs(("ProcessThread(sid:1 cport:2181)::PrepRequestProcessor", quoted))
     assert len(server.states) == before
-    assert isinstance(server.statements[-1], UnreadableLine)
+    assert isinstance(server.reports[-1], UnreadableLine)
 
 
-@pytest.mark.parametrize("kept", [12, 30, 45, 60, 100, 110, 125])
-def test_a_line_that_a_kill_cut_and_the_next_process_continued_is_unreadable(kept: int) -> None:
+@pytest.mark.parametrize("length", [12, 30, 45, 60, 100, 110, 125])
+def test_a_line_that_a_kill_cut_and_the_next_process_continued_is_unreadable(length: int) -> None:
     """It would be an op with the time of the first and the words of the second, seconds too early."""
     server = Server(1).logs((PEER, "LOOKING"), vote(1, 1))
     first = server.line(PEER, "Peer state changed: following - broadcast")
     server.lines += 1600
     second = server.line("main:QuorumPeerMain", "Starting quorum peer, myid=1")
-    (found,) = server.parse(first[:kept] + second)
-    assert isinstance(found, UnreadableLine)
-    assert found.line == first[:kept] + second
+    (report,) = server.parse(first[:length] + second)
+    assert isinstance(report, UnreadableLine)
+    assert report.line == first[:length] + second
 
 
-def test_a_stack_trace_that_a_kill_cut_is_unreadable_and_a_whole_one_is_not_looked_at() -> None:
+def test_a_stack_trace_that_a_kill_cut_is_unreadable_and_a_whole_one_is_ignored() -> None:
     server = Server(1)
     assert server.parse("\tat org.apache.zookeeper.server.quorum.Learner.syncWithLeader(Learner.java:700)") == []
-    (found,) = server.parse("\tat org.apache.zoo" + server.line(PEER, "LOOKING"))
-    assert isinstance(found, UnreadableLine)
+    (report,) = server.parse("\tat org.apache.zoo" + server.line(PEER, "LOOKING"))
+    assert isinstance(report, UnreadableLine)
 
 
 # ---- layouts ---------------------------------------------------------------------------------------------------------
@@ -233,7 +233,7 @@ LAYOUTS = {
 
 
 @pytest.mark.parametrize("write", LAYOUTS.values(), ids=LAYOUTS.keys())
-def test_every_layout_tells_the_same(write: Callable[[str], str]) -> None:
+def test_every_layout_gives_the_same_reports(write: Callable[[str], str]) -> None:
     follower: Lines = [
         *elected(1, 3, 1, 2, 3),
         ("LeaderConnector-/10.42.0.3:2888:Learner", "Successfully connected to leader, using address: /10.42.0.3:2888"),
@@ -248,7 +248,7 @@ def test_every_layout_tells_the_same(write: Callable[[str], str]) -> None:
         ours.parse(line)
         theirs.parse(write(line))
     assert len(ours.states) >= 10
-    assert theirs.statements == ours.statements
+    assert theirs.reports == ours.reports
 
 
 OLD_VOTES = {
@@ -263,7 +263,7 @@ OLD_VOTES = {
 
 @pytest.mark.parametrize("form", OLD_VOTES.values(), ids=OLD_VOTES.keys())
 @pytest.mark.parametrize("acks", [" 1,2 ", " [1, 2],[1, 2] "])
-def test_versions_without_phases_tell_roles_votes_and_the_epoch_of_a_leader(form: str, acks: str) -> None:
+def test_versions_without_phases_show_roles_votes_and_the_epoch_of_a_leader(form: str, acks: str) -> None:
     def votes(leader: int) -> Lines:
         return [(RECEIVER, form.format(sid=sid, leader=leader)) for sid in (1, 2)]
 
@@ -312,27 +312,31 @@ TOLD = [
 
 
 @pytest.mark.parametrize("sample", DERIVED, ids=lambda path: path.stem)
-def test_every_derived_sample_tells_roles_leaders_and_the_epoch_of_a_leader(sample: Path) -> None:
+def test_every_derived_sample_shows_roles_leaders_and_the_epoch_of_a_leader(sample: Path) -> None:
     server = Server(2)
     for line in sample.read_text().splitlines():
         server.parse(line)
-    assert [type(s) for s in server.statements if not isinstance(s, StateReport)] == [ProcessStarted]
-    told = [(said.role, said.leader, said.epoch, said.established) for said in server.states]
-    assert [one for one, _ in groupby(told)] == TOLD
-    serving = {said.role: said.serving for said in server.states}
+    assert [type(s) for s in server.reports if not isinstance(s, StateReport)] == [ProcessStarted]
+    states = [(state.role, state.leader, state.epoch, state.established) for state in server.states]
+    assert [item for item, _ in groupby(states)] == TOLD
+    serving = {state.role: state.serving for state in server.states}
     unknown = sample.stem in ("3.4", "3.5.8")
     assert serving["LEADING"] is (None if unknown else True)
 
 
 @pytest.mark.parametrize("sample", RECORDED, ids=lambda path: path.stem)
-def test_every_recording_tells_a_failover_with_its_reason_and_without_complaints(sample: Path) -> None:
+def test_every_recording_shows_a_failover_with_its_reason_and_without_errors(sample: Path) -> None:
     server = Server(1)
     for line in sample.read_text().splitlines():
         server.parse(line)
-    assert [type(s) for s in server.statements if not isinstance(s, StateReport)] == [ProcessStarted]
-    told = [(said.role, said.leader, said.epoch, said.established) for said in server.states]
-    assert [one for one, _ in groupby(told)] == [*TOLD[:3], ("LEADING", "1", None, False), ("LEADING", "1", 2, True)]
-    assert any("following the leader: java.io.EOFException" in said.extra["reason"] for said in server.states)
+    assert [type(s) for s in server.reports if not isinstance(s, StateReport)] == [ProcessStarted]
+    states = [(state.role, state.leader, state.epoch, state.established) for state in server.states]
+    assert [item for item, _ in groupby(states)] == [
+        *TOLD[:3],
+        ("LEADING", "1", None, False),
+        ("LEADING", "1", 2, True),
+    ]
+    assert any("following the leader: java.io.EOFException" in state.extra["reason"] for state in server.states)
 
 
 @pytest.mark.parametrize(
@@ -340,24 +344,24 @@ def test_every_recording_tells_a_failover_with_its_reason_and_without_complaints
     [r"\1 \2 \4\5: \3", r"\1 \2  [QuorumPeer[myid=2](plain=[::]:2181)] quorum.\5: \3"],
     ids=["Hadoop", "HBase"],
 )
-def test_the_layouts_of_hadoop_and_hbase_tell_the_same_as_kafkas(layout: str) -> None:
+def test_the_layouts_of_hadoop_and_hbase_parse_the_same_as_kafkas(layout: str) -> None:
     server = Server(2)
     for line in (Path(__file__).parent / "logs/derived/kafka.log").read_text().splitlines():
         server.parse(re.sub(r"^\[(.*?)\] (\w+) (.*) \(([\w.]+\.)(\w+)\)$", layout, line))
-    told = [(said.role, said.leader, said.epoch, said.established) for said in server.states]
-    assert [one for one, _ in groupby(told)] == TOLD
+    states = [(state.role, state.leader, state.epoch, state.established) for state in server.states]
+    assert [item for item, _ in groupby(states)] == TOLD
 
 
-def test_a_stack_trace_with_a_prefix_is_a_complaint_as_well() -> None:
+def test_a_stack_trace_with_a_prefix_is_a_reported_error_as_well() -> None:
     for prefix in ("zoo1_1  | ", "Dec  8 15:04:28 zoo2 zookeeper[871]: ", "2026-12-18T15:04:28.114184257Z "):
         server = Server(1)
         server.parse(prefix + server.line(LEARNER, "Exception when following the leader"))
         server.parse(prefix + 'java.lang.NullPointerException: Cannot read field "hdr" because "pif" is null')
-        (found,) = server.parse(
+        (report,) = server.parse(
             prefix + "\tat org.apache.zookeeper.server.quorum.Learner.syncWithLeader(Learner.java:655)"
         )
-        assert isinstance(found, ReportedError)
-        assert found.signature == "NullPointerException in Learner.syncWithLeader"
+        assert isinstance(report, ReportedError)
+        assert report.signature == "NullPointerException in Learner.syncWithLeader"
 
 
 @pytest.mark.parametrize("mode", ["diff", "snap", "trunc"])

@@ -1,4 +1,4 @@
-"""Real ZooKeeper on hosts, tormented and judged: nothing that it does rightly is held against it.
+"""Real ZooKeeper on hosts, given faults and judged: nothing that it does rightly is held against it.
 
 ZooKeeper 3.8.0 does lose acknowledged values, in one of about thirty such runs: its followers log asynchronously while
 they synchronize (ZOOKEEPER-4785 is one of the reports), and drawn faults may kill a leader in that moment.  So a run
@@ -55,10 +55,10 @@ def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     for jar in DEBIAN:
         shutil.copy(jar, folder / "release" / Path(jar).name.replace("zookeeper.", "zookeeper-3.8.0."))
     with Lab.up(3, folder / "lab") as lab:
-        words = ["-F", str(lab.ssh_config), "--hosts", "n1,n2,n3", "--time-limit", "60", "--seed", "7"]
-        words += ["--set", f"jars={folder / 'release'}"]
+        arguments = ["-F", str(lab.ssh_config), "--hosts", "n1,n2,n3", "--time-limit", "60", "--seed", "7"]
+        arguments += ["--set", f"jars={folder / 'release'}"]
         run = subprocess.Popen(
-            [*COMMAND, *words, "--results", str(folder / "results")],
+            [*COMMAND, *arguments, "--results", str(folder / "results")],
             stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
         )  # fmt: skip
         try:
@@ -68,12 +68,12 @@ def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
                 assert time.monotonic() < until, "not within 120 s: the servers are started"
                 time.sleep(0.05)
             stall(lab, "n2")
-            said, progress = run.communicate(timeout=500)
+            output, progress = run.communicate(timeout=500)
         finally:
             run.kill()
-    assert run.returncode in (0, 1, 2), progress + said
-    found: dict[str, Any] = json.loads(said)
-    return found
+    assert run.returncode in (0, 1, 2), progress + output
+    result: dict[str, Any] = json.loads(output)
+    return result
 
 
 @pytest.fixture(scope="module")
@@ -102,7 +102,7 @@ def test_it_was_put_to_the_test(judged: dict[str, Any], ops: list[Op]) -> None:
     assert len(written) >= 20
 
 
-def test_its_version_is_known_and_what_it_left_on_its_disks_was_looked_at(
+def test_its_version_is_known_and_what_it_left_on_its_disks_was_inspected(
     judged: dict[str, Any], ops: list[Op]
 ) -> None:
     assert ops[0].value["settings"]["version"].startswith("3.8.0")

@@ -83,10 +83,10 @@ def test_what_is_no_release_is_refused_with_the_reason(tmp_path: Path) -> None:
 
 
 def test_settings_are_set_on_the_command_line_and_refused_there(tmp_path: Path) -> None:
-    def refusal(*words: str) -> str:
-        done = CliRunner().invoke(run, ["--hosts", "lab:3", "--results", str(tmp_path / "results"), *words])
-        assert done.exception is not None
-        return str(done.exception)
+    def refusal(*arguments: str) -> str:
+        process = CliRunner().invoke(run, ["--hosts", "lab:3", "--results", str(tmp_path / "results"), *arguments])
+        assert process.exception is not None
+        return str(process.exception)
 
     zookeeper = ("--system", "zookeeper")
     assert refusal(*zookeeper, "--set", "jar=/x") == "--set jar: there is no such key (did you mean jars?)"

@@ -15,7 +15,7 @@ from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.systems.zookeeper.system import ZooKeeper
 from tests.support.ensembles import Servers
 
-PLACES = {f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run") for sid in range(1, 6)}
+NODES = {f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run") for sid in range(1, 6)}
 
 
 @pytest.mark.system
@@ -78,14 +78,14 @@ def states(servers: Servers, host: str) -> list[dict[str, Any]]:
 
 def established(servers: Servers) -> list[tuple[int, str, dict[str, Any]]]:
     """The first op of each established term: wall time, host, value; in time's order."""
-    found = []
+    values = []
     for host in servers.hosts:
         was = False
         for op in states(servers, host):
             if op["value"]["established"] and not was:
-                found.append((op["wall_ns"], host, op["value"]))
+                values.append((op["wall_ns"], host, op["value"]))
             was = op["value"]["established"]
-    return sorted(found, key=lambda term: term[0])
+    return sorted(values, key=lambda term: term[0])
 
 
 @pytest.mark.system
@@ -98,7 +98,7 @@ def test_the_status_of_each_server_names_its_role(zookeeper: Servers) -> None:
 
 
 def test_every_file_of_a_member_names_the_whole_ensemble() -> None:
-    ensemble = Ensemble(PLACES, observers=("n5",), groups=(("n1", "n2"), ("n3", "n4")), weights={"n1": 2})
+    ensemble = Ensemble(NODES, observers=("n5",), groups=(("n1", "n2"), ("n3", "n4")), weights={"n1": 2})
     files = ZooKeeper(ZooKeeperSettings(tick_ms=250), ensemble).files("n5")
     lines = files["zoo.cfg"].decode().splitlines()
     assert "tickTime=250" in lines
@@ -110,17 +110,17 @@ def test_every_file_of_a_member_names_the_whole_ensemble() -> None:
 
 
 def test_a_line_carries_its_time_to_the_millisecond_and_others_give_nothing() -> None:
-    log = ZooKeeperLog(ZooKeeperSettings(), Ensemble(PLACES), "n1")
+    log = ZooKeeperLog(ZooKeeperSettings(), Ensemble(NODES), "n1")
     note = (
         "2026-11-23 23:06:17,049 [myid:1] - INFO  [WorkerReceiver[myid=1]:FastLeaderElection] - Notification: "
         "my state:LOOKING; n.sid:1, n.state:LOOKING, n.leader:1, n.round:0x1, n.peerEpoch:0xa, n.zxid:0xa0000000f, "
         "message format version:0x2, n.config version:0x0"
     )
-    (said,) = log.parse(note)
-    assert isinstance(said, StateReport)
-    assert (said.at.wall_ns, said.at.error_ns) == (1795475177_049_500_000, 500_000)
-    assert said.extra["vote"] == {"leader": 1, "zxid": 0xA0000000F, "round": 1, "epoch": 10}
-    assert (said.extra["current_epoch"], said.extra["last_zxid"]) == (10, 0xA0000000F)
+    (report,) = log.parse(note)
+    assert isinstance(report, StateReport)
+    assert (report.at.wall_ns, report.at.error_ns) == (1795475177_049_500_000, 500_000)
+    assert report.extra["vote"] == {"leader": 1, "zxid": 0xA0000000F, "round": 1, "epoch": 10}
+    assert (report.extra["current_epoch"], report.extra["last_zxid"]) == (10, 0xA0000000F)
     assert list(log.parse(note)) == [], "nothing changed"
     for line in (
         "",

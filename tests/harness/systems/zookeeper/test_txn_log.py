@@ -25,7 +25,7 @@ def entry(zxid: int, what: bytes = b"create", digest: int | None = 7) -> bytes:
     return struct.pack(">qi", zlib.adler32(data), len(data)) + data + b"B"
 
 
-def found(tmp_path: Path, **logs: dict[str, bytes]) -> dict[str, dict[str, tuple[int, str]]]:
+def inspect_logs(tmp_path: Path, **logs: dict[str, bytes]) -> dict[str, dict[str, tuple[int, str]]]:
     """By host and signature, how often and what first, of servers with these files."""
     folders = {}
     for host, files in logs.items():
@@ -34,25 +34,25 @@ def found(tmp_path: Path, **logs: dict[str, bytes]) -> dict[str, dict[str, tuple
         for name, data in files.items():
             (folders[host] / name.replace("_", ".")).write_bytes(data)
     by_host: dict[str, dict[str, tuple[int, str]]] = {host: {} for host in logs}
-    for host, one in DataFolders().errors(folders):
-        by_host[host][one.signature] = (one.count, one.line)
+    for host, item in DataFolders().errors(folders):
+        by_host[host][item.signature] = (item.count, item.line)
     return by_host
 
 
 def test_writes_out_of_order_are_found_in_the_log_of_a_real_server() -> None:
-    assert [(host, one.signature, one.count, one.line) for host, one in DataFolders().errors({"n2": RECORDED})] == [
+    assert [(host, item.signature, item.count, item.line) for host, item in DataFolders().errors({"n2": RECORDED})] == [
         ("n2", txn_log.OUT_OF_ORDER, 4, "log.100000001: 0x100000b90 after 0x100000c2a")
     ]
     entries = list(transactions((RECORDED / "log.100000001").read_bytes()))
     assert len(entries) == 8
-    assert all(one.intact and one.digest for one in entries)
+    assert all(item.intact and item.digest for item in entries)
 
 
 def test_logs_in_order_that_a_kill_cut_are_nothing_wrong(tmp_path: Path) -> None:
     whole = HEADER + entry(1) + entry(2)
     cut = entry(4)[:-9] + bytes(100)
     files = {"log_1": whole + bytes(1000), "log_3": HEADER + entry(3) + cut, "log_5": b"", "log_6": bytes(16)}
-    assert found(
+    assert inspect_logs(
         tmp_path, n1=files, n2={"log_1": whole + entry(3)[:20], "acceptedEpoch": b"3", "currentEpoch": b"3"}
     ) == {
         "n1": {},
@@ -65,7 +65,7 @@ def test_disorder_from_one_file_to_the_next_and_damage_are_found(tmp_path: Path)
     damaged[50] ^= 1
     later = HEADER + entry(4) + entry(6) + entry(5) + bytes(damaged)
     epochs = {"acceptedEpoch": b"3", "currentEpoch": b"4\n"}
-    assert found(
+    assert inspect_logs(
         tmp_path, n1={"log_a": later, "log_1": HEADER + entry(5), **epochs}, n2={"log_1": b"no log at all" * 9}
     ) == {
         "n1": {
@@ -80,7 +80,7 @@ def test_disorder_from_one_file_to_the_next_and_damage_are_found(tmp_path: Path)
 def test_a_transaction_is_the_same_on_every_server(tmp_path: Path) -> None:
     ours = HEADER + entry(1) + entry(2) + entry(3)
     theirs = HEADER + entry(1, b"delete") + entry(2, digest=8) + entry(3, digest=None)
-    assert found(tmp_path, n1={"log_1": ours}, n2={"log_1": theirs})["n2"] == {
+    assert inspect_logs(tmp_path, n1={"log_1": ours}, n2={"log_1": theirs})["n2"] == {
         txn_log.ZXID_REUSED: (1, "log.1: 0x1"),
         txn_log.TWO_DIGESTS: (1, "log.1: 0x2: 7 and 8"),
     }

@@ -28,7 +28,7 @@ def acknowledges(epoch: int, leader: int) -> Lines:
 def votes(*lines: tuple[str, str]) -> list[tuple[int, str | None]]:
     """The votes of a new server that logs these lines."""
     states = Server(1).logs(*starts_without_files(), *lines).states
-    return [(vote.epoch, vote.leader) for vote, _ in groupby(said.granted for said in states) if vote]
+    return [(vote.epoch, vote.leader) for vote, _ in groupby(state.granted for state in states) if vote]
 
 
 def test_a_follower_grants_a_new_epoch_to_its_leader_and_a_leader_to_itself() -> None:

@@ -94,10 +94,10 @@ def mutate(rng: random.Random) -> bytes:
         lines = data.split(b"\n")
         at = rng.randrange(len(lines))
         how = rng.randrange(8)
-        key, value = (rng.choice(words).encode("latin-1") for words in (KEYS, VALUES))
+        key, value = (rng.choice(arguments).encode("latin-1") for arguments in (KEYS, VALUES))
         if how == 0:
-            place = rng.randrange(len(data) + 1)
-            data = data[:place] + bytes([rng.choice(BYTES)]) + data[place + rng.randrange(2) :]
+            node = rng.randrange(len(data) + 1)
+            data = data[:node] + bytes([rng.choice(BYTES)]) + data[node + rng.randrange(2) :]
             continue
         if how == 1:
             lines.insert(at, key + rng.choice((b"=", b":", b" ", b" = ", b"")) + value)
@@ -112,8 +112,8 @@ def mutate(rng: random.Random) -> bytes:
         elif how == 6:
             lines[at] = rng.choice((b" ", b"#", b"!", b"\\ ", b"\f", b"=")) + lines[at]
         else:
-            place = rng.randrange(len(lines[at]) + 1)
-            lines[at] = lines[at][:place] + b"\\\n\t " + lines[at][place:]
+            node = rng.randrange(len(lines[at]) + 1)
+            lines[at] = lines[at][:node] + b"\\\n\t " + lines[at][node:]
         data = b"\n".join(lines)
     return data
 
@@ -124,7 +124,7 @@ def ask_zookeeper(folder: Path, paths: list[Path]) -> list[dict[str, str]]:
     jars = ("zookeeper", "zookeeper-jute", "slf4j-api", "slf4j-nop", "metrics-core", "snappy-java", "netty-all")
     classpath = ":".join(f"{JARS}/{name}.jar" for name in jars)
     flags = ("-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", f"-Djdk.net.hosts.file={folder}/hosts")
-    done = subprocess.run(
+    process = subprocess.run(
         ["java", *flags, "-cp", classpath, str(HERE / "ZooCfg.java")],
         input="".join(f"{path}\n" for path in paths),
         stdout=subprocess.PIPE,
@@ -132,7 +132,7 @@ def ask_zookeeper(folder: Path, paths: list[Path]) -> list[dict[str, str]]:
         timeout=120,
         check=True,
     )
-    answers = [dict(parse_qsl(line, keep_blank_values=True)) for line in done.stdout.splitlines()]
+    answers = [dict(parse_qsl(line, keep_blank_values=True)) for line in process.stdout.splitlines()]
     assert len(answers) == len(paths)
     return answers
 
@@ -206,11 +206,11 @@ def disagreement(path: Path, answer: dict[str, str]) -> str:
     except ConfigError as error:
         if "refused" in answer or "standalone" in answer:
             return ""
-        known = any(re.search(sentence, error.problem) for sentence in OURS_REFUSES)
-        return "" if known else f"ZooKeeper accepts, ours refuses: {error}"
+        expected = any(re.search(sentence, error.problem) for sentence in OURS_REFUSES)
+        return "" if expected else f"ZooKeeper accepts, ours refuses: {error}"
     if "refused" in answer:
-        known = any(re.search(sentence, answer["refused"]) for sentence in OURS_ACCEPTS)
-        return "" if known else f"ours accepts, ZooKeeper refuses: {answer['refused']}"
+        expected = any(re.search(sentence, answer["refused"]) for sentence in OURS_ACCEPTS)
+        return "" if expected else f"ours accepts, ZooKeeper refuses: {answer['refused']}"
     if "standalone" in answer:
         return "" if len(config.members) == 1 else "ZooKeeper would run alone, ours as an ensemble"
     left, right = theirs(answer), ours(config)
