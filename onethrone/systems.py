@@ -16,11 +16,14 @@ Example:
     from onethrone import systems
 
 
-    class Thing:
-        class Settings(msgspec.Struct):
-            port: systems.Port = 7000
+    class ThingSettings(msgspec.Struct):
+        port: systems.Port = 7000
 
-        def __init__(self, settings: Settings, ensemble: systems.Ensemble) -> None:
+
+    class Thing:
+        Settings = ThingSettings
+
+        def __init__(self, settings: ThingSettings, ensemble: systems.Ensemble) -> None:
             self.port, self.nodes = settings.port, ensemble.nodes
 
         def profile(self) -> systems.Profile:

@@ -71,7 +71,7 @@ class _Queue:
     term: int | None = None
     """The latest term that is certainly on its disk."""
     granted: GrantedEpoch | None = None
-    """Its last vote that is surely on its disk."""
+    """Its last vote that is certainly on its disk."""
     pending_vote: GrantedEpoch | None = None
     """A vote that is logged, and will be on disk by the next line about this queue."""
 

@@ -58,7 +58,14 @@ class HostSpec:
         return f"{self.scheme}:{len(self.names)}{self.image and '@'}{self.image}"
 
     def first(self, count: int) -> HostSpec:
-        """The same spec with only the first `count` hosts."""
+        """Reduce the spec to its first hosts.
+
+        Args:
+            count: How many hosts to keep.
+
+        Returns:
+            A copy with only those hosts.
+        """
         return replace(self, names=self.names[:count])
 
 

@@ -1,1 +1,1 @@
-"""Apache ZooKeeper 3.8 as the system under test, and what servers like it have in common."""
+"""Apache ZooKeeper as the system under test, and the settings and files that our own server shares with it."""
