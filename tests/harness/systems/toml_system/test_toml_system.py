@@ -390,8 +390,8 @@ def test_a_plan_takes_the_file_along(tmp_path: Path) -> None:
 def test_the_plan_of_a_campaign_names_the_file_relative_to_itself(tmp_path: Path) -> None:
     (tmp_path / "thing.toml").write_text(THING)
     (tmp_path / "night.toml").write_text('[[targets]]\nname = "a"\nsystem = "thing.toml"\n')
-    (settings,) = document.read(tmp_path / "night.toml", Plan)["settings"]
-    assert settings["system"] == str(tmp_path / "thing.toml")
+    (target,) = document.read(tmp_path / "night.toml", Plan)["targets"]
+    assert target["system"] == str(tmp_path / "thing.toml")
 
 
 # ---- the keys of 0.2 -------------------------------------------------------------------------------------------------
