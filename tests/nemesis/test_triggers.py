@@ -165,7 +165,7 @@ def test_a_schedule_with_a_trigger_is_read_as_it_was_written_and_one_without_has
 
 def test_a_trigger_that_could_begin_too_late_to_be_over_is_refused() -> None:
     text = Schedule(1, 3, 9.0, 1.0, 4.0, 7.0, (KILL,)).to_json()
-    with pytest.raises(ScheduleError, match=r"goes on to 4\.5 s, but has to be over by majority_at_s"):
+    with pytest.raises(ScheduleError, match=r"lasts until 4\.5 s, but has to be over by majority_at_s"):
         parse(text)
 
 

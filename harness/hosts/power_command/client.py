@@ -129,7 +129,7 @@ class PowerController:
             self._clear_undo(verb, host)
 
     def was_refused(self, verb: str, host: str) -> bool:
-        """Whether the host runs on, so that there is nothing to undo of `verb`.  Raises HostError."""
+        """Whether the host is still running, so that there is nothing to undo of `verb`.  Raises HostError."""
         if status(self._outside, host) != RUNNING:
             return False
         self._clear_undo(UNDOES[verb], host)

@@ -39,7 +39,7 @@ def no_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
         (("--name", ""), "--name: it is empty"),
         (
             ("--time-limit", "20"),
-            "--time-limit (in a plan, [time] limit_s): 20 s is too short for a storm and two acts of 12 s; take",
+            "--time-limit (in a plan, [time] limit_s): 20 s is too short for a storm and two recovery phases of 12 s",
         ),
         (
             ("--schedule", "{tmp}/broken.json"),

@@ -68,7 +68,7 @@ def test_a_folder_goes_when_its_injector_and_watchdog_were_killed_and_not_before
     host.put(archive.build("onethrone.nemesis.injector"), f"{injector}/{ARCHIVE}")
     host.run(f"python3 {injector}/{ARCHIVE} serve --dir {injector} --lease 600")
     live = cleaned(lab, code=254)["n1"]
-    assert live == {**NOTHING, "live": {"killed": "its injector is at work"}}
+    assert live == {**NOTHING, "live": {"killed": "its injector is running"}}
     host.run("nft add table inet onethrone")  # as a fault that is in force
     state = json.loads(host.run(f"cat {injector}/state.json").text)
     host.run(f"sed -i 's/^{{/{{\"table\": true, /' {injector}/state.json")

@@ -40,7 +40,7 @@ def test_a_slow_host_has_more_time_for_each_step_and_the_same_lease() -> None:
                 long = ["sleep", str(STEP_DOWN_S + 0.5)]
                 command = pool.submit(SharedFolder(remotes["n1"], "", "/", deadline_s=2).run, " ".join(long))
                 injectors["n1"].request("start", server={"argv": ["sleep", "600"], "step_down": long}).expect()
-                assert injectors.request_all("ask", STEP_DOWN_S, fault="f1")["n1"].expect() == {"answer": ""}
+                assert injectors.request_all("step-down", STEP_DOWN_S, fault="f1")["n1"].expect() == {"answer": ""}
                 command.result(60)
                 injectors["n1"].close()
                 log = f"cat {DIRECTORY}/injector.log"

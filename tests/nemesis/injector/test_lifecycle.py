@@ -234,7 +234,7 @@ def survive_garbage(hosts: Ensemble) -> None:
         (b'{"id": 1, "do": "dance"}', "there is no request 'dance'; there are: start, attach, stop, mount, net"),
         (b'{"id": 2, "do": "net"}', "fault: None is not an id"),
         (b'{"id": 3, "do": "ping", "at": 99999999999999999}', "at most a second is allowed"),
-        (b'{"id": 4, "do": ["ping"]}', 'a request needs a word in "do"'),
+        (b'{"id": 4, "do": ["ping"]}', 'a request needs a string in "do"'),
         (b'{"id": 5, "do": "kill", "fault": "f1", "name": {}}', "no server {} was ever started here"),
         (b'{"id": 6, "do": "tail", "stream": 1}', "a tail needs a stream and a path"),
     ]:
@@ -272,7 +272,7 @@ def test_two_injectors_cannot_hold_one_host_and_a_second_of_the_same_folder_is_t
     assert again == {"ready": int(one.sh("n1", f"cat {DIRECTORY}/pid")), "already": True}
     other = one.remotes["n1"].run(f"{serve} /run/other", check=False)
     assert other.status == 255
-    assert b"another injector, of another folder, is at work on this host" in other.stderr
+    assert b"another injector, of another folder, is running on this host" in other.stderr
 
 
 @pytest.mark.parametrize(

@@ -184,7 +184,7 @@ def test_an_end_that_nobody_asked_for_is_reported(one: Ensemble) -> None:
 def test_a_server_that_cannot_be_started_is_refused_with_the_reason(one: Ensemble) -> None:
     error = one.refused("n1", "start", server={"argv": ["/nowhere/java"]})
     assert "No such file or directory: '/nowhere/java'" in error
-    assert "argv: has to be a list of words" in one.refused("n1", "start", server={"argv": "java"})
+    assert "argv: has to be a list of strings" in one.refused("n1", "start", server={"argv": "java"})
     assert "clock: 'sundial' is none of" in one.refused("n1", "start", server={"argv": ["true"], "clock": "sundial"})
 
 
@@ -223,11 +223,11 @@ def test_the_hosts_own_disk_is_never_filled() -> None:
 
 def test_a_leader_is_asked_by_the_command_of_its_system_and_its_answer_is_the_evidence(one: Ensemble) -> None:
     one.start("n1", IDLE, step_down=["sh", "-c", "echo stepping down"])
-    assert one.ask("n1", "ask", fault="f1") == {"answer": "stepping down"}
+    assert one.ask("n1", "step-down", fault="f1") == {"answer": "stepping down"}
     assert one.ask("n1", "undo", fault="f1") == {"not_in_force": True}
     one.ask("n1", "stop")
     one.start("n1", IDLE, step_down=["sh", "-c", "echo nobody listens >&2; exit 1"])
-    assert "nobody listens" in one.refused("n1", "ask", fault="f2")
+    assert "nobody listens" in one.refused("n1", "step-down", fault="f2")
 
 
 def test_what_a_server_started_ends_with_it(one: Ensemble) -> None:
