@@ -27,21 +27,21 @@ def failed(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Verdict]:
     return folder, check(folder)
 
 
-def test_what_led_to_the_first_violation_is_told_in_order_before_anything_else(open_report: Open) -> None:
+def test_what_led_to_the_first_violation_is_listed_in_order_before_anything_else(open_report: Open) -> None:
     story = a_minute(two_leaders=True)
     page = open_report(story, invalid(story))
-    led = page.locator(".violation.first .led li")
-    told = led.all_inner_texts()
-    assert "n5 becomes the leader of epoch 1" in told[0]
-    assert "f1 begins: partition halves of n1 n2 n3 n4 n5" in told[1]
-    assert "n4 becomes the leader of epoch 1" in told[-1]
+    items = page.locator(".violation.first .led li")
+    steps = items.all_inner_texts()
+    assert "n5 becomes the leader of epoch 1" in steps[0]
+    assert "f1 begins: partition halves of n1 n2 n3 n4 n5" in steps[1]
+    assert "n4 becomes the leader of epoch 1" in steps[-1]
     first, timeline = page.locator(".violation.first").bounding_box(), page.locator("#timeline").bounding_box()
     assert first
     assert timeline
     assert first["y"] + first["height"] < min(900, timeline["y"])  # on the first screen
 
 
-def test_a_story_in_the_runs_folder_is_told_in_its_place_and_is_no_markup(
+def test_a_story_in_the_runs_folder_is_shown_instead_and_is_no_markup(
     open_report: Open, failed: tuple[Path, Verdict], tmp_path: Path
 ) -> None:
     folder = tmp_path / "run"
@@ -54,25 +54,25 @@ def test_a_story_in_the_runs_folder_is_told_in_its_place_and_is_no_markup(
     )
     assert page.locator(".led ol").count() == 0
     assert page.title() != "owned"
-    expect(page.locator("#spacetime")).to_contain_text("keeps no journal")  # it has no messages, and says so
+    expect(page.locator("#spacetime")).to_contain_text("no record of messages")  # it has no messages, and says so
 
 
 @pytest.mark.parametrize(
-    ("asked", "offered", "pinned"),
+    ("query", "offered", "pinned"),
     [
-        ("n2", "n2, sid 2", "n2: "),
+        ("n2", "n2, id 2", "n2: "),
         ("f3", "f3: ", " f3"),
         ("partition", "f1: partition halves", "partition f1"),
         ("epoch 2", "epoch 2, n4", "Epoch 2: n4 is the established leader"),
         ("not heard", "n1: the leader was not heard", "the leader was not heard"),
     ],
 )
-def test_find_offers_places_by_name_fault_epoch_and_words_and_enter_goes_there(
-    open_report: Open, asked: str, offered: str, pinned: str
+def test_find_offers_matches_by_name_fault_epoch_and_words_and_enter_goes_there(
+    open_report: Open, query: str, offered: str, pinned: str
 ) -> None:
     page = open_report(a_minute(), VALID)
     page.keyboard.press("/")
-    page.keyboard.type(asked)
+    page.keyboard.type(query)
     expect(page.locator("#found button").first).to_contain_text(offered)
     page.keyboard.press("Enter")
     expect(page.locator("#pinned")).to_contain_text(pinned)
@@ -93,13 +93,13 @@ def test_find_goes_to_a_time_and_to_an_op_and_says_when_there_is_nothing(open_re
     expect(page.locator("#found")).to_have_text("Nothing found")
 
 
-def test_the_graph_shows_who_hears_whom_at_the_instant_under_the_pointer_and_keeps_the_one_that_was_clicked(
+def test_the_graph_shows_the_links_at_the_instant_under_the_pointer_and_keeps_the_one_that_was_clicked(
     open_report: Open,
 ) -> None:
     page = open_report(a_minute(), VALID)
     row = page.locator("#instant-table tbody tr")
     page.mouse.move(*lane_point(page, 4, 10.0))
-    expect(page.locator("#instant-status")).to_contain_text("n2 n3 n4 are a healthy majority")
+    expect(page.locator("#instant-status")).to_contain_text("n2 n3 n4 are a majority that is up and connected")
     assert page.locator("#graph .cut").count() == 12  # each of n1, n5 and each of the other three, both ways
     assert page.locator("#graph .whole").count() == 8
     assert page.locator("#graph .ring").count() == 3
@@ -135,10 +135,10 @@ def test_messages_are_drawn_when_zoomed_in_and_say_what_they_are_under_the_point
     page.keyboard.press("m")
     from_, until = view(page)
     inside = re.compile(r"n(\d) to n(\d): (.*)\. Sent at ([\d.]+) s, arrived ([\d.]+) ms later", re.DOTALL)
-    told = [inside.fullmatch(words) for words in page.locator("#st .message.vote title").all_text_contents()]
+    steps = [inside.fullmatch(words) for words in page.locator("#st .message.vote title").all_text_contents()]
     margin = (until - from_) / 140e6  # five pixels
     source, target, words, sent, took = next(
-        found.groups() for found in told if found and from_ / 1e6 + margin < float(found[4]) < until / 1e6 - margin
+        found.groups() for found in steps if found and from_ / 1e6 + margin < float(found[4]) < until / 1e6 - margin
     )
     start = lane_point(page, int(source) - 1, float(sent))
     end = lane_point(page, int(target) - 1, float(sent) + float(took) / 1e3)
@@ -158,7 +158,7 @@ def test_the_space_time_diagram_stands_around_the_violation_and_follows_the_time
     assert diagram.locator(".heads .host").all_text_contents() == ["n1", "n2", "n3", "n4", "n5"]
     plain = diagram.locator(".message").count()
     assert plain > 20
-    assert any("vote for server" in told for told in diagram.locator(".message.vote title").all_text_contents())
+    assert any("vote for server" in steps for steps in diagram.locator(".message.vote title").all_text_contents())
     assert "never arrived" in page.locator("#st-status").inner_text() or not diagram.locator(".cross").count()
     before = page.locator("#st-status").inner_text()
     page.locator("[data-st=later]").click()
