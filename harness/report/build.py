@@ -25,7 +25,7 @@ from onethrone.harness.report.clients import ClientRows
 from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.elections import Election, distribution, elections_of
 from onethrone.harness.report.explanation import read_explanation
-from onethrone.harness.report.faults import fault_data, fault_row
+from onethrone.harness.report.faults import fault_data, fault_row, kind_descriptions
 from onethrone.harness.report.formatting import (
     US,
     as_dict,
@@ -256,6 +256,7 @@ def _fault_table(timeline: Timeline) -> dict[str, Any]:
     rows = [fault_row(fault) for fault in timeline.faults.values()]
     verified = [row["kind"] for row in rows if row["outcome"] == "verified"]
     return _table(rows, importance=lambda row: row["outcome"] != "verified") | {
+        "descriptions": kind_descriptions(timeline),
         "kinds": len(set(verified)),
         "verified": len(verified),
         "failed": sum(row["outcome"] == "failed" for row in rows),

@@ -50,7 +50,7 @@ def summarize_fault(fault: InjectedFault) -> str:
 
 
 def describe_fault(fault: InjectedFault) -> str:
-    """The fault in one line: `partition isolate of n4 (target: leader): n4 is cut off from n1 and n2`."""
+    """The fault in one line: `partition of n4 (shape: isolate, target: leader): n4 is cut off from n1 and n2`."""
     name, is_cut = f"{_kind(fault)} {_aim(fault)}".strip(), style(fault) == "cut"
     verb = "receives nothing from" if is_cut else "has a degraded link from"
     links = [f"{host} {verb} {join_names(peers)}" for host, peers in fault.links.items() if peers]
@@ -59,6 +59,12 @@ def describe_fault(fault: InjectedFault) -> str:
     if len(links) > LINKS_NAMED_MAX:
         return f"{name}: {plural(sum(map(len, fault.links.values())), 'link')} {'cut' if is_cut else 'degraded'}"
     return f"{name}: {'; '.join(links)}" if links else name
+
+
+def kind_descriptions(timeline: Timeline) -> dict[str, str]:
+    """What each kind of fault in the run does, as far as this version knows the kind."""
+    kinds = {fault.kind for fault in timeline.faults.values()}
+    return {name: kind.doc for name, kind in KINDS.items() if name in kinds}
 
 
 def fault_row(fault: InjectedFault) -> dict[str, Any]:
@@ -109,11 +115,12 @@ def _kind(fault: InjectedFault) -> str:
 
 
 def _aim(fault: InjectedFault) -> str:
-    """Shape, targets and trigger: `isolate of n4 (target: leader)`."""
+    """Targets, shape and trigger: `of n4 (shape: isolate, target: leader)`."""
     if fault.outcome == "armed":
         return f'waits for "{fault.awaits}"'
-    parts = [fault.shape, " ".join(["of", *fault.targets]) if fault.targets else ""]
-    aim = " ".join(filter(None, [*parts, f"(target: {fault.aimed_at})" if fault.aimed_at else ""]))
+    choices = [f"{name}: {value}" for name, value in (("shape", fault.shape), ("target", fault.aimed_at)) if value]
+    targets = f"of {join_names(fault.targets)}" if fault.targets else ""
+    aim = f"{targets} ({', '.join(choices)})".strip() if choices else targets
     return f"{aim}, {describe_trigger(fault.trigger, fault.targets, fault.late_ms)}" if fault.trigger else aim
 
 

@@ -11,7 +11,7 @@ from onethrone.nemesis.kinds.base import FaultTemplate, OnLinks, Params
 
 class Partition(OnLinks):
     name = "partition"
-    doc = "Packets between servers vanish, by the shape of the grudge."
+    doc = "Packets between servers are dropped; the shape says on which links."
     effect = "drops"
     deposing = (
         FaultTemplate(name, "leader", "isolate", rank=5),

@@ -43,12 +43,12 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def exchanged(run: Path) -> Exchange:
+def messages(run: Path) -> Exchange:
     return exchange(run)
 
 
-def exported(*words: str | Path) -> Result:
-    return CliRunner().invoke(report, [str(word) for word in words])
+def exported(*arguments: str | Path) -> Result:
+    return CliRunner().invoke(report, [str(word) for word in arguments])
 
 
 # ---- EDN -------------------------------------------------------------------------------------------------------------
@@ -85,11 +85,11 @@ def read_edn(text: str) -> Any:
         if token["close"]:
             assert closing.pop() == token["close"]
             items = stack.pop()
-            made: Any = items
+            collection: Any = items
             if token["close"] == "}":
-                made = dict(zip(items[::2], items[1::2], strict=True))
-                assert len(made) == len(items) // 2, "a key comes twice"
-            stack[-1].append(made)
+                collection = dict(zip(items[::2], items[1::2], strict=True))
+                assert len(collection) == len(items) // 2, "a key comes twice"
+            stack[-1].append(collection)
         elif token["string"]:
             stack[-1].append(json.loads(token["string"]))
         elif token["keyword"]:
@@ -118,9 +118,9 @@ VALUES = st.recursive(
 
 @given(VALUES)
 @settings(max_examples=60)
-def test_every_value_of_json_comes_back_from_its_edn(what: Any) -> None:
-    assert read_edn(value(what)) == what
-    assert "\n" not in value(what)
+def test_every_value_of_json_comes_back_from_its_edn(item: Any) -> None:
+    assert read_edn(value(item)) == item
+    assert "\n" not in value(item)
 
 
 @pytest.mark.parametrize("history", [*HISTORIES, None], ids=lambda path: path.stem if path else "run")
@@ -129,25 +129,25 @@ def test_every_op_comes_back_from_the_edn_history_with_jepsens_words(history: Pa
     lines = list(edn(ops))
     assert len(lines) == len(ops)
     for op, line in zip(ops, lines, strict=True):
-        told = read_edn(line)
+        entry = read_edn(line)
         assert line.endswith("}\n")
-        assert (told["index"], told["time"], told["process"], told["value"]) == (
+        assert (entry["index"], entry["time"], entry["process"], entry["value"]) == (
             op.index,
             op.time,
             op.process,
             op.value,
         )
-        assert isinstance(told["process"], int | Keyword)
+        assert isinstance(entry["process"], int | Keyword)
         for name in ("type", "f"):
-            assert isinstance(told[name], Keyword)
+            assert isinstance(entry[name], Keyword)
         if op.process == "nemesis":
-            assert told["type"] == "info"
-            assert told["reported"] == op.type
-            assert told["f"] == f"{op.value['step']}-{op.f}"
+            assert entry["type"] == "info"
+            assert entry["reported"] == op.type
+            assert entry["f"] == f"{op.value['step']}-{op.f}"
         else:
-            assert (told["type"], told["f"]) == (op.type, op.f)
+            assert (entry["type"], entry["f"]) == (op.type, op.f)
         for name in ("host_time", "time_error", "server", "error"):
-            assert told.get(name) == getattr(op, name)
+            assert entry.get(name) == getattr(op, name)
 
 
 def test_clients_are_as_jepsens_a_process_does_one_thing_at_a_time_and_never_returns_from_the_unknown(
@@ -176,7 +176,7 @@ def slices(events: list[dict[str, Any]]) -> dict[Any, list[Slice]]:
 
     The rules: https://docs.google.com/document/d/1CvAClvFfyA5R-PhYUmn5OOQtYMH4h6I0nSsKchNAySU (Trace Event Format).
     """
-    found: dict[Any, list[Slice]] = defaultdict(list)
+    slices: dict[Any, list[Slice]] = defaultdict(list)
     stacks: dict[Any, list[dict[str, Any]]] = defaultdict(list)
     last: dict[Any, float] = defaultdict(float)
     key: Any
@@ -198,17 +198,17 @@ def slices(events: list[dict[str, Any]]) -> dict[Any, list[Slice]]:
         if ph in "Bb":
             stacks[key].append(event)
         elif ph in "Ee":
-            begun = stacks[key].pop()
-            assert begun["name"] == event["name"], "slices lie one in another"
-            assert begun["ts"] < event["ts"], "in Perfetto an empty slice never ends"
+            begin = stacks[key].pop()
+            assert begin["name"] == event["name"], "slices lie one in another"
+            assert begin["ts"] < event["ts"], "in Perfetto an empty slice never ends"
             if ph == "E":
-                found[key].append((begun["ts"], event["ts"], event["name"], begun.get("args")))
+                slices[key].append((begin["ts"], event["ts"], event["name"], begin.get("args")))
         elif ph == "X":
-            found[key].append((event["ts"], event["ts"] + event["dur"], event["name"], event["args"]))
+            slices[key].append((event["ts"], event["ts"] + event["dur"], event["name"], event["args"]))
         else:
             assert ph in "sfin"
     assert not any(stacks.values()), "what begins ends"
-    return found
+    return slices
 
 
 def trace(text: str) -> tuple[list[dict[str, Any]], dict[str, dict[str, list[Slice]]]]:
@@ -224,11 +224,11 @@ def trace(text: str) -> tuple[list[dict[str, Any]], dict[str, dict[str, list[Sli
 
 
 def test_a_trace_shows_every_state_fault_operation_and_message_and_keeps_the_rules(
-    run: Path, exchanged: Exchange
+    run: Path, messages: Exchange
 ) -> None:
-    done = exported(run, "--to", "perfetto")
-    assert done.exit_code == 0, done.output
-    events, tracks = trace(done.stdout)
+    result = exported(run, "--to", "perfetto")
+    assert result.exit_code == 0, result.output
+    events, tracks = trace(result.stdout)
     ops = list(read(run))
 
     shown = {args["op"] for on in tracks["servers"].values() for *_, args in on if args}
@@ -238,9 +238,9 @@ def test_a_trace_shows_every_state_fault_operation_and_message_and_keeps_the_rul
             assert any(
                 name == f"LEADING epoch {op.value['epoch']}" for *_, name, _ in tracks["servers"][str(op.process)]
             )
-    begun = Counter(e["name"] for e in events if e["ph"] == "b" and e["args"]["type"] == "invoke")
-    asked = [op for op in ops if op.process == "nemesis" and op.type == "invoke" and op.value["step"] == "start"]
-    assert begun == Counter(op.f for op in asked)
+    started = Counter(e["name"] for e in events if e["ph"] == "b" and e["args"]["type"] == "invoke")
+    requested = [op for op in ops if op.process == "nemesis" and op.type == "invoke" and op.value["step"] == "start"]
+    assert started == Counter(op.f for op in requested)
     invoked = sum(op.type == "invoke" for op in ops if isinstance(op.process, int))
     assert sum(map(len, tracks["clients"].values())) == invoked
     phases = [op.value["phase"] for op in ops if op.f == "phase"]
@@ -254,7 +254,7 @@ def test_a_trace_shows_every_state_fault_operation_and_message_and_keeps_the_rul
     arrows = {id_: (pid, tid, ts) for id_, ph, pid, tid, ts in ends if ph == "f"}
     assert len(ends) == 2 * len(starts)
     assert starts.keys() == arrows.keys()
-    assert len(starts) == sum(message.received_ns is not None for message in exchanged) > 100
+    assert len(starts) == sum(message.received_ns is not None for message in messages) > 100
     assert all(starts[id_][2] < arrows[id_][2] for id_ in starts)
     begins = {(e["pid"], e["tid"], e["ts"]) for e in events if e["ph"] == "X"}
     assert {*starts.values(), *arrows.values()} <= begins, "an arrow needs a slice at either end"
@@ -264,10 +264,10 @@ def test_a_trace_shows_every_state_fault_operation_and_message_and_keeps_the_rul
 
 @pytest.mark.parametrize("history", HISTORIES, ids=lambda path: path.stem)
 def test_any_history_makes_a_trace_that_keeps_the_rules(history: Path) -> None:
-    done = exported(history, "--to", "perfetto")
-    assert done.exit_code == 0
-    assert "without messages: " in done.stderr
-    trace(done.stdout)
+    result = exported(history, "--to", "perfetto")
+    assert result.exit_code == 0
+    assert "without messages: " in result.stderr
+    trace(result.stdout)
 
 
 def test_a_server_that_a_fault_takes_down_without_a_word_is_down_and_a_fault_never_undone_lasts_to_the_end() -> None:
@@ -321,27 +321,27 @@ def keeps_shivizs_rules(lines: list[Line]) -> None:
         assert clock[host] == count[host]
         clocks[host, count[host]] = clock
     for (host, own), clock in clocks.items():
-        for other, known in clock.items():
-            assert 1 <= known <= count[other]
-            assert all(known_ <= clock.get(third, 0) for third, known_ in clocks[other, known].items()), "transitive"
+        for other, ticks in clock.items():
+            assert 1 <= ticks <= count[other]
+            assert all(earlier <= clock.get(third, 0) for third, earlier in clocks[other, ticks].items()), "transitive"
         assert own == 1 or all(n <= clock[other] for other, n in clocks[host, own - 1].items()), "time goes on"
 
 
 def test_a_log_has_every_message_but_pings_and_an_arrival_knows_what_its_sender_knew(
-    run: Path, exchanged: Exchange
+    run: Path, messages: Exchange
 ) -> None:
-    done = exported(run, "--to", "shiviz")
-    assert done.exit_code == 0, done.output
-    lines = read_shiviz(done.stdout)
+    result = exported(run, "--to", "shiviz")
+    assert result.exit_code == 0, result.output
+    lines = read_shiviz(result.stdout)
     keeps_shivizs_rules(lines)
-    kept = [message for message in exchanged if message.kind != "PING"]
-    told = Counter((host, event) for host, _, _, event in lines)
-    for message in kept:
+    expected = [message for message in messages if message.kind != "PING"]
+    counts = Counter((host, event) for host, _, _, event in lines)
+    for message in expected:
         lost = ", which never arrived" if message.received_ns is None else ""
-        assert told[message.sender, f"to {message.receiver}: {message.label}{lost}"]
+        assert counts[message.sender, f"to {message.receiver}: {message.label}{lost}"]
     sent = sum(event.startswith("to ") for *_, event in lines)
     arrived = sum(event.startswith("from ") for *_, event in lines)
-    assert (sent, arrived) == (len(kept), sum(message.received_ns is not None for message in kept))
+    assert (sent, arrived) == (len(expected), sum(message.received_ns is not None for message in expected))
     states = Counter(op.process for op in read(run) if op.f == "state")
     for host, number in states.items():
         assert sum(h == host and not e.startswith(("to ", "from ")) for h, _, _, e in lines) == number
@@ -385,7 +385,7 @@ def test_a_file_is_there_whole_or_not_at_all(run: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "says"),
+    ("arguments", "message"),
     [
         (["nowhere", "--to", "edn"], "nowhere: no such file"),
         ([".", "--to", "perfetto"], "there is no history in this folder"),
@@ -400,20 +400,20 @@ def test_a_file_is_there_whole_or_not_at_all(run: Path, tmp_path: Path) -> None:
     ],
 )
 def test_what_cannot_be_exported_is_said_in_one_line(
-    words: list[str], says: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    arguments: list[str], message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     good().write(tmp_path / "bare.jsonl")
-    done = exported(*words)
-    assert done.exit_code == 1  # the command's own code is made of the error by harness.cli
-    assert says in str(done.exception)
-    assert done.stdout == ""
+    result = exported(*arguments)
+    assert result.exit_code == 1  # the command's own code is made of the error by harness.cli
+    assert message in str(result.exception)
+    assert result.stdout == ""
 
 
 def test_what_is_no_number_of_seconds_is_refused() -> None:
-    done = exported("run", "--to", "shiviz", "--since", "nan")
-    assert done.exit_code == 2
-    assert "nan is not a number of seconds" in done.stderr
+    result = exported("run", "--to", "shiviz", "--since", "nan")
+    assert result.exit_code == 2
+    assert "nan is not a number of seconds" in result.stderr
 
 
 def test_a_reader_who_has_seen_enough_is_no_broken_promise(run: Path) -> None:

@@ -33,7 +33,7 @@ def test_what_led_to_the_first_violation_is_listed_in_order_before_anything_else
     items = page.locator(".violation.first .led li")
     steps = items.all_inner_texts()
     assert "n5 becomes the leader of epoch 1" in steps[0]
-    assert "f1 begins: partition halves of n1 n2 n3 n4 n5" in steps[1]
+    assert "f1 begins: partition of n1, n2, n3, n4 and n5 (shape: halves)" in steps[1]
     assert "n4 becomes the leader of epoch 1" in steps[-1]
     first, timeline = page.locator(".violation.first").bounding_box(), page.locator("#timeline").bounding_box()
     assert first
@@ -62,7 +62,7 @@ def test_a_story_in_the_runs_folder_is_shown_instead_and_is_no_markup(
     [
         ("n2", "n2, id 2", "n2: "),
         ("f3", "f3: ", " f3"),
-        ("partition", "f1: partition halves", "partition f1"),
+        ("partition", "f1: partition of", "partition f1"),
         ("epoch 2", "epoch 2, n4", "Epoch 2: n4 is the established leader"),
         ("not heard", "n1: the leader was not heard", "the leader was not heard"),
     ],
@@ -135,17 +135,17 @@ def test_messages_are_drawn_when_zoomed_in_and_say_what_they_are_under_the_point
     page.keyboard.press("m")
     from_, until = view(page)
     inside = re.compile(r"n(\d) to n(\d): (.*)\. Sent at ([\d.]+) s, arrived ([\d.]+) ms later", re.DOTALL)
-    steps = [inside.fullmatch(words) for words in page.locator("#st .message.vote title").all_text_contents()]
+    matches = [inside.fullmatch(text) for text in page.locator("#st .message.vote title").all_text_contents()]
     margin = (until - from_) / 140e6  # five pixels
-    source, target, words, sent, took = next(
-        found.groups() for found in steps if found and from_ / 1e6 + margin < float(found[4]) < until / 1e6 - margin
+    source, target, text, sent, took = next(
+        match.groups() for match in matches if match and from_ / 1e6 + margin < float(match[4]) < until / 1e6 - margin
     )
     start = lane_point(page, int(source) - 1, float(sent))
     end = lane_point(page, int(target) - 1, float(sent) + float(took) / 1e3)
     down = 13 if end[1] > start[1] else -13  # an arrow goes from the edge of a bar to the edge of another
     y0, y1 = start[1] + 3 + down, end[1] + 3 - down
     page.mouse.move(start[0] * 0.55 + end[0] * 0.45, y0 * 0.55 + y1 * 0.45)
-    expect(page.locator("#tip")).to_contain_text(f"n{source} to n{target}: {words}")
+    expect(page.locator("#tip")).to_contain_text(f"n{source} to n{target}: {text}")
     expect(page.locator("#tip")).to_contain_text("arrived")
 
 
@@ -179,13 +179,13 @@ def test_the_space_time_diagram_stands_around_the_violation_and_follows_the_time
 
 OVERLAPS = """() => {
   const boxes = [...document.querySelectorAll('#st .body text')].map((e) => [e.textContent, e.getBoundingClientRect()]);
-  const found = [];
+  const overlaps = [];
   boxes.forEach(([one, a], n) => boxes.slice(0, n).forEach(([other, b]) => {
     const wide = Math.min(a.right, b.right) - Math.max(a.left, b.left);
     const high = Math.min(a.bottom, b.bottom) - Math.max(a.top, b.top);
-    if (wide > 1 && high > 3) found.push(`${one} | ${other}: ${wide} ${high}`);  // letters do not fill their line
+    if (wide > 1 && high > 3) overlaps.push(`${one} | ${other}: ${wide} ${high}`);  // letters do not fill their line
   }));
-  return [boxes.length, found];
+  return [boxes.length, overlaps];
 }"""
 
 
@@ -199,8 +199,8 @@ def test_no_words_in_the_space_time_diagram_cover_others(
     in_all = 0
     while (says := page.locator("#st-status").inner_text()) not in seen and len(seen) < 8:
         seen.add(says)
-        words, overlaps = page.evaluate(OVERLAPS)
-        in_all += words
+        labels, overlaps = page.evaluate(OVERLAPS)
+        in_all += labels
         assert overlaps == []
         page.locator("[data-st=later]").click()
     assert len(seen) == 8
@@ -211,14 +211,14 @@ def test_votes_and_epoch_messages_differ_in_the_legends_as_they_do_in_the_diagra
     open_report: Open, failed: tuple[Path, Verdict]
 ) -> None:
     page = open_report(*failed)
-    look = """(e) => {
+    appearance = """(e) => {
       const {strokeDasharray} = getComputedStyle(e.querySelector('.shaft, line'));
       const isSolid = strokeDasharray === 'none', isOpen = getComputedStyle(e.querySelector('.head')).fill === 'none';
       return [isSolid, isOpen];
     }"""
     for section in ("#timeline .legend", "#spacetime .legend", "#st"):
-        vote = page.locator(f"{section} .vote:not(.lost)").first.evaluate(look)
-        packet = page.locator(f"{section} .packet:not(.lost)").first.evaluate(look)
+        vote = page.locator(f"{section} .vote:not(.lost)").first.evaluate(appearance)
+        packet = page.locator(f"{section} .packet:not(.lost)").first.evaluate(appearance)
         assert (vote, packet) == ([False, True], [True, False]), section
 
 

@@ -43,16 +43,16 @@ folder, requests = Path(sys.argv[1]), open(sys.argv[2])
 progress = Progress(quiet="quiet" in sys.argv)
 with LogFile(folder / "controller.log"), screen.view(folder / "history.jsonl", folder / "schedule.json", progress):
     for request in requests:
-        what, _, rest = request.rstrip("\\n").partition(" ")
-        if what == "log":
+        command, _, rest = request.rstrip("\\n").partition(" ")
+        if command == "log":
             progress.log(rest)
-        elif what == "break":
+        elif command == "break":
             screen.frame = lambda *_: 1 / 0
-        elif what == "hold":
+        elif command == "hold":
             with drawing:
                 os.write(2, f"\\x1b]0;{rest}\\x07".encode())  # a title, which no row shows
                 next(requests)
-        elif what == "end":
+        elif command == "end":
             break
 progress.log("the run has ended")
 """
@@ -130,15 +130,15 @@ def stage(tmp_path: Path) -> Iterator[Stage]:
         return staged[-1]
 
     yield make
-    for one in staged:
-        one.close()
+    for run in staged:
+        run.close()
 
 
 def test_servers_leader_epoch_faults_and_clients_are_seen_and_lines_stay_above(stage: Stage) -> None:
     staged = stage()
     terminal = staged.terminal
-    staged.send("log hosts are being made")
-    terminal.until(lambda: terminal.shows("hosts are being made"), "a line is logged before the history begins")
+    staged.send("log creating hosts")
+    terminal.until(lambda: terminal.shows("creating hosts"), "a line is logged before the history begins")
     staged.begin()
     staged.append("controller", "info", "phase", {"phase": "storm"})
     cut = {"fault": "f1", "step": "start", "hosts": ["n1", "n2"], "targets": ["n1"], "effects": []}
@@ -158,7 +158,7 @@ def test_servers_leader_epoch_faults_and_clients_are_seen_and_lines_stay_above(s
     for n in range(5):
         staged.send(f"log line {n}")
     staged.until("line 4", "logged lines")
-    logged = [n for n, line in enumerate(terminal.screen) if "s  line " in line or "hosts are being made" in line]
+    logged = [n for n, line in enumerate(terminal.screen) if "s  line " in line or "creating hosts" in line]
     assert logged == list(range(6))  # above, in their order, and none is lost
     assert sum(line.startswith("n5 ") for line in terminal.screen) == 1  # the view is there once
 
@@ -262,11 +262,11 @@ def test_without_a_terminal_there_are_plain_lines(tmp_path: Path) -> None:
     (tmp_path / "history.jsonl").write_text(
         json.dumps({"index": 0, "time": 0, "process": "controller", "type": "info", "f": "run", "value": RUN}) + "\n"
     )
-    ended = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-c", RUNNER, str(tmp_path), str(tmp_path / "requests")],
         capture_output=True, text=True, timeout=60, check=True,
     )  # fmt: skip
-    assert [line.split("s  ")[1] for line in ended.stderr.splitlines()] == ["one", "two", "the run has ended"]
+    assert [line.split("s  ")[1] for line in process.stderr.splitlines()] == ["one", "two", "the run has ended"]
 
 
 @pytest.mark.parametrize(("columns", "rows"), [(1, 1), (2, 3), (20, 5), (40, 10), (80, 24), (300, 100)])
