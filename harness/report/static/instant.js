@@ -127,7 +127,9 @@ const drawTable = (t, cluster) => {
 };
 const describeMajority = (cluster) => {
   if (!cluster.known) return 'This page has no data on the faults at this time; the history does.';
-  if (!cluster.majority) return 'No majority is up, connected and cleanly cut off from the rest, so no leader is required.';
+  if (!cluster.majority) {
+    return 'No majority is up, connected and cleanly cut off from the rest, so no leader is required.';
+  }
   const names = cluster.majority.map((h) => run.lanes[h].host.name).join(' ');
   const role = cluster.majority.length === run.lanes.length ? 'all' : 'a majority that is';
   return `${names} are ${role} up and connected, so they must have a leader.`;

@@ -58,7 +58,7 @@ def test_a_bare_history_gets_its_report_beside_it(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("make", "says"),
+    ("make", "message"),
     [
         (lambda folder: None, "no such file"),
         (lambda folder: (folder / "x").write_text("{nonsense\n"), "x:1: not an op"),
