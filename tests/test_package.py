@@ -91,14 +91,15 @@ def venv(wheel: Path) -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="onethrone-package-") as name:
         Path(name).chmod(0o755)
         folder = Path(name, "venv")
-        check_call(OTHER_PYTHON or ordinary_user.python(), "-m", "venv", "--without-pip", folder)
-        install = (*PIP, "--python", folder / "bin/python", "install", wheel)
-        if OTHER_PYTHON:
-            check_call(*install, "pytest")
+        python = folder / "bin/python"
+        if OTHER_PYTHON:  # with its own pip, because ours may be too old for it
+            check_call(OTHER_PYTHON, "-m", "venv", folder)
+            check_call(python, "-m", "pip", "install", wheel, "pytest")
         else:
+            check_call(ordinary_user.python(), "-m", "venv", "--without-pip", folder)
             for distribution in closure([*PROJECT["dependencies"], "pytest"]):
                 copy_distribution(distribution, next(folder.glob("lib/python3*/site-packages")))
-            check_call(*install, "--no-deps", "--no-index")
+            check_call(*PIP, "--python", python, "install", "--no-deps", "--no-index", wheel)
         yield folder
 
 

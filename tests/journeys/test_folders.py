@@ -33,7 +33,7 @@ def test_a_command_that_gets_no_hosts_names_each_folder_that_it_leaves(
         raise type(error)(*error.args)
 
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("onethrone.harness.runs.run.cluster", fail)
+    monkeypatch.setattr("onethrone.harness.runs.run.open_cluster", fail)
     run = unpack("toml-system")
     result = onethrone(*shlex.split(ON_HOSTS[command].replace("RUN", str(run))), "--json", "--quiet").expect(255)
     folders = set(tmp_path.glob("results/*/2*")) - {run}

@@ -250,7 +250,7 @@ def test_it_asks_for_hosts(kind: str, column: str, make: Callable[[str], Run], m
     def stop(*_: Any, **__: Any) -> NoReturn:
         raise SystemExit(ASKED_FOR_HOSTS)
 
-    monkeypatch.setattr("onethrone.harness.runs.run.cluster", stop)
+    monkeypatch.setattr("onethrone.harness.runs.run.open_cluster", stop)
     command(column, make(kind)).expect(ASKED_FOR_HOSTS)
 
 
