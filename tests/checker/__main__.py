@@ -54,33 +54,33 @@ def main() -> int:
     parser.add_argument("--processes", type=int, default=2, help="Number of processes. Default: 2.")
     parser.add_argument("--keep", type=Path, default=KEEP, help=f"Folder for minimal histories. Default: {KEEP}.")
     parser.add_argument("--resume", action="store_true", help="Go on where the last run with this folder was stopped.")
-    wanted = parser.parse_args()
-    wanted.keep.mkdir(parents=True, exist_ok=True)
-    file = wanted.keep / "progress.json"
-    begun = Progress(wanted.first)
-    if wanted.resume and file.exists():
-        begun = msgspec.json.decode(file.read_bytes(), type=Progress)
-        print(f"going on with seed {begun.next:,}", flush=True)
-    counts = Counter({(promise, word): times for promise, word, times in begun.counts})
-    kept = Counter(dict(begun.kinds))
-    left = list(chunks(begun.next, wanted.first + wanted.seeds))
-    with make_processes(wanted.processes) as pool:
-        for seeds, (more, found) in zip(left, pool.map(compare_seeds, left), strict=True):
+    options = parser.parse_args()
+    options.keep.mkdir(parents=True, exist_ok=True)
+    file = options.keep / "progress.json"
+    progress = Progress(options.first)
+    if options.resume and file.exists():
+        progress = msgspec.json.decode(file.read_bytes(), type=Progress)
+        print(f"going on with seed {progress.next:,}", flush=True)
+    counts = Counter({(promise, label): times for promise, label, times in progress.counts})
+    times_seen = Counter(dict(progress.kinds))
+    remaining = list(chunks(progress.next, options.first + options.seeds))
+    with make_processes(options.processes) as pool:
+        for seeds, (more, disagreements) in zip(remaining, pool.map(compare_seeds, remaining), strict=True):
             counts += more
-            for seed, kind in found:
-                kept[kind] += 1
+            for seed, kind in disagreements:
+                times_seen[kind] += 1
                 where = ""
-                if kept[kind] <= KEPT_MAX:
-                    path = wanted.keep / f"{kind.promise}-{kind.checker}-{kind.referee}-{seed}.jsonl".replace(" ", "-")
+                if times_seen[kind] <= KEPT_MAX:
+                    path = options.keep / f"{kind.promise}-{kind.checker}-{kind.referee}-{seed}.jsonl".replace(" ", "-")
                     smallest = shrink(random_history(seed), kind, path)
                     where = f": {path} ({len(smallest.ops)} ops)"
                 print(f"seed {seed}: {kind}{where}", flush=True)
-            Progress(seeds.stop, [(*which, n) for which, n in counts.items()], list(kept.items())).write(file)
-    file.unlink()  # whoever begins again with other checkers must not be told of these
+            Progress(seeds.stop, [(*which, n) for which, n in counts.items()], list(times_seen.items())).write(file)
+    file.unlink()  # whoever begins again with other checkers must not resume from these
     print(table(counts))
-    for kind, times in sorted(kept.items()):
+    for kind, times in sorted(times_seen.items()):
         print(f"{times:,} times: {kind}")
-    return 1 if kept else 0
+    return 1 if times_seen else 0
 
 
 if __name__ == "__main__":

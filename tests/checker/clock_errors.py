@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from tests.checker.comparison import in_words
+from tests.checker.comparison import verdict_labels
 from tests.checker.story import Story, cut
 
 SECOND = 10**9
@@ -13,15 +13,15 @@ NANOSECOND_S = 1e-9
 
 
 def nemesis(story: Story, step: str, at: float, effects: Any = (), fault: str = "f2", type: str = "ok") -> None:
-    story.tell("nemesis", type, "fault", {"fault": fault, "step": step, "effects": effects}, at=at)
+    story.add("nemesis", type, "fault", {"fault": fault, "step": step, "effects": effects}, at=at)
 
 
-def report(story: Story, what: str, at: float, error_s: float = 0, **fields: Any) -> None:
+def report(story: Story, event: str, at: float, error_s: float = 0, **fields: Any) -> None:
     """`what` is a host and an `f` or a role, such as "n1 started" or "n1 LOOKING"."""
-    host, f = what.split()
+    host, f = event.split()
     values = {"healed": {"faults": ["f0"]}, "ESTABLISHED": {"role": "LEADING", "epoch": 1, "established": True}}
     value = values.get(f, {"role": f} if f.isupper() else {})
-    story.tell(host, "info", "state" if f.isupper() else f, value, at=at, time_error=round(error_s * SECOND), **fields)
+    story.add(host, "info", "state" if f.isupper() else f, value, at=at, time_error=round(error_s * SECOND), **fields)
 
 
 def split(one: str = "n1 n2 n3", other: str = "n4 n5") -> Story:
@@ -39,5 +39,5 @@ def assert_spans(story: Story, folder: Path, window_s: float, leader_s: float) -
     """The servers keep these bounds, and break bounds that are a nanosecond shorter."""
     for less, broken in ((0, False), (NANOSECOND_S, True)):
         story.ops[0].value["bounds"] = {"convergence_s": window_s - less, "stepping_down_s": leader_s - less}
-        found = in_words(story.check(folder))
-        assert (found["convergence"] == "invalid", found["stepping-down"] == "invalid") == (broken, broken)
+        verdicts = verdict_labels(story.check(folder))
+        assert (verdicts["convergence"] == "invalid", verdicts["stepping-down"] == "invalid") == (broken, broken)

@@ -11,26 +11,26 @@ from onethrone.checker.history import HistoryError
 from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
-from tests.checker.referee import JUDGED, PROMISES, Trial
-from tests.checker.referee_case import INVALID, NOT_TESTED, UNKNOWN, VALID
-from tests.checker.referee_world import read
+from tests.checker.referee.case import INVALID, NOT_TESTED, UNKNOWN, VALID
+from tests.checker.referee.cluster import read
+from tests.checker.referee.trial import JUDGED, PROMISES, Trial
 
-WORDS = {True: VALID, False: INVALID, "unknown": UNKNOWN}
+LABELS = {True: VALID, False: INVALID, "unknown": UNKNOWN}
 Verdicts = dict[str, str]
 
 
 def checked(path: Path) -> Verdicts:
     """The checkers' verdicts, in the words of the referee."""
-    return in_words(check(path))
+    return verdict_labels(check(path))
 
 
-def word(result: Result) -> str:
-    return NOT_TESTED if {reason.code for reason in result.unknown} == {"not-tested"} else WORDS[result.valid]
+def label(result: Result) -> str:
+    return NOT_TESTED if {reason.code for reason in result.unknown} == {"not-tested"} else LABELS[result.valid]
 
 
-def in_words(found: Verdict) -> Verdicts:
-    judged = {result.name: word(result) for result in found.results if result.judged}
-    return {name: judged[name] for name in PROMISES if name in judged} | {"verdict": WORDS[found.valid]}
+def verdict_labels(verdict: Verdict) -> Verdicts:
+    judged = {result.name: label(result) for result in verdict.results if result.judged}
+    return {name: judged[name] for name in PROMISES if name in judged} | {"verdict": LABELS[verdict.valid]}
 
 
 @dataclass(frozen=True, order=True)
@@ -69,7 +69,7 @@ def compare_file(path: Path) -> tuple[Verdicts, list[Kind]]:
         verdict = check(path)
     except HistoryError:
         return referee, [Kind("verdict", "no history", referee["verdict"])]
-    kinds = differences(in_words(verdict), referee)
+    kinds = differences(verdict_labels(verdict), referee)
     measured = next(result.stats for result in verdict.results if result.name == "partial-connectivity")
     if measured != trial.figures():
         kinds.append(Kind("partial-connectivity", "one figure", "another"))
@@ -97,16 +97,16 @@ Counts = Counter[tuple[str, str]]
 def compare_seeds(seeds: range) -> tuple[Counts, list[tuple[int, Kind]]]:
     """How often each promise came out how, and the seeds on which the two disagree."""
     counts: Counts = Counter()
-    found: list[tuple[int, Kind]] = []
+    disagreements: list[tuple[int, Kind]] = []
     with tempfile.TemporaryDirectory(prefix="referee-") as folder:
         for seed in seeds:
             verdicts, kinds = compare(random_history(seed), Path(folder) / "history.jsonl")
             counts.update(verdicts.items())
-            found += [(seed, kind) for kind in kinds]
-    return counts, found
+            disagreements += [(seed, kind) for kind in kinds]
+    return counts, disagreements
 
 
 def table(counts: Counts) -> str:
     rows: list[tuple[str, ...]] = [("promise", VALID, INVALID, UNKNOWN, NOT_TESTED)]
-    rows += [(name, *(f"{counts[name, word]:,}" for word in rows[0][1:])) for name in JUDGED]
+    rows += [(name, *(f"{counts[name, label]:,}" for label in rows[0][1:])) for name in JUDGED]
     return "\n".join(f"{row[0]:15}" + "".join(f"{number:>12}" for number in row[1:]) for row in rows)

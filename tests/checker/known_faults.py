@@ -17,8 +17,8 @@ import tempfile
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tests.checker.referee import judge
-from tests.checker.referee_case import INVALID, UNKNOWN, VALID
+from tests.checker.referee.case import INVALID, UNKNOWN, VALID
+from tests.checker.referee.trial import judge
 from tests.checker.story import SETTINGS, good
 
 COMMIT = "e326dce"
@@ -65,7 +65,7 @@ class Malformed(NamedTuple):
 
     def write(self, path: Path) -> Path:
         ops = [json.loads(line) for line in good().write(path).read_text().splitlines()]
-        ops = [op for op in ops if op["f"] != "phase"]  # the old checkers had other names for the acts
+        ops = [op for op in ops if op["f"] != "phase"]  # the old checkers had other names for the recovery phases
         ops[0]["value"] |= self.run or {}
         if self.op is not None:
             looking = {**ops[-1], "process": "n1", "f": "state", "value": {"role": "LOOKING"}}
@@ -144,9 +144,9 @@ def main() -> int:
             old = old_answer(folder, change.write(folder / "history.jsonl"))
             shown += old != "refused"
             print(f"{row:35}{COMMIT}: {old:11}right: refused")
-    known = len(MISJUDGED) + len(MALFORMED)
-    print(f"{shown} of {known} known faults show.")
-    return 0 if shown == known else 1
+    total = len(MISJUDGED) + len(MALFORMED)
+    print(f"{shown} of {total} known faults show.")
+    return 0 if shown == total else 1
 
 
 if __name__ == "__main__":

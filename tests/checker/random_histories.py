@@ -23,8 +23,8 @@ from tests.checker.random_run import RandomRun
 
 GROUPED = 0.15
 """Part of the histories with two groups."""
-LYING = 0.15
-"""Part of the histories in which faults make a disk lie."""
+LOSING_SYNCS = 0.15
+"""Part of the histories in which faults make a disk lose synced data."""
 MUTATED = 0.4
 """Part of the histories of which a few ops are changed at random."""
 
@@ -38,11 +38,13 @@ class RandomHistory:
         path.unlink(missing_ok=True)  # ext4 flushes a file that is written anew: a millisecond
         path.write_bytes(msgspec.json.Encoder().encode_lines(self.ops) + self.tail)
 
-    def without(self, places: range) -> RandomHistory:
+    def without(self, positions: range) -> RandomHistory:
         """The history without the ops at these places; those behind move up, so no more lines are missing."""
-        first, last = places[0], places[-1]
-        kept = self.ops[:first] + tuple({**op, "index": op["index"] - len(places)} for op in self.ops[last + 1 :])
-        return replace(self, ops=kept)
+        first, last = positions[0], positions[-1]
+        remaining = self.ops[:first] + tuple(
+            {**op, "index": op["index"] - len(positions)} for op in self.ops[last + 1 :]
+        )
+        return replace(self, ops=remaining)
 
 
 def shrinks(history: RandomHistory) -> Iterator[RandomHistory]:
@@ -66,8 +68,8 @@ def random_history(seed: int) -> RandomHistory:
     if rng.random() < MUTATED:
         for _ in range(rng.choice((1, 1, 2, 5))):
             mutate(ops, rng)
-    if rng.random() < LYING:
-        ops = with_lies(ops, rng)
+    if rng.random() < LOSING_SYNCS:
+        ops = with_lost_syncs(ops, rng)
     indexed = [{"index": index, **op} for index, op in enumerate(ops)]
     if run.chance["lost-line"]:
         # A file without the lines that name its hosts and groups is refused.
@@ -80,7 +82,7 @@ def file_of(run: RandomRun) -> list[Value]:
     rng = run.rng
     ops = []
     received = dict(run.sent)
-    for _, _, op in sorted(run.told, key=lambda told: told[:2]):
+    for _, _, op in sorted(run.entries, key=lambda entry: entry[:2]):
         if op["process"] in run.sent and op["f"] != "status" and run.goes_wrong("lost-event"):
             received[op["process"]] -= 1
         else:
@@ -116,39 +118,45 @@ def in_groups(ops: list[Value], voters: list[str], rng: random.Random) -> list[V
     """The same run of two groups: what a server does in one it does, with a chance, in the other."""
     members = {"a": voters, "b": rng.sample(voters, rng.randrange(1, len(voters) + 1))}
     chance, later = rng.choice((0.5, 0.9, 1.0)), rng.random() < 0.3
-    found = [{**ops[0], "value": {**ops[0]["value"], "groups": {"a": members["a"]} if later else members}}]
+    grouped = [{**ops[0], "value": {**ops[0]["value"], "groups": {"a": members["a"]} if later else members}}]
     if later:
-        made = {"group": "b", "members": members["b"]}
-        found.append(
-            {"time": rng.choice((0, 0, SECOND)), "process": "controller", "type": "info", "f": "group", "value": made}
+        new_group = {"group": "b", "members": members["b"]}
+        grouped.append(
+            {
+                "time": rng.choice((0, 0, SECOND)),
+                "process": "controller",
+                "type": "info",
+                "f": "group",
+                "value": new_group,
+            }
         )
     for op in ops[1:]:
         if op["f"] not in ("state", "stored", "status"):
-            found.append(op)
+            grouped.append(op)
             continue
         groups = ["a"] + ["b"] * (rng.random() < chance)
-        found += [{**op, "value": {**op["value"], "group": group}} for group in groups]
-    return found
+        grouped += [{**op, "value": {**op["value"], "group": group}} for group in groups]
+    return grouped
 
 
-def with_lies(ops: list[Value], rng: random.Random) -> list[Value]:
+def with_lost_syncs(ops: list[Value], rng: random.Random) -> list[Value]:
     """The same run, in which some faults say `forgets`, and the starts of some of these fail or stay in doubt."""
     answers: dict[str, str | None] = {}
-    found = [dict(op) for op in ops]
-    for op in found:
+    copies = [dict(op) for op in ops]
+    for op in copies:
         if op["process"] == "nemesis":
             answer = answers.setdefault(op["value"]["fault"], rng.choice((None, "ok", "ok", "info", "fail", "fail")))
             if answer and rng.random() < 0.9:
                 op["value"] = {**op["value"], "forgets": True}
             if answer and (op["type"], op["value"]["step"]) == ("ok", "start"):
                 op["type"] = answer
-    return found
+    return copies
 
 
 def mutate(ops: list[Value], rng: random.Random) -> None:
     """Change one op behind the first, so that the history stays one."""
-    place = rng.randrange(1, len(ops))
-    op = ops[place] = dict(ops[place])
+    position = rng.randrange(1, len(ops))
+    op = ops[position] = dict(ops[position])
     way = rng.choice(("time", "move", "again", "field", "epoch", "type", "order", "order"))
     if op["f"] in ("end", "group") or (op["f"] == "create" and way in ("move", "again")):
         return  # nothing comes after `end`, and each value is created once
@@ -163,9 +171,9 @@ def mutate(ops: list[Value], rng: random.Random) -> None:
     elif way == "move":
         ends = ops[-1]["f"] == "end"
         first = 1 + (ops[1]["f"] == "group")  # nobody names a group before it is made
-        ops.insert(rng.randrange(first, len(ops) - ends), ops.pop(place))
+        ops.insert(rng.randrange(first, len(ops) - ends), ops.pop(position))
     elif way == "again":
-        ops.insert(place, dict(op))
+        ops.insert(position, dict(op))
     elif way == "field" and op["f"] in ("state", "started", "stored"):
         optional = sorted(value.keys() - {"role", "epoch", "established", "group"})
         value.pop(rng.choice(optional), None) if optional else None

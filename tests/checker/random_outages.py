@@ -26,7 +26,7 @@ class RandomOutages(RandomRun):
         if self.chance["outage"]:
             self.wait(1)
             self.rng.choice((self.lose_leader, self.lose_leader, self.isolate_leader))()
-            # Else the acts of the end are seldom shown, and that hides the verdict on the outage.
+            # Else the recovery phases are seldom demonstrated, and that hides the verdict on the outage.
             while self.faults:
                 self.end_fault()
             self.elect()
@@ -67,7 +67,7 @@ class RandomOutages(RandomRun):
         stated = rng.random() < 0.85
         for _ in range(rng.choice((1, 1, 1, 2))):
             self.report(host, "starved", {"late_ns": delay, **still} if stated else still)
-            del self.told[-1][2]["host_time"]
+            del self.entries[-1][2]["host_time"]
             self.now += delay
         if rng.random() < 0.1:
             self.hiccup()
@@ -86,7 +86,7 @@ class RandomOutages(RandomRun):
         self.wait(rng.choice((0.1, 1, 5, 100 if rng.random() < 0.1 else 1)))
         if rng.random() < 0.3:
             rng.choice((self.hiccup, self.reboot, self.status))()
-        self.tell("nemesis", answer, kind, value)
+        self.add("nemesis", answer, kind, value)
         if answer != "fail":
             self.wait(4)
             self.do(kind, {"fault": "doubtful", "step": "stop", "effects": []})
@@ -119,4 +119,4 @@ class RandomOutages(RandomRun):
         more = {"leader": self.sid(rng.choice((self.last_leader or "n1", "n1"))), "epoch": rng.choice((self.epoch, 1))}
         value = {"role": role} | {name: number for name, number in more.items() if rng.random() < 0.5}
         host = rng.choice((self.leader or "n1", *self.hosts))
-        self.tell(host, "info", "status", value, time_error=rng.choice((0, 10**7, 5 * 10**8)))
+        self.add(host, "info", "status", value, time_error=rng.choice((0, 10**7, 5 * 10**8)))

@@ -1,11 +1,11 @@
-"""The ensemble of a random run, and how it is told: in time or late, by clocks that may be wrong."""
+"""The ensemble of a random run, and how its reports arrive: in time or late, by clocks that may be wrong."""
 
 from __future__ import annotations
 
 import random
 from typing import Any
 
-from tests.checker.mischief import chances
+from tests.checker.anomalies import chances
 
 Value = dict[str, Any]
 SECOND = 10**9
@@ -33,21 +33,21 @@ class RandomReports:
         self.epoch = 0
         self.leader: str | None = None
         self.last_leader = ""
-        self.tells_epochs = rng.random() < 0.97
-        self.faults: dict[str, tuple[str, Value]] = {}  # those in force: name -> kind and value of the start
+        self.reports_epochs = rng.random() < 0.97
+        self.faults: dict[str, tuple[str, Value]] = {}  # the active ones: name -> kind and value of the start
         self.cut_off: dict[str, set[str]] = {host: set() for host in self.hosts}
         self.down: set[str] = set()
         self.starved: list[str] = []
         self.created = 0
         self.committed: list[int] = []
         self.failed: list[int] = []
-        self.told: list[tuple[int, int, Value]] = []  # when it arrives, a tie-breaker, the op
+        self.entries: list[tuple[int, int, Value]] = []  # when it arrives, a tie-breaker, the op
         self.arrived = dict.fromkeys(self.hosts, 0)  # when the last report of each host arrives
         self.sent = dict.fromkeys(self.hosts, 0)
         self.now = 0
 
-    def goes_wrong(self, what: str) -> bool:
-        return self.rng.random() < self.chance[what]
+    def goes_wrong(self, anomaly: str) -> bool:
+        return self.rng.random() < self.chance[anomaly]
 
     def clock_error(self) -> int:
         if not self.goes_wrong("time-error"):
@@ -59,9 +59,9 @@ class RandomReports:
 
     # Writing
 
-    def tell(self, process: str | int, type: str, f: str, value: Any = None, **more: Any) -> None:
+    def add(self, process: str | int, type: str, f: str, value: Any = None, **more: Any) -> None:
         op = {"time": self.now, "process": process, "type": type, "f": f, "value": value, **more}
-        self.told.append((self.now, len(self.told), op))
+        self.entries.append((self.now, len(self.entries), op))
 
     def report(self, host: str, f: str, value: Value, ago: int = 0, error: int | None = None) -> None:
         error = self.error[host] if error is None else error
@@ -80,7 +80,7 @@ class RandomReports:
         op = {"time": max(0, self.now + wrong), "process": host, "type": "info", "f": f, "value": value}
         op |= {"host_time": host_time, "time_error": error}
         self.sent[host] += 1
-        self.told.append((arrives, len(self.told), op))
+        self.entries.append((arrives, len(self.entries), op))
 
     def state(self, host: str, role: str, phase: str, **more: Any) -> None:
         value: Value = {
@@ -95,7 +95,7 @@ class RandomReports:
         }
         if self.granted[host] is not None and not self.goes_wrong("silent-votes"):
             value["granted"] = self.last_vote(host)
-        if not self.tells_epochs:
+        if not self.reports_epochs:
             del value["accepted_epoch"], value["current_epoch"]
         elif self.goes_wrong("old-epoch"):
             field = self.rng.choice(("accepted_epoch", "current_epoch"))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.checker.random_reports import SECOND, RandomReports, Value
-from tests.checker.referee import PROMISES
+from tests.checker.referee.trial import PROMISES
 
 
 class RandomRun(RandomReports):
@@ -13,7 +13,7 @@ class RandomRun(RandomReports):
 
     def start(self, host: str) -> None:
         value: Value = {"sid": self.sid(host), "pid": 100 + self.sid(host)}
-        if self.tells_epochs and self.rng.random() < 0.5:
+        if self.reports_epochs and self.rng.random() < 0.5:
             value |= {"accepted_epoch": self.accepted[host], "current_epoch": self.current[host]}
         self.report(host, "started", value)
         self.down.discard(host)
@@ -26,7 +26,7 @@ class RandomRun(RandomReports):
             self.leader = None
 
     def reach(self, host: str) -> list[str]:
-        """The voters that hear the host and are heard by it, itself first."""
+        """The voters that the host can exchange messages with, itself first."""
         return [host] + [
             other
             for other in self.voters
@@ -37,10 +37,10 @@ class RandomRun(RandomReports):
         ]
 
     def starve(self) -> None:
-        """A host does not get the processor; that is told late, and dated back."""
+        """A host is starved of CPU time; that is reported late, and dated back."""
         for host in self.rng.sample(self.hosts, self.rng.choice((1, 1, len(self.hosts)))):
             self.report(host, "starved", {"late_ns": 4 * 10**8})
-            op = self.told[-1][2]
+            op = self.entries[-1][2]
             del op["host_time"]
             op["time"] = max(0, op["time"] - self.rng.randrange(2 * SECOND))
             self.starved.append(host)
@@ -202,18 +202,18 @@ class RandomRun(RandomReports):
         value, client = self.created, self.rng.randrange(3)
         self.created += 1
         server = self.rng.choice(self.hosts)
-        self.tell(client, "invoke", "create", value, server=server)
+        self.add(client, "invoke", "create", value, server=server)
         self.wait(0.05)
         if self.goes_wrong("failed-create"):
-            self.tell(client, "fail", "create", value, server=server)
+            self.add(client, "fail", "create", value, server=server)
             self.failed.append(value)
         elif self.goes_wrong("unknown-create"):
             if self.rng.random() < 0.8:
-                self.tell(client, "info", "create", value, server=server)
+                self.add(client, "info", "create", value, server=server)
             if self.rng.random() < 0.5:
                 self.committed.append(value)
         else:
-            self.tell(client, "ok", "create", value, server=server)
+            self.add(client, "ok", "create", value, server=server)
             self.committed.append(value)
             for host in self.hosts:
                 self.zxid[host] += 1
@@ -223,33 +223,33 @@ class RandomRun(RandomReports):
         result = key if key in self.committed and self.rng.random() < 0.9 else None
         if self.goes_wrong("wrong-read"):
             result = self.rng.choice((key, key + 1, *self.failed))
-        self.tell(client, "invoke", "read", key, server=server)
+        self.add(client, "invoke", "read", key, server=server)
         self.wait(0.05)
         if self.rng.random() < 0.9:
-            self.tell(client, "ok", "read", [key, result], server=server)
+            self.add(client, "ok", "read", [key, result], server=server)
         else:
-            self.tell(client, self.rng.choice(("fail", "info")), "read", key, server=server)
+            self.add(client, self.rng.choice(("fail", "info")), "read", key, server=server)
 
     def read_all(self, server: str) -> None:
         client = self.rng.randrange(3)
-        found = [value for value in self.committed if not self.goes_wrong("lost-value")]
-        found += [value for value in self.failed if self.goes_wrong("wrong-read")]
+        visible = [value for value in self.committed if not self.goes_wrong("lost-value")]
+        visible += [value for value in self.failed if self.goes_wrong("wrong-read")]
         if self.goes_wrong("wrong-read"):
-            found.append(self.created)
+            visible.append(self.created)
         ranges: list[list[int]] = []
-        for value in sorted(set(found)):
+        for value in sorted(set(visible)):
             if ranges and ranges[-1][1] == value - 1:
                 ranges[-1][1] = value
             else:
                 ranges.append([value, value])
-        self.tell(client, "invoke", "read-all", server=server)
+        self.add(client, "invoke", "read-all", server=server)
         if self.rng.random() < 0.1:
             self.create()
         self.wait(0.05)
         if self.goes_wrong("no-final-read"):
-            self.tell(client, self.rng.choice(("fail", "info")), "read-all", server=server)
+            self.add(client, self.rng.choice(("fail", "info")), "read-all", server=server)
         else:
-            self.tell(client, "ok", "read-all", ranges, server=server)
+            self.add(client, "ok", "read-all", ranges, server=server)
 
     # Faults
 
@@ -284,7 +284,7 @@ class RandomRun(RandomReports):
             more = {"evidence": {host: {"seen": True} for host in self.hosts[:1]}}
         if value.get("effects", 0) is None or (type != "invoke" and self.rng.random() < 0.2):
             value = {name: v for name, v in value.items() if name != "effects"}
-        self.tell("nemesis", type, kind, {**value, **more})
+        self.add("nemesis", type, kind, {**value, **more})
 
     def do(self, kind: str, value: Value) -> None:
         """An `invoke` of a fault, what follows from it on the servers, and its answer."""
@@ -294,9 +294,9 @@ class RandomRun(RandomReports):
         if self.goes_wrong("fault-answer"):
             answer = self.rng.choice(("info", "fail", ""))
         happens = self.rng.random() < {"ok": 1.0, "fail": 0.2}.get(answer, 0.5)
-        first = self.rng.random() < 0.5  # the server tells of it before the nemesis does
+        first = self.rng.random() < 0.5  # the server reports it before the nemesis does
         if first and happens:
-            self.carry_out(value)
+            self.inject(value)
         if self.goes_wrong("healed"):
             self.heal(value["fault"])
             self.wait(0.1)
@@ -304,21 +304,21 @@ class RandomRun(RandomReports):
             self.nemesis(answer, kind, value)
         if not first and happens:
             self.wait(0.1)
-            self.carry_out(value)
+            self.inject(value)
         if answer in ("info", "") and value["step"] == "stop":
             self.wait(0.3)
             self.nemesis("invoke", kind, value)
             self.wait(0.1)
             self.nemesis("ok", kind, value)
             if not happens:
-                self.carry_out(value)
+                self.inject(value)
 
-    def carry_out(self, value: Value) -> None:
+    def inject(self, value: Value) -> None:
         effects = [] if value["step"] == "stop" else value["effects"] or []
         self.cut_off = {host: set() for host in self.hosts}
-        in_force = [e for name, (_, v) in self.faults.items() if name != value["fault"] for e in v["effects"] or []]
+        active = [e for name, (_, v) in self.faults.items() if name != value["fault"] for e in v["effects"] or []]
         down: set[str] = set()
-        for effect in [*in_force, *effects]:
+        for effect in [*active, *effects]:
             down |= set(effect.get("down", ()))
             for host, others in effect.get("drops", {}).items():
                 self.cut_off[host] |= set(others)
@@ -436,7 +436,7 @@ class RandomRun(RandomReports):
     def phase(self, name: str) -> None:
         self.wait(0.2)
         self.recover()
-        self.tell("controller", "info", "phase", {"phase": name})
+        self.add("controller", "info", "phase", {"phase": name})
         self.wait(0.2)
 
     def storm(self) -> None:
@@ -452,7 +452,7 @@ class RandomRun(RandomReports):
 
     def play(self) -> None:
         rng = self.rng
-        self.tell("controller", "info", "run", self.run_value())
+        self.add("controller", "info", "run", self.run_value())
         for host in self.hosts:
             self.start(host)
         self.elect()

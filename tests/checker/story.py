@@ -1,11 +1,11 @@
-"""Short histories, told in a few words: what the tests and the small histories of tests/histories are made with.
+"""Builds short histories in a few lines, for the tests and for the small histories of tests/histories.
 
     story = Story(3)                       # three servers on n1, n2, n3: the run op, phase calm, everybody started
     story.elect("n3", epoch=1, at=0.5)     # n3 is established in epoch 1, n1 and n2 follow it
     story.create(1, at=1.0)
     story.fault("f1", "partition", cut("n3", "n1 n2"), begin=2.0, end=4.0)
 
-Times are seconds of the run.  Ops may be told in any order: `ops` sorts them, as the controller would have learned
+Times are seconds of the run.  Ops may be added in any order: `ops` sorts them, as the controller would have learned
 them.
 """
 
@@ -33,7 +33,7 @@ def cut(*sides: str) -> list[dict[str, Any]]:
 class Story:
     def __init__(self, n: int = 3, **run: Any) -> None:
         self.hosts = [f"n{i}" for i in range(1, n + 1)]
-        self.told: list[tuple[float, int, Op]] = []
+        self.entries: list[tuple[float, int, Op]] = []
         self.epochs = dict.fromkeys(self.hosts, (0, 0))
         self.zxid = dict.fromkeys(self.hosts, 0)
         value = {
@@ -45,7 +45,7 @@ class Story:
             "settings": SETTINGS,
             "schema": 1,
         }
-        self.tell("controller", "info", "run", value | run, at=0)
+        self.add("controller", "info", "run", value | run, at=0)
         self.phase("calm", at=0)
         for host in self.hosts:
             self.started(host, at=0.1)
@@ -54,19 +54,19 @@ class Story:
     def sid(self, host: str) -> int:
         return self.hosts.index(host) + 1
 
-    def tell(self, process: int | str, type: Any, f: str, value: Any = None, *, at: float, **fields: Any) -> Op:
+    def add(self, process: int | str, type: Any, f: str, value: Any = None, *, at: float, **fields: Any) -> Op:
         op = Op(0, round(at * 1e9), process, type, f, value, **fields)
-        self.told.append((at, len(self.told), op))
+        self.entries.append((at, len(self.entries), op))
         return op
 
     def phase(self, phase: str, at: float) -> None:
-        self.tell("controller", "info", "phase", {"phase": phase}, at=at)
+        self.add("controller", "info", "phase", {"phase": phase}, at=at)
 
     def started(self, host: str, at: float) -> None:
-        self.tell(host, "info", "started", {"sid": self.sid(host), "pid": 100}, at=at)
+        self.add(host, "info", "started", {"sid": self.sid(host), "pid": 100}, at=at)
 
     def stopped(self, host: str, at: float) -> None:
-        self.tell(host, "info", "stopped", {"how": "signal", "code": 9}, at=at)
+        self.add(host, "info", "stopped", {"how": "signal", "code": 9}, at=at)
 
     def state(self, host: str, role: str = "LOOKING", phase: str = "election", *, at: float, **fields: Any) -> Op:
         accepted, current = self.epochs[host]
@@ -78,7 +78,7 @@ class Story:
             "current_epoch": current,
             "last_zxid": self.zxid[host],
         }
-        return self.tell(host, "info", "state", value | fields, at=at)
+        return self.add(host, "info", "state", value | fields, at=at)
 
     def lead(self, host: str, epoch: int, at: float, voters: str = "", **evidence: Any) -> None:
         """Elected at `at`, established 20 ms later, in broadcast 40 ms later."""
@@ -111,24 +111,24 @@ class Story:
         value = {"fault": name, "hosts": [], "effects": effects, **fields}
         steps = [("start", begin)] + ([("stop", end)] if end is not None else [])
         for step, at in steps:
-            self.tell("nemesis", "invoke", f, value | {"step": step}, at=at)
-            self.tell("nemesis", "ok", f, value | {"step": step, "evidence": {"n1": {"rules": 2}}}, at=at + 0.02)
+            self.add("nemesis", "invoke", f, value | {"step": step}, at=at)
+            self.add("nemesis", "ok", f, value | {"step": step, "evidence": {"n1": {"rules": 2}}}, at=at + 0.02)
 
     def create(self, value: int, at: float, type: Any = "ok", server: str = "n1") -> None:
-        self.tell(1, "invoke", "create", value, at=at, server=server)
-        self.tell(1, type, "create", value, at=at + 0.01, server=server)
+        self.add(1, "invoke", "create", value, at=at, server=server)
+        self.add(1, type, "create", value, at=at + 0.01, server=server)
 
     def read_all(self, server: str, ranges: list[list[int]], at: float) -> None:
-        self.tell(2, "invoke", "read-all", at=at, server=server)
-        self.tell(2, "ok", "read-all", ranges, at=at + 0.01, server=server)
+        self.add(2, "invoke", "read-all", at=at, server=server)
+        self.add(2, "ok", "read-all", ranges, at=at + 0.01, server=server)
 
     def end(self, at: float, **fields: Any) -> None:
         streams = {host: {"sent": 10, "received": 10} for host in self.hosts}
-        self.tell("controller", "info", "end", {"complete": True, "streams": streams} | fields, at=at)
+        self.add("controller", "info", "end", {"complete": True, "streams": streams} | fields, at=at)
 
     @property
     def ops(self) -> list[Op]:
-        ops = [op for _, _, op in sorted(self.told, key=lambda told: told[:2])]
+        ops = [op for _, _, op in sorted(self.entries, key=lambda entry: entry[:2])]
         for index, op in enumerate(ops):
             op.index = index
         return ops
@@ -145,10 +145,10 @@ class Story:
         return verdict
 
     def drop(self, f: str, at: float, process: int | str | None = None) -> None:
-        """Takes back what was told of `f` at that time."""
-        kept = [t for t in self.told if not (t[2].f == f and t[0] == at and process in (None, t[2].process))]
-        assert len(kept) < len(self.told)
-        self.told = kept
+        """Removes the ops with this `f` at that time."""
+        remaining = [t for t in self.entries if not (t[2].f == f and t[0] == at and process in (None, t[2].process))]
+        assert len(remaining) < len(self.entries)
+        self.entries = remaining
 
 
 def good() -> Story:

@@ -19,7 +19,7 @@ from onethrone.checker.history import History, Op
 from onethrone.checker.verdict import Verdict, build_verdict
 from onethrone.harness.simulator.run import simulate
 from tests.checker.clock_errors import NANOSECOND_S, SECOND, assert_spans, nemesis, report, split
-from tests.checker.comparison import in_words
+from tests.checker.comparison import verdict_labels
 from tests.checker.story import Story, cut
 
 
@@ -36,14 +36,14 @@ def at_its_bounds(seed: int) -> list[Op]:
 
 def blurred(ops: Iterable[Op], random: Random) -> list[Op]:
     """The same ops; the times of some hosts, or of some of their reports, are wrong within their stated error."""
-    found = [copy.copy(op) for op in ops]
-    for host in found[0].value["ensemble"]:
+    copies = [copy.copy(op) for op in ops]
+    for host in copies[0].value["ensemble"]:
         error, share = random.choice([0, SECOND // 100, SECOND // 4, SECOND]), random.choice([0.2, 1])
         offsets = random.choice([[error], [-error], range(-error, error + 1)])
-        for op in found:
+        for op in copies:
             if op.process == host and random.random() < share:
                 op.time, op.time_error = op.time + random.choice(offsets), error
-    return found
+    return copies
 
 
 def verdict_on(ops: list[Op]) -> Verdict:
@@ -69,7 +69,7 @@ def test_a_heal_that_is_sorted_before_its_fault_may_still_have_ended_it(
 ) -> None:
     story = split()
     nemesis(story, "start", 9, cut("n1 n2 n3", "n4 n5"), fault="f1", type="invoke")
-    healed = story.tell("n1", "info", "healed", {"faults": faults}, at=arrives_at, time_error=round(error_s * SECOND))
+    healed = story.add("n1", "info", "healed", {"faults": faults}, at=arrives_at, time_error=round(error_s * SECOND))
     healed.time = 8 * SECOND
     story.ops[0].value["bounds"] = {"convergence_s": 5}
     assert ("convergence" in story.check(tmp_path).broken) is accused
@@ -79,34 +79,34 @@ def test_a_heal_that_is_sorted_before_its_fault_may_still_have_ended_it(
 def test_no_span_begins_before_a_fault_that_is_sorted_before_it(step: str, window_s: int, tmp_path: Path) -> None:
     story = split(other="n5")
     report(story, "n4 LOOKING", 10.5, 3, host_time=1)
-    story.told[-1][2].time = 13 * SECOND  # this sorts the stop, which opens the window, behind the nemesis
+    story.entries[-1][2].time = 13 * SECOND  # this sorts the stop, which opens the window, behind the nemesis
     report(story, "n4 stopped", 11, host_time=2)
     nemesis(story, step, 12)
     assert_spans(story, tmp_path, window_s, 10)
 
 
 @pytest.mark.parametrize(
-    ("what", "window_s", "leader_s"),
+    ("event", "window_s", "leader_s"),
     [
         *[(f"{voter} {f}", 8, 8) for voter in ("n1", "n4", "n5") for f in ("started", "healed")],
         *[(f"n1 {f}", 8, 10) for f in ("stopped", "starved")],
         *[(f"n5 {f}", 10, 8) for f in ("stopped", "starved", "LOOKING", "LEADING")],
-        *[(what, 10, 10) for what in ("n6 started", "n6 healed", "n4 stopped", "n4 starved", "n1 recovered")],
-        *[(what, 10, 10) for what in ("n5 ESTABLISHED", "n1 FOLLOWING", "n1 LOOKING")],
+        *[(event, 10, 10) for event in ("n6 started", "n6 healed", "n4 stopped", "n4 starved", "n1 recovered")],
+        *[(event, 10, 10) for event in ("n5 ESTABLISHED", "n1 FOLLOWING", "n1 LOOKING")],
     ],
 )
-def test_a_later_report_may_have_ended_a_span(what: str, window_s: int, leader_s: int, tmp_path: Path) -> None:
+def test_a_later_report_may_have_ended_a_span(event: str, window_s: int, leader_s: int, tmp_path: Path) -> None:
     story = split()
-    report(story, what, 21, 3)
+    report(story, event, 21, 3)
     assert_spans(story, tmp_path, window_s, leader_s)
 
 
-@pytest.mark.parametrize(("what", "span_s"), [("n1 LEADING", 8), ("n4 LOOKING", 8), ("n6 OBSERVING", 10)])
-def test_a_state_behind_its_kill_may_have_ended_a_span(what: str, span_s: int, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("event", "span_s"), [("n1 LEADING", 8), ("n4 LOOKING", 8), ("n6 OBSERVING", 10)])
+def test_a_state_behind_its_kill_may_have_ended_a_span(event: str, span_s: int, tmp_path: Path) -> None:
     """It may be the first state of a voter that was booting until then."""
     story = split()
     nemesis(story, "start", 20.5, [{"down": ["n1", "n4", "n6"]}])
-    report(story, what, 21, 3)
+    report(story, event, 21, 3)
     assert_spans(story, tmp_path, span_s, span_s)
 
 
@@ -120,7 +120,7 @@ def test_a_leader_whose_restart_is_sorted_ahead_of_its_kill_is_not_taken_to_boot
     for host in ("n1", "n2"):
         story.follow(host, "n3", 1, at=2.5)
     story.end(at=10)
-    assert in_words(story.check(tmp_path))["convergence"] == verdict
+    assert verdict_labels(story.check(tmp_path))["convergence"] == verdict
 
 
 @pytest.mark.parametrize(("at", "span_s"), [(20 - NANOSECOND_S, 10), (20, 8)])
@@ -131,17 +131,17 @@ def test_only_a_report_behind_the_end_of_a_span_shortens_it(at: float, span_s: i
 
 
 @pytest.mark.parametrize("at", [14 - NANOSECOND_S, 14])
-@pytest.mark.parametrize("what", ["change", "stop", "n1 healed", "start", "arm", "n6 healed", "n6 started"])
-def test_giving_something_back_splits_a_span_if_a_stop_may_be_later(what: str, at: float, tmp_path: Path) -> None:
+@pytest.mark.parametrize("event", ["change", "stop", "n1 healed", "start", "arm", "n6 healed", "n6 started"])
+def test_a_restoring_op_splits_a_span_if_a_stop_may_be_later(event: str, at: float, tmp_path: Path) -> None:
     story = split()
     report(story, "n4 stopped", 11, 3)
-    (report if " " in what else nemesis)(story, what, at)
-    span_s = 6 if at < 14 and what in ("change", "stop", "n1 healed") else 10
+    (report if " " in event else nemesis)(story, event, at)
+    span_s = 6 if at < 14 and event in ("change", "stop", "n1 healed") else 10
     assert_spans(story, tmp_path, span_s, span_s)
 
 
 @pytest.mark.parametrize(("at", "window_s"), [(14 - NANOSECOND_S, 6), (14, 10)])
-def test_the_start_of_a_voter_gives_something_back(at: float, window_s: int, tmp_path: Path) -> None:
+def test_the_start_of_a_voter_is_a_restoring_report(at: float, window_s: int, tmp_path: Path) -> None:
     story = split()
     report(story, "n4 stopped", 11, 3)
     report(story, "n5 stopped", 12)
@@ -174,12 +174,12 @@ def test_only_a_voter_stopped_by_its_own_report_splits_a_span(
 
 
 @pytest.mark.parametrize("error_s", [120, 120 + NANOSECOND_S])
-@pytest.mark.parametrize("what", ["n4 healed", "n4 starved", "n4 recovered", "n6 healed", "n6 starved"])
-def test_a_report_blurred_by_over_two_minutes_withdraws_convergence(what: str, error_s: float, tmp_path: Path) -> None:
+@pytest.mark.parametrize("event", ["n4 healed", "n4 starved", "n4 recovered", "n6 healed", "n6 starved"])
+def test_a_report_blurred_by_over_two_minutes_withdraws_convergence(event: str, error_s: float, tmp_path: Path) -> None:
     story = split()
-    report(story, what, 190, error_s)
-    withdrawn = error_s > 120 and what in ("n4 healed", "n4 starved")
-    assert in_words(story.check(tmp_path))["convergence"] == ("unknown" if withdrawn else "invalid")
+    report(story, event, 190, error_s)
+    withdrawn = error_s > 120 and event in ("n4 healed", "n4 starved")
+    assert verdict_labels(story.check(tmp_path))["convergence"] == ("unknown" if withdrawn else "invalid")
 
 
 @pytest.mark.parametrize("spans", [1000, 1001])
@@ -192,7 +192,7 @@ def test_only_the_first_thousand_long_spans_of_leaders_are_judged(spans: int) ->
     report(story, "n3 LOOKING", 20, 19)  # this excuses every span that is judged
     story.end(at=40)
     verdict = verdict_on(story.ops)
-    assert in_words(verdict)["stepping-down"] == "unknown"
+    assert verdict_labels(verdict)["stepping-down"] == "unknown"
     assert any(reason.code == "too-many" for reason in verdict.unknown) is (spans > 1000)
 
 
@@ -211,11 +211,11 @@ def test_a_killed_leader_had_a_second_to_show_its_evidence(
 ) -> None:
     story = Story(3)
     story.lead("n3", 1, 1, **{kind: shown})
-    story.tell("n3", "info", "stopped", {"how": how}, at=since + after_s + 2)
+    story.add("n3", "info", "stopped", {"how": how}, at=since + after_s + 2)
     for op in story.ops[-3:]:
         op.time_error = SECOND  # the errors of the state and of the stop both count for the leader
     story.end(at=9)
-    assert in_words(story.check(tmp_path))["evidence"] == verdict
+    assert verdict_labels(story.check(tmp_path))["evidence"] == verdict
 
 
 @pytest.mark.parametrize(
@@ -229,14 +229,14 @@ def test_a_leader_that_is_paused_until_it_is_killed_had_no_time(
     story.fault("f1", "pause", [{"paused": ["n3"]}], begin=paused, end=resumed)
     story.stopped("n3", at=5)
     story.end(at=9)
-    assert in_words(story.check(tmp_path))["evidence"] == verdict
+    assert verdict_labels(story.check(tmp_path))["evidence"] == verdict
 
 
 def test_no_span_goes_on_after_the_end_of_the_run(tmp_path: Path) -> None:
     story = split()
     story.drop("fault", 20)
     report(story, "n6 LOOKING", 199, 5)
-    story.told[-1][2].time = 204 * SECOND
+    story.entries[-1][2].time = 204 * SECOND
     assert_spans(story, tmp_path, 190, 190)
 
 
@@ -246,7 +246,7 @@ def test_a_recovery_does_not_end_a_starvation_that_was_reported_after_it(tmp_pat
         report(story, f"{host} starved", 7)
         report(story, f"{host} recovered", 9, 0.5)
         report(story, f"{host} starved", 9.1, 0.5)
-        story.told[-1][2].time -= SECOND // 5
+        story.entries[-1][2].time -= SECOND // 5
         report(story, f"{host} recovered", 18)
     assert_spans(story, tmp_path, 2, 2)
 

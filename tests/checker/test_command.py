@@ -26,7 +26,7 @@ def test_the_exit_code_is_the_verdict(name: str, code: int) -> None:
     assert result.exit_code == code, result.output
 
 
-def test_a_violation_is_told_with_its_ops_servers_and_faults() -> None:
+def test_a_violation_is_printed_with_its_ops_servers_and_faults() -> None:
     result = CliRunner().invoke(command, [str(HISTORIES / "bad-leader-without-quorum-stays.jsonl")])
     lines = result.stdout.splitlines()
     assert lines[0].startswith("Invalid: stepping-down broken; first at 3.72 s: n3 led epoch 1 without a quorum")
@@ -53,11 +53,11 @@ def test_garbage_is_an_error_with_file_and_line_and_no_traceback(tmp_path: Path)
     assert result.stderr.count("\n") == 1
 
 
-@pytest.mark.parametrize("what", ["nothing", "empty-folder", "unreadable"])
-def test_a_path_without_a_history_is_an_error_that_says_what_to_give(tmp_path: Path, what: str) -> None:
+@pytest.mark.parametrize("name", ["nothing", "empty-folder", "unreadable"])
+def test_a_path_without_a_history_is_an_error_that_says_what_to_give(tmp_path: Path, name: str) -> None:
     (tmp_path / "empty-folder").mkdir()
     (tmp_path / "unreadable").symlink_to("unreadable")  # a loop
-    result = CliRunner().invoke(command, [str(tmp_path / what)])
+    result = CliRunner().invoke(command, [str(tmp_path / name)])
     assert result.exit_code == 254
     assert "Traceback" not in result.output
     assert "give a run's folder or a history file" in result.stderr
@@ -90,7 +90,7 @@ def test_bytes_of_no_text_at_the_end_are_an_error_with_the_line(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("name", ["good-run", "bad-two-leaders-in-one-epoch", "unknown-cut-off"])
-def test_a_packed_history_has_the_same_verdict(name: str, tmp_path: Path) -> None:
+def test_a_compressed_history_has_the_same_verdict(name: str, tmp_path: Path) -> None:
     text = (HISTORIES / f"{name}.jsonl").read_bytes()
     (tmp_path / "history.jsonl.gz").write_bytes(gzip.compress(text))
     packed = CliRunner().invoke(command, ["--json", str(tmp_path)])
@@ -102,7 +102,7 @@ def test_a_packed_history_has_the_same_verdict(name: str, tmp_path: Path) -> Non
 @pytest.mark.parametrize(
     "spoil", [lambda packed: packed[:-30], lambda packed: b"no" + packed, lambda packed: packed[:9]]
 )
-def test_a_packed_history_that_is_spoilt_is_an_error(spoil: Callable[[bytes], bytes], tmp_path: Path) -> None:
+def test_a_compressed_history_that_is_spoilt_is_an_error(spoil: Callable[[bytes], bytes], tmp_path: Path) -> None:
     (tmp_path / "history.jsonl.gz").write_bytes(spoil(gzip.compress((HISTORIES / "good-run.jsonl").read_bytes())))
     result = CliRunner().invoke(command, [str(tmp_path)])
     assert result.exit_code == 254, result.output

@@ -67,7 +67,7 @@ def test_every_field_that_the_code_reads_is_documented(struct: type[msgspec.Stru
 
 
 @pytest.mark.parametrize(
-    "name", [found.name for found in pkgutil.walk_packages(checker.__path__, "onethrone.checker.")]
+    "name", [module.name for module in pkgutil.walk_packages(checker.__path__, "onethrone.checker.")]
 )
 def test_the_examples_in_docstrings_are_true(name: str) -> None:
     assert doctest.testmod(importlib.import_module(name), optionflags=doctest.NORMALIZE_WHITESPACE).failed == 0

@@ -16,11 +16,11 @@ from tests.checker.story import Story, good
 def test_a_create_with_two_outcomes_is_refused(before: Any, now: Any, read_between: bool, tmp_path: Path) -> None:
     """The record contradicts itself, so it accuses nobody."""
     story = good()
-    story.tell(3, "invoke", "create", 77, at=3.4, server="n1")
-    story.tell(3, before, "create", 77, at=3.5, server="n1")
+    story.add(3, "invoke", "create", 77, at=3.4, server="n1")
+    story.add(3, before, "create", 77, at=3.5, server="n1")
     if read_between:
-        story.tell(4, "ok", "read", [77, 77], at=3.6, server="n1")
-    op = story.tell(3, now, "create", 77, at=3.7, server="n1")
+        story.add(4, "ok", "read", [77, 77], at=3.6, server="n1")
+    op = story.add(3, now, "create", 77, at=3.7, server="n1")
     with pytest.raises(HistoryError, match=f"'create' of 77 ended as '{before}' before, and now as '{now}'") as caught:
         story.check(tmp_path)
     assert caught.value.line == op.index + 1
@@ -30,9 +30,9 @@ def test_a_create_with_two_outcomes_is_refused(before: Any, now: Any, read_betwe
 def test_a_create_may_be_answered_again_with_what_does_not_contradict(answers: list[Any], tmp_path: Path) -> None:
     """The final reads lack it, so it is lost if it was acknowledged."""
     story = good()
-    story.tell(3, "invoke", "create", 77, at=0.1, server="n1")
+    story.add(3, "invoke", "create", 77, at=0.1, server="n1")
     for n, answer in enumerate(answers):
-        story.tell(3, answer, "create", 77, at=0.2 + n / 10, server="n1")
+        story.add(3, answer, "create", 77, at=0.2 + n / 10, server="n1")
     assert ("durability" in story.check(tmp_path).broken) is ("ok" in answers)
 
 
@@ -45,11 +45,11 @@ def test_values_far_apart_are_kept_apart(lost: int | None, tmp_path: Path) -> No
     story = Story(3)
     for n, value in enumerate(reversed(FAR_APART)):
         story.create(value, at=1 + n / 10)
-        story.tell(2, "ok", "read", [value, value], at=1.05 + n / 10, server="n1")
+        story.add(2, "ok", "read", [value, value], at=1.05 + n / 10, server="n1")
     story.phase("end", at=3.0)
-    found = [[value, value] for value in FAR_APART if value != lost]
+    ranges = [[value, value] for value in FAR_APART if value != lost]
     for host in story.hosts:
-        story.read_all(host, found, at=4.0)
+        story.read_all(host, ranges, at=4.0)
     story.end(at=5.0)
     violations = story.check(tmp_path).to_dict()["results"]["durability"]["violations"]
     assert len(violations) == (0 if lost is None else 3)
@@ -63,7 +63,7 @@ def test_values_far_apart_are_kept_apart(lost: int | None, tmp_path: Path) -> No
 def test_an_answer_to_a_read_that_is_no_pair_of_numbers_is_refused(value: Any, tmp_path: Path) -> None:
     """Also where it equals one: true is 1 to Python, and the create of 1 was acknowledged."""
     story = good()
-    op = story.tell(3, "ok", "read", value, at=8.5, server="n1")
+    op = story.add(3, "ok", "read", value, at=8.5, server="n1")
     with pytest.raises(HistoryError, match="of 'read' has to be") as caught:
         story.check(tmp_path)
     assert caught.value.line == op.index + 1
@@ -71,7 +71,7 @@ def test_an_answer_to_a_read_that_is_no_pair_of_numbers_is_refused(value: Any, t
 
 def test_each_lost_value_counts(tmp_path: Path) -> None:
     story = good()
-    story.told = [told for told in story.told if told[2].f != "read-all"]
+    story.entries = [entry for entry in story.entries if entry[2].f != "read-all"]
     for host in story.hosts:
         story.read_all(host, [[1, 1], [5, 5]], at=8.1)
     messages = [v.message for v in story.check(tmp_path).violations]
@@ -81,14 +81,14 @@ def test_each_lost_value_counts(tmp_path: Path) -> None:
 
 def test_a_read_of_a_committed_value_that_returns_another_is_wrong(tmp_path: Path) -> None:
     story = good()
-    story.tell(3, "ok", "read", [1, 2], at=8.5, server="n1")
+    story.add(3, "ok", "read", [1, 2], at=8.5, server="n1")
     assert story.check(tmp_path).broken == ["durability"]
 
 
 def test_a_value_first_read_while_a_final_read_is_under_way_may_be_missing_from_it(tmp_path: Path) -> None:
     story = good()
     story.create(9, at=7.9, type="info")
-    story.tell(3, "invoke", "read-all", at=8.4, server="n1")
-    story.tell(4, "ok", "read", [9, 9], at=8.5, server="n2")
-    story.tell(3, "ok", "read-all", [[1, 5]], at=8.6, server="n1")
+    story.add(3, "invoke", "read-all", at=8.4, server="n1")
+    story.add(4, "ok", "read", [9, 9], at=8.5, server="n2")
+    story.add(3, "ok", "read-all", [[1, 5]], at=8.6, server="n1")
     assert story.check(tmp_path).valid is True

@@ -1,4 +1,4 @@
-"""Effects as bits: they come back in words as they were told, and no two of them share a bit."""
+"""Effects as bits: they convert back to the same tuples, and no two of them share a bit."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ to_tuples = st.one_of(
 )
 
 
-def told(atom: Effect) -> dict[str, Any]:
+def listed_effects(atom: Effect) -> dict[str, Any]:
     kind, *where = atom
     if kind == "unknown":
         return {where[0]: True}
@@ -32,9 +32,9 @@ def told(atom: Effect) -> dict[str, Any]:
 
 
 @given(st.frozensets(to_tuples), st.frozensets(to_tuples))
-def test_sets_of_effects_are_what_sets_of_words_are(a: frozenset[Effect], b: frozenset[Effect]) -> None:
+def test_sets_of_effects_are_what_sets_of_tuples_are(a: frozenset[Effect], b: frozenset[Effect]) -> None:
     effects = Effects(HOSTS)
-    x, y = effects.parse(map(told, sorted(a))), effects.parse(map(told, sorted(b)))
+    x, y = effects.parse(map(listed_effects, sorted(a))), effects.parse(map(listed_effects, sorted(b)))
     assert effects.to_tuples(x) == a
     assert effects.to_tuples(x | y) == a | b
     assert effects.to_tuples(x & y) == a & b
@@ -52,29 +52,29 @@ def test_sets_of_effects_are_what_sets_of_words_are(a: frozenset[Effect], b: fro
 def test_hosts_are_apart_by_what_is_said_of_their_links(a: frozenset[Effect], degraded: bool) -> None:
     effects = Effects(HOSTS)
     cut = {atom[1:] for atom in a if atom[0] == "drops" or (degraded and atom[0] == "degraded")}
-    one_way, both_ways = effects.cut_links(effects.parse(map(told, sorted(a))), degraded)
+    one_way, both_ways = effects.cut_links(effects.parse(map(listed_effects, sorted(a))), degraded)
     for name, from_one, from_both in zip(HOSTS, one_way, both_ways, strict=True):
         ways = {other: {(name, other), (other, name)} & cut for other in HOSTS}
         assert set(effects.hosts_in(from_one)) == {other for other in HOSTS if ways[other]}
         assert set(effects.hosts_in(from_both)) == {other for other in HOSTS if len(ways[other]) == 2}
 
 
-def test_the_world_tells_its_effects_in_words() -> None:
-    world = ClusterState(
+def test_the_cluster_state_lists_its_effects_as_tuples() -> None:
+    cluster = ClusterState(
         RunOp({name: ServerEntry(sid) for sid, name in enumerate(HOSTS, 1)}, EnsembleSettings(100, 5, 2))
     )
-    for effect, words in (({"paused": ["n2"]}, {("paused", "n2")}), ({}, set())):
-        world.fault_state.possible = world.fault_state.sure = world.effects.parse([effect])
-        assert world.possible == world.sure == words
+    for effect, expected in (({"paused": ["n2"]}, {("paused", "n2")}), ({}, set())):
+        cluster.fault_state.possible = cluster.fault_state.sure = cluster.effects.parse([effect])
+        assert cluster.possible == cluster.sure == expected
 
 
-def test_a_host_always_hears_itself() -> None:
+def test_a_host_always_reaches_itself() -> None:
     effects = Effects(HOSTS)
     assert effects.to_tuples(effects.parse([{"drops": {"n1": ["n1", "n2"]}}])) == {("drops", "n1", "n2")}
 
 
 @pytest.mark.parametrize(
-    ("effect", "words"),
+    ("effect", "expected"),
     [
         ({"down": {"n1": []}}, "'down' takes a list of hosts"),
         ({"drops": ["n1"]}, "'drops' takes an object of host -> list of hosts"),
@@ -84,8 +84,8 @@ def test_a_host_always_hears_itself() -> None:
         ({"degraded": {"n7": ["n1"]}}, "'n7' is not a host"),
     ],
 )
-def test_effects_that_cannot_be_meant_are_refused(effect: dict[str, Any], words: str) -> None:
-    with pytest.raises(InvalidEffect, match=words):
+def test_effects_that_are_malformed_are_refused(effect: dict[str, Any], expected: str) -> None:
+    with pytest.raises(InvalidEffect, match=expected):
         Effects(HOSTS).parse([effect])
 
 

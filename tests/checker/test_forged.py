@@ -19,50 +19,50 @@ from tests.checker.led_history import led
 from tests.checker.story import Story, cut, good
 
 
-def broken_with(n3_says: list[dict[str, Any]], folder: Path) -> list[str]:
+def broken_with(n3_reports: list[dict[str, Any]], folder: Path) -> list[str]:
     """What is broken when n3 reports these states as LEADING, two seconds apart, the first at 2 s."""
     story = led()
-    for n, said in enumerate(n3_says):
+    for n, report in enumerate(n3_reports):
         at = 2.0 + 2 * n
-        story.tell("n3", "info", "state", {"role": "LEADING", **said}, at=at)
-    story.end(at=2.0 + 2 * len(n3_says))
+        story.add("n3", "info", "state", {"role": "LEADING", **report}, at=at)
+    story.end(at=2.0 + 2 * len(n3_reports))
     return list(story.check(folder).broken)
 
 
-THRONE = {"epoch": 1, "established": True, "phase": "broadcast"}
+ESTABLISHED = {"epoch": 1, "established": True, "phase": "broadcast"}
 
 
 # ---- what a leader does not say --------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("said", [{}, {"epoch": 1}, {"established": None}, {"phase": "broadcast"}, {"last_zxid": 7}])
+@pytest.mark.parametrize("report", [{}, {"epoch": 1}, {"established": None}, {"phase": "broadcast"}, {"last_zxid": 7}])
 def test_a_leader_that_does_not_say_whether_it_is_established_takes_no_epoch_anew(
-    said: dict[str, Any], tmp_path: Path
+    report: dict[str, Any], tmp_path: Path
 ) -> None:
-    assert broken_with([said, THRONE], tmp_path) == []
+    assert broken_with([report, ESTABLISHED], tmp_path) == []
 
 
-@pytest.mark.parametrize("said", [{"established": False}, {"phase": "discovery"}, {"epoch": 2}])
-def test_a_leader_that_says_it_was_not_established_takes_the_epoch_anew(said: dict[str, Any], tmp_path: Path) -> None:
-    assert "unique-leader" in broken_with([said, THRONE], tmp_path)
+@pytest.mark.parametrize("report", [{"established": False}, {"phase": "discovery"}, {"epoch": 2}])
+def test_a_leader_that_says_it_was_not_established_takes_the_epoch_anew(report: dict[str, Any], tmp_path: Path) -> None:
+    assert "unique-leader" in broken_with([report, ESTABLISHED], tmp_path)
 
 
-@pytest.mark.parametrize("said", [{}, {"epoch": 1}, {"phase": "broadcast"}])
-def test_a_leader_that_says_only_its_role_is_not_held_to_be_none(said: dict[str, Any], tmp_path: Path) -> None:
-    assert broken_with([said] * 4, tmp_path) == []
+@pytest.mark.parametrize("report", [{}, {"epoch": 1}, {"phase": "broadcast"}])
+def test_a_leader_that_says_only_its_role_is_not_held_to_be_none(report: dict[str, Any], tmp_path: Path) -> None:
+    assert broken_with([report] * 4, tmp_path) == []
 
 
 @pytest.mark.parametrize(
-    "said", [{"established": False}, {"phase": "discovery"}, {"phase": "synchronization"}, {"epoch": 2}]
+    "report", [{"established": False}, {"phase": "discovery"}, {"phase": "synchronization"}, {"epoch": 2}]
 )
-def test_a_leader_that_its_followers_cannot_follow_is_none(said: dict[str, Any], tmp_path: Path) -> None:
-    assert broken_with([said] * 4, tmp_path) == ["convergence"]
+def test_a_leader_that_its_followers_cannot_follow_is_none(report: dict[str, Any], tmp_path: Path) -> None:
+    assert broken_with([report] * 4, tmp_path) == ["convergence"]
 
 
 def test_servers_that_say_only_their_roles_break_nothing_and_show_nothing(tmp_path: Path) -> None:
     story = Story(3)
     for host, role in (("n3", "LEADING"), ("n1", "FOLLOWING"), ("n2", "FOLLOWING")):
-        story.tell(host, "info", "state", {"role": role}, at=0.5)
+        story.add(host, "info", "state", {"role": role}, at=0.5)
     story.end(at=9.0)
     verdict = story.check(tmp_path)
     assert (list(verdict.broken), verdict.valid) == ([], "unknown")
@@ -83,7 +83,7 @@ def test_whom_a_vote_is_for_may_stand_in_quotes(leader: Any, wrong: list[str], t
 def test_only_the_clock_of_a_voter_makes_convergence_doubtful(host: str, valid: bool | str, tmp_path: Path) -> None:
     ensemble: dict[str, Any] = {f"n{sid}": {"sid": sid} for sid in (1, 2, 3)}
     story = led(ensemble=ensemble | {"n4": {"sid": 4, "role": "observer"}})
-    story.tell(host, "info", "started", at=1.0, time_error=130 * 10**9)
+    story.add(host, "info", "started", at=1.0, time_error=130 * 10**9)
     for voter in story.hosts:
         story.state(voter, at=2.0)
     story.end(at=200.0)
@@ -104,7 +104,7 @@ def refused(story: Story, folder: Path) -> str:
 def test_a_read_returns_a_number_or_null(result: Any, tmp_path: Path) -> None:
     story = led()
     story.create(1, at=1)
-    story.tell(2, "ok", "read", [1, result], at=2, server="n1")
+    story.add(2, "ok", "read", [1, result], at=2, server="n1")
     assert "has to be a number or null" in refused(story, tmp_path)
 
 
@@ -112,7 +112,7 @@ def test_a_read_returns_a_number_or_null(result: Any, tmp_path: Path) -> None:
 @pytest.mark.parametrize("f", ["state", "started", "stopped", "healed", "toggle"])
 def test_only_a_host_reports_what_a_server_does(process: int | str, f: str, tmp_path: Path) -> None:
     story = led()
-    story.tell(process, "info", f, {"role": "LOOKING"}, at=2)
+    story.add(process, "info", f, {"role": "LOOKING"}, at=2)
     assert f"{process!r} reports '{f}', but it is not a host of the run's ensemble" in refused(story, tmp_path)
 
 
@@ -120,7 +120,7 @@ def test_only_a_host_reports_what_a_server_does(process: int | str, f: str, tmp_
 def test_only_a_number_is_a_client(process: str, tmp_path: Path) -> None:
     """A create that is passed over would be a value that nobody misses."""
     story = led()
-    story.tell(process, "ok", "create", 7, at=2)
+    story.add(process, "ok", "create", 7, at=2)
     assert "it is not a client, which is a number" in refused(story, tmp_path)
 
 
@@ -128,14 +128,14 @@ def test_only_a_number_is_a_client(process: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("f", ["phase", "end"])
 def test_only_the_controller_says_how_far_the_run_is(process: int | str, f: str, tmp_path: Path) -> None:
     story = led()
-    story.tell(process, "info", f, {"phase": "end"}, at=2)
+    story.add(process, "info", f, {"phase": "end"}, at=2)
     assert "it is not the controller" in refused(story, tmp_path)
 
 
 @pytest.mark.parametrize("process", ["controller", 0, "n1", "n9"])
 def test_an_f_that_nobody_says_is_counted_and_passed_over(process: int | str, tmp_path: Path) -> None:
     story = good()
-    story.tell(process, "info", "weather", at=2)
+    story.add(process, "info", "weather", at=2)
     verdict = story.check(tmp_path)
     assert (verdict.valid, verdict.counts["unknown_f"]) == (True, {"weather": 1})
 
@@ -161,7 +161,7 @@ def test_a_weight_is_of_a_sid(sid: str, tmp_path: Path) -> None:
 
 def test_what_a_refusal_quotes_is_one_short_line_whatever_the_history_says(tmp_path: Path) -> None:
     story = led()
-    story.tell("n1", "info", "state", {"role": "LOOK\nING\x1b[2J" + "x" * 9000}, at=2)
+    story.add("n1", "info", "state", {"role": "LOOK\nING\x1b[2J" + "x" * 9000}, at=2)
     why = refused(story, tmp_path).removeprefix(str(tmp_path))
     assert len(why) < WHY_MAX + 50
     assert why.isprintable()
@@ -173,7 +173,7 @@ def test_what_a_refusal_quotes_is_one_short_line_whatever_the_history_says(tmp_p
 def test_a_report_is_neither_asked_nor_answered(process: str, f: str, type: str, tmp_path: Path) -> None:
     """Else one that `fail` says did not happen would count as if it had."""
     story = led()
-    story.tell(process, type, f, {"role": "LOOKING", "phase": "storm"}, at=2)
+    story.add(process, type, f, {"role": "LOOKING", "phase": "storm"}, at=2)
     assert f"'{f}' is a report, so its type must be 'info', not '{type}'" in refused(story, tmp_path)
 
 

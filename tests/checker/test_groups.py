@@ -10,20 +10,20 @@ import pytest
 from onethrone.checker.history import HistoryError
 from onethrone.checker.verdict import check
 from onethrone.harness.report.build import build
-from tests.checker.many_groups import HOSTS, told_of
+from tests.checker.many_groups import HOSTS, with_groups
 from tests.checker.story import Story, good
 
 
 def test_two_groups_may_have_a_leader_each_in_the_same_epochs(tmp_path: Path) -> None:
-    verdict = told_of({"orders": HOSTS, "users": HOSTS}, good()).check(tmp_path)
+    verdict = with_groups({"orders": HOSTS, "users": HOSTS}, good()).check(tmp_path)
     assert verdict.valid is True, verdict.summary
     assert {group: about.epochs for group, about in verdict.groups.items()} == {"orders": 2, "users": 2}
     assert verdict.results[0].stats == {"epochs": 4, "established": 4}
 
 
 def test_a_group_that_breaks_a_promise_is_named_and_the_others_are_not(tmp_path: Path) -> None:
-    story = told_of({f"s{number}": HOSTS for number in range(12)}, good())
-    for _, _, op in story.told:
+    story = with_groups({f"s{number}": HOSTS for number in range(12)}, good())
+    for _, _, op in story.entries:
         if op.f == "state" and op.process == "n2" and op.value["group"] == "s7" and op.value.get("epoch") == 2:
             op.value["epoch"] = 1
     verdict = story.check(tmp_path)
@@ -40,20 +40,20 @@ def test_only_the_members_of_a_group_make_its_quorums(tmp_path: Path) -> None:
         story = Story()
         story.lead("n3", 1, at=0.5, voters="n3")
         story.end(at=5.0)
-        verdict = told_of({"one": members}, story).check(tmp_path)
+        verdict = with_groups({"one": members}, story).check(tmp_path)
         assert ("evidence" not in verdict.broken) is valid
 
 
 def test_a_group_that_is_made_later_is_judged_from_the_beginning(tmp_path: Path) -> None:
     """It knows of the partition that had begun before."""
-    story = told_of({"orders": HOSTS, "users": HOSTS}, good(), {"orders": HOSTS})
-    made = {"group": "users", "members": HOSTS}
-    story.told = [
-        told
-        for told in story.told
-        if not (told[2].f == "state" and told[2].value["group"] == "users" and told[0] < 2.2)
+    story = with_groups({"orders": HOSTS, "users": HOSTS}, good(), {"orders": HOSTS})
+    new_group = {"group": "users", "members": HOSTS}
+    story.entries = [
+        entry
+        for entry in story.entries
+        if not (entry[2].f == "state" and entry[2].value["group"] == "users" and entry[0] < 2.2)
     ]
-    story.tell("controller", "info", "group", made, at=2.2)
+    story.add("controller", "info", "group", new_group, at=2.2)
     verdict = story.check(tmp_path)
     assert verdict.broken == []
     assert verdict.groups["users"].epochs == 1
@@ -71,9 +71,9 @@ def test_a_group_that_is_made_later_is_judged_from_the_beginning(tmp_path: Path)
 )
 def test_a_group_that_nobody_knows_is_refused(groups: Any, group: Any, why: str, tmp_path: Path) -> None:
     story = Story()
-    story.told[0][2].value["groups"] = groups
-    story.told = [told for told in story.told if told[2].f != "state"]
-    story.tell("n1", "info", "state", {"role": "LOOKING", "group": group}, at=1.0)
+    story.entries[0][2].value["groups"] = groups
+    story.entries = [entry for entry in story.entries if entry[2].f != "state"]
+    story.add("n1", "info", "state", {"role": "LOOKING", "group": group}, at=1.0)
     with pytest.raises(HistoryError) as caught:
         check(story.write(tmp_path / "history.jsonl"))
     assert why in str(caught.value)

@@ -18,7 +18,7 @@ FOLDER = Path(__file__).parent.parent / "histories"
 HISTORIES = sorted(FOLDER.glob("*.jsonl"))
 
 
-def wanted(path: Path) -> dict[str, Any]:
+def expected_verdict(path: Path) -> dict[str, Any]:
     value: dict[str, Any] = json.loads(path.with_suffix(".verdict.json").read_text())
     return value
 
@@ -33,12 +33,12 @@ def broken(verdict: Verdict) -> set[str]:
 
 @pytest.mark.parametrize("path", named("good", "bad", "unknown"))
 def test_a_history_has_its_verdict(path: Path) -> None:
-    want, verdict = wanted(path), check(path)
-    assert verdict.valid == want["valid"], verdict.summary
-    assert broken(verdict) == set(want["broken"])
+    expected, verdict = expected_verdict(path), check(path)
+    assert verdict.valid == expected["valid"], verdict.summary
+    assert broken(verdict) == set(expected["broken"])
     text = "\n".join([verdict.summary, *verdict.reasons, *(v.message for v in verdict.violations)])
-    for words in want["says"]:
-        assert words in text
+    for phrase in expected["says"]:
+        assert phrase in text
 
 
 @pytest.mark.parametrize("path", named("bad"))
@@ -80,14 +80,14 @@ def test_a_violation_without_a_span_has_no_such_fields_in_results_json() -> None
 @pytest.mark.parametrize("path", named("bad"))
 def test_a_bad_history_is_found_by_exactly_the_promise_that_it_breaks(path: Path) -> None:
     """So no other promise finds it by luck: the test of the test."""
-    (promise,) = wanted(path)["broken"]
+    (promise,) = expected_verdict(path)["broken"]
     assert broken(check(path)) == {promise}
 
 
 def test_every_promise_has_a_bad_history() -> None:
-    found = {promise for path in HISTORIES for promise in wanted(path).get("broken", [])}
-    assert found == {*catalog.SAFETY, *catalog.LIVENESS}
-    assert set(NEEDS_COMPLETE_REPORTS) < found
+    promises = {promise for path in HISTORIES for promise in expected_verdict(path).get("broken", [])}
+    assert promises == {*catalog.SAFETY, *catalog.LIVENESS}
+    assert set(NEEDS_COMPLETE_REPORTS) < promises
 
 
 def test_every_history_has_a_verdict_and_the_other_way_round() -> None:
@@ -100,4 +100,4 @@ def test_every_history_has_a_verdict_and_the_other_way_round() -> None:
 def test_a_malformed_history_is_an_error_that_names_its_line(path: Path) -> None:
     with pytest.raises(HistoryError) as caught:
         check(path)
-    assert str(caught.value) == f"{path}{wanted(path)['error']}"
+    assert str(caught.value) == f"{path}{expected_verdict(path)['error']}"

@@ -25,7 +25,7 @@ def host_op(index: int, time: int, host_time: int | None = None, error: int | No
 
 
 def test_a_history_error_is_the_same_after_it_was_pickled(tmp_path: Path) -> None:
-    """A pool of processes hands errors over this way, and waits for ever for one that cannot be rebuilt."""
+    """A pool of processes hands errors over this way, and waits forever for one that cannot be rebuilt."""
     error = pickle.loads(pickle.dumps(HistoryError(tmp_path, 3, "not an op")))
     assert (str(error), error.path, error.line, error.why) == (f"{tmp_path}:3: not an op", tmp_path, 3, "not an op")
 
@@ -118,7 +118,7 @@ def test_threads_write_whole_lines_with_indexes_of_their_own(tmp_path: Path) -> 
         assert [op.value for op in ops if op.process == n] == list(range(300))
 
 
-def test_a_write_that_fails_half_way_is_taken_back(tmp_path: Path) -> None:
+def test_a_write_that_fails_half_way_is_undone(tmp_path: Path) -> None:
     """The limit on the file's size stands for a full disk: the write stops in the middle of a line."""
     path = tmp_path / "history.jsonl"
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
@@ -137,20 +137,20 @@ def test_a_write_that_fails_half_way_is_taken_back(tmp_path: Path) -> None:
 
 
 def test_what_is_synced_is_on_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    asked: list[Path] = []
+    synced: list[Path] = []
     fdatasync = os.fdatasync
 
     def seen(fd: int) -> None:
-        asked.append(Path(os.readlink(f"/proc/self/fd/{fd}")))
+        synced.append(Path(os.readlink(f"/proc/self/fd/{fd}")))
         fdatasync(fd)
 
     monkeypatch.setattr(os, "fdatasync", seen)
     path = tmp_path / "history.jsonl"
     with Writer(path) as writer:
         writer.append("n1", "info", "state", time=0)
-        assert asked == []
+        assert synced == []
         writer.sync()
-    assert asked == [path]
+    assert synced == [path]
 
 
 def test_a_pipe_is_refused_and_not_left_open(tmp_path: Path) -> None:
@@ -181,17 +181,17 @@ def test_missing_indexes_are_counted(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("index", "words"),
+    ("index", "message"),
     [(-1, "index -1 comes after index 0"), (0, "index 0 comes after index 0"), (10**30, "above 2^60")],
 )
 def test_an_index_that_does_not_rise_or_is_none_is_refused_with_its_line(
-    index: int, words: str, tmp_path: Path
+    index: int, message: str, tmp_path: Path
 ) -> None:
     path = tmp_path / "history.jsonl"
     path.write_bytes(
         encode(Op(0, 0, "n1", "info", "state")) + b'{"index":%d,"time":0,"process":1,"type":"ok","f":"read"}\n' % index
     )
-    with pytest.raises(HistoryError, match=re.escape(words)) as caught:
+    with pytest.raises(HistoryError, match=re.escape(message)) as caught:
         list(read(path))
     assert caught.value.line == 2
 
@@ -235,7 +235,7 @@ def test_a_report_learned_late_from_another_stream_of_a_host_is_put_in_its_place
     assert [op.index for op in ordered(ops)] == [0, 2, 1]
 
 
-def test_an_op_that_comes_after_the_window_is_told_late() -> None:
+def test_an_op_that_comes_after_the_window_is_recorded_as_late() -> None:
     order = ReorderBuffer(window_ns=10)
     out = []
     for op in (host_op(0, 0), host_op(1, 20), host_op(2, 40), host_op(3, 5)):
@@ -258,8 +258,8 @@ def test_the_window_holds_a_bounded_number_of_ops() -> None:
 
 
 @given(st.lists(st.tuples(st.integers(0, 50), st.sampled_from(["n1", "n2", "nemesis"])), max_size=20))
-def test_within_the_window_sorting_equals_sorting_everything(told: list[tuple[int, str]]) -> None:
-    ops = [host_op(i, time, process=process) for i, (time, process) in enumerate(told)]
+def test_within_the_window_sorting_equals_sorting_everything(reports: list[tuple[int, str]]) -> None:
+    ops = [host_op(i, time, process=process) for i, (time, process) in enumerate(reports)]
     assert list(ordered(ops)) == sorted(ops, key=lambda op: (op.time, op.index))
 
 

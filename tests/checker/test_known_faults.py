@@ -9,8 +9,8 @@ import pytest
 from onethrone.checker.history import HistoryError
 from tests.checker.comparison import checked
 from tests.checker.known_faults import MALFORMED, MISJUDGED
-from tests.checker.referee import PROMISES, judge
-from tests.checker.referee_case import INVALID, UNKNOWN
+from tests.checker.referee.case import INVALID, UNKNOWN
+from tests.checker.referee.trial import PROMISES, judge
 
 
 @pytest.mark.parametrize("row", MISJUDGED)

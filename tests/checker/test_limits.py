@@ -12,7 +12,7 @@ from onethrone.checker.history import HistoryError, Op, ReorderBuffer, Writer, e
 from onethrone.checker.promises import stepping_down
 from onethrone.checker.reported_errors import ReportedErrors
 from onethrone.checker.verdict import check
-from tests.checker.many_groups import HOSTS, told_of
+from tests.checker.many_groups import HOSTS, with_groups
 from tests.checker.story import Story, cut, good
 
 
@@ -26,7 +26,7 @@ def test_late_leaders_beyond_the_limit_are_counted(tmp_path: Path, monkeypatch: 
     assert "stepping-down (3 times)" in story.check(tmp_path).summary
 
 
-def test_ops_that_were_given_out_are_dropped() -> None:
+def test_ops_that_were_released_are_dropped() -> None:
     order = ReorderBuffer(window_ns=1)
     for index in range(3 * ordering.DROP_BATCH):
         order.push(Op(index, index, "n1", "info", "state"))
@@ -35,7 +35,7 @@ def test_ops_that_were_given_out_are_dropped() -> None:
 
 
 @pytest.mark.parametrize(("after_bytes", "ratio", "refused"), [(1, 2, True), (1, 200, False), (10**9, 2, False)])
-def test_a_packed_history_is_refused_only_if_it_is_large_and_packed_too_well(
+def test_a_compressed_history_is_refused_only_if_it_is_large_and_expands_too_much(
     after_bytes: int, ratio: int, refused: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(reader, "_RATIO_AFTER_BYTES", after_bytes)
@@ -61,9 +61,9 @@ def test_a_group_that_is_made_minutes_later_knows_what_its_servers_started_with(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     story = Story()
-    story.tell("n1", "info", "started", {"accepted_epoch": 0, "current_epoch": 1}, at=1)
+    story.add("n1", "info", "started", {"accepted_epoch": 0, "current_epoch": 1}, at=1)
     story.phase("storm", at=200)
-    told_of({"early": HOSTS}, story).tell("controller", "info", "group", {"group": "late", "members": HOSTS}, at=201)
+    with_groups({"early": HOSTS}, story).add("controller", "info", "group", {"group": "late", "members": HOSTS}, at=201)
     story.end(at=202)
     at_once = story.check(tmp_path).to_dict()
     monkeypatch.setattr(dispatch, "BATCH_OPS", 1)
@@ -71,10 +71,10 @@ def test_a_group_that_is_made_minutes_later_knows_what_its_servers_started_with(
 
 
 def test_notes_on_silent_connections_are_limited() -> None:
-    found = tcp_backoff.BackoffNotes()
+    backoff = tcp_backoff.BackoffNotes()
     for _ in range(2 * tcp_backoff.NOTES_MAX):
-        found.feed(Op(1, 1, "nemesis", "ok", "partition", {"evidence": {"n1": {"silent_ms": {"a:1": 9000}}}}))
-    assert len(found.notes) == tcp_backoff.NOTES_MAX
+        backoff.feed(Op(1, 1, "nemesis", "ok", "partition", {"evidence": {"n1": {"silent_ms": {"a:1": 9000}}}}))
+    assert len(backoff.notes) == tcp_backoff.NOTES_MAX
 
 
 def test_notes_on_missing_lines_are_limited(tmp_path: Path) -> None:
@@ -84,7 +84,7 @@ def test_notes_on_missing_lines_are_limited(tmp_path: Path) -> None:
     assert (len(list(history)), history.missing, len(history.notes)) == (200, 199, 100)
 
 
-def test_a_complaint_counts_at_least_once() -> None:
+def test_a_reported_error_counts_at_least_once() -> None:
     errors = ReportedErrors()
     errors.add(Op(1, 1, "n1", "info", "complaint", {"count": 0}))
     assert errors.errors[0].count == 1

@@ -16,35 +16,35 @@ from tests.checker.verdicts import violations
 
 def test_a_lost_value_comes_with_all_that_shows_it_committed(tmp_path: Path) -> None:
     story = good()
-    read = story.tell(3, "ok", "read", [4, 4], at=4.0, server="n1")
-    other = story.tell(3, "ok", "read", [5, 5], at=4.1, server="n1")
+    read = story.add(3, "ok", "read", [4, 4], at=4.0, server="n1")
+    other = story.add(3, "ok", "read", [5, 5], at=4.1, server="n1")
     story.drop("read-all", 8.1)
     story.drop("read-all", 8.11)
     finals = []
     for n, host in enumerate(story.hosts):
-        story.tell(2, "invoke", "read-all", at=8.2 + n / 10, server=host)
-        finals.append(story.tell(2, "ok", "read-all", [[1, 3], [5, 5]], at=8.25 + n / 10, server=host))
-    found = violations(story, "durability", tmp_path)
-    assert [v.ops for v in found] == [[read.index, final.index] for final in finals]
-    assert other.index not in found[0].ops
+        story.add(2, "invoke", "read-all", at=8.2 + n / 10, server=host)
+        finals.append(story.add(2, "ok", "read-all", [[1, 3], [5, 5]], at=8.25 + n / 10, server=host))
+    losses = violations(story, "durability", tmp_path)
+    assert [v.ops for v in losses] == [[read.index, final.index] for final in finals]
+    assert other.index not in losses[0].ops
 
 
 def test_a_stretch_without_a_leader_names_the_op_that_began_it(tmp_path: Path) -> None:
     """n1 leaves its leader at 1 s, and says so again at 2 s: the leader was lost at 1 s."""
     story = Story(3)
     story.elect("n3", epoch=1, at=0.5)
-    left = story.state("n1", at=1.0)
+    looking = story.state("n1", at=1.0)
     again = story.state("n1", at=2.0)
     story.end(at=2.0 + CONVERGENCE_S)
-    (found,) = violations(story, "convergence", tmp_path)
-    assert {left.index, again.index} <= set(found.ops)
-    assert found.time == round((1.0 + CONVERGENCE_S) * 1e9)
+    (violation,) = violations(story, "convergence", tmp_path)
+    assert {looking.index, again.index} <= set(violation.ops)
+    assert violation.time == round((1.0 + CONVERGENCE_S) * 1e9)
 
 
 def test_values_from_nowhere_are_named_up_to_a_hundred(tmp_path: Path) -> None:
     story = good()
-    story.tell(3, "ok", "read-all", [[1, 3], [50, 52]], at=8.5, server="n1")
-    story.tell(3, "ok", "read-all", [[1, 3], [1000, 5000]], at=8.6, server="n1")
+    story.add(3, "ok", "read-all", [[1, 3], [50, 52]], at=8.5, server="n1")
+    story.add(3, "ok", "read-all", [[1, 3], [1000, 5000]], at=8.6, server="n1")
     few, many = [v.message for v in violations(story, "durability", tmp_path) if "no client wrote" in v.message]
     assert ": 50-52 (" in few
     assert f": 1000-{999 + LISTED_MAX}, ... (" in many
@@ -57,14 +57,14 @@ def test_states_that_no_verdict_needs_any_more_are_forgotten() -> None:
         story.elect("n3", epoch=n + 1, at=1 + 10 * n)
         story.state("n3", at=5 + 10 * n)
     dispatcher = Dispatcher(FOREVER)
-    kept: list[int] = []
+    sizes: list[int] = []
     ops: Any = story.ops
     for begin in range(0, len(ops), 1000):
         dispatcher.feed(ops[begin : begin + 1000])
         dispatcher.dispatch_ready()
         assert dispatcher.cluster is not None
-        kept.append(max(len(spells) for spells in dispatcher.cluster.intervals.by_host.values()))
-    assert max(kept) <= 2 * 240 // 10
+        sizes.append(max(len(intervals_by_host) for intervals_by_host in dispatcher.cluster.intervals.by_host.values()))
+    assert max(sizes) <= 2 * 240 // 10
 
 
 def test_of_the_time_of_states_that_were_not_kept_nothing_is_judged(
@@ -90,8 +90,8 @@ def test_too_few_votes_name_the_ops_that_showed_them(tmp_path: Path) -> None:
         for n, votes in enumerate(([3, *range(100, 180)], [3, *range(200, 280)], [3, 100]))
     ]
     story.state("n3", at=2.4)
-    (found,) = violations(story, "evidence", tmp_path)
-    assert found.ops == [report.index for report in reports[:2]]
-    assert ", 179, 200," in found.message
-    assert "219" in found.message
-    assert "220" not in found.message
+    (violation,) = violations(story, "evidence", tmp_path)
+    assert violation.ops == [report.index for report in reports[:2]]
+    assert ", 179, 200," in violation.message
+    assert "219" in violation.message
+    assert "220" not in violation.message

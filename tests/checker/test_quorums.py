@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from onethrone.checker.quorums import Quorum
-from tests.checker.referee_world import Ensemble
+from tests.checker.referee.cluster import Ensemble
 
 
 @st.composite

@@ -9,16 +9,16 @@ from itertools import pairwise
 import pytest
 
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
-from tests.checker.referee_account import Account
-from tests.checker.referee_case import Case
-from tests.checker.referee_reports import leaderships
-from tests.checker.referee_time import measured, partial_connectivity
-from tests.checker.referee_world import ANYTHING, effects_of, in_order
+from tests.checker.referee.case import Case
+from tests.checker.referee.cluster import ANYTHING, effects_of, in_order
+from tests.checker.referee.liveness import measured, partial_connectivity
+from tests.checker.referee.safety import leaderships
+from tests.checker.referee.time_account import Account
 
 HISTORIES = 1_000
 
 
-class Told:
+class Sample:
     """What a random history tells of."""
 
     def __init__(self, history: RandomHistory) -> None:
@@ -48,10 +48,12 @@ class Told:
 
     def majorities(self) -> set[frozenset[str] | None]:
         """Those that had to have a leader."""
-        return {world.situation.majority for world in self.case.worlds}
+        return {snapshot.situation.majority for snapshot in self.case.snapshots}
 
     def has_failed_step(self) -> bool:
-        windows = measured(self.case, [world.situation.majority for world in self.case.worlds], of_leader=False)
+        windows = measured(
+            self.case, [snapshot.situation.majority for snapshot in self.case.snapshots], of_leader=False
+        )
         return any(window.failed for window in windows)
 
     def shows_in_pieces(self) -> bool:
@@ -62,62 +64,70 @@ class Told:
         )
 
 
-HOLDS: dict[str, Callable[[Told], bool]] = {
-    "hierarchical quorum": lambda told: "quorum" in told.run,
-    "weights": lambda told: bool(told.run.get("quorum", {}).get("weights")),
-    "observers": lambda told: len(told.run["ensemble"]) > len(told.case.ensemble.voters),
-    "fault of unknown outcome": lambda told: told.outcome("info"),
-    "fault that did not happen": lambda told: told.outcome("fail"),
-    "fault without an answer": lambda told: any(
+FEATURES: dict[str, Callable[[Sample], bool]] = {
+    "hierarchical quorum": lambda sample: "quorum" in sample.run,
+    "weights": lambda sample: bool(sample.run.get("quorum", {}).get("weights")),
+    "observers": lambda sample: len(sample.run["ensemble"]) > len(sample.case.ensemble.voters),
+    "fault of unknown outcome": lambda sample: sample.outcome("info"),
+    "fault that did not happen": lambda sample: sample.outcome("fail"),
+    "fault without an answer": lambda sample: any(
         one["type"] == two["type"] == "invoke" and one["value"]["fault"] == two["value"]["fault"]
-        for one, two in pairwise(told.faults)
+        for one, two in pairwise(sample.faults)
     ),
-    "unknown effect": lambda told: any((effects_of(op["value"]) or set()) & ANYTHING for op in told.faults),
-    "effects not listed": lambda told: any(effects_of(op["value"]) is None for op in told.faults),
-    "healed": lambda told: any(op["f"] == "healed" for op in told.ops),
-    "toggle": lambda told: any(op["f"] == "toggle" for op in told.ops),
-    "unreadable": lambda told: any(op["f"] == "unreadable" for op in told.ops),
-    "exact clock": lambda told: 0 in told.errors,
-    "clock error under 1 ms": lambda told: told.has_error(1e-9, 1e-3),
-    "clock error under 1 s": lambda told: told.has_error(1e-3, 1),
-    "clock error under 20 s": lambda told: told.has_error(1, 20),
-    "clock error under 2 min": lambda told: told.has_error(20, 120),
-    "clock error above 2 min": lambda told: told.has_error(120, float("inf")),
-    "epochs without LOOKING in between": lambda told: told.changes_epoch(),
-    "evidence in pieces": lambda told: told.shows_in_pieces(),
-    "events missing": lambda told: bool(told.case.events_missing),
-    "lines missing": lambda told: told.case.lines_missing,
-    "late": lambda told: bool(told.case.late),
-    "cut": lambda told: told.case.end is None,
-    "ended early": lambda told: (told.case.end or {}).get("complete") is False,
-    "nothing judged": lambda told: len(told.run.get("unjudged", ())) > 2,
-    "majority of some": lambda told: any(m and len(m) < len(told.case.ensemble.voters) for m in told.majorities()),
-    "hiccup": lambda told: not all(map(told.case.is_stall, told.case.periods)),
-    "stall": lambda told: any(map(told.case.is_stall, told.case.periods)),
-    "standstill": lambda told: any(period.stood_still for period in told.case.periods),
-    "failed step in a window": lambda told: told.has_failed_step(),
-    "unverified fault": lambda told: any(world.faults.sure != world.faults.verified for world in told.case.worlds),
-    "crash": lambda told: any(world.crashed for world in told.case.worlds),
-    "slow boot": lambda told: Account(told.case).has_slow_boot(),
-    "server that may be back": lambda told: any(world.situation.back for world in told.case.worlds),
-    "second witness": lambda told: "complete_reports" in told.run and any(op["f"] == "status" for op in told.ops),
-    "lie": lambda told: bool(told.case.lies),
-    "partly connected": lambda told: partial_connectivity(told.case)["windows"] > 0,
+    "unknown effect": lambda sample: any((effects_of(op["value"]) or set()) & ANYTHING for op in sample.faults),
+    "effects not listed": lambda sample: any(effects_of(op["value"]) is None for op in sample.faults),
+    "healed": lambda sample: any(op["f"] == "healed" for op in sample.ops),
+    "toggle": lambda sample: any(op["f"] == "toggle" for op in sample.ops),
+    "unreadable": lambda sample: any(op["f"] == "unreadable" for op in sample.ops),
+    "exact clock": lambda sample: 0 in sample.errors,
+    "clock error under 1 ms": lambda sample: sample.has_error(1e-9, 1e-3),
+    "clock error under 1 s": lambda sample: sample.has_error(1e-3, 1),
+    "clock error under 20 s": lambda sample: sample.has_error(1, 20),
+    "clock error under 2 min": lambda sample: sample.has_error(20, 120),
+    "clock error above 2 min": lambda sample: sample.has_error(120, float("inf")),
+    "epochs without LOOKING in between": lambda sample: sample.changes_epoch(),
+    "evidence in pieces": lambda sample: sample.shows_in_pieces(),
+    "events missing": lambda sample: bool(sample.case.events_missing),
+    "lines missing": lambda sample: sample.case.lines_missing,
+    "late": lambda sample: bool(sample.case.late),
+    "cut": lambda sample: sample.case.end is None,
+    "ended early": lambda sample: (sample.case.end or {}).get("complete") is False,
+    "nothing judged": lambda sample: len(sample.run.get("unjudged", ())) > 2,
+    "majority of some": lambda sample: any(
+        m and len(m) < len(sample.case.ensemble.voters) for m in sample.majorities()
+    ),
+    "hiccup": lambda sample: not all(map(sample.case.is_stall, sample.case.periods)),
+    "stall": lambda sample: any(map(sample.case.is_stall, sample.case.periods)),
+    "standstill": lambda sample: any(period.stood_still for period in sample.case.periods),
+    "failed step in a window": lambda sample: sample.has_failed_step(),
+    "unverified fault": lambda sample: any(
+        snapshot.faults.sure != snapshot.faults.verified for snapshot in sample.case.snapshots
+    ),
+    "crash": lambda sample: any(snapshot.crashed for snapshot in sample.case.snapshots),
+    "slow boot": lambda sample: Account(sample.case).has_slow_boot(),
+    "server that may have restarted": lambda sample: any(
+        snapshot.situation.maybe_restarted for snapshot in sample.case.snapshots
+    ),
+    "status to cross-check": lambda sample: (
+        "complete_reports" in sample.run and any(op["f"] == "status" for op in sample.ops)
+    ),
+    "lie": lambda sample: bool(sample.case.lost_syncs),
+    "partly connected": lambda sample: partial_connectivity(sample.case)["windows"] > 0,
 }
 
 
 @pytest.fixture(scope="module")
 def counts() -> Counter[str]:
-    found: Counter[str] = Counter()
+    totals: Counter[str] = Counter()
     for seed in range(HISTORIES):
-        told = Told(random_history(seed))
-        found.update(what for what, holds in HOLDS.items() if holds(told))
-    return found
+        sample = Sample(random_history(seed))
+        totals.update(feature for feature, holds in FEATURES.items() if holds(sample))
+    return totals
 
 
-@pytest.mark.parametrize("what", HOLDS)
-def test_random_histories_hold(what: str, counts: Counter[str]) -> None:
-    assert HISTORIES > counts[what] >= HISTORIES // 200
+@pytest.mark.parametrize("feature", FEATURES)
+def test_random_histories_hold(feature: str, counts: Counter[str]) -> None:
+    assert HISTORIES > counts[feature] >= HISTORIES // 200
 
 
 def test_a_seed_makes_the_same_history_each_time() -> None:

@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 import onethrone.checker.promises.convergence
-import tests.checker.referee_time
+import tests.checker.referee.liveness
 from tests.checker.comparison import checked, compare, compare_file, compare_seeds, shrink, table
 from tests.checker.random_histories import random_history
-from tests.checker.referee import JUDGED, PROMISES, judge
-from tests.checker.referee_case import INVALID, UNKNOWN, VALID
+from tests.checker.referee.case import INVALID, UNKNOWN, VALID
+from tests.checker.referee.trial import JUDGED, PROMISES, judge
 
 HISTORIES = 5_000
 PARTS = 10
@@ -29,17 +29,17 @@ SMALL = sorted((Path(__file__).parent.parent / "histories").glob("*.jsonl"))
 @pytest.mark.parametrize("part", range(PARTS))
 def test_the_checkers_judge_random_histories_as_the_referee_does(part: int, tmp_path: Path) -> None:
     seeds = range(part * HISTORIES // PARTS, (part + 1) * HISTORIES // PARTS)
-    counts, found = compare_seeds(seeds)
-    kinds = {kind: seed for seed, kind in reversed(found)}
-    told = [
+    counts, disagreements = compare_seeds(seeds)
+    kinds = {kind: seed for seed, kind in reversed(disagreements)}
+    descriptions = [
         f"seed {seed}: {kind}\n" + "\n".join(json.dumps(op) for op in smallest.ops)
         for kind, seed in sorted(kinds.items())[:5]
         for smallest in [shrink(random_history(seed), kind, tmp_path / "h.jsonl")]
     ]
-    assert not told, f"{len(found)} disagreements of {len(kinds)} kinds\n" + "\n\n".join(told)
+    assert not descriptions, f"{len(disagreements)} disagreements of {len(kinds)} kinds\n" + "\n\n".join(descriptions)
     # Else the histories would show nothing about the promise.
     for name in JUDGED:
-        assert min(counts[name, word] for word in (VALID, INVALID)) > 0, table(counts)
+        assert min(counts[name, label] for label in (VALID, INVALID)) > 0, table(counts)
 
 
 def test_stretches_that_are_judged_while_the_run_goes_on_are_judged_alike(
@@ -50,12 +50,12 @@ def test_stretches_that_are_judged_while_the_run_goes_on_are_judged_alike(
     Reports of a time before that are more, and both judges accuse less.
     """
     monkeypatch.setattr(onethrone.checker.promises.convergence, "SETTLED_NS", 2 * 10**9)
-    monkeypatch.setattr(tests.checker.referee_time, "WINDOW_NS", 2 * 10**9)
-    found = [(n, k) for n in range(400) for k in compare(random_history(n), tmp_path / "h.jsonl")[1]]
-    assert found == []
+    monkeypatch.setattr(tests.checker.referee.liveness, "WINDOW_NS", 2 * 10**9)
+    disagreements = [(n, k) for n in range(400) for k in compare(random_history(n), tmp_path / "h.jsonl")[1]]
+    assert disagreements == []
 
 
-def test_a_throne_that_empties_long_after_it_was_judged_full_is_missed(tmp_path: Path) -> None:
+def test_a_leader_lost_long_after_the_last_judgement_is_missed(tmp_path: Path) -> None:
     """Ten minutes with a leader, which are judged while they go on, and then none: the same window is judged on."""
     ops = [json.loads(line) for line in (SMALL[0].parent / "bad-throne-empties-without-a-fault.jsonl").open()]
     emptied = next(n for n, op in enumerate(ops) if op["index"] == 46)

@@ -1,4 +1,4 @@
-"""A host that does not get the processor: its server is not accused of being late, and everybody else still is."""
+"""A host that is starved of CPU time: its server is not accused of being late, and everybody else still is."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 import onethrone.checker.excuses
 from onethrone.checker.schema import Recovered
 from onethrone.checker.verdict import Verdict, check
-from tests.checker.comparison import in_words
+from tests.checker.comparison import verdict_labels
 from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut, good
 
 ALONE = cut("n3", "n1 n2")
@@ -36,10 +36,10 @@ def leaderless() -> Story:
 
 def starve(story: Story, hosts: str, begin: float, end: float | None = None) -> None:
     for host in hosts.split():
-        story.tell(host, "info", "starved", {"late_ns": 400_000_000}, at=begin, time_error=200_000)
+        story.add(host, "info", "starved", {"late_ns": 400_000_000}, at=begin, time_error=200_000)
         if end is not None:
             value = {"lasted_ns": round((end - begin) * 1e9), "longest_ns": 700_000_000}
-            story.tell(host, "info", "recovered", value, at=end, host_time=round(end * 1e9), time_error=200_000)
+            story.add(host, "info", "recovered", value, at=end, host_time=round(end * 1e9), time_error=200_000)
 
 
 def broken(verdict: Verdict) -> set[str]:
@@ -88,9 +88,9 @@ def test_a_stall_is_dated_back_to_its_beginning(tmp_path: Path) -> None:
         story.state(host, at=1.0)
     story.elect("n2", epoch=2, at=1.5 + CONVERGENCE_S)
     for host in story.hosts:
-        starved = story.tell(host, "info", "starved", {"late_ns": 10**9}, at=1.6 + CONVERGENCE_S, time_error=200_000)
+        starved = story.add(host, "info", "starved", {"late_ns": 10**9}, at=1.6 + CONVERGENCE_S, time_error=200_000)
         starved.time = 1_100_000_000
-        story.tell(host, "info", "recovered", {}, at=2.6 + CONVERGENCE_S)
+        story.add(host, "info", "recovered", {}, at=2.6 + CONVERGENCE_S)
     story.end(at=9.0)
     verdict = story.check(tmp_path)
     assert broken(verdict) == set()
@@ -109,19 +109,21 @@ def outage(story: Story, length_s: float) -> Story:
 
 
 def convergence(story: Story, folder: Path) -> str:
-    return in_words(story.check(folder))["convergence"]
+    return verdict_labels(story.check(folder))["convergence"]
 
 
 @pytest.mark.parametrize(("length_s", "verdict"), [(CONVERGENCE_S + 0.15, "valid"), (CONVERGENCE_S + 0.16, "invalid")])
 def test_a_host_that_stood_still_is_excused_for_its_delay_only(length_s: float, verdict: str, tmp_path: Path) -> None:
     story = outage(good(), length_s)
-    story.tell("n1", "info", "starved", {"late_ns": 150_000_000, "stood_still": True}, at=8)
-    story.tell("n1", "info", "recovered", {"stood_still": True}, at=10)
+    story.add("n1", "info", "starved", {"late_ns": 150_000_000, "stood_still": True}, at=8)
+    story.add("n1", "info", "recovered", {"stood_still": True}, at=10)
     assert convergence(story, tmp_path) == verdict
 
 
 @pytest.mark.parametrize(("stall_at", "verdict"), [(7.7, "unknown"), (10, "valid")])
-def test_a_stall_acquits_only_if_what_follows_it_keeps_the_bound(stall_at: float, verdict: str, tmp_path: Path) -> None:
+def test_a_stall_explains_an_outage_only_if_what_follows_it_keeps_the_bound(
+    stall_at: float, verdict: str, tmp_path: Path
+) -> None:
     """Two servers crash, so nobody can be accused."""
     story = outage(good(), 6)
     for host in ("n1", "n2"):
@@ -181,7 +183,7 @@ def test_a_run_whose_every_host_was_starved_throughout_is_unknown_and_says_so(tm
     assert "every host was starved" in verdict.summary
 
 
-def test_an_act_counts_if_its_majority_converged_on_a_starved_host(tmp_path: Path) -> None:
+def test_a_recovery_phase_counts_if_its_majority_converged_on_a_starved_host(tmp_path: Path) -> None:
     story = good()
     starve(story, "n2", 4.5, 7.3)
     assert story.check(tmp_path).valid is True
@@ -198,7 +200,7 @@ def test_a_host_that_was_starved_for_a_while_leaves_a_note(tmp_path: Path) -> No
     ]
 
 
-def test_safety_needs_no_processor(tmp_path: Path) -> None:
+def test_safety_is_judged_despite_starvation(tmp_path: Path) -> None:
     story = good()
     starve(story, "n1 n2 n3", 0.05)
     story.lead("n1", epoch=2, at=7.8)
@@ -208,7 +210,7 @@ def test_safety_needs_no_processor(tmp_path: Path) -> None:
 
 def test_a_host_that_is_not_of_the_ensemble_cannot_be_starved(tmp_path: Path) -> None:
     story = good()
-    story.tell("n9", "info", "starved", {}, at=3.0)
+    story.add("n9", "info", "starved", {}, at=3.0)
     with pytest.raises(Exception, match="'n9' reports 'starved', but it is not a host of the run's ensemble"):
         check(story.write(tmp_path / "history.jsonl"))
 

@@ -29,5 +29,5 @@ for _ in range(500):
 
 def test_threads_that_convert_to_a_type_for_the_first_time_at_once_do_not_crash() -> None:
     """msgspec 0.22 did, and a run ended without a word when the first reports of its hosts came together."""
-    ended = subprocess.run([sys.executable, "-c", CONVERT], capture_output=True, text=True, timeout=120, check=False)
-    assert (ended.returncode, ended.stderr) == (0, "")
+    process = subprocess.run([sys.executable, "-c", CONVERT], capture_output=True, text=True, timeout=120, check=False)
+    assert (process.returncode, process.stderr) == (0, "")

@@ -118,7 +118,7 @@ def test_a_shown_violation_stands_although_events_are_missing(tmp_path: Path) ->
     """Two leaders in one epoch are two leaders in one epoch, whatever else was lost."""
     story = good()
     story.lead("n1", 2, at=4.5)
-    story.told = [told for told in story.told if told[2].f != "end"]
+    story.entries = [entry for entry in story.entries if entry[2].f != "end"]
     story.end(at=9.0, streams={})
     verdict = story.check(tmp_path)
     assert verdict.valid is False
@@ -147,22 +147,22 @@ def test_silence_accuses_no_server_whose_host_could_not_reach_the_others(tmp_pat
 def test_what_a_server_says_of_itself_accuses_it_also_where_its_host_was_hindered(tmp_path: Path) -> None:
     story = good()
     story.lead("n1", 2, at=4.5)
-    story.told = [told for told in story.told if told[2].f != "end"]
+    story.entries = [entry for entry in story.entries if entry[2].f != "end"]
     story.end(at=9.0, hindered=HINDERED)
     assert "unique-leader" in story.check(tmp_path).broken
 
 
 def test_a_run_whose_hosts_were_hindered_is_not_valid(tmp_path: Path) -> None:
     story = good()
-    story.told = [told for told in story.told if told[2].f != "end"]
+    story.entries = [entry for entry in story.entries if entry[2].f != "end"]
     story.end(at=9.0, hindered=HINDERED)
     assert story.check(tmp_path).valid == "unknown"
 
 
 def test_an_unknown_f_is_counted(tmp_path: Path) -> None:
     story = good()
-    story.tell("n1", "info", "gossip", {"a": 1}, at=3.0)
-    story.tell(4, "ok", "delete", 3, at=3.0)
+    story.add("n1", "info", "gossip", {"a": 1}, at=3.0)
+    story.add(4, "ok", "delete", 3, at=3.0)
     verdict = story.check(tmp_path)
     assert verdict.valid is True
     assert verdict.counts["unknown_f"] == {"gossip": 1, "delete": 1}
@@ -171,8 +171,8 @@ def test_an_unknown_f_is_counted(tmp_path: Path) -> None:
 
 def test_a_promise_that_a_system_cannot_show_is_not_judged(tmp_path: Path) -> None:
     story = good()
-    story.told[0][2].value["unjudged"] = ["evidence"]
-    for _, _, op in story.told:
+    story.entries[0][2].value["unjudged"] = ["evidence"]
+    for _, _, op in story.entries:
         if op.f == "state":
             op.value.pop("evidence", None)
     verdict = story.check(tmp_path)
@@ -205,7 +205,7 @@ def test_a_time_within_the_error_bounds_of_the_bound_does_not_accuse(tmp_path: P
         story = good()
         story.drop("state", 2.3, "n3")
         story.state("n3", at=3.95)
-        for _, _, op in story.told:
+        for _, _, op in story.entries:
             if op.process == "n3":
                 op.time_error = error
         (folder := tmp_path / str(error)).mkdir()
@@ -313,7 +313,7 @@ def test_the_verdict_does_not_depend_on_how_many_ops_come_at_a_time(
 def test_an_ack_that_nobody_can_read_is_not_held_against_a_leader(tmp_path: Path) -> None:
     """A real ZooKeeper's log gives the zxid of an ack and not its epoch."""
     story = good()
-    for _, _, op in story.told:
+    for _, _, op in story.entries:
         if op.f == "state" and "epoch_acks" in op.value.get("evidence", {}):
             op.value["evidence"]["epoch_acks"] = {sid: [None, 0] for sid in ("1", "2")}
     verdict = story.check(tmp_path)
@@ -337,11 +337,11 @@ def test_what_a_server_was_before_it_started_again_is_over_without_a_report_of_i
 
 def test_epochs_that_fell_while_a_server_was_down_are_seen_when_it_starts(tmp_path: Path) -> None:
     story = good()
-    story.tell("n1", "info", "started", {"sid": 1, "accepted_epoch": 0, "current_epoch": 0}, at=7.115)
+    story.add("n1", "info", "started", {"sid": 1, "accepted_epoch": 0, "current_epoch": 0}, at=7.115)
     assert {v.promise for v in story.check(tmp_path).violations} == {"epochs"}
 
 
-def test_a_leader_that_stopped_before_it_showed_its_evidence_owes_it(tmp_path: Path) -> None:
+def test_a_leader_that_stopped_before_it_showed_its_evidence_lacks_it(tmp_path: Path) -> None:
     story = good()
     story.state("n2", "LEADING", "broadcast", at=7.3, epoch=2, established=True)
     story.stopped("n2", at=7.2)
@@ -363,8 +363,8 @@ def test_who_was_elected_by_too_few_shows_no_evidence_even_if_it_was_never_estab
 def test_of_two_ops_that_make_no_sense_the_first_is_named(client_first: bool, tmp_path: Path) -> None:
     story = good()
     one, other = (3.5, 3.6) if client_first else (3.6, 3.5)
-    story.tell(3, "ok", "read", "nonsense", at=one, server="n1")
-    story.tell("n1", "info", "state", {"role": "nonsense"}, at=other)
+    story.add(3, "ok", "read", "nonsense", at=one, server="n1")
+    story.add("n1", "info", "state", {"role": "nonsense"}, at=other)
     first = next(op.index for op in story.ops if op.time == 3_500_000_000)
     with pytest.raises(HistoryError) as caught:
         story.check(tmp_path)

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from tests.checker.many_groups import HOSTS, told_of
+from tests.checker.many_groups import HOSTS, with_groups
 from tests.checker.story import Story
 
 
 def together(**stories: Story) -> Story:
     """One run with a group for each story.  All other ops are those of the first story."""
     declared = dict.fromkeys(stories, HOSTS)
-    first, *others = (told_of({name: HOSTS}, story, declared) for name, story in stories.items())
-    first.told += [told for other in others for told in other.told if told[2].f == "state"]
+    first, *others = (with_groups({name: HOSTS}, story, declared) for name, story in stories.items())
+    first.entries += [entry for other in others for entry in other.entries if entry[2].f == "state"]
     return first
 
 

@@ -48,8 +48,8 @@ def hit(story: Story, kind: str, target: str, *, at: float, until: float, effect
     messages = {"fault": f"f{at:g}", "hosts": [target], "targets": [target], "effects": effects, **value}
     for type_, step, when in (("invoke", "start", at), ("ok", "start", at + 0.01), ("invoke", "stop", until)):
         evidence = {"evidence": {target: {"seen": True}}} if type_ == "ok" else {}
-        story.tell("nemesis", type_, kind, messages | {"step": step} | evidence, at=when)
-    story.tell("nemesis", "ok", kind, messages | {"step": "stop", "effects": []}, at=until + 0.01)
+        story.add("nemesis", type_, kind, messages | {"step": step} | evidence, at=when)
+    story.add("nemesis", "ok", kind, messages | {"step": "stop", "effects": []}, at=until + 0.01)
 
 
 @pytest.fixture
@@ -83,8 +83,8 @@ def test_the_time_without_a_leader_is_put_down_to_the_fault_that_began_it(killed
 def test_what_was_not_verified_covers_nothing(tmp_path: Path) -> None:
     story = Story(3)
     messages = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": [{"paused": ["n1"]}]}
-    story.tell("nemesis", "invoke", "pause", messages, at=1.0)
-    story.tell("nemesis", "fail", "pause", messages, at=1.1)
+    story.add("nemesis", "invoke", "pause", messages, at=1.0)
+    story.add("nemesis", "fail", "pause", messages, at=1.1)
     result = read(story, tmp_path)
     assert result.faults == result.victims == {}
     assert result.refused == {"pause": 1}

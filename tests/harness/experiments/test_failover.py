@@ -146,15 +146,15 @@ def test_an_unverified_fault_measures_nothing() -> None:
     story = storm()
     for type in ("invoke", "fail"):
         value = {"fault": "f1", "step": "start", "hosts": ["n3"], "targets": ["n3"], "effects": [{"down": ["n3"]}]}
-        story.tell("nemesis", type, "kill", value, at=2.0)
+        story.add("nemesis", type, "kill", value, at=2.0)
     result = only_round(story)
     assert (result.outcome, result.without_leader_ms, result.without_writes_ms) == ("not verified", None, None)
 
 
 def test_a_host_without_the_processor_says_nothing_of_the_system() -> None:
     story = killed()
-    story.tell("n1", "info", "starved", {"late_ns": 300_000_000}, at=2.2)
-    story.tell("n1", "info", "recovered", {"longest_ns": 300_000_000}, at=2.6)
+    story.add("n1", "info", "starved", {"late_ns": 300_000_000}, at=2.2)
+    story.add("n1", "info", "recovered", {"longest_ns": 300_000_000}, at=2.6)
     story.elect("n2", epoch=2, at=3.0, voters="n1 n2")
     assert only_round(story).outcome == "starved"
 

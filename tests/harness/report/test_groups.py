@@ -13,7 +13,7 @@ from onethrone.harness.cli.report import report
 from onethrone.harness.report.build import build
 from onethrone.harness.report.groups import BARS_MAX, ELECTIONS_MAX, GROUPS_MAX
 from onethrone.harness.report.page import render
-from tests.checker.many_groups import HOSTS, told_of
+from tests.checker.many_groups import HOSTS, with_groups
 from tests.checker.story import Story, cut, good
 from tests.support.group_histories import led, together
 from tests.support.verdicts import verdict_with
@@ -67,8 +67,8 @@ def test_a_lost_value_is_not_explained_by_a_group_that_may_never_have_held_it(tm
 
 def test_the_majority_is_that_of_the_members(tmp_path: Path) -> None:
     """As in a real run, the controller makes the group when it receives the first report, which is older."""
-    story = told_of({"orders": HOSTS}, Story(5), {})
-    story.tell("controller", "info", "group", {"group": "orders", "members": HOSTS}, at=0.05).time = 200_000_000
+    story = with_groups({"orders": HOSTS}, Story(5), {})
+    story.add("controller", "info", "group", {"group": "orders", "members": HOSTS}, at=0.05).time = 200_000_000
     story.fault("f1", "partition", cut("n1 n2", "n3 n4 n5"), begin=1.0)
     story.end(at=2.0)
     assert view_of(story, tmp_path)["data"]["connectivity"]["majority"][-1][1] == [0, 1]
@@ -79,7 +79,7 @@ def test_many_groups_with_many_elections_make_a_bounded_page(tmp_path: Path) -> 
     story = Story(1)
     for epoch in range(1, 31):
         story.state("n1", "LEADING", "broadcast", at=epoch, epoch=epoch, established=True)
-    history = told_of(groups, story).write(tmp_path / "history.jsonl")
+    history = with_groups(groups, story).write(tmp_path / "history.jsonl")
     verdict = verdict_with()
     verdict.groups = dict.fromkeys(groups, GroupVerdict(True, [], 30, 0.0, 0.0))
     page = render(build(history, verdict), "")

@@ -39,10 +39,10 @@ def test_reports_exports_coverage_and_failover_read_every_kind_of_op(tmp_path: P
 def two_groups(tmp_path: Path) -> Path:
     """n1 leads `orders` until it dies.  `users` has two leaders in one epoch."""
     run = together(orders=led(("n1", 5, 1.0)), users=led(("n2", 1, 2.0), ("n3", 1, 3.0)))
-    run.told[0][2].value["groups"] = {}
+    run.entries[0][2].value["groups"] = {}
     run.drop("phase", at=0)
     for group in ("orders", "users"):
-        run.tell("controller", "info", "group", {"group": group, "members": HOSTS}, at=0.05)
+        run.add("controller", "info", "group", {"group": group, "members": HOSTS}, at=0.05)
     run.stopped("n1", at=9.0)
     return run.write(tmp_path / "history.jsonl")
 

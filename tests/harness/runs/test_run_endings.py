@@ -43,7 +43,7 @@ def ended(**fields: Any) -> Change:
 
 def without(*fs: str) -> Change:
     def change(story: Story) -> None:
-        story.told = [told for told in story.told if told[2].f not in fs]
+        story.entries = [told for told in story.entries if told[2].f not in fs]
 
     return change
 
@@ -53,7 +53,7 @@ def two_leaders(story: Story) -> None:
 
 
 def no_leader(story: Story) -> None:
-    story.told = Story(3).told
+    story.entries = Story(3).entries
     story.end(at=1.0)
 
 

@@ -120,7 +120,7 @@ def test_they_are_in_the_summary_and_the_report_and_change_no_verdict(tmp_path: 
         (3.3, "n2", {"signature": "<b>DataTree</b>: this is odd", "count": "many"}),
         (3.4, "n3", None),
     ):
-        story.tell(host, "info", "complaint", value, at=at)
+        story.add(host, "info", "complaint", value, at=at)
     verdict = story.check(tmp_path)
     assert verdict.valid is True
     assert verdict.summary.endswith(

@@ -21,8 +21,8 @@ from onethrone.checker.history import Op, read
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.systems.zookeeper.release import DEBIAN
 from onethrone.harness.systems.zookeeper.txn_log import transactions
-from tests.checker.referee import judge
-from tests.checker.referee_case import INVALID
+from tests.checker.referee.case import INVALID
+from tests.checker.referee.trial import judge
 from tests.support.injectors import STALL
 
 COMMAND = [

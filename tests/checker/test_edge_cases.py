@@ -19,7 +19,7 @@ from tests.checker.verdicts import violations
 
 def test_a_value_that_was_acknowledged_without_an_invoke_must_not_be_lost(tmp_path: Path) -> None:
     story = good()
-    story.tell(1, "ok", "create", 6, at=3.5, server="n1")
+    story.add(1, "ok", "create", 6, at=3.5, server="n1")
     assert story.check(tmp_path).broken == ["durability"]
 
 
@@ -32,7 +32,7 @@ def test_a_read_of_everything_names_the_failed_values_in_it() -> None:
 def test_a_value_that_only_a_read_of_everything_committed_is_proven_by_that_read(tmp_path: Path) -> None:
     story = good()
     story.create(6, at=3.5, type="info")
-    proof = story.tell(3, "ok", "read-all", [[1, 6]], at=4.5, server="n1")
+    proof = story.add(3, "ok", "read-all", [[1, 6]], at=4.5, server="n1")
     lost, *_ = violations(story, "durability", tmp_path)
     assert proof.index in lost.ops
 
@@ -43,8 +43,8 @@ def test_a_majority_without_a_leader_is_described_with_the_fault_on_whom_it_foll
     story.fault("f1", "pause", [{"paused": ["n3"]}], begin=1, hosts=["n3"])
     story.state("n2", at=2)
     story.end(at=9)
-    (found,) = violations(story, "convergence", tmp_path)
-    assert found.message.endswith("n1 is FOLLOWING n3 in epoch 1; n2 is LOOKING; n3 is affected by pause f1")
+    (violation,) = violations(story, "convergence", tmp_path)
+    assert violation.message.endswith("n1 is FOLLOWING n3 in epoch 1; n2 is LOOKING; n3 is affected by pause f1")
 
 
 def test_a_leader_behind_its_quorum_is_named_with_its_system_and_those_ahead(tmp_path: Path) -> None:
@@ -52,9 +52,9 @@ def test_a_leader_behind_its_quorum_is_named_with_its_system_and_those_ahead(tmp
     for host, about in story.ops[0].value["ensemble"].items():
         about["system"] = "Theirs" if host == "n3" else "Ours"
     story.lead("n3", 1, 1, epoch_acks={"1": [0, 7], "2": [0, 7], "3": [0, 0]})
-    (found,) = violations(story, "leader-history", tmp_path)
-    assert found.servers == ["n1", "n2", "n3"]
-    assert found.message.startswith("n3 (Theirs) leads")
+    (violation,) = violations(story, "leader-history", tmp_path)
+    assert violation.servers == ["n1", "n2", "n3"]
+    assert violation.message.startswith("n3 (Theirs) leads")
 
 
 def test_connections_that_stayed_silent_after_a_fault_are_noted(tmp_path: Path) -> None:
@@ -97,10 +97,10 @@ def test_starvation_may_have_begun_before_a_state_that_is_sorted_ahead_of_it(tmp
 
 
 def test_a_state_is_possibly_current_at_the_instant_of_its_end() -> None:
-    spells = RoleIntervals(["n1"])
-    spells.feed(Op(1, 10, "n1", "info", "state"), 10, "n1", (1, 1), leads=True)
-    spells.feed(Op(2, 20, "n1", "info", "state"), 20, "n1", None, leads=False)
-    assert spells.may_have_converged(["n1"], 20, 30) == [(20, 1, 20, 2)]
+    intervals_by_host = RoleIntervals(["n1"])
+    intervals_by_host.feed(Op(1, 10, "n1", "info", "state"), 10, "n1", (1, 1), leads=True)
+    intervals_by_host.feed(Op(2, 20, "n1", "info", "state"), 20, "n1", None, leads=False)
+    assert intervals_by_host.may_have_converged(["n1"], 20, 30) == [(20, 1, 20, 2)]
 
 
 def test_a_full_window_passes_ops_on_though_nobody_asks_for_them() -> None:

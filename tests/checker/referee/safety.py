@@ -5,8 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import pairwise
 
-from tests.checker.referee_case import NOT_JUDGED, NOT_TESTED, Case
-from tests.checker.referee_world import REPORTS, Value, earliest, is_established, is_number, is_silent, latest, said
+from tests.checker.referee.case import NOT_JUDGED, NOT_TESTED, Case
+from tests.checker.referee.cluster import (
+    REPORTS,
+    Value,
+    earliest,
+    fields_of,
+    is_established,
+    is_number,
+    latest,
+    may_be_established,
+)
 
 
 def unique_leader(case: Case) -> str:
@@ -16,7 +25,7 @@ def unique_leader(case: Case) -> str:
         for op in reports:
             leading = op["f"] == "state" and is_established(op["value"])
             epoch = op["value"]["epoch"] if leading else None
-            if op["f"] == "state" and is_silent(op["value"]) and op["value"].get("epoch") in (None, before):
+            if op["f"] == "state" and may_be_established(op["value"]) and op["value"].get("epoch") in (None, before):
                 continue
             if epoch is not None and epoch != before:
                 taken.setdefault(epoch, []).append(op)
@@ -28,7 +37,7 @@ def unique_leader(case: Case) -> str:
 def epochs(case: Case) -> str:
     reported = False
     proofs = []
-    for reports in case.said_by.values():
+    for reports in case.reported_by.values():
         floor = last = -1
         of_floor: Value = {}
         of_last: Value = {}
@@ -38,13 +47,13 @@ def epochs(case: Case) -> str:
                 disk = op
                 continue
             if op["f"] == "started":
-                accepted, current = said(disk).get("accepted_epoch"), said(disk).get("current_epoch")
+                accepted, current = fields_of(disk).get("accepted_epoch"), fields_of(disk).get("current_epoch")
                 if accepted is not None and accepted > floor:
                     floor, of_floor = accepted, disk
                 if current is not None and current > last:
                     last, of_last = current, disk
                 disk = {}
-            accepted, current = said(op).get("accepted_epoch"), said(op).get("current_epoch")
+            accepted, current = fields_of(op).get("accepted_epoch"), fields_of(op).get("current_epoch")
             if accepted is not None:
                 proofs += [[op, of_floor]] if accepted < floor else []
                 proofs += [[op]] if current is not None and current > accepted else []
@@ -71,11 +80,11 @@ def is_double(one: Value, other: Value) -> bool:
 
 
 def granted(op: Value) -> Value:
-    return dict(said(op).get("granted") or {})
+    return dict(fields_of(op).get("granted") or {})
 
 
 def memory(op: Value) -> list[object]:
-    return [op["f"], *(said(op).get(field) for field in ("accepted_epoch", "current_epoch", "granted"))]
+    return [op["f"], *(fields_of(op).get(field) for field in ("accepted_epoch", "current_epoch", "granted"))]
 
 
 def records(case: Case) -> Iterator[list[Value]]:
@@ -116,30 +125,30 @@ def stored(case: Case) -> str:
             if not before or before[-1]["f"] != "stopped":
                 continue
             for field in ("accepted_epoch", "current_epoch", "granted"):
-                reported = [op for op in before if op["f"] != "stopped" and said(op).get(field) is not None]
-                found = said(disk).get(field)
-                if reported and found is not None:
-                    compared, last = True, said(reported[-1])[field]
-                    if is_lost(last, found) if field == "granted" else found < last:
+                reported = [op for op in before if op["f"] != "stopped" and fields_of(op).get(field) is not None]
+                on_disk = fields_of(disk).get(field)
+                if reported and on_disk is not None:
+                    compared, last = True, fields_of(reported[-1])[field]
+                    if is_lost(last, on_disk) if field == "granted" else on_disk < last:
                         lost.append([disk, reported[-1]])
     return case.of_order(lost) if compared else NOT_JUDGED
 
 
 def leaderships(reports: list[Value]) -> list[list[Value]]:
     """The reports of each leadership of a host: unbroken, and of no two epochs."""
-    found: list[list[Value]] = []
+    sequences: list[list[Value]] = []
     unbroken = False
     for op in reports:
         if op["f"] != "state" or op["value"]["role"] != "LEADING":
             unbroken = False
             continue
-        epochs = {report["value"].get("epoch") for report in found[-1]} - {None} if found else set()
+        epochs = {report["value"].get("epoch") for report in sequences[-1]} - {None} if sequences else set()
         if unbroken and (op["value"].get("epoch") is None or epochs <= {op["value"]["epoch"]}):
-            found[-1].append(op)
+            sequences[-1].append(op)
         else:
-            found.append([op])
+            sequences.append([op])
         unbroken = True
-    return found
+    return sequences
 
 
 def leader_history(case: Case) -> str:
@@ -183,41 +192,43 @@ def evidence(case: Case) -> str:
             for kind, showing in lacks_evidence(case, host, leadership).items():
                 ending = next((op for before, op in pairwise(reports) if before is leadership[-1]), None)
                 if ending is None:
-                    excused = not established or latest(owing(kind, established)) > shown_until(case)
+                    excused = not established or latest(due_since(kind, established)) > shown_until(case)
                 else:
                     silent = all((op["value"].get("evidence") or {}).get(kind) is None for op in leadership)
-                    excused = silent and is_kill(ending) and had_no_time(case, ending, latest(owing(kind, established)))
+                    excused = (
+                        silent and is_kill(ending) and had_no_time(case, ending, latest(due_since(kind, established)))
+                    )
                 if not excused and showing:
                     proofs.append([showing[-1], showing[0]])
                 elif not excused:
-                    never.append(owing(kind, established))
+                    never.append(due_since(kind, established))
                 doubtful |= bool(established)
             proofs += [[min(never, key=leadership.index)]] if never else []
-    heard = [proof for proof in proofs if proof[0]["process"] not in case.silent_hosts()]
-    return case.of_proofs(heard, unknown=doubtful or not ever or bool(proofs))
+    reliable = [proof for proof in proofs if proof[0]["process"] not in case.silent_hosts()]
+    return case.of_proofs(reliable, unknown=doubtful or not ever or bool(proofs))
 
 
 def had_no_time(case: Case, kill: Value, since: int) -> bool:
     n, ran_until = case.sorted.index(kill), earliest(kill)
-    if ("paused", kill["process"]) in case.worlds[n].faults.possible:
-        while n and ("paused", kill["process"]) in case.worlds[n - 1].faults.possible:
+    if ("paused", kill["process"]) in case.snapshots[n].faults.possible:
+        while n and ("paused", kill["process"]) in case.snapshots[n - 1].faults.possible:
             n -= 1
         ran_until = min(ran_until, case.sorted[n]["time"])
     return ran_until - since < 10**9
 
 
 def is_kill(op: Value) -> bool:
-    return op["f"] == "stopped" and said(op).get("how") in ("signal", "power")
+    return op["f"] == "stopped" and fields_of(op).get("how") in ("signal", "power")
 
 
-def owing(kind: str, established: list[Value]) -> Value:
-    """The report with which a leadership came to owe evidence of a kind that it lacks."""
+def due_since(kind: str, established: list[Value]) -> Value:
+    """The report from which a kind of evidence that a leadership lacks was due."""
     broadcast = kind == "newleader_acks"
     return next(op for op in established if not broadcast or op["value"].get("phase") == "broadcast")
 
 
 def shown_until(case: Case) -> float:
-    """What a leader owed by this time it had the time to show."""
+    """A leader had time to show the evidence that was due by this time."""
     return case.known_until() if case.end is None else max(op["time"] for op in case.sorted) - 10**9
 
 
@@ -252,7 +263,7 @@ def votes_for(leader: int, report: Value) -> set[int]:
     votes, its_round = report["evidence"]["votes"], report.get("round")
     if not isinstance(votes, dict):
         return {int(sid) for sid in votes}
-    found = set()
+    voters_for = set()
     for sid, vote in votes.items():
         content = vote if isinstance(vote, dict) else {}
         in_round = content.get("round")
@@ -260,5 +271,5 @@ def votes_for(leader: int, report: Value) -> set[int]:
         if content.get("state") in ("FOLLOWING", "LEADING"):
             earlier = False  # it was cast in an earlier election
         if str(content.get("leader")) in ("None", str(leader)) and not earlier:
-            found.add(int(sid))
-    return found
+            voters_for.add(int(sid))
+    return voters_for

@@ -1,4 +1,4 @@
-"""The referee on "The account of time": the clock that accuses, and the stretches that must be acquitted."""
+"""The referee on "The account of time": the clock that accuses, and the stretches that must be explained."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from itertools import accumulate
 
-from tests.checker.referee_case import Case
-from tests.checker.referee_world import Interval, unfits
+from tests.checker.referee.case import Case
+from tests.checker.referee.cluster import Interval, impairs
 
 Hosts = frozenset[str]
 
@@ -40,21 +40,21 @@ def waits_run_out(
     """When the clock passes the bound, for each wait of a measured time in which it does."""
     periods = [period for period in case.periods if period.host in hosts]
     stalls = [period.may_have_lost for period in periods if case.is_stall(period)]
-    found = []
+    expiries = []
     for wait in outside(time, [*stalls, *unobserved]):
-        stops, left = list(failed), bound
+        stops, remaining = list(failed), bound
         for period in periods:
             begin, end = period.may_have_lost
             if period.stood_still and period.delay < length([period.by_time]):
-                left += max(0, min(period.delay, min(end, wait[1]) - max(begin, wait[0])))
+                remaining += max(0, min(period.delay, min(end, wait[1]) - max(begin, wait[0])))
             else:
                 stops.append((begin, end))
         for begin, end in outside(wait, stops):
-            if end - begin > left:
-                found.append(begin + left)
+            if end - begin > remaining:
+                expiries.append(begin + remaining)
                 break
-            left -= end - begin
-    return found
+            remaining -= end - begin
+    return expiries
 
 
 @dataclass
@@ -65,7 +65,7 @@ class Stretch:
     """The times in which an `invoke` excused it."""
 
 
-def acquits(case: Case, stretch: Stretch, bound: float) -> bool:
+def explains(case: Case, stretch: Stretch, bound: float) -> bool:
     time = (stretch.time[0], min(stretch.time[1], case.known_until()))
     if length([time]) <= bound:
         return True
@@ -92,21 +92,23 @@ class Account:
     def __init__(self, case: Case) -> None:
         self.case = case
         greatest = list(accumulate((op["time"] for op in case.sorted), max))
-        after = list(zip(greatest, case.sorted, case.worlds, strict=True))
+        after = list(zip(greatest, case.sorted, case.snapshots, strict=True))
         stops = [
             time
-            for time, op, world in after
-            if op["f"] == "stopped" and op["process"] != "nemesis" and world.phase == "end"
-            if not case.ensemble.are_quorum(voter for voter in case.ensemble.voters if world.runs[voter] is not False)
+            for time, op, snapshot in after
+            if op["f"] == "stopped" and op["process"] != "nemesis" and snapshot.phase == "end"
+            if not case.ensemble.are_quorum(
+                voter for voter in case.ensemble.voters if snapshot.runs[voter] is not False
+            )
         ]
         self.end = min([greatest[-1], *stops])
-        runs = [time for time, _, world in after if any(world.runs[voter] for voter in case.ensemble.voters)]
-        made = [
+        runs = [time for time, _, snapshot in after if any(snapshot.runs[voter] for voter in case.ensemble.voters)]
+        creations = [
             op["time"]
             for op in case.ops
             if (op["process"], op["f"]) == ("controller", "group") and op["value"]["group"] == case.group
         ]
-        self.begin = max([min(runs, default=self.end), *made])
+        self.begin = max([min(runs, default=self.end), *creations])
         self.times = [min(max(time, self.begin), self.end) for time in greatest]
 
     def between(self, first: int, over: int | None) -> Interval:
@@ -115,21 +117,21 @@ class Account:
 
     @cached_property
     def has_leader(self) -> list[bool]:
-        return [world.has_leader() for world in self.case.worlds]
+        return [snapshot.has_leader() for snapshot in self.case.snapshots]
 
     def state_after(self, n: int) -> str:
-        world = self.case.worlds[n]
-        majority = world.situation.majority
+        snapshot = self.case.snapshots[n]
+        majority = snapshot.situation.majority
         if majority is not None:
             awake = majority - self.case.stalled_after(n)
-            if world.has_converged(majority) or (self.has_leader[n] and world.has_converged(awake)):
+            if snapshot.has_converged(majority) or (self.has_leader[n] and snapshot.has_converged(awake)):
                 return "led"
             return "excused" if majority & self.case.starved_after(n) else "waiting"
         if self.has_leader[n]:
             return "led"
-        if world.verified.majority is None and not world.crashes_cost_the_quorum():
+        if snapshot.verified.majority is None and not snapshot.crashes_cost_the_quorum():
             return "faulted"
-        return "excused" if world.faults.under_way else "unobserved"
+        return "excused" if snapshot.faults.under_way else "unobserved"
 
     @cached_property
     def states(self) -> list[str]:
@@ -138,41 +140,43 @@ class Account:
 
     def members(self) -> Iterator[Hosts | None]:
         """After each op: the verified majority after the last op that may end a stretch."""
-        members, worlds = None, self.case.worlds
+        members, snapshots = None, self.case.snapshots
         for n, op in enumerate(self.case.sorted):
             if op["process"] == "nemesis":
                 counts = op["type"] == "ok" and op["value"]["step"] != "arm"
             else:
-                stopped = op["f"] == "stopped" and not worlds[n].faults.under_way
-                counts = stopped or bool(worlds[n].situation.known - worlds[n - 1].situation.known)
-            members = worlds[n].verified.majority if counts else members
+                stopped = op["f"] == "stopped" and not snapshots[n].faults.under_way
+                counts = stopped or bool(snapshots[n].situation.known - snapshots[n - 1].situation.known)
+            members = snapshots[n].verified.majority if counts else members
             yield members
 
     def stretches(self) -> Iterator[Stretch]:
-        worlds = self.case.worlds
+        snapshots = self.case.snapshots
         leaderless = [state not in ("led", "faulted") for state in self.states]
         for first, over in spans(list(zip(leaderless, self.members(), strict=True))):
             if leaderless[first]:
-                places = range(first, len(worlds) if over is None else over)
+                places = range(first, len(snapshots) if over is None else over)
                 voters = self.case.ensemble.voters
                 hosts = {
-                    h for n in places for h in worlds[n].situation.majority or worlds[n].verified.majority or voters
+                    h
+                    for n in places
+                    for h in snapshots[n].situation.majority or snapshots[n].verified.majority or voters
                 }
                 invoked = [
-                    self.between(n, n + 1 if n + 1 < len(worlds) else None)
+                    self.between(n, n + 1 if n + 1 < len(snapshots) else None)
                     for n in places
-                    if self.states[n] == "excused" and worlds[n].situation.majority is None
+                    if self.states[n] == "excused" and snapshots[n].situation.majority is None
                 ]
                 yield Stretch(frozenset(hosts), self.between(first, over), invoked)
 
     def boots(self, host: str) -> Iterator[float]:
         """How long each boot of a server took."""
-        worlds = self.case.worlds
-        booting = [world.situation.boots(host) for world in worlds]
-        alive = next((n for n, world in enumerate(worlds) if world.runs[host] is not None), None)
+        snapshots = self.case.snapshots
+        booting = [snapshot.situation.boots(host) for snapshot in snapshots]
+        alive = next((n for n, snapshot in enumerate(snapshots) if snapshot.runs[host] is not None), None)
         if alive is not None and self.case.sorted[alive]["f"] == "state":
             yield length([self.between(0, alive)])
-        hindered = [unfits(world.faults.verified, host) for world in worlds]
+        hindered = [impairs(snapshot.faults.verified, host) for snapshot in snapshots]
         excused = [self.between(n, over) for n, over in spans(hindered) if hindered[n]]
         yield from (length(outside(self.between(n, over), excused)) for n, over in spans(booting) if booting[n])
 
@@ -183,8 +187,8 @@ class Account:
 
     def figures(self) -> dict[str, float]:
         """The nanoseconds in each state, and the longest time without a leader."""
-        found = dict.fromkeys(STATES, 0.0)
+        totals = dict.fromkeys(STATES, 0.0)
         for n, over in spans(self.states):
-            found[self.states[n]] += length([self.between(n, over)])
+            totals[self.states[n]] += length([self.between(n, over)])
         outages = [length([self.between(n, over)]) for n, over in spans(self.has_leader) if not self.has_leader[n]]
-        return found | {"longest_leaderless": max(outages, default=0)}
+        return totals | {"longest_leaderless": max(outages, default=0)}

@@ -6,34 +6,34 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import takewhile
 
-from tests.checker.referee_account import (
-    Account,
-    Hosts,
-    Stretch,
-    acquits,
-    by_greatest_time,
-    outside,
-    spans,
-    waits_run_out,
-)
-from tests.checker.referee_case import UNKNOWN, Case
-from tests.checker.referee_world import (
+from tests.checker.referee.case import UNKNOWN, Case
+from tests.checker.referee.cluster import (
     FOREVER,
     REPORTS,
     WINDOW_NS,
     Interval,
+    Snapshot,
     Value,
-    World,
     earliest,
     follows,
+    impairs,
     is_client,
     is_established,
     latest,
     leads,
-    unfits,
+)
+from tests.checker.referee.time_account import (
+    Account,
+    Hosts,
+    Stretch,
+    by_greatest_time,
+    explains,
+    outside,
+    spans,
+    waits_run_out,
 )
 
-Spell = tuple[Value, float, float]
+RoleInterval = tuple[Value, float, float]
 """A state, and from when to when it is possibly current."""
 
 
@@ -50,16 +50,16 @@ class Span:
     end: float
     failed: list[Interval] = field(default_factory=list)
     """The times of the failed steps after which it went on."""
-    failed_places: list[tuple[int, int]] = field(default_factory=list)
+    failed_positions: list[tuple[int, int]] = field(default_factory=list)
 
 
 def own_stops(case: Case, n: int) -> dict[str, int]:
     """The voters that do not run by their own report alone after place n, and the latest time of their last stop."""
-    world = case.worlds[n]
+    snapshot = case.snapshots[n]
     return {
         voter: latest(op)
         for voter in case.ensemble.voters
-        if world.runs[voter] is False and not {("down", voter), ("paused", voter)} & world.faults.sure
+        if snapshot.runs[voter] is False and not {("down", voter), ("paused", voter)} & snapshot.faults.sure
         for op in case.sorted[: n + 1]
         if op["process"] == voter and op["f"] == "stopped"
     }
@@ -73,12 +73,14 @@ def settled(case: Case, n: int, hosts: Hosts) -> int:
     return int(max([latest(case.sorted[n]), *times, *own_stops(case, n).values()]))
 
 
-def gives_back(case: Case, n: int) -> bool:
-    """Whether the op at place n is a report that gives something back."""
+def restores(case: Case, n: int) -> bool:
+    """Whether the op at position n is a restoring report."""
     op = case.sorted[n]
     if op["process"] not in case.ensemble.sids:
         return False
-    return op["f"] in ("started", "healed") or (op["f"] == "state" and case.worlds[n - 1].states[op["process"]] is None)
+    return op["f"] in ("started", "healed") or (
+        op["f"] == "state" and case.snapshots[n - 1].states[op["process"]] is None
+    )
 
 
 def may_precede_a_stop(case: Case, n: int, begin: float) -> bool:
@@ -87,7 +89,7 @@ def may_precede_a_stop(case: Case, n: int, begin: float) -> bool:
     if op["process"] == "nemesis":
         counts = op["value"]["step"] in ("change", "stop")
     else:
-        counts = op["process"] in case.ensemble.voters and gives_back(case, n)
+        counts = op["process"] in case.ensemble.voters and restores(case, n)
     return counts and any(stop > max(begin, earliest(op)) for stop in own_stops(case, n).values())
 
 
@@ -104,7 +106,7 @@ def later_ends(case: Case, n: int, hosts: Hosts, of_leader: bool) -> list[int]:
         not_before(case, op)
         for later, op in enumerate(case.sorted[n + 1 :], n + 1)
         if earliest(op) < earliest(case.sorted[n])
-        if (op["process"] in {*case.ensemble.voters, *hosts} and gives_back(case, later))
+        if (op["process"] in {*case.ensemble.voters, *hosts} and restores(case, later))
         or (op["process"] in hosts and op["f"] == "stopped")
         or (op["process"] in hosts and op["f"] == "state" and of_leader and not is_established(op["value"]))
     ]
@@ -113,9 +115,11 @@ def later_ends(case: Case, n: int, hosts: Hosts, of_leader: bool) -> list[int]:
 def closes(case: Case, n: int | None, hosts: Hosts, of_leader: bool) -> float:
     """When the span that the op at place n ends is over, or one that no op ends."""
     if n is None:
-        known = [op["time"] for op in case.sorted if op["process"] == "nemesis" and op["value"]["step"] != "arm"]
-        known += [earliest(op) for op in case.sorted if op["f"] == "state"]
-        ends = [max([op["time"], *known]) for op in case.sorted if op["process"] == "controller" and op["f"] == "end"]
+        step_times = [op["time"] for op in case.sorted if op["process"] == "nemesis" and op["value"]["step"] != "arm"]
+        step_times += [earliest(op) for op in case.sorted if op["f"] == "state"]
+        ends = [
+            max([op["time"], *step_times]) for op in case.sorted if op["process"] == "controller" and op["f"] == "end"
+        ]
         return float(min([max(op["time"] for op in case.sorted), *ends]))
     return min([earliest(case.sorted[n]), *later_ends(case, n, hosts, of_leader)])
 
@@ -144,7 +148,7 @@ def is_failed_step(case: Case, one: Span, two: Span, of_leader: bool) -> bool:
         and not any(
             (op["type"] in ("ok", "info") and op["value"]["step"] != "arm")
             if op["process"] == "nemesis"
-            else gives_back(case, n)
+            else restores(case, n)
             or op["f"] == "stopped"
             or (of_leader and op["f"] == "state" and op["process"] in one.hosts)
             for n, op in enumerate(case.sorted[one.over : two.first], one.over)
@@ -154,17 +158,17 @@ def is_failed_step(case: Case, one: Span, two: Span, of_leader: bool) -> bool:
 
 def measured(case: Case, holds: Sequence[Hosts | None], *, of_leader: bool) -> list[Span]:
     """The spans of a condition, which go on after failed steps."""
-    found: list[Span] = []
+    joined_spans: list[Span] = []
     for span in unbroken(case, holds, of_leader):
-        if found and is_failed_step(case, found[-1], span, of_leader):
-            last = found[-1]
+        if joined_spans and is_failed_step(case, joined_spans[-1], span, of_leader):
+            last = joined_spans[-1]
             assert last.over is not None
             last.failed.append((earliest(case.sorted[last.over]), span.begin))
-            last.failed_places.append((last.over, span.first))
+            last.failed_positions.append((last.over, span.first))
             last.over, last.end = span.over, span.end
         else:
-            found.append(span)
-    return found
+            joined_spans.append(span)
+    return joined_spans
 
 
 # Second witnesses
@@ -183,8 +187,8 @@ def statuses(case: Case, hosts: Hosts, time: Interval) -> list[Value]:
 def writes(case: Case, hosts: Hosts, time: Interval) -> Iterator[tuple[str, Interval]]:
     """The server and the time of each create that went through these hosts and lies wholly within a time."""
     before_phases = takewhile(lambda op: (op["process"], op["f"]) != ("controller", "phase"), case.ops)
-    made = [op["value"]["group"] for op in before_phases if (op["process"], op["f"]) == ("controller", "group")]
-    if case.group != [None, *(case.value.get("groups") or ()), *made][-1]:
+    created = [op["value"]["group"] for op in before_phases if (op["process"], op["f"]) == ("controller", "group")]
+    if case.group != [None, *(case.value.get("groups") or ()), *created][-1]:
         return
     invoked: dict[tuple[int, int], float] = {}
     for op in case.ops:
@@ -198,7 +202,7 @@ def writes(case: Case, hosts: Hosts, time: Interval) -> Iterator[tuple[str, Inte
 
 def current(case: Case, host: str, time: Interval) -> list[Value]:
     """The states of a server that were possibly current in a time."""
-    return [state for state, begin, end in spells_of(case, host) if begin <= time[1] and time[0] <= end]
+    return [state for state, begin, end in intervals_of(case, host) if begin <= time[1] and time[0] <= end]
 
 
 def is_reported(case: Case, status: Value) -> bool:
@@ -252,7 +256,7 @@ def accuse(case: Case, span: Span, time: Interval, bound: float, *, of_leader: b
 # Convergence
 
 
-def what_it_says(state: Value | None) -> tuple[object, ...] | None:
+def reported_role(state: Value | None) -> tuple[object, ...] | None:
     """What two states must say alike to be one."""
     if state is None:
         return None
@@ -261,35 +265,35 @@ def what_it_says(state: Value | None) -> tuple[object, ...] | None:
     return (state["role"], phase, leader, state.get("epoch"), is_established(state))
 
 
-def spells_of(case: Case, host: str) -> list[Spell]:
-    found = []
-    for n, over in spans([what_it_says(world.states[host]) for world in case.worlds]):
-        state = case.worlds[n].states[host]
+def intervals_of(case: Case, host: str) -> list[RoleInterval]:
+    intervals = []
+    for n, over in spans([reported_role(snapshot.states[host]) for snapshot in case.snapshots]):
+        state = case.snapshots[n].states[host]
         if state is None:
             continue
         begin = min(earliest(op) for op in case.sorted[n:over] if op["process"] == host and op["f"] == "state")
         until = float("inf") if over is None else max(begin, latest(case.sorted[over]))
-        found.append((state, float(begin), until))
-    return found
+        intervals.append((state, float(begin), until))
+    return intervals
 
 
 def may_have_converged(
-    case: Case, spells: dict[str, list[Spell]], majority: frozenset[str]
+    case: Case, intervals_by_host: dict[str, list[RoleInterval]], majority: frozenset[str]
 ) -> list[tuple[float, float]]:
     """The intervals, both ends included, in which a majority may have converged."""
-    found = []
+    overlaps = []
     for leader in majority:
-        for leading, begin, end in spells[leader]:
+        for leading, begin, end in intervals_by_host[leader]:
             together = [(begin, end)] if leads(leading) else []
             for host in majority - {leader} if together else ():
                 together = [
                     (max(a, begin), min(b, end))
-                    for state, begin, end in spells[host]
+                    for state, begin, end in intervals_by_host[host]
                     if follows(state, leading, case.ensemble.sids[leader])
                     for a, b in together
                 ]
-            found += [(a, b) for a, b in together if a <= b]
-    return found
+            overlaps += [(a, b) for a, b in together if a <= b]
+    return overlaps
 
 
 def convergence(case: Case) -> str:
@@ -299,13 +303,13 @@ def convergence(case: Case) -> str:
         3 * settings.get("init_limit", 0) + settings.get("sync_limit", 0),
         settings.get("max_notification_interval_ms", 60000) + 1000,
     )
-    if tells_of_long_ago(case):
+    if is_too_imprecise(case):
         return UNKNOWN
-    spells = {voter: spells_of(case, voter) for voter in case.ensemble.voters}
+    intervals_by_host = {voter: intervals_of(case, voter) for voter in case.ensemble.voters}
     ran_out: list[float] = []
     tested = contradicted = False
-    for window in measured(case, [world.situation.majority for world in case.worlds], of_leader=False):
-        led = may_have_converged(case, spells, window.hosts)
+    for window in measured(case, [snapshot.situation.majority for snapshot in case.snapshots], of_leader=False):
+        led = may_have_converged(case, intervals_by_host, window.hosts)
         tested |= any(begin <= window.end and window.begin <= end for begin, end in led)
         for time in outside((window.begin, window.end), led):
             more, saved = accuse(case, window, time, bound, of_leader=False)
@@ -315,13 +319,13 @@ def convergence(case: Case) -> str:
     unknown = (
         contradicted
         or not (is_shown(case, "majority") and is_shown(case, "everyone"))
-        or not all(acquits(case, stretch, bound) for stretch in account.stretches())
+        or not all(explains(case, stretch, bound) for stretch in account.stretches())
         or account.has_slow_boot()
     )
     return case.of_time(ran_out, unknown=unknown, tested=tested)
 
 
-def tells_of_long_ago(case: Case) -> bool:
+def is_too_imprecise(case: Case) -> bool:
     """Whether a report of a voter may be of over two minutes before the time of an op that counts before it."""
     greatest, reports = float("-inf"), (*REPORTS, "healed", "starved")
     for op in case.sorted:
@@ -331,24 +335,28 @@ def tells_of_long_ago(case: Case) -> bool:
     return False
 
 
-def is_shown(case: Case, act: str) -> bool:
-    """Whether a majority had converged after some op of an act of the end, and no fault began in the act after it."""
-    of_act = [(op, world) for op, world in zip(case.sorted, case.worlds, strict=True) if world.phase == act]
-    for op, world in reversed(of_act):
-        if shows(case, act, world):
+def is_shown(case: Case, recovery_phase: str) -> bool:
+    """Whether a majority had converged after some op of a recovery phase, and no fault started later in that phase."""
+    of_phase = [
+        (op, snapshot)
+        for op, snapshot in zip(case.sorted, case.snapshots, strict=True)
+        if snapshot.phase == recovery_phase
+    ]
+    for op, snapshot in reversed(of_phase):
+        if shows(case, recovery_phase, snapshot):
             return True
         if op["process"] == "nemesis" and op["type"] == "invoke" and op["value"]["step"] == "start":
             return False
     return False
 
 
-def shows(case: Case, act: str, world: World) -> bool:
-    majority = world.situation.majority
-    if majority is None or world.faults.under_way:
+def shows(case: Case, recovery_phase: str, snapshot: Snapshot) -> bool:
+    majority = snapshot.situation.majority
+    if majority is None or snapshot.faults.under_way:
         return False
-    if act == "everyone" and (majority != set(case.ensemble.voters) or world.faults.possible):
+    if recovery_phase == "everyone" and (majority != set(case.ensemble.voters) or snapshot.faults.possible):
         return False
-    return world.has_converged(majority)
+    return snapshot.has_converged(majority)
 
 
 # Others
@@ -358,35 +366,35 @@ def stepping_down(case: Case) -> str:
     """Judges every span: the referee's histories are too short to reach the limit of 1,000."""
     settings = case.value["settings"]
     bound = case.bound("stepping_down_s", max(settings.get("init_limit", 0), settings.get("sync_limit", 0)) + 2, 1000)
-    alone = [world.lead_without_quorum() for world in case.worlds]
+    alone = [snapshot.lead_without_quorum() for snapshot in case.snapshots]
     ran_out: list[float] = []
     stretches = []
     tested = contradicted = False
     for leader in set().union(*alone):
         hosts = frozenset({leader})
-        after = [(leader in leaders, world) for leaders, world in zip(alone, case.worlds, strict=True)]
-        healthy = [hosts if lost and leader in world.situation.healthy else None for lost, world in after]
+        after = [(leader in leaders, snapshot) for leaders, snapshot in zip(alone, case.snapshots, strict=True)]
+        healthy = [hosts if lost and leader in snapshot.situation.healthy else None for lost, snapshot in after]
         for span in measured(case, healthy, of_leader=True):
             more, saved = accuse(case, span, (span.begin, span.end), bound, of_leader=True)
             ran_out += more
             contradicted |= saved
             ending = {} if span.over is None else case.sorted[span.over]
             tested |= (ending.get("process"), ending.get("f")) == (leader, "state")
-            failed = [by_greatest_time(case, *places) for places in span.failed_places]
+            failed = [by_greatest_time(case, *places) for places in span.failed_positions]
             stretches.append(Stretch(hosts, by_greatest_time(case, span.first, span.over), failed))
         in_doubt = [
-            lost and leader not in world.situation.healthy and not unfits(world.faults.verified, leader)
-            for lost, world in after
+            lost and leader not in snapshot.situation.healthy and not impairs(snapshot.faults.verified, leader)
+            for lost, snapshot in after
         ]
         stretches += [Stretch(hosts, by_greatest_time(case, n, over), []) for n, over in spans(in_doubt) if in_doubt[n]]
-    unknown = contradicted or not all(acquits(case, stretch, bound) for stretch in stretches)
+    unknown = contradicted or not all(explains(case, stretch, bound) for stretch in stretches)
     return case.of_time(ran_out, unknown=unknown, tested=tested)
 
 
 def partial_connectivity(case: Case) -> dict[str, float]:
     """What is measured: the number of windows, and seconds to the millisecond."""
-    parts = [not world.situation.majority and world.situation.is_partly_connected for world in case.worlds]
-    empty = [part and not world.has_followed_leader() for part, world in zip(parts, case.worlds, strict=True)]
+    parts = [not snapshot.situation.majority and snapshot.situation.is_partly_connected for snapshot in case.snapshots]
+    empty = [part and not snapshot.has_followed_leader() for part, snapshot in zip(parts, case.snapshots, strict=True)]
     windows, without = lengths(case, parts), lengths(case, empty)
     return {
         "windows": len(windows),

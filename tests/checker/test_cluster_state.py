@@ -1,4 +1,4 @@
-"""Who is fit, who hears whom, and which faults are in force: the interval rules of checker/cluster_state.py."""
+"""Who is healthy, which links work, and which faults are active: the interval rules of checker/cluster_state.py."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from tests.checker.story import SETTINGS, cut
 ISOLATE_N1 = cut("n1", "n2 n3")
 
 
-class Told:
-    """A world of n hosts, told ops one by one."""
+class Model:
+    """The cluster state of n hosts, fed one op at a time."""
 
     def __init__(self, n: int = 3, started: bool = True, **run: Any) -> None:
         value = {"ensemble": {f"n{i}": {"sid": i} for i in range(1, n + 1)}, "settings": SETTINGS} | run
         op = Op(0, 0, "controller", "info", "run", value)
         parse_value(op, None)
         self.run: RunOp = op.value
-        self.world = ClusterState(self.run)
+        self.cluster = ClusterState(self.run)
         self.index = 0
         for host in self.run.ensemble if started else ():
             self.start(host)
@@ -33,8 +33,8 @@ class Told:
         self.index += 1
         op = Op(self.index, fields.pop("time", self.index), process, type, f, value, **fields)
         assert parse_value(op, self.run)
-        self.world.feed(op)
-        return self.world
+        self.cluster.feed(op)
+        return self.cluster
 
     def start(self, host: str) -> ClusterState:
         """It starts and reports that it looks for a leader."""
@@ -46,70 +46,70 @@ class Told:
 
     @property
     def majority(self) -> str | None:
-        majority = self.world.majority
+        majority = self.cluster.majority
         return None if majority is None else " ".join(sorted(majority))
 
 
-def test_a_majority_is_owed_a_leader_only_while_the_fault_is_surely_there_or_surely_over() -> None:
-    told = Told()
-    seen = [told.majority]
+def test_a_majority_must_have_a_leader_only_while_the_fault_is_surely_there_or_surely_over() -> None:
+    model = Model()
+    seen = [model.majority]
     for type, step in [("invoke", "start"), ("ok", "start"), ("invoke", "stop"), ("ok", "stop")]:
-        told.fault(type, step, ISOLATE_N1)
-        seen.append(told.majority)
+        model.fault(type, step, ISOLATE_N1)
+        seen.append(model.majority)
     assert seen == ["n1 n2 n3", None, "n2 n3", None, "n1 n2 n3"]
 
 
 @pytest.mark.parametrize(("type", "after"), [("ok", "n2 n3"), ("fail", "n1 n2 n3"), ("info", None), ("invoke", None)])
 def test_the_answer_to_a_start_says_what_is_known(type: Any, after: str | None) -> None:
-    told = Told()
-    told.fault("invoke", "start", ISOLATE_N1)
-    told.fault(type, "start", ISOLATE_N1)
-    assert told.majority == after
+    model = Model()
+    model.fault("invoke", "start", ISOLATE_N1)
+    model.fault(type, "start", ISOLATE_N1)
+    assert model.majority == after
 
 
 @pytest.mark.parametrize(("type", "after"), [("ok", "n1 n2 n3"), ("fail", "n2 n3"), ("info", None)])
 def test_the_answer_to_a_stop_says_what_is_known(type: Any, after: str | None) -> None:
-    told = Told()
-    told.fault("ok", "start", ISOLATE_N1)
-    told.fault("invoke", "stop", [])
-    told.fault(type, "stop", [])
-    assert told.majority == after
+    model = Model()
+    model.fault("ok", "start", ISOLATE_N1)
+    model.fault("invoke", "stop", [])
+    model.fault(type, "stop", [])
+    assert model.majority == after
     if type == "info":
-        told.fault("ok", "stop", [])
-        assert told.majority == "n1 n2 n3"
+        model.fault("ok", "stop", [])
+        assert model.majority == "n1 n2 n3"
 
 
 def test_a_toggle_of_a_flap_keeps_sure_what_both_states_share() -> None:
-    told = Told()
-    told.fault("ok", "start", ISOLATE_N1)
-    told.fault("invoke", "change", cut("n1", "n2", "n3"))
-    assert ("drops", "n1", "n2") in told.world.sure
-    assert ("drops", "n2", "n3") not in told.world.sure
-    assert ("drops", "n2", "n3") in told.world.possible
-    told.fault("ok", "change", cut("n1", "n2", "n3"))
-    assert told.majority is None
-    told.fault("ok", "change", [])
-    assert told.majority == "n1 n2 n3"
-    assert [fault["fault"] for fault in told.world.active_faults()] == ["f1"]
-    told.fault("ok", "stop", [])
-    assert told.world.active_faults() == []
+    model = Model()
+    model.fault("ok", "start", ISOLATE_N1)
+    model.fault("invoke", "change", cut("n1", "n2", "n3"))
+    assert ("drops", "n1", "n2") in model.cluster.sure
+    assert ("drops", "n2", "n3") not in model.cluster.sure
+    assert ("drops", "n2", "n3") in model.cluster.possible
+    model.fault("ok", "change", cut("n1", "n2", "n3"))
+    assert model.majority is None
+    model.fault("ok", "change", [])
+    assert model.majority == "n1 n2 n3"
+    assert [fault["fault"] for fault in model.cluster.active_faults()] == ["f1"]
+    model.fault("ok", "stop", [])
+    assert model.cluster.active_faults() == []
 
 
 def test_what_was_verified_counts_not_what_was_asked() -> None:
-    told = Told()
-    told.fault("invoke", "start", ISOLATE_N1)
-    told.fault("ok", "start", [])
-    assert told.majority == "n1 n2 n3"
+    model = Model()
+    model.fault("invoke", "start", ISOLATE_N1)
+    model.fault("ok", "start", [])
+    assert model.majority == "n1 n2 n3"
 
 
 def test_overlapping_faults_hold_each_on_its_own() -> None:
-    told = Told()
-    told.fault("ok", "start", ISOLATE_N1, "f1")
-    told.fault("ok", "start", ISOLATE_N1, "f2")
-    told.fault("ok", "stop", [], "f1")
-    assert told.majority == "n2 n3"
-    told.fault("ok", "stop", [], "f2")
-    assert told.majority == "n1 n2 n3"
+    model = Model()
+    model.fault("ok", "start", ISOLATE_N1, "f1")
+    model.fault("ok", "start", ISOLATE_N1, "f2")
+    model.fault("ok", "stop", [], "f1")
+    assert model.majority == "n2 n3"
+    model.fault("ok", "stop", [], "f2")
+    assert model.majority == "n1 n2 n3"
 
 
 @pytest.mark.parametrize(
@@ -131,102 +131,102 @@ def test_overlapping_faults_hold_each_on_its_own() -> None:
         (None, None),
     ],
 )
-def test_effects_decide_who_is_owed_a_leader(effects: Any, after: str | None) -> None:
-    told = Told()
-    told.fault("ok", "start", effects)
-    assert told.majority == after
+def test_effects_decide_who_must_have_a_leader(effects: Any, after: str | None) -> None:
+    model = Model()
+    model.fault("ok", "start", effects)
+    assert model.majority == after
 
 
 def test_a_clock_that_runs_ordinarily_again_after_a_jump_disturbs_nobody() -> None:
-    told = Told()
+    model = Model()
     value = {"fault": "f1", "step": "start", "effects": [{"clock": ["n1"]}], "runs_ordinarily": True}
-    told("nemesis", "ok", "clock", value)
-    assert told.majority == "n1 n2 n3"
+    model("nemesis", "ok", "clock", value)
+    assert model.majority == "n1 n2 n3"
 
 
 def test_a_killed_server_is_up_again_when_it_says_so() -> None:
-    told = Told()
-    told.fault("ok", "start", [{"down": ["n1"]}])
-    assert told.majority == "n2 n3"
-    told.fault("invoke", "stop", [])
-    assert told.majority == "n2 n3"  # the others must not wait for it
-    told.start("n1")
-    told.fault("ok", "stop", [])
-    assert told.majority == "n1 n2 n3"
+    model = Model()
+    model.fault("ok", "start", [{"down": ["n1"]}])
+    assert model.majority == "n2 n3"
+    model.fault("invoke", "stop", [])
+    assert model.majority == "n2 n3"  # the others must not wait for it
+    model.start("n1")
+    model.fault("ok", "stop", [])
+    assert model.majority == "n1 n2 n3"
 
 
 @pytest.mark.parametrize("started", [True, False])
-def test_a_server_that_is_up_before_the_others_of_its_kill_has_told_what_it_is(started: bool) -> None:
-    told = Told()
-    told.fault("ok", "start", [{"down": ["n1", "n2"]}])
-    told.fault("invoke", "stop", [])
+def test_a_server_that_is_up_before_the_others_of_its_kill_has_reported_its_state(started: bool) -> None:
+    model = Model()
+    model.fault("ok", "start", [{"down": ["n1", "n2"]}])
+    model.fault("invoke", "stop", [])
     if started:
-        told("n1", "info", "started", {})
-    told("n1", "info", "state", {"role": "LOOKING"})
-    told.start("n2")
-    told.fault("ok", "stop", [])
-    assert (told.world.states["n1"] is not None) is started
-    assert told.majority == ("n1 n2 n3" if started else None)
+        model("n1", "info", "started", {})
+    model("n1", "info", "state", {"role": "LOOKING"})
+    model.start("n2")
+    model.fault("ok", "stop", [])
+    assert (model.cluster.states["n1"] is not None) is started
+    assert model.majority == ("n1 n2 n3" if started else None)
 
 
 def test_a_started_report_ends_a_kill_that_is_never_stopped() -> None:
-    told = Told()
-    told.fault("ok", "start", [{"down": ["n1"]}])
-    told.start("n1")
-    told.fault("ok", "start", [], "f2")
-    assert told.majority == "n1 n2 n3"
+    model = Model()
+    model.fault("ok", "start", [{"down": ["n1"]}])
+    model.start("n1")
+    model.fault("ok", "start", [], "f2")
+    assert model.majority == "n1 n2 n3"
 
 
 def test_a_server_that_stopped_by_itself_is_down() -> None:
-    told = Told()
-    told("n2", "info", "stopped", {"how": "exit", "code": 13})
-    assert told.majority == "n1 n3"
+    model = Model()
+    model("n2", "info", "stopped", {"how": "exit", "code": 13})
+    assert model.majority == "n1 n3"
 
 
 def test_a_late_state_report_does_not_raise_the_dead() -> None:
-    told = Told()
-    told("n2", "info", "stopped", {"how": "signal", "code": 9})
-    told("n2", "info", "state", {"role": "LOOKING"})
-    assert told.majority == "n1 n3"
-    assert told.world.states["n2"] is None
+    model = Model()
+    model("n2", "info", "stopped", {"how": "signal", "code": 9})
+    model("n2", "info", "state", {"role": "LOOKING"})
+    assert model.majority == "n1 n3"
+    assert model.cluster.states["n2"] is None
 
 
 def test_a_host_that_healed_itself_is_no_longer_surely_cut() -> None:
-    told = Told()
-    told.fault("ok", "start", ISOLATE_N1)
-    told("n1", "info", "healed", {"faults": ["f1"]})
-    assert ("drops", "n1", "n2") not in told.world.sure
-    assert ("drops", "n2", "n1") in told.world.sure
-    assert told.majority is None
-    told.fault("ok", "stop", [])
-    assert told.majority == "n1 n2 n3"
+    model = Model()
+    model.fault("ok", "start", ISOLATE_N1)
+    model("n1", "info", "healed", {"faults": ["f1"]})
+    assert ("drops", "n1", "n2") not in model.cluster.sure
+    assert ("drops", "n2", "n1") in model.cluster.sure
+    assert model.majority is None
+    model.fault("ok", "stop", [])
+    assert model.majority == "n1 n2 n3"
 
 
-def test_observers_are_owed_nothing_and_hinder_nobody() -> None:
+def test_observers_need_no_leader_and_hinder_nobody() -> None:
     ensemble = {"n1": {"sid": 1}, "n2": {"sid": 2}, "n3": {"sid": 3}, "n4": {"sid": 4, "role": "observer"}}
-    told = Told(ensemble=ensemble)
-    told.fault("ok", "start", [{"drops": {"n4": ["n1"]}}])
-    assert told.majority == "n1 n2 n3"
+    model = Model(ensemble=ensemble)
+    model.fault("ok", "start", [{"drops": {"n4": ["n1"]}}])
+    assert model.majority == "n1 n2 n3"
 
 
 def test_a_window_opens_no_earlier_than_the_error_bounds_allow() -> None:
-    told = Told(started=False)
+    model = Model(started=False)
     for host, error in (("n1", 50), ("n2", 5), ("n3", 1)):
-        told(host, "info", "started", {}, time=100, host_time=1, time_error=error)
+        model(host, "info", "started", {}, time=100, host_time=1, time_error=error)
     op = Op(9, 101, "nemesis", "ok", "kill", None)
-    assert told.world.settled(op, ["n1", "n2"]) == 150
-    assert told.world.settled(op, ["n2", "n3"]) == 105
-    told("n1", "info", "stopped", {}, time=102, host_time=2, time_error=70)
-    assert told.world.settled(op, ["n2", "n3"]) == 172  # the two are owed a leader because n1 is gone
-    told.fault("ok", "start", [{"down": ["n1"]}])
-    assert told.world.settled(op, ["n2", "n3"]) == 105
+    assert model.cluster.settled(op, ["n1", "n2"]) == 150
+    assert model.cluster.settled(op, ["n2", "n3"]) == 105
+    model("n1", "info", "stopped", {}, time=102, host_time=2, time_error=70)
+    assert model.cluster.settled(op, ["n2", "n3"]) == 172  # the two must have a leader because n1 is down
+    model.fault("ok", "start", [{"down": ["n1"]}])
+    assert model.cluster.settled(op, ["n2", "n3"]) == 105
 
 
 def test_hierarchical_quorums_decide_who_is_a_majority() -> None:
     groups = {"kind": "hierarchical", "groups": {"a": [1, 2, 3], "b": [4, 5, 6], "c": [7, 8, 9]}}
-    told = Told(9, quorum=groups)
-    told.fault("ok", "start", cut("n1 n2 n4 n5", "n3 n6 n7 n8 n9"))
-    assert told.majority == "n1 n2 n4 n5"
+    model = Model(9, quorum=groups)
+    model.fault("ok", "start", cut("n1 n2 n4 n5", "n3 n6 n7 n8 n9"))
+    assert model.majority == "n1 n2 n4 n5"
 
 
 def test_a_quorum_is_more_than_half_of_distinct_voters() -> None:
@@ -248,7 +248,7 @@ def test_groups_and_weights() -> None:
 
 
 @pytest.mark.parametrize(
-    ("run", "words"),
+    ("run", "message"),
     [
         ({"schema": 2}, "schema 2 is not known"),
         ({"ensemble": {"a": {"sid": 1}, "b": {"sid": 1}}}, "two servers of the ensemble have the same sid"),
@@ -273,50 +273,50 @@ def test_groups_and_weights() -> None:
         ({"ensemble": {"nemesis": {"sid": 1}}}, "no host may be called 'nemesis'"),
     ],
 )
-def test_a_run_that_cannot_be_meant_is_refused(run: dict[str, Any], words: str) -> None:
-    with pytest.raises(InvalidValue, match=words):
-        Told(**run)
+def test_a_run_that_is_malformed_is_refused(run: dict[str, Any], message: str) -> None:
+    with pytest.raises(InvalidValue, match=message):
+        Model(**run)
 
 
 def test_a_server_that_cannot_say_that_it_started_is_up_when_its_last_kill_is_over() -> None:
     """A ZooKeeper server reports no `started`; overlapping kills end with the last one."""
-    told = Told(started=False)
+    model = Model(started=False)
     for host in ("n1", "n2", "n3"):
-        told(host, "info", "state", {"role": "LOOKING"})
-    told.fault("ok", "start", [{"down": ["n1"]}], "f1")
-    told.fault("ok", "start", [{"down": ["n1"]}], "f2")
-    told("n1", "info", "stopped", {"how": "signal", "code": 9})
-    told.fault("ok", "stop", [], "f1")
-    assert told.majority == "n2 n3"
-    told.fault("ok", "stop", [], "f2")
-    told("n1", "info", "state", {"role": "LOOKING"})
-    assert told.majority == "n1 n2 n3"
-    assert told.world.fault_state.unexplained_stops == []
+        model(host, "info", "state", {"role": "LOOKING"})
+    model.fault("ok", "start", [{"down": ["n1"]}], "f1")
+    model.fault("ok", "start", [{"down": ["n1"]}], "f2")
+    model("n1", "info", "stopped", {"how": "signal", "code": 9})
+    model.fault("ok", "stop", [], "f1")
+    assert model.majority == "n2 n3"
+    model.fault("ok", "stop", [], "f2")
+    model("n1", "info", "state", {"role": "LOOKING"})
+    assert model.majority == "n1 n2 n3"
+    assert model.cluster.fault_state.unexplained_stops == []
 
 
-def test_a_server_is_fit_from_its_first_report_not_from_its_start() -> None:
+def test_a_server_is_healthy_from_its_first_report_not_from_its_start() -> None:
     """A JVM boots for up to ten seconds on a loaded machine before it can look for a leader."""
-    told = Told()
-    told("n1", "info", "started", {})
-    assert told.majority == "n2 n3"
-    told("n1", "info", "state", {"role": "LOOKING"})
-    assert told.majority == "n1 n2 n3"
+    model = Model()
+    model("n1", "info", "started", {})
+    assert model.majority == "n2 n3"
+    model("n1", "info", "state", {"role": "LOOKING"})
+    assert model.majority == "n1 n2 n3"
 
 
 def test_a_server_that_was_only_perhaps_killed_keeps_its_state() -> None:
-    told = Told()
-    told.fault("invoke", "start", [{"down": ["n1"]}])
-    told.fault("info", "start", [{"down": ["n1"]}])
-    told.fault("invoke", "stop", [])
-    told.fault("ok", "stop", [])
-    assert told.world.states["n1"] is not None
-    assert told.majority == "n1 n2 n3"
+    model = Model()
+    model.fault("invoke", "start", [{"down": ["n1"]}])
+    model.fault("info", "start", [{"down": ["n1"]}])
+    model.fault("invoke", "stop", [])
+    model.fault("ok", "stop", [])
+    assert model.cluster.states["n1"] is not None
+    assert model.majority == "n1 n2 n3"
 
 
-def test_no_server_is_fit_under_an_effect_that_nobody_knows() -> None:
-    told = Told()
-    told.fault("invoke", "start", [{"gremlins": ["n1"]}])
-    assert not any(told.world.healthy(host) for host in told.run.ensemble)
+def test_no_server_is_healthy_under_an_effect_that_nobody_knows() -> None:
+    model = Model()
+    model.fault("invoke", "start", [{"gremlins": ["n1"]}])
+    assert not any(model.cluster.healthy(host) for host in model.run.ensemble)
 
 
 FOLLOWER = {"role": "FOLLOWING", "phase": "broadcast", "leader": 3, "epoch": 2}
@@ -337,46 +337,46 @@ FOLLOWER = {"role": "FOLLOWING", "phase": "broadcast", "leader": 3, "epoch": 2}
     ],
 )
 def test_what_a_follower_does_not_say_differs_from_nothing(reported: dict[str, Any], follows: bool) -> None:
-    told = Told()
-    told("n3", "info", "state", {"role": "LEADING", "phase": "broadcast", "epoch": 2, "established": True})
-    told("n2", "info", "state", FOLLOWER)
-    told("n1", "info", "state", reported)
-    assert told.world.converged() is follows
+    model = Model()
+    model("n3", "info", "state", {"role": "LEADING", "phase": "broadcast", "epoch": 2, "established": True})
+    model("n2", "info", "state", FOLLOWER)
+    model("n1", "info", "state", reported)
+    assert model.cluster.converged() is follows
 
 
 def test_a_start_that_failed_undoes_nothing_of_an_earlier_one_whose_outcome_is_unknown() -> None:
-    told = Told()
+    model = Model()
     for type in ("invoke", "info", "invoke", "fail"):
-        told.fault(type, "start", ISOLATE_N1)
-    assert told.majority is None
+        model.fault(type, "start", ISOLATE_N1)
+    assert model.majority is None
 
 
 @pytest.mark.parametrize("answer", ["fail", "info"])
 def test_a_server_that_started_stays_up_whatever_becomes_of_the_stop_of_its_fault(answer: Any) -> None:
-    told = Told()
-    told.fault("invoke", "start", [{"down": ["n1"]}])
-    told.fault("ok", "start", [{"down": ["n1"]}])
-    told.fault("invoke", "stop", [])
-    told.start("n1")
-    told.fault(answer, "stop", [])
-    assert told.world.possible == told.world.sure == set()
-    assert told.majority == "n1 n2 n3"
+    model = Model()
+    model.fault("invoke", "start", [{"down": ["n1"]}])
+    model.fault("ok", "start", [{"down": ["n1"]}])
+    model.fault("invoke", "stop", [])
+    model.start("n1")
+    model.fault(answer, "stop", [])
+    assert model.cluster.possible == model.cluster.sure == set()
+    assert model.majority == "n1 n2 n3"
 
 
-def test_a_fault_that_did_not_happen_is_in_force_for_nobody() -> None:
-    told = Told()
-    told.fault("invoke", "start", ISOLATE_N1)
-    assert [fault["fault"] for fault in told.world.active_faults()] == ["f1"]
-    told.fault("fail", "start", ISOLATE_N1)
-    assert told.world.active_faults() == []
+def test_a_fault_that_did_not_happen_is_active_for_nobody() -> None:
+    model = Model()
+    model.fault("invoke", "start", ISOLATE_N1)
+    assert [fault["fault"] for fault in model.cluster.active_faults()] == ["f1"]
+    model.fault("fail", "start", ISOLATE_N1)
+    assert model.cluster.active_faults() == []
 
 
-def test_a_violation_says_whether_a_fault_was_surely_in_force() -> None:
-    told = Told()
+def test_a_violation_says_whether_a_fault_was_surely_active() -> None:
+    model = Model()
     surely = []
     for type, step in [("invoke", "start"), ("ok", "start"), ("invoke", "stop"), ("fail", "stop"), ("info", "stop")]:
-        told.fault(type, step, ISOLATE_N1)
-        surely += [fault["surely"] for fault in told.world.active_faults()]
+        model.fault(type, step, ISOLATE_N1)
+        surely += [fault["surely"] for fault in model.cluster.active_faults()]
     assert surely == [False, True, False, True, False]
-    told.fault("ok", "stop", [])
-    assert told.world.active_faults() == []
+    model.fault("ok", "stop", [])
+    assert model.cluster.active_faults() == []

@@ -18,7 +18,7 @@ from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut, good
 
 ALONE = cut("n3", "n1 n2")
 EVIDENCE = {"votes": [2, 3], "epoch_acks": {"2": [0, 0], "3": [0, 0]}, "own": [0, 0], "newleader_acks": [2, 3]}
-THRONE = {"leader": 3, "epoch": 1, "established": True}
+ESTABLISHED = {"leader": 3, "epoch": 1, "established": True}
 
 
 def led(n: int = 3, **run: Any) -> Story:
@@ -38,7 +38,7 @@ def result(verdict: Verdict, name: str) -> Any:
 # ---- the innocent ----------------------------------------------------------------------------------------------------
 
 
-def test_a_server_that_was_only_perhaps_killed_need_not_tell_its_state_again(tmp_path: Path) -> None:
+def test_a_server_that_was_only_perhaps_killed_need_not_report_its_state_again(tmp_path: Path) -> None:
     story = led()
     value = {"fault": "k", "effects": [{"down": ["n1"]}]}
     for at, type, step in (
@@ -47,7 +47,7 @@ def test_a_server_that_was_only_perhaps_killed_need_not_tell_its_state_again(tmp
         (1.1, "invoke", "stop"),
         (1.2, "ok", "stop"),
     ):
-        story.tell("nemesis", type, "kill", value | {"step": step}, at=at)
+        story.add("nemesis", type, "kill", value | {"step": step}, at=at)
     story.end(at=9.0)
     assert broken(story.check(tmp_path)) == set()
 
@@ -59,7 +59,7 @@ def test_an_unrelated_op_does_not_show_that_a_leader_still_leads(unrelated: bool
     story.fault("p", "partition", ALONE, begin=1.0)
     if unrelated:
         story.phase("storm", at=1.02 + STEPPING_DOWN_S + 0.0005)
-    story.tell("n3", "info", "state", {"role": "LOOKING"}, at=1.02 + STEPPING_DOWN_S + 0.001, time_error=2_000_000)
+    story.add("n3", "info", "state", {"role": "LOOKING"}, at=1.02 + STEPPING_DOWN_S + 0.001, time_error=2_000_000)
     story.end(at=3.0)
     assert broken(story.check(tmp_path)) == set()
 
@@ -118,7 +118,7 @@ def test_a_leader_whose_evidence_may_be_on_its_way_at_the_cut_is_not_accused(
     last: float, valid: Any, tmp_path: Path
 ) -> None:
     story = Story(3)
-    story.state("n3", "LEADING", "broadcast", at=0.5, **THRONE)
+    story.state("n3", "LEADING", "broadcast", at=0.5, **ESTABLISHED)
     story.phase("storm", at=last)
     assert result(story.check(tmp_path), "evidence").valid == valid
 
@@ -126,7 +126,7 @@ def test_a_leader_whose_evidence_may_be_on_its_way_at_the_cut_is_not_accused(
 @pytest.mark.parametrize(("end", "valid"), [(0.9, "unknown"), (3.0, False)])
 def test_a_leader_of_the_last_second_may_have_come_to_show_nothing(end: float, valid: Any, tmp_path: Path) -> None:
     story = Story(3)
-    story.state("n3", "LEADING", "broadcast", at=0.5, **THRONE)
+    story.state("n3", "LEADING", "broadcast", at=0.5, **ESTABLISHED)
     story.end(at=end)
     assert result(story.check(tmp_path), "evidence").valid == valid
 
@@ -136,8 +136,8 @@ def test_an_effect_that_nobody_knows_may_keep_a_leader_from_stepping_down(
     effect: str, valid: bool, tmp_path: Path
 ) -> None:
     story = led()
-    what = {"n1": ["n2"]} if effect == "degraded" else ["n3"]
-    story.fault("g", "gremlins", [{effect: what}], begin=0.9)
+    targets = {"n1": ["n2"]} if effect == "degraded" else ["n3"]
+    story.fault("g", "gremlins", [{effect: targets}], begin=0.9)
     story.fault("p", "partition", ALONE, begin=1.0)
     story.state("n3", at=6.0)
     story.end(at=6.1)
@@ -160,7 +160,7 @@ def test_reports_of_a_host_out_of_their_own_order_show_no_fall(tmp_path: Path) -
     story = led()
     for at, host_time, epoch in ((2.0, 20, 1), (2.1, 10, 0)):
         value = {"role": "LOOKING", "accepted_epoch": epoch, "current_epoch": epoch}
-        story.tell("n1", "info", "state", value, at=at, host_time=host_time)
+        story.add("n1", "info", "state", value, at=at, host_time=host_time)
     story.end(at=3.0)
     verdict = story.check(tmp_path)
     assert result(verdict, "epochs").valid == "unknown"
@@ -171,7 +171,7 @@ def test_late_reports_do_not_hide_what_one_report_shows(tmp_path: Path) -> None:
     story = led()
     for at, host_time, accepted in ((2.0, 20, 1), (2.1, 10, 0)):
         value = {"role": "LOOKING", "accepted_epoch": accepted, "current_epoch": 1}
-        story.tell("n1", "info", "state", value, at=at, host_time=host_time)
+        story.add("n1", "info", "state", value, at=at, host_time=host_time)
     story.end(at=3.0)
     assert broken(story.check(tmp_path)) == {"epochs"}
 
@@ -179,7 +179,7 @@ def test_late_reports_do_not_hide_what_one_report_shows(tmp_path: Path) -> None:
 def test_followers_without_leader_or_epoch_follow_whoever_leads(tmp_path: Path) -> None:
     """A log of level INFO does not say which epoch a follower follows."""
     story = good()
-    for _, _, op in story.told:
+    for _, _, op in story.entries:
         if op.f == "state" and op.value["role"] == "FOLLOWING":
             for field in ("leader", "epoch", "phase"):
                 del op.value[field]
@@ -187,14 +187,14 @@ def test_followers_without_leader_or_epoch_follow_whoever_leads(tmp_path: Path) 
     assert verdict.valid is True, verdict.summary
 
 
-def test_evidence_may_be_shown_in_pieces_and_before_the_throne(tmp_path: Path) -> None:
+def test_evidence_may_be_shown_in_pieces_and_before_being_established(tmp_path: Path) -> None:
     story = Story(3)
     pieces = ({"votes": [3], "epoch_acks": {"3": [0, 0]}}, {"votes": [2], "epoch_acks": {"2": [0, 0]}})
     for n, evidence in enumerate(pieces):
         story.state("n3", "LEADING", "discovery", at=0.5 + n / 10, evidence=evidence)
     for n, sid in enumerate((3, 2)):
         evidence = {"newleader_acks": [sid]}
-        story.state("n3", "LEADING", "broadcast", at=1 + n / 10, evidence=evidence, **THRONE)
+        story.state("n3", "LEADING", "broadcast", at=1 + n / 10, evidence=evidence, **ESTABLISHED)
     story.state("n3", at=2.0)
     story.end(at=3.0)
     assert result(story.check(tmp_path), "evidence").valid is True
@@ -204,7 +204,7 @@ def test_evidence_may_be_shown_in_pieces_and_before_the_throne(tmp_path: Path) -
 def test_who_acknowledged_the_epoch_did_not_elect_for_that(voters: list[int], valid: bool, tmp_path: Path) -> None:
     story = Story(3)
     story.state("n3", "LEADING", "discovery", at=0.5, evidence={"votes": voters})
-    story.state("n3", "LEADING", "broadcast", at=0.6, evidence=EVIDENCE, **THRONE)
+    story.state("n3", "LEADING", "broadcast", at=0.6, evidence=EVIDENCE, **ESTABLISHED)
     story.state("n3", at=2.0)
     story.end(at=3.0)
     assert result(story.check(tmp_path), "evidence").valid is valid
@@ -218,7 +218,7 @@ def test_a_bad_clock_of_somebody_else_does_not_hide_a_leader_without_a_quorum(wh
     ensemble = {f"n{sid}": {"sid": sid} for sid in (1, 2, 3)} | {"o": {"sid": 9, "role": "observer"}}
     story = led(ensemble=ensemble)
     if who == "observer":
-        story.tell("o", "info", "started", {}, at=0.1, time_error=100_000_000_000)
+        story.add("o", "info", "started", {}, at=0.1, time_error=100_000_000_000)
     story.fault("p", "partition", ALONE, begin=1.0)
     story.state("n3", at=9.0)
     story.end(at=9.1)
@@ -227,7 +227,7 @@ def test_a_bad_clock_of_somebody_else_does_not_hide_a_leader_without_a_quorum(wh
 
 def test_a_bad_clock_of_a_voter_outside_does_not_hide_a_majority_without_a_leader(tmp_path: Path) -> None:
     story = led()
-    story.tell("n3", "info", "state", {"role": "LOOKING"}, at=0.9, time_error=100_000_000_000)
+    story.add("n3", "info", "state", {"role": "LOOKING"}, at=0.9, time_error=100_000_000_000)
     story.fault("p", "partition", ALONE, begin=1.0)
     story.state("n1", at=1.5)
     story.state("n2", at=1.5)
@@ -242,7 +242,7 @@ def test_each_epoch_needs_evidence_of_its_own(looking: bool, tmp_path: Path) -> 
         story.state("n3", at=1.9)
     few = {"votes": [3], "epoch_acks": {"3": [0, 0]}, "newleader_acks": [3]}
     story.epochs["n3"] = (2, 2)
-    story.state("n3", "LEADING", "broadcast", at=2.0, **THRONE | {"epoch": 2}, evidence=few)
+    story.state("n3", "LEADING", "broadcast", at=2.0, **ESTABLISHED | {"epoch": 2}, evidence=few)
     story.end(at=4.0)
     assert broken(story.check(tmp_path)) == {"evidence"}
 
@@ -265,7 +265,7 @@ VOTE = {"leader": 3, "round": 5, "state": "LOOKING"}
 def test_the_content_of_a_vote_counts(vote: dict[str, Any], counts: bool, tmp_path: Path) -> None:
     story = Story(3)
     evidence = EVIDENCE | {"votes": {"2": vote, "3": VOTE}}
-    story.state("n3", "LEADING", "broadcast", at=0.5, round=5, evidence=evidence, **THRONE)
+    story.state("n3", "LEADING", "broadcast", at=0.5, round=5, evidence=evidence, **ESTABLISHED)
     story.end(at=3.0)
     assert (broken(story.check(tmp_path)) == set()) is counts
 
@@ -274,10 +274,10 @@ def test_the_content_of_a_vote_counts(vote: dict[str, Any], counts: bool, tmp_pa
 @pytest.mark.parametrize("f", ["read", "read-all"])
 def test_a_value_whose_create_failed_is_never_read(f: str, read_first: bool, tmp_path: Path) -> None:
     story = good()
-    story.tell(1, "invoke", "create", 9, at=3.1, server="n1")
-    story.tell(1, "fail", "create", 9, at=3.3 if read_first else 3.15, server="n1")
-    story.tell(3, "invoke", f, at=3.2, server="n1")
-    story.tell(3, "ok", f, [9, 9] if f == "read" else [[9, 9]], at=3.21, server="n1")
+    story.add(1, "invoke", "create", 9, at=3.1, server="n1")
+    story.add(1, "fail", "create", 9, at=3.3 if read_first else 3.15, server="n1")
+    story.add(3, "invoke", f, at=3.2, server="n1")
+    story.add(3, "ok", f, [9, 9] if f == "read" else [[9, 9]], at=3.21, server="n1")
     for host in story.hosts:
         story.read_all(host, [[1, 5], [9, 9]], at=8.2)
     verdict = story.check(tmp_path)
@@ -297,8 +297,8 @@ def test_every_final_read_of_a_server_counts(reads: Any, tmp_path: Path) -> None
 @pytest.mark.parametrize(("accepted", "valid"), [(1, False), (2, True)])
 def test_a_current_epoch_bounds_the_accepted_ones_that_follow(accepted: int, valid: bool, tmp_path: Path) -> None:
     story = led()
-    story.tell("n1", "info", "state", {"role": "LOOKING", "current_epoch": 2}, at=2.0)
-    story.tell("n1", "info", "state", {"role": "LOOKING", "accepted_epoch": accepted}, at=2.1)
+    story.add("n1", "info", "state", {"role": "LOOKING", "current_epoch": 2}, at=2.0)
+    story.add("n1", "info", "state", {"role": "LOOKING", "accepted_epoch": accepted}, at=2.1)
     story.end(at=3.0)
     assert (broken(story.check(tmp_path)) == set()) is valid
 
@@ -319,11 +319,11 @@ def test_a_follower_stuck_in_synchronization_has_not_converged(tmp_path: Path) -
         ([("majority", 5.0, 5.1)], 0),  # the fault holds from 5.12 on, and n1 and n2 go on
         ([("majority", 5.0, None)], 0),
         ([("majority", 5.0, 6.99)], 1),  # nobody is seen after it
-        ([("everyone", 7.0, 7.98)], 1),  # not over before the act
+        ([("everyone", 7.0, 7.98)], 1),  # not over before the phase
     ],
 )
-def test_an_act_is_shown_only_after_its_faults_hold(storm: Any, reasons: int, tmp_path: Path) -> None:
-    ((act, _, begin),) = storm
+def test_a_recovery_phase_is_demonstrated_only_after_its_faults_hold(storm: Any, reasons: int, tmp_path: Path) -> None:
+    ((recovery_phase, _, begin),) = storm
     story = led()
     story.phase("majority", at=5.0)
     story.phase("everyone", at=7.0)
@@ -331,21 +331,21 @@ def test_an_act_is_shown_only_after_its_faults_hold(storm: Any, reasons: int, tm
     story.phase("end", at=8.0)
     if begin is not None:
         value = {"fault": "p", "step": "start", "effects": cut("n1", "n2 n3")}
-        story.tell("nemesis", "invoke", "partition", value, at=begin)
-        story.tell("nemesis", "ok", "partition", value, at=begin + 0.02)
+        story.add("nemesis", "invoke", "partition", value, at=begin)
+        story.add("nemesis", "ok", "partition", value, at=begin + 0.02)
         value = value | {"step": "stop"}
-        story.tell("nemesis", "invoke", "partition", value, at=max(begin, 7.0) + 0.03)
-        story.tell("nemesis", "ok", "partition", value, at=max(begin, 7.0) + 0.05)
+        story.add("nemesis", "invoke", "partition", value, at=max(begin, 7.0) + 0.03)
+        story.add("nemesis", "ok", "partition", value, at=max(begin, 7.0) + 0.05)
         story.follow("n1", "n3", 1, at=7.3)
     story.end(at=9.0)
-    found = result(story.check(tmp_path), "convergence").reasons
-    assert len(found) == reasons
-    assert all(f"{'majority' if act == 'majority' else 'full'} recovery" in reason for reason in found)
+    messages = result(story.check(tmp_path), "convergence").reasons
+    assert len(messages) == reasons
+    assert all(f"{'majority' if recovery_phase == 'majority' else 'full'} recovery" in reason for reason in messages)
 
 
 def test_a_run_in_which_no_promise_is_judged_is_never_valid(tmp_path: Path) -> None:
     story = good()
-    story.told[0][2].value["unjudged"] = [r.name for r in good().check(tmp_path).results]
+    story.entries[0][2].value["unjudged"] = [r.name for r in good().check(tmp_path).results]
     (again := tmp_path / "again").mkdir()
     verdict = story.check(again)
     assert verdict.valid == "unknown"
@@ -360,15 +360,15 @@ def test_counts_of_a_host_are_compared_with_each_other_and_not_with_the_history(
 
 
 @pytest.mark.parametrize("healed_at", [2.9, 3.1], ids=["before the answer", "after it"])
-def test_a_fault_that_its_hosts_healed_is_not_in_force_for_sure_whenever_its_answer_comes(
+def test_a_fault_that_its_hosts_healed_is_not_active_for_sure_whenever_its_answer_comes(
     healed_at: float, tmp_path: Path
 ) -> None:
     story = led()
     value = {"fault": "f", "effects": ALONE}
-    story.tell("nemesis", "invoke", "partition", value | {"step": "start"}, at=2.0)
-    story.tell("nemesis", "ok", "partition", value | {"step": "start"}, at=3.0)
+    story.add("nemesis", "invoke", "partition", value | {"step": "start"}, at=2.0)
+    story.add("nemesis", "ok", "partition", value | {"step": "start"}, at=3.0)
     for host in story.hosts:
-        story.tell(host, "info", "healed", {"faults": ["f"]}, at=healed_at)
+        story.add(host, "info", "healed", {"faults": ["f"]}, at=healed_at)
     story.end(at=15.0)
     assert broken(story.check(tmp_path)) == set()
 
@@ -384,7 +384,7 @@ def test_servers_that_change_their_state_often_within_its_time_error_are_judged_
                 if change % 2
                 else {"role": "LOOKING"}
             )
-            story.tell(host, "info", "state", state, at=2 + change * 0.05, time_error=10**9)
+            story.add(host, "info", "state", state, at=2 + change * 0.05, time_error=10**9)
     path = story.write(tmp_path / "history.jsonl")
     command = "import sys; from onethrone.checker.verdict import check; check(sys.argv[1])"
     subprocess.run([sys.executable, "-c", command, str(path)], timeout=60, check=True)
@@ -393,9 +393,13 @@ def test_servers_that_change_their_state_often_within_its_time_error_are_judged_
 def test_clients_ops_count_in_the_order_of_their_index(tmp_path: Path) -> None:
     """The read of 7 stands before its create, and says of itself that it was later."""
     story = good()
-    told = [Op(0, 0, 3, "ok", "read", [7, 7]), Op(0, 0, 3, "invoke", "create", 7), Op(0, 0, 3, "info", "create", 7)]
-    for n, op in enumerate(told):
-        story.told.append((3.1 + n / 100, 1000 + n, op))
+    extra_ops = [
+        Op(0, 0, 3, "ok", "read", [7, 7]),
+        Op(0, 0, 3, "invoke", "create", 7),
+        Op(0, 0, 3, "info", "create", 7),
+    ]
+    for n, op in enumerate(extra_ops):
+        story.entries.append((3.1 + n / 100, 1000 + n, op))
         op.time = round((3.3 - n / 100) * 1e9)
     assert broken(story.check(tmp_path)) == {"durability"}
 
@@ -407,7 +411,7 @@ START: tuple[str, Any, str] = ("nemesis", "invoke", "kill")
 
 
 @pytest.mark.parametrize(
-    ("process", "type", "f", "value", "fields", "words"),
+    ("process", "type", "f", "value", "fields", "message"),
     [
         (*STATE, {"role": "LOOKING", "accepted_epoch": -1}, {}, "$.accepted_epoch"),
         (*STATE, {"role": "LOOKING", "current_epoch": -1}, {}, "$.current_epoch"),
@@ -432,13 +436,13 @@ START: tuple[str, Any, str] = ("nemesis", "invoke", "kill")
     ],
 )
 def test_a_value_that_makes_no_sense_is_refused_with_its_line(
-    process: Any, type: Any, f: str, value: Any, fields: Any, words: str, tmp_path: Path
+    process: Any, type: Any, f: str, value: Any, fields: Any, message: str, tmp_path: Path
 ) -> None:
     story = good()
-    op = story.tell(process, type, f, value, at=3.5, **fields)
+    op = story.add(process, type, f, value, at=3.5, **fields)
     with pytest.raises(HistoryError) as caught:
         story.check(tmp_path)
-    assert words in str(caught.value)
+    assert message in str(caught.value)
     assert caught.value.line == op.index + 1
 
 
@@ -457,8 +461,8 @@ def test_a_time_beyond_all_clocks_is_refused(time: int, tmp_path: Path) -> None:
 def test_an_op_after_the_end_is_refused(process: Any, tmp_path: Path) -> None:
     path = good().write(tmp_path / "history.jsonl")
     count = len(path.read_bytes().splitlines())
-    told = {"n1": ("state", {"role": "LOOKING"}), "controller": ("phase", {"phase": "end"}), 3: ("read", 1)}
-    f, value = told[process]
+    extra_ops = {"n1": ("state", {"role": "LOOKING"}), "controller": ("phase", {"phase": "end"}), 3: ("read", 1)}
+    f, value = extra_ops[process]
     with path.open("ab") as file:
         file.write(encode(Op(count, 10**10, process, "invoke" if process == 3 else "info", f, value)))
     with pytest.raises(HistoryError, match='an op after "end"') as caught:
@@ -469,8 +473,8 @@ def test_an_op_after_the_end_is_refused(process: Any, tmp_path: Path) -> None:
 @pytest.mark.parametrize("answer", ["ok", "fail", "info"])
 def test_a_create_that_is_invoked_after_its_answer_is_refused_for_that(answer: str, tmp_path: Path) -> None:
     story = good()
-    story.tell(3, answer, "create", 77, at=3.5, server="n1")
-    op = story.tell(3, "invoke", "create", 77, at=3.6, server="n1")
+    story.add(3, answer, "create", 77, at=3.5, server="n1")
+    op = story.add(3, "invoke", "create", 77, at=3.6, server="n1")
     with pytest.raises(HistoryError, match="'create' of 77 was invoked or answered before") as caught:
         story.check(tmp_path)
     assert caught.value.line == op.index + 1

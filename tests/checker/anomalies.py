@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 # What may go wrong, and in how many of the histories; where it may, it does so with a chance that is drawn too.
-MISCHIEF = {
+ANOMALIES = {
     "time-error": 0.5,
     "clock-changes": 0.15,  # the error of a host's clock differs from report to report
     "late-report": 0.3,
@@ -60,8 +60,8 @@ TIDY = 0.35
 
 
 def chances(rng: random.Random) -> dict[str, float]:
-    """The chance of each kind of mischief in one run; 0 where it does not occur."""
-    chance = {name: rng.choice((0.1, 0.3, 0.7)) if rng.random() < p else 0.0 for name, p in MISCHIEF.items()}
+    """The chance of each kind of anomaly in one run; 0 where it does not occur."""
+    chance = {name: rng.choice((0.1, 0.3, 0.7)) if rng.random() < p else 0.0 for name, p in ANOMALIES.items()}
     for one, other in TOGETHER:
         if chance[one] and rng.random() < 0.6:
             chance[other] = 0.7

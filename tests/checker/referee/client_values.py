@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.checker.referee_case import Case
-from tests.checker.referee_world import is_client, said
+from tests.checker.referee.case import Case
+from tests.checker.referee.cluster import fields_of, is_client
 
 CLIENTS = ("create", "read", "read-all")
 
@@ -22,7 +22,7 @@ def durability(case: Case) -> str:
     phase = ""
     for op in case.ops:
         if op["process"] == "controller" and op["f"] == "phase":
-            phase = said(op)["phase"]
+            phase = fields_of(op)["phase"]
         if not is_client(op) or op["f"] not in CLIENTS:
             continue
         f, value = op["f"], op.get("value")

@@ -57,7 +57,7 @@ def test_without_a_violation_of_safety_the_summary_names_the_first_of_all() -> N
 
 def test_a_system_that_0_1_could_not_judge_by_best_history_is_judged_by_neither_of_its_parts(tmp_path: Path) -> None:
     story = good()
-    story.told[0][2].value["unjudged"] = ["best-history"]
+    story.entries[0][2].value["unjudged"] = ["best-history"]
     verdict = story.check(tmp_path)
     unjudged = [r.name for r in verdict.results if not r.judged and r.name not in ("votes", "stored")]
     assert unjudged == ["leader-history", "durability", "partial-connectivity"]
@@ -100,5 +100,5 @@ def test_no_kind_of_fault_is_known_by_name_to_the_checkers() -> None:
     """They learn from the history what a fault does."""
     kinds = KINDS.keys() - {*ON_HOSTS, "stop"}  # effects, and the step that ends a fault
     assert kinds
-    found = {file.name: strings(file) & kinds for file in (ROOT / "checker").rglob("*.py")}
-    assert {name: used for name, used in found.items() if used} == {}
+    by_file = {file.name: strings(file) & kinds for file in (ROOT / "checker").rglob("*.py")}
+    assert {name: used for name, used in by_file.items() if used} == {}

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cached_property
 
-from tests.checker.referee_world import (
+from tests.checker.referee.cluster import (
     REPORTS,
     Ensemble,
     Period,
+    Snapshot,
     Value,
-    World,
+    fields_of,
     is_established,
     periods,
-    said,
-    worlds,
+    snapshots,
 )
 
 VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
@@ -28,8 +28,8 @@ TAIL_S = 30.0
 def groups_of(ops: list[Value]) -> dict[str, list[str]] | None:
     """The members of each group, also of those that were made later; None: the run has one, without a name."""
     groups = ops[0]["value"].get("groups")
-    made = [op["value"] for op in ops if op["process"] == "controller" and op["f"] == "group"]
-    return None if groups is None else {**groups, **{value["group"]: value["members"] for value in made}}
+    created = [op["value"] for op in ops if op["process"] == "controller" and op["f"] == "group"]
+    return None if groups is None else {**groups, **{value["group"]: value["members"] for value in created}}
 
 
 class Case:
@@ -49,15 +49,17 @@ class Case:
             }
             self.value = {**self.value, "ensemble": ensemble, "quorum": None}
         self.ensemble = Ensemble.of(self.value)
-        self.sorted = [op for op in ordered if op["f"] not in ("state", "stored") or said(op).get("group") == group]
-        ends = [said(op) for op in ops if op["process"] == "controller" and op["f"] == "end"]
+        self.sorted = [
+            op for op in ordered if op["f"] not in ("state", "stored") or fields_of(op).get("group") == group
+        ]
+        ends = [fields_of(op) for op in ops if op["process"] == "controller" and op["f"] == "end"]
         self.end = ends[-1] if ends else None
         self.lines_missing = [op["index"] for op in ops] != list(range(len(ops)))
 
     @cached_property
-    def worlds(self) -> list[World]:
+    def snapshots(self) -> list[Snapshot]:
         """One after each sorted op."""
-        return worlds(self.sorted, self.ensemble)
+        return snapshots(self.sorted, self.ensemble)
 
     @cached_property
     def periods(self) -> list[Period]:
@@ -87,18 +89,18 @@ class Case:
         return self.bound("detection_s", 0, default_ms)
 
     @cached_property
-    def said_by(self) -> dict[str, list[Value]]:
+    def reported_by(self) -> dict[str, list[Value]]:
         """By host: its `state`, `started`, `stopped` and `stored`, in their order."""
-        found: dict[str, list[Value]] = {host: [] for host in self.ensemble.sids}
+        collected: dict[str, list[Value]] = {host: [] for host in self.ensemble.sids}
         for op in self.sorted:
-            if op["process"] in found and op["f"] in (*REPORTS, "stored"):
-                found[op["process"]].append(op)
-        return found
+            if op["process"] in collected and op["f"] in (*REPORTS, "stored"):
+                collected[op["process"]].append(op)
+        return collected
 
     @cached_property
     def reports(self) -> dict[str, list[Value]]:
         """The same without `stored`: what the servers themselves say."""
-        return {host: [op for op in ops if op["f"] != "stored"] for host, ops in self.said_by.items()}
+        return {host: [op for op in ops if op["f"] != "stored"] for host, ops in self.reported_by.items()}
 
     @cached_property
     def events_missing(self) -> set[str]:
@@ -142,11 +144,11 @@ class Case:
         """Whether anybody ever reported to be an established leader."""
         return any(op["f"] == "state" and is_established(op["value"]) for ops in self.reports.values() for op in ops)
 
-    def never_got_the_processor(self) -> bool:
-        """Whether every voter's host was starved at some time, and no voter was ever fit on a host that was not."""
+    def was_always_starved(self) -> bool:
+        """Whether every voter's host was starved at some time, and no voter was ever healthy on a host that was not."""
         voters = set(self.ensemble.voters)
         return {period.host for period in self.periods} >= voters and not any(
-            world.situation.healthy & voters - self.starved_after(n) for n, world in enumerate(self.worlds)
+            snapshot.situation.healthy & voters - self.starved_after(n) for n, snapshot in enumerate(self.snapshots)
         )
 
     # What is missing must not accuse
@@ -156,30 +158,33 @@ class Case:
         return set(self.ensemble.sids) if self.lines_missing or self.late else self.events_missing
 
     @cached_property
-    def lies(self) -> list[Value]:
+    def lost_syncs(self) -> list[Value]:
         """The ops from which on a disk may have lied."""
         starts = [op for op in self.sorted if op["process"] == "nemesis" and op["value"]["step"] == "start"]
-        found = []
+        collected = []
         for n, op in enumerate(starts):
             answers = [later["type"] for later in starts[n + 1 :] if later["value"]["fault"] == op["value"]["fault"]]
             failed = op["type"] == "fail" or (op["type"] == "invoke" and answers[:1] == ["fail"])
             if op["value"].get("forgets") and not failed:
-                found.append(op)
-        return found
+                collected.append(op)
+        return collected
 
-    def after_a_lie(self, time: float, proof: Sequence[Value] = ()) -> bool:
-        return any(time >= lie["time"] or any(op["index"] > lie["index"] for op in proof) for lie in self.lies)
+    def after_a_lost_sync(self, time: float, proof: Sequence[Value] = ()) -> bool:
+        return any(
+            time >= lost_sync["time"] or any(op["index"] > lost_sync["index"] for op in proof)
+            for lost_sync in self.lost_syncs
+        )
 
     def of_proofs(self, proofs: Sequence[Sequence[Value]], *, unknown: bool) -> str:
         """The verdict on violations, each a list of ops whose first has its time; `unknown`: there are reasons."""
-        if not all(self.after_a_lie(proof[0]["time"], proof) for proof in proofs):
+        if not all(self.after_a_lost_sync(proof[0]["time"], proof) for proof in proofs):
             return INVALID
         return UNKNOWN if unknown or proofs else VALID
 
     def of_time(self, ran_out: Sequence[float], *, unknown: bool, tested: bool) -> str:
         """The verdict on bounds that ran out at these times.  That rests on what all voters reported."""
-        heard = not (self.silent_hosts() | self.hindered).intersection(self.ensemble.voters)
-        if heard and not all(map(self.after_a_lie, ran_out)):
+        all_reported = not (self.silent_hosts() | self.hindered).intersection(self.ensemble.voters)
+        if all_reported and not all(map(self.after_a_lost_sync, ran_out)):
             return INVALID
         return UNKNOWN if unknown or ran_out else VALID if tested else NOT_TESTED
 

@@ -57,14 +57,14 @@ def judged(story: Story, folder: Path, epoch: int = 2) -> Verdict:
 
 def starve(story: Story, host: str, at: float, late_s: float, lasted_s: float | None = None) -> None:
     """As an injector reports it: the host has recovered a second after the delay."""
-    story.tell(host, "info", "starved", {"late_ns": round(late_s * 1e9)}, at=at)
-    story.tell(host, "info", "recovered", {"longest_ns": round(late_s * 1e9)}, at=at + (lasted_s or late_s + 1))
+    story.add(host, "info", "starved", {"late_ns": round(late_s * 1e9)}, at=at)
+    story.add(host, "info", "recovered", {"longest_ns": round(late_s * 1e9)}, at=at + (lasted_s or late_s + 1))
 
 
 def step(story: Story, name: str, which: str, effects: Any, at: float, answer: str, took_s: float = 0.1) -> None:
     value = {"fault": name, "step": which, "effects": effects}
-    story.tell("nemesis", "invoke", "partition", value, at=at)
-    story.tell("nemesis", answer, "partition", value, at=at + took_s)
+    story.add("nemesis", "invoke", "partition", value, at=at)
+    story.add("nemesis", answer, "partition", value, at=at + took_s)
 
 
 def answer(verdict: Verdict) -> str:
@@ -208,7 +208,7 @@ def test_servers_that_crash_with_no_fault_explain_nothing(length_s: float, expec
 
 
 @pytest.mark.parametrize(("length_s", "error_s", "expected"), [(4, 0.5, "valid"), (40, 20, "clock-error")])
-def test_the_error_of_a_clock_acquits_up_to_one_bound(
+def test_the_error_of_a_clock_explains_an_outage_up_to_one_bound(
     length_s: float, error_s: float, expected: str, tmp_path: Path
 ) -> None:
     story = outage(length_s)
@@ -398,7 +398,7 @@ def test_a_write_speaks_only_for_its_server(server: str, expected: str, tmp_path
 def test_a_status_contradicts_a_log_only_if_it_disagrees(role: str, expected: str, tmp_path: Path) -> None:
     story = outage(10, complete_reports=False)
     for at in range(4, 13):
-        story.tell("n1", "info", "status", {"role": role}, at=at)
+        story.add("n1", "info", "status", {"role": role}, at=at)
     assert answer(judged(story, tmp_path)) == expected
 
 
@@ -408,7 +408,7 @@ def test_a_status_contradicts_a_log_only_if_it_disagrees(role: str, expected: st
 )
 def test_a_leader_may_step_down_without_a_line(role: str, at: float, expected: str, tmp_path: Path) -> None:
     story = isolated(10, None, complete_reports=False)
-    story.tell("n2", "info", "status", {"role": role}, at=at)
+    story.add("n2", "info", "status", {"role": role}, at=at)
     assert answer(judged(story, tmp_path, epoch=3)) == expected
 
 
@@ -440,7 +440,7 @@ def test_a_servers_disk_and_its_reports_are_one_record(
     story = led()
     story.fault("f1", "kill", [{"down": ["n1"]}], begin=3, end=4)
     story.stopped("n1", at=3.01)
-    story.tell("n1", "info", "stored", disk, at=3.1)
+    story.add("n1", "info", "stored", disk, at=3.1)
     story.started("n1", at=4.01)
     story.state("n1", at=4.1, **report)
     story.follow("n1", "n3", 1, at=4.3)

@@ -1,4 +1,4 @@
-"""What the referee knows: the order of a history's ops, and the world after each, as docs/history.md tells them."""
+"""What the referee knows: the order of a history's ops, and the cluster state after each (docs/history.md)."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def read(path: Path) -> list[Value]:
     return ops
 
 
-def said(op: Value) -> Value:
+def fields_of(op: Value) -> Value:
     """The value of an op, as an object."""
     value = op.get("value")
     return value if isinstance(value, dict) else {}
@@ -81,7 +81,7 @@ def is_sorted(op: Value) -> bool:
 
 def keys(ops: list[Value]) -> list[int]:
     """The key of each op, in the order of the file."""
-    found: list[int] = []
+    sort_keys: list[int] = []
     greatest: dict[Any, tuple[int, int]] = {}  # by process: its greatest host time so far, and that op's key
     for op in ops:
         process, host_time, key = op["process"], op.get("host_time"), op["time"]
@@ -90,8 +90,8 @@ def keys(ops: list[Value]) -> list[int]:
                 key = max(key, greatest[process][1])
             # Of equal greatest host times the last one has the greatest key, since it has at least the others'.
             greatest[process] = max(greatest.get(process, (host_time, key)), (host_time, key))
-        found.append(key)
-    return found
+        sort_keys.append(key)
+    return sort_keys
 
 
 def in_order(ops: list[Value]) -> tuple[list[Value], set[str]]:
@@ -110,17 +110,17 @@ def in_order(ops: list[Value]) -> tuple[list[Value], set[str]]:
             passed.append(waiting.pop(0))
             last_passed = max(last_passed, passed[-1][0])
     ordered = [mine[n] for _, n in (*passed, *waiting)]
-    told: dict[Any, int] = {}  # by process: its greatest host time so far
+    greatest_host_time: dict[Any, int] = {}  # by process: its greatest host time so far
     for op in ordered:
         if op.get("host_time") is not None:
             mark = int(op["host_time"])
-            if told.get(op["process"], mark) > mark:
+            if greatest_host_time.get(op["process"], mark) > mark:
                 late.add(op["process"])
-            told[op["process"]] = max(told.get(op["process"], mark), mark)
+            greatest_host_time[op["process"]] = max(greatest_host_time.get(op["process"], mark), mark)
     return ordered, late
 
 
-# The world
+# The cluster state
 
 
 @dataclass(frozen=True)
@@ -207,7 +207,7 @@ class Fault:
 
 
 class Faults(dict[str, Fault]):
-    """Those of a world, by name, and their effects together; nobody changes them."""
+    """Those of a snapshot, by name, and their effects together; nobody changes them."""
 
     def __init__(self, faults: dict[str, Fault]) -> None:
         super().__init__(faults)
@@ -218,14 +218,14 @@ class Faults(dict[str, Fault]):
         self.under_way = any(fault.under_way for fault in faults.values())
 
 
-def unfits(effects: Effects, host: str) -> bool:
-    """Whether one of these effects keeps a server from being fit."""
+def impairs(effects: Effects, host: str) -> bool:
+    """Whether one of these effects keeps a server from being healthy."""
     return any(effect[0] == "anything" or (effect[0] in SERVERS and effect[1] == host) for effect in effects)
 
 
 @dataclass
 class Situation:
-    """Who runs, who is fit, and who hears whom: all that is known after an op but what the states say."""
+    """Who runs, who is healthy, and which links work: all that is known after an op but what the states say."""
 
     ensemble: Ensemble
     possible: Effects
@@ -233,26 +233,26 @@ class Situation:
     runs: dict[str, bool | None]
     known: frozenset[str]
     """The servers whose state is known."""
-    back: frozenset[str] = frozenset()
+    maybe_restarted: frozenset[str] = frozenset()
     """The servers that may be back."""
 
     @cached_property
     def healthy(self) -> frozenset[str]:
-        return frozenset(host for host in self.known if self.runs[host] and not unfits(self.possible, host))
+        return frozenset(host for host in self.known if self.runs[host] and not impairs(self.possible, host))
 
     def boots(self, host: str) -> bool:
-        return self.runs[host] is True and host not in self.known | self.back
+        return self.runs[host] is True and host not in self.known | self.maybe_restarted
 
     def is_stopped(self, host: str) -> bool:
-        return (self.runs[host] is False and host not in self.back) or ("paused", host) in self.sure
+        return (self.runs[host] is False and host not in self.maybe_restarted) or ("paused", host) in self.sure
 
-    def is_gone(self, host: str) -> bool:
+    def is_offline(self, host: str) -> bool:
         return self.is_stopped(host) or self.boots(host)
 
-    def hears_well(self, a: str, b: str) -> bool:
+    def link_is_intact(self, a: str, b: str) -> bool:
         return ("drops", a, b) not in self.possible and ("degraded", a, b) not in self.possible
 
-    def does_not_hear(self, a: str, b: str) -> bool:
+    def is_cut_from(self, a: str, b: str) -> bool:
         return ("drops", a, b) in self.sure
 
     @cached_property
@@ -268,16 +268,16 @@ class Situation:
         return None
 
     def is_apart(self, members: tuple[str, ...]) -> bool:
-        """Whether all members hear each other well, and no other voter can join in."""
+        """Whether all members have intact links, and no other voter can join in."""
         others = [voter for voter in self.ensemble.voters if voter not in members]
-        return all(self.hears_well(a, b) for a in members for b in members if a != b) and all(
-            self.is_gone(other) or all(self.does_not_hear(other, m) and self.does_not_hear(m, other) for m in members)
+        return all(self.link_is_intact(a, b) for a in members for b in members if a != b) and all(
+            self.is_offline(other) or all(self.is_cut_from(other, m) and self.is_cut_from(m, other) for m in members)
             for other in others
         )
 
     @cached_property
     def is_partly_connected(self) -> bool:
-        """Whether fit voters that reach each other hold a quorum, and nothing is in doubt."""
+        """Whether healthy voters that reach each other hold a quorum, and nothing is in doubt."""
         if self.possible != self.sure:
             return False
         if any(runs is None or (runs and host not in self.known) for host, runs in self.runs.items()):
@@ -289,7 +289,7 @@ class Situation:
         )
 
     def reached_from(self, voter: str) -> set[str]:
-        """The fit voters that reach it, directly or through others of them; itself too."""
+        """The healthy voters that reach it, directly or through others of them; itself too."""
         reached: set[str] = set()
         new = {voter}
         while new:
@@ -299,7 +299,7 @@ class Situation:
                 for other in self.ensemble.voters
                 if other in self.healthy
                 and other not in reached
-                and any(self.hears_well(other, near) and self.hears_well(near, other) for near in reached)
+                and any(self.link_is_intact(other, near) and self.link_is_intact(near, other) for near in reached)
             }
         return reached
 
@@ -314,13 +314,13 @@ class Situation:
         return [
             voter
             for voter in self.ensemble.voters
-            if not (self.is_gone(voter) if all_report else self.is_stopped(voter))
-            if not self.does_not_hear(voter, host) and not self.does_not_hear(host, voter)
+            if not (self.is_offline(voter) if all_report else self.is_stopped(voter))
+            if not self.is_cut_from(voter, host) and not self.is_cut_from(host, voter)
         ]
 
 
 @dataclass
-class World:
+class Snapshot:
     """What is known after an op."""
 
     phase: str | None
@@ -377,7 +377,7 @@ class World:
         """Whether a leader that is not gone holds a quorum with the voters that follow it and may talk with it."""
         ensemble = self.situation.ensemble
         for leader, state in self.states.items():
-            if leads(state) and not self.situation.is_gone(leader):
+            if leads(state) and not self.situation.is_offline(leader):
                 company = [
                     voter
                     for voter in self.situation.company(leader)
@@ -388,7 +388,7 @@ class World:
         return False
 
     def lead_without_quorum(self) -> set[str]:
-        """The established leaders without a quorum, fit or not."""
+        """The established leaders without a quorum, healthy or not."""
         if self.phase == "end" and self.crashed.intersection(self.situation.ensemble.voters):
             return set()
         return {host for host in self.situation.without_quorum if self.is_established(host)}
@@ -398,7 +398,7 @@ def is_established(state: Value) -> bool:
     return state["role"] == "LEADING" and state.get("established") is True
 
 
-def is_silent(state: Value) -> bool:
+def may_be_established(state: Value) -> bool:
     """Whether it leads, and says nothing of whether it is established."""
     return (
         state["role"] == "LEADING"
@@ -410,7 +410,9 @@ def is_silent(state: Value) -> bool:
 def leads(state: Value | None) -> bool:
     """Whether this is a state of a leader who may be in phase `broadcast`."""
     return (
-        state is not None and (is_established(state) or is_silent(state)) and state.get("phase") in (None, "broadcast")
+        state is not None
+        and (is_established(state) or may_be_established(state))
+        and state.get("phase") in (None, "broadcast")
     )
 
 
@@ -432,18 +434,18 @@ def effects_of(value: Value) -> Effects | None:
         return NOTHING
     if value.get("effects") is None:
         return None
-    found: set[tuple[str, ...]] = set()
+    parsed: set[tuple[str, ...]] = set()
     for effect in value["effects"]:
-        for kind, what in effect.items():
+        for kind, targets in effect.items():
             if kind in LINKS:
-                found |= {(kind, a, b) for a, speakers in what.items() for b in speakers if a != b}
+                parsed |= {(kind, a, b) for a, senders in targets.items() for b in senders if a != b}
             elif kind == "clock" and value.get("runs_ordinarily"):
                 continue
             elif kind in SERVERS:
-                found |= {(kind, host) for host in what}
+                parsed |= {(kind, host) for host in targets}
             else:
-                found |= ANYTHING
-    return frozenset(found)
+                parsed |= ANYTHING
+    return frozenset(parsed)
 
 
 def after(op: Value, fault: Fault) -> Fault:
@@ -467,7 +469,7 @@ def after(op: Value, fault: Fault) -> Fault:
 
 def healed_again(op: Value, fault: Fault, heals: list[Value]) -> Fault:
     for heal in heals:
-        named = said(heal).get("faults")
+        named = fields_of(heal).get("faults")
         may_follow = op["type"] == "invoke" and heal["index"] > op["index"] and latest(heal) >= op["time"]
         if may_follow and (named is None or op["value"]["fault"] in named):
             fault = fault.healed(heal["process"])
@@ -480,24 +482,26 @@ def is_stopped(op: Value) -> bool:
 
 Runs = dict[str, bool | None]
 Situations = dict[Any, Situation]
-"""By all that they are made of: many worlds of a history have the same."""
+"""By all that they are made of: many snapshots of a history have the same."""
 
 
 def remembered(situations: Situations, new: Situation) -> Situation:
-    return situations.setdefault((new.possible, new.sure, tuple(new.runs.values()), new.known, new.back), new)
+    return situations.setdefault(
+        (new.possible, new.sure, tuple(new.runs.values()), new.known, new.maybe_restarted), new
+    )
 
 
-def crashed_after(last: World, faults: Faults, runs: Runs, known: frozenset[str]) -> frozenset[str]:
+def crashed_after(last: Snapshot, faults: Faults, runs: Runs, known: frozenset[str]) -> frozenset[str]:
     stopped = {host for host in runs if runs[host] is False and not faults.ours & {("down", host), ("disk", host)}}
     return frozenset(h for h in last.crashed | stopped if h not in known and ("down", h) not in faults.verified)
 
 
-def next_world(last: World, op: Value, heals: list[Value], situations: Situations) -> World:
+def next_snapshot(last: Snapshot, op: Value, heals: list[Value], situations: Situations) -> Snapshot:
     """`heals` are the `healed` reports that are sorted ahead of the op."""
     if op["process"] == "nemesis" and op["value"]["step"] == "arm":
         return last
     faults, runs, states = last.faults, dict(last.runs), dict(last.states)
-    host, f, value, phase = op["process"], op["f"], said(op), last.phase
+    host, f, value, phase = op["process"], op["f"], fields_of(op), last.phase
     if host == "nemesis":
         name = value["fault"]
         faults = Faults({**faults, name: healed_again(op, after(op, faults.get(name, Fault())), heals)})
@@ -526,30 +530,34 @@ def next_world(last: World, op: Value, heals: list[Value], situations: Situation
     crashed = crashed_after(last, faults, runs, known)
     reported = {**last.reported, host: op} if f in REPORTS else last.reported
     released = last.released | {effect[1]: op for effect in last.faults.sure - faults.sure if effect[0] == "down"}
-    back = frozenset(
+    maybe_restarted = frozenset(
         server
         for server in released.keys() & reported.keys() - known
         if ("down", server) not in faults.sure
         if reported[server]["f"] == "state" and latest(reported[server]) >= earliest(released[server])
     )
-    ensemble, up = last.situation.ensemble, known | crashed | back
-    situation = remembered(situations, Situation(ensemble, faults.possible, faults.sure, runs, known, back))
+    ensemble, up = last.situation.ensemble, known | crashed | maybe_restarted
+    situation = remembered(situations, Situation(ensemble, faults.possible, faults.sure, runs, known, maybe_restarted))
     verified = Situation(ensemble, faults.verified, faults.verified, {server: server in up for server in runs}, up)
-    return World(phase, faults, runs, states, crashed, reported, released, situation, remembered(situations, verified))
+    return Snapshot(
+        phase, faults, runs, states, crashed, reported, released, situation, remembered(situations, verified)
+    )
 
 
-def worlds(sorted_ops: list[Value], ensemble: Ensemble) -> list[World]:
-    """The world after each op."""
+def snapshots(sorted_ops: list[Value], ensemble: Ensemble) -> list[Snapshot]:
+    """The cluster state after each op."""
     nobody = Situation(ensemble, NOTHING, NOTHING, dict.fromkeys(ensemble.sids), frozenset())
-    world = World(None, Faults({}), nobody.runs, dict.fromkeys(ensemble.sids), frozenset(), {}, {}, nobody, nobody)
+    snapshot = Snapshot(
+        None, Faults({}), nobody.runs, dict.fromkeys(ensemble.sids), frozenset(), {}, {}, nobody, nobody
+    )
     situations: Situations = {}
     heals: list[Value] = []
-    found = []
+    sequence = []
     for op in sorted_ops:
-        world = next_world(world, op, heals, situations)
+        snapshot = next_snapshot(snapshot, op, heals, situations)
         heals += [op] if op["f"] == "healed" and op["process"] != "nemesis" else []
-        found.append(world)
-    return found
+        sequence.append(snapshot)
+    return sequence
 
 
 # Starvation
@@ -575,12 +583,17 @@ class Period:
     @property
     def delay(self) -> float:
         ops = [*self.starved, self.recovered or {}]
-        stated = [said(op)[name] for op in ops for name in ("late_ns", "longest_ns") if said(op).get(name) is not None]
+        stated = [
+            fields_of(op)[name]
+            for op in ops
+            for name in ("late_ns", "longest_ns")
+            if fields_of(op).get(name) is not None
+        ]
         return float(max(stated, default=self.by_time[1] - self.by_time[0]))
 
     @property
     def stood_still(self) -> bool:
-        return all(said(op).get("stood_still") for op in self.starved)
+        return all(fields_of(op).get("stood_still") for op in self.starved)
 
     @property
     def may_have_lost(self) -> Interval:
@@ -594,15 +607,15 @@ class Period:
 
 
 def periods(sorted_ops: list[Value], host: str) -> list[Period]:
-    found: list[Period] = []
+    starved_periods: list[Period] = []
     for n, op in enumerate(sorted_ops):
-        starved = bool(found) and found[-1].recovered is None
+        starved = bool(starved_periods) and starved_periods[-1].recovered is None
         if op["process"] == host and op["f"] == "starved":
             if not starved:
-                found.append(Period(host, n, []))
-            found[-1].starved.append(op)
+                starved_periods.append(Period(host, n, []))
+            starved_periods[-1].starved.append(op)
         elif (op["process"], op["f"]) == (host, "recovered") and starved:
-            in_turn = all(op["index"] > other["index"] for period in found for other in period.starved)
+            in_turn = all(op["index"] > other["index"] for period in starved_periods for other in period.starved)
             if in_turn:
-                found[-1].over, found[-1].recovered = n, op
-    return found
+                starved_periods[-1].over, starved_periods[-1].recovered = n, op
+    return starved_periods
