@@ -37,9 +37,8 @@ from importlib.util import find_spec
 from pathlib import Path, PurePosixPath
 from typing import Any
 
-import platformdirs
-
 from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.common import user_dirs
 
 INCLUDED = (
     "node/config.py",
@@ -101,7 +100,7 @@ Sources = Mapping[PurePosixPath, bytes]
 
 def use() -> bool:
     """Make this process import the compiled modules.  Returns False if it has to stay with the sources."""
-    if is_switched_off() or not _cache().is_dir():
+    if _is_switched_off() or not _has_cache():
         return False
     sources = read_sources()
     names, folder = frozenset(module_names(sources)), _folder(sources)
@@ -125,19 +124,19 @@ def in_use() -> bool:
     return any(isinstance(finder, _Finder) for finder in sys.meta_path)
 
 
-def is_switched_off() -> bool:
+def _is_switched_off() -> bool:
     return os.environ.get(SWITCH) == "no"
 
 
 def is_built() -> bool:
     """Whether the cache holds a build of the current sources."""
     sources = read_sources()
-    return _is_complete(_folder(sources), sources)
+    return _has_cache() and _is_complete(_folder(sources), sources)
 
 
 def is_missing() -> bool:
     """Whether `onethrone compile` would speed up the workers of this machine."""
-    return not is_switched_off() and not is_built()
+    return not _is_switched_off() and not is_built()
 
 
 class _Finder(MetaPathFinder):
@@ -175,7 +174,14 @@ def module_names(sources: Sources) -> list[str]:
 
 
 def _cache() -> Path:
-    return platformdirs.user_cache_path("onethrone") / "compiled"
+    return user_dirs.cache() / "compiled"
+
+
+def _has_cache() -> bool:
+    try:
+        return _cache().is_dir()
+    except (OSError, UsageError):  # this user has no home, or cannot read it
+        return False
 
 
 def _folder(sources: Sources) -> Path:

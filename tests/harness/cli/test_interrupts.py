@@ -61,7 +61,7 @@ def test_many_seeds_that_are_interrupted_before_the_first_batch_end_at_once_and_
     """
     words = ["simulate", "--seeds", "0:1000", "--time-limit", "86400", "--jobs", "4", "--results", str(tmp_path)]
     with subprocess.Popen(
-        [sys.executable, "-c", hold, *words], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+        [sys.executable, "-c", hold, *words, "--quiet"], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     ) as process:
         assert process.stderr is not None
         assert process.stderr.readline() == "waiting\n"
@@ -76,7 +76,7 @@ def test_the_search_for_all_bugs_ends_at_once_when_it_is_interrupted(tmp_path: P
     hold = """if True:
         import sys
         import onethrone.harness.simulator.bug_search as catalogue
-        from onethrone.harness.runs import signals
+        from onethrone.harness.common import signals
         completed = signals.completed
         def hold(futures):  # the only worker is at a bug that it does not find
             print("waiting", file=sys.stderr, flush=True)
@@ -86,7 +86,7 @@ def test_the_search_for_all_bugs_ends_at_once_when_it_is_interrupted(tmp_path: P
         from onethrone.harness.cli import main
         main()
     """
-    words = ["simulate", "--bug", "all", "--seeds", "0:1000000", "--jobs", "1"]
+    words = ["simulate", "--bug", "all", "--seeds", "0:1000000", "--jobs", "1", "--quiet"]
     with subprocess.Popen(
         [sys.executable, "-c", hold, *words, "--results", str(tmp_path)],
         stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
