@@ -101,7 +101,7 @@ class RunInputs(msgspec.Struct, frozen=True):
         """Read the inputs of a run folder; None if the run was not simulated. Raises UsageError for a bad file."""
         file = folder / INPUTS
         try:
-            inputs = msgspec.convert(with_current_keys(msgspec.json.decode(files.read(file))), RunInputs)
+            inputs = msgspec.convert(with_current_keys(msgspec.json.decode(files.read(file))), RunInputs, str_keys=True)
         except FileNotFoundError:
             return None
         except OSError as error:

@@ -269,7 +269,7 @@ def test_a_journal_that_cannot_be_written_is_not_blamed_on_the_core(
 
     monkeypatch.setattr("onethrone.node.agent.journal.Journal.step", full)
     assert explore("--bug", "half-quorum", "--results", tmp_path) == 255
-    assert "a promise is broken, but its run cannot be kept: No space left" in capsys.readouterr().err
+    assert "a promise is broken, but its run cannot be saved: No space left" in capsys.readouterr().err
 
 
 # ---- ends ------------------------------------------------------------------------------------------------------------
@@ -291,7 +291,7 @@ def test_an_exploration_stays_within_its_memory(tmp_path: Path) -> None:
     program = [sys.executable, "-c", f"{peak}; from onethrone.harness.cli import main; main()"]
     argv = ["explore", "--crashes", "1", "--memory", "100M", "--quiet", "--results", str(tmp_path)]
     process = subprocess.run([*program, *argv], capture_output=True, text=True, timeout=120, check=False)
-    assert process.stdout.startswith("Incomplete: it takes more than --memory 100M"), process.stderr
+    assert process.stdout.startswith("Incomplete: it needs more than --memory 100M"), process.stderr
     assert int(process.stdout.split()[-1]) <= 100 << 10
 
 

@@ -342,7 +342,7 @@ def test_what_cannot_be_replayed_gets_a_clear_error(run: Path, tmp_path: Path) -
         ([tmp_path / "nowhere"], "there is no such folder"),
         ([tmp_path], "there is nothing to replay"),
         ([run, "--server", "n9"], "there are: n1, n2, n3"),
-        ([run, "--step"], "name it: --server"),
+        ([run, "--step"], "Name one with --server"),
         ([run, "--bug", "nonsense"], "there is no such bug"),
         ([run, "--server", "n1", "--until", "soon"], "give a run time such as 12.5s"),
         ([run, "--server", "n1", "--from", "9s", "--until", "5s"], "--from 9s comes after --until 5s"),

@@ -1,4 +1,4 @@
-"""What version 0.1 kept under the name of `best-history`, which is now two promises, can still be used."""
+"""What version 0.1 saved under the name of `best-history`, which is now two promises, can still be used."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def test_a_case_that_names_the_old_promise_fails_with_its_bug_and_passes_without
     text = (CASES / f"{bug}.json").read_text(encoding="utf-8")
     new = case_file.parse(text).promise
     case = case_file.parse(text.replace(f'"promise": "{new}"', '"promise": "best-history"'))
-    assert case.promise == "best-history"
+    assert case.promise == new
     assert case.promise in case.run().broken
     assert case.promise not in case.run(bug="").broken
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import json
 import os
 import shutil
@@ -9,6 +10,7 @@ import signal
 import subprocess
 import sys
 import time
+from importlib import metadata
 from pathlib import Path
 
 import pytest
@@ -113,7 +115,7 @@ def test_the_emitted_test_fails_with_the_bug_and_passes_without_it(shrunk: Shrin
     """It stands by itself: another folder, nothing beside it."""
     file = shutil.copy(shrunk.test, tmp_path)
 
-    def pytest_says(**variables: str) -> subprocess.CompletedProcess[str]:
+    def run_pytest(**variables: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--rootdir", str(tmp_path), str(file)],
             capture_output=True,
@@ -122,11 +124,22 @@ def test_the_emitted_test_fails_with_the_bug_and_passes_without_it(shrunk: Shrin
             check=False,
         )
 
-    planted = pytest_says()
+    planted = run_pytest()
     assert planted.returncode == 1, planted.stdout + planted.stderr
     assert f"{PROMISE}" in planted.stdout
-    correct = pytest_says(ONETHRONE_BUG="none")
+    correct = run_pytest(ONETHRONE_BUG="none")
     assert correct.returncode == 0, correct.stdout + correct.stderr
+
+
+def test_the_emitted_test_says_how_to_install_onethrone_and_imports_only_its_public_module(
+    shrunk: ShrinkResult,
+) -> None:
+    module = ast.parse(shrunk.test.read_text(encoding="utf-8"))
+    docstring = ast.get_docstring(module) or ""
+    assert "pip install pytest " in docstring
+    assert f"Onethrone {metadata.version('onethrone')} wrote this test" in docstring
+    imported = {node.module for node in ast.walk(module) if isinstance(node, ast.ImportFrom)}
+    assert imported == {"__future__", "onethrone.testing"}
 
 
 def test_more_cores_give_the_same_result(run: Path, tmp_path: Path) -> None:
@@ -143,12 +156,12 @@ def test_of_a_run_on_hosts_a_seed_is_searched_that_breaks_the_promise(run: Path,
     done = shrink(hosts, tmp_path / "small", runs_max=120, log=logged.append)
     assert done.promise == PROMISE
     assert done.faults <= done.faults_before
-    assert any("looking for a world" in line for line in logged)
+    assert any("searching for a seed" in line for line in logged)
 
 
 def test_where_no_seed_breaks_it_the_command_says_so(run: Path, tmp_path: Path) -> None:
     hosts = like_hosts(run, tmp_path / "hosts")
-    with pytest.raises(NotReproduced, match=f"did not break {PROMISE} in 3 simulated worlds"):
+    with pytest.raises(NotReproduced, match=f"did not break {PROMISE} in 3 simulated runs"):
         shrink(hosts, tmp_path / "small", bug="", runs_max=6, log=lambda text: None)
     assert not (tmp_path / "small").exists()
     argv = ["shrink", str(hosts), "--bug", "none", "--runs", "4", "--out", str(tmp_path / "small")]
@@ -173,7 +186,7 @@ def test_a_budget_that_ends_before_anything_is_found_says_so(run: Path, tmp_path
     argv = ["shrink", str(like_hosts(run, tmp_path / "hosts")), "--budget", "0.01s", "--out", str(tmp_path / "small")]
     result = subprocess.run([*ONETHRONE, *argv], capture_output=True, text=True, check=False)
     assert result.returncode == 2, result.stderr
-    assert f"did not break {PROMISE} in 0 simulated worlds" in result.stderr
+    assert f"did not break {PROMISE} in 0 simulated runs" in result.stderr
     assert "--budget" in result.stderr
 
 

@@ -209,11 +209,11 @@ def test_without_room_one_seed_fails_with_a_reason_and_a_campaign_still_reports_
 
     one = without_room("--seed", "7", "--servers", "3")
     assert one.returncode == 255
-    assert re.search("the run cannot be kept: (File too large|journal: short write)", one.stderr), one.stderr
+    assert re.search("the run cannot be saved: (File too large|journal: short write)", one.stderr), one.stderr
     many = without_room("--seeds", "5:7", "--bug", "half-quorum", "--jobs", "1", "--quiet")
     assert many.returncode == 1
     assert many.stdout.startswith("Invalid: ")
-    assert "could not be kept" in many.stdout
+    assert "could not be saved" in many.stdout
     assert "Traceback" not in one.stderr + many.stderr
 
 
