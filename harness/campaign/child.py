@@ -61,10 +61,10 @@ class Child:
         if now >= self._kill_at:
             kill_session(self.pid)
         elif now >= self._deadline and not self.why:
-            self.end(self._timeout_message)
+            self.stop(self._timeout_message)
         return None
 
-    def end(self, why: str) -> None:
+    def stop(self, why: str) -> None:
         """Send SIGTERM. SIGKILL follows `end_s` later."""
         if not self.why:
             self.why = why

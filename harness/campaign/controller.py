@@ -152,7 +152,7 @@ class Controller:
                     if again:
                         worker.child.kill()
                     else:  # also for two signals at a time, such as SIGTERM and SIGHUP when a login session ends
-                        worker.child.end(INTERRUPTED)
+                        worker.child.stop(INTERRUPTED)
 
     def _check_clock(self) -> None:
         now = time.monotonic()
@@ -164,7 +164,7 @@ class Controller:
         if self._stop_reason == TIME_UP and now - self._started_at >= self._length_s + OVERTIME_S:
             for worker in self.workers:
                 if worker.child is not None and worker.pending is not None and not worker.pending.job.is_run:
-                    worker.child.end("the campaign's time is up")
+                    worker.child.stop("the campaign's time is up")
 
     def _stop_if_full(self, kind: str) -> None:
         why = "" if self._stop_reason else self.state.too_full(kind)
@@ -209,8 +209,8 @@ class Controller:
         job = pending.job
         if job.kind == "hosts":
             here = worker.kind == "hosts" and worker.name == job.worker
-            may_begin = not self._stop_reason or (bool(job.repeats) and self._is_overtime())
-            return here and (pending.exited or (may_begin and now >= worker.backoff_until))
+            may_start = not self._stop_reason or (bool(job.repeats) and self._is_overtime())
+            return here and (pending.exited or (may_start and now >= worker.backoff_until))
         if job.kind == "simulate":
             # A batch that has started may hold violations, which count only when it finishes.
             return worker.kind == "simulate" and (
@@ -372,7 +372,7 @@ class Controller:
         self._stop_reason = "the disk is full"
         for worker in self.workers:
             if worker.child is not None and not worker.judging:
-                worker.child.end(INTERRUPTED)
+                worker.child.stop(INTERRUPTED)
 
     # ---- start and finish ------------------------------------------------------------------------------------------
 
@@ -449,7 +449,7 @@ class Controller:
     def _kill_all(self) -> None:
         for worker in self.workers:
             if worker.child is not None:
-                worker.child.end(INTERRUPTED)
+                worker.child.stop(INTERRUPTED)
         until = time.monotonic() + self.plan.deadlines.end_s
         for worker in self.workers:
             while worker.child is not None and worker.child.poll() is None:

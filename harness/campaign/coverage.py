@@ -181,7 +181,7 @@ class _CoverageReader:
     def __init__(self) -> None:
         self.coverage = Coverage()
         self.run: RunOp | None = None
-        self.world: ClusterState | None = None
+        self.cluster: ClusterState | None = None
         self._account: TimeAccount
         self._requested: dict[str, tuple[list[str], str]] = {}
         """Fault -> the states of its victims when it was requested, and the leader's side of a partition."""
@@ -203,14 +203,14 @@ class _CoverageReader:
             return  # the checkers report malformed ops
         if isinstance(op.value, RunOp):
             self.run = op.value
-            self.world = ClusterState(op.value)
-            self._account = TimeAccount(self.world)
+            self.cluster = ClusterState(op.value)
+            self._account = TimeAccount(self.cluster)
             return
-        world = self.world
-        assert world is not None
+        cluster = self.cluster
+        assert cluster is not None
         if op.process == "nemesis" and raw.get("step") == "start" and op.type == "invoke":
             self._on_request(raw)
-        world.feed(op)
+        cluster.feed(op)
         self._account.feed(op)
         if op.process == "nemesis":
             self._on_nemesis(op, raw)
@@ -227,30 +227,30 @@ class _CoverageReader:
     # ---- faults ----------------------------------------------------------------------------------------------------
 
     def _on_request(self, raw: dict[str, Any]) -> None:
-        world = self.world
-        assert world is not None
-        victims = [host for host in raw.get("targets") or raw.get("hosts") or () if host in world.running]
+        cluster = self.cluster
+        assert cluster is not None
+        victims = [host for host in raw.get("targets") or raw.get("hosts") or () if host in cluster.running]
         grudge = raw.get("grudge")
         side = ""
         if isinstance(grudge, dict):
             drops = {(a, b) for a, others in grudge.items() for b in others}
-            side = f"{links(world.voters, drops)}, {self._side(drops)}"
+            side = f"{links(cluster.voters, drops)}, {self._side(drops)}"
         self._requested[str(raw.get("fault"))] = ([self._describe(host) for host in victims], side)
 
     def _side(self, drops: set[tuple[str, str]]) -> str:
         """Where the leader is when these links are cut."""
-        world = self.world
-        assert world is not None
-        leading = world.leading
+        cluster = self.cluster
+        assert cluster is not None
+        leading = cluster.leading
         if not leading:
             return "nobody leads"
-        leader = max(leading, key=lambda host: getattr(world.states[host], "epoch", 0) or 0)
-        near = [v for v in world.voters if v == leader or not drops & {(v, leader), (leader, v)}]
-        if len(near) == len(world.voters):
+        leader = max(leading, key=lambda host: getattr(cluster.states[host], "epoch", 0) or 0)
+        near = [v for v in cluster.voters if v == leader or not drops & {(v, leader), (leader, v)}]
+        if len(near) == len(cluster.voters):
             return "the leader untouched"
         if len(near) == 1:
             return "the leader alone"
-        return f"the leader with {'a' if world.quorums.is_quorum(world.sids(near)) else 'no'} quorum"
+        return f"the leader with {'a' if cluster.quorums.is_quorum(cluster.sids(near)) else 'no'} quorum"
 
     def _on_nemesis(self, op: Op, raw: dict[str, Any]) -> None:
         if raw.get("step") == "arm":
@@ -275,12 +275,12 @@ class _CoverageReader:
     # ---- the ensemble ----------------------------------------------------------------------------------------------
 
     def _describe(self, host: str) -> str:
-        world = self.world
-        assert world is not None
-        state = world.states[host]
-        if world.running[host] is False:
+        cluster = self.cluster
+        assert cluster is not None
+        state = cluster.states[host]
+        if cluster.running[host] is False:
             return "down"
-        if ("paused", host) in world.possible:
+        if ("paused", host) in cluster.possible:
             return "paused"
         if state is None:
             return "starting"
@@ -289,19 +289,19 @@ class _CoverageReader:
         return f"{state.role.lower()} {state.phase or ''}".rstrip()
 
     def _abstract(self) -> str:
-        world = self.world
-        assert world is not None
-        if self._links[0] != world.revision:
-            drops = {(atom[1], atom[2]) for atom in world.sure if atom[0] == "drops"}
-            self._links = (world.revision, links(world.voters, drops))
+        cluster = self.cluster
+        assert cluster is not None
+        if self._links[0] != cluster.revision:
+            drops = {(atom[1], atom[2]) for atom in cluster.sure if atom[0] == "drops"}
+            self._links = (cluster.revision, links(cluster.voters, drops))
         epochs = {
             host: state.epoch if state.epoch is not None else state.accepted_epoch or 0
-            for host, state in world.states.items()
+            for host, state in cluster.states.items()
             if state is not None
         }
         highest = max(epochs.values(), default=0)
         counts: Counts = {}
-        for host in world.running:
+        for host in cluster.running:
             behind = min(2, highest - epochs[host]) if host in epochs else 0
             label = f"{self._describe(host)}{f' -{behind}' if behind > 0 else ''}"
             counts[label] = counts.get(label, 0) + 1
@@ -374,10 +374,10 @@ def reachable(kinds: Collection[str]) -> tuple[Table, Table, list[str]]:
     faults: Table = {}
     for template in templates:
         faults.setdefault(template.kind, {})[template.targets or LINKS] = 0
-    cut = storm.ISOLATE.kind in kinds  # then nothing else holds the leader in act one
+    isolates = storm.ISOLATE.kind in kinds  # then no other permanent fault hits the leader
     for template in storm.permanent():
         if template.kind in kinds:
-            faults.setdefault(template.kind, {}).update({"follower": 0} if cut else {"leader": 0, "follower": 0})
+            faults.setdefault(template.kind, {}).update({"follower": 0} if isolates else {"leader": 0, "follower": 0})
     order = [*TARGETS, LINKS]
     faults = {kind: {target: 0 for target in order if target in faults[kind]} for kind in KINDS if kind in faults}
     victims = {kind: dict.fromkeys(VICTIMS, 0) for kind in faults}

@@ -142,11 +142,11 @@ class _FollowUp(msgspec.Struct):
     """The fields of `harness.campaign.follow_up.result_of` that reports show."""
 
     ok: bool
-    words: str = ""
-    story: str = ""
+    message: str = msgspec.field(default="", name="words")
+    narrative: str = msgspec.field(default="", name="story")
     folder: str = ""
     test: str = ""
-    why: list[str] = []
+    explanation: list[str] = msgspec.field(default_factory=list, name="why")
     faults: Amount = 0
     faults_before: Amount = 0
     servers: Amount = 0
@@ -248,7 +248,7 @@ class Totals:
             self.overall.bytes -= entry["bytes"]
 
     def pending_job(self, entry: dict[str, Any]) -> PendingJob:
-        """The job that an entry is about.  Raises Stray."""
+        """The job that an entry is about.  Raises JournalError."""
         name = entry["id"]
         if name not in self.pending:
             raise JournalError(f"no entry before it planned {name}, or {name} was counted already")
@@ -303,7 +303,7 @@ class Totals:
                 group.folders += folders[: FOLDERS_MAX - len(group.folders)]
 
     def _replace(self, job: Job, runs: RunCounts) -> None:
-        """Lets a repeat count in place of the run that it repeats.  Raises Stray."""
+        """Count a repeat instead of the run that it repeats.  Raises JournalError."""
         repeat = self.repeats.get(job.repeats)
         if repeat is None or repeat.word:
             raise JournalError(f"no entry before it asked for a repeat of {job.repeats}, or one was counted already")

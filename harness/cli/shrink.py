@@ -279,7 +279,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
         failures=options.failures,
         budget_s=options.budget,
         runs_max=options.runs_max,
-        say=Progress(quiet=options.quiet).log,
+        log=Progress(quiet=options.quiet).log,
     )
     if options.as_json:
         click.echo(json.dumps({**msgspec.to_builtins(shrunk, enc_hook=str), "schedule": str(folder / "schedule.json")}))

@@ -158,7 +158,7 @@ def shrink_on_hosts(
     failures: int,
     budget_s: float,
     runs_max: int,
-    say: Callable[[str], None],
+    log: Callable[[str], None],
 ) -> ShrunkOnHosts:
     """The smallest schedule that breaks the promise on the plan's hosts, saved in `out` with all runs.
 
@@ -166,7 +166,7 @@ def shrink_on_hosts(
     """
     started = time.monotonic()
     fails = HostTrials(
-        plan, promise, out, tries=tries, failures=failures, budget_s=budget_s, runs_max=runs_max, log=say
+        plan, promise, out, tries=tries, failures=failures, budget_s=budget_s, runs_max=runs_max, log=log
     )
     case = Case(schedule, (0,), SimulationParameters())
     try:
@@ -186,7 +186,7 @@ def shrink_on_hosts(
     try:
         search.run()
     except KeyboardInterrupt:
-        say("interrupted: the smallest case so far is saved")
+        log("interrupted: the smallest case so far is saved")
         search.interrupted = True
     (out / TRYING).unlink(missing_ok=True)
     return ShrunkOnHosts(

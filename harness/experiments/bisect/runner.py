@@ -66,7 +66,7 @@ class BisectRunner:
         return checks.check(plan.replace(name=version), "--install")
 
     def _run(self, release: Release, plan: Plan) -> None:
-        # A release whose log is not understood is unknown, and the search goes on around it.
+        # A release whose log is not understood is unknown, and the search skips it.
         outcome = execute(plan, self.folder / "runs", Progress(quiet=True), refuse_logs=False)
         result = outcome_of(outcome.verdict, self.bisection.promise)
         if result == "broken" or not outcome.interrupted:

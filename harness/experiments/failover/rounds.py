@@ -86,13 +86,13 @@ class _CurrentRound:
     def __init__(self, fault: str, name: str, invoked: int) -> None:
         self.fault = fault
         self.name = name
-        self.invoked = self.began = self.answered = invoked
+        self.invoked = self.start_ns = self.confirmed_ns = invoked
         self.verified = False
         self.starved = False
 
     def without_leader_ns(self, since: int, until: int) -> int:
         """The length that this time without a leader has in the round."""
-        return until - (self.began if since <= self.answered else since)
+        return until - (self.start_ns if since <= self.confirmed_ns else since)
 
 
 def read_rounds(folder: Path) -> RunRounds:
@@ -168,8 +168,8 @@ class _RoundsReader:
         """Apply an op to the round in progress."""
         round_.starved |= self._cluster.fault_state.starvation.now != 0
         if type(op.value) is FaultOp and op.value.step == "start" and op.type == "ok":
-            round_.verified, round_.answered = bool(raw.get("evidence")), op.time
-            round_.began = min((msgspec.convert(raw, _FaultStart).began or {}).values(), default=round_.began)
+            round_.verified, round_.confirmed_ns = bool(raw.get("evidence")), op.time
+            round_.start_ns = min((msgspec.convert(raw, _FaultStart).began or {}).values(), default=round_.start_ns)
 
     def _close(self, now: int) -> None:
         round_, self._current = self._current, None
@@ -187,19 +187,19 @@ class _RoundsReader:
             by_fault.setdefault(round_.fault, []).append(self._round(round_, *times))
         return RunRounds(by_fault, self._version)
 
-    def _round(self, round_: _CurrentRound, ended: int, longest_ns: int, open_ns: int) -> Round:
-        outcome, at_s = self._outcome(round_, longest_ns, open_ns), round(round_.began / 1e9, 3)
+    def _round(self, round_: _CurrentRound, end_ns: int, longest_ns: int, open_ns: int) -> Round:
+        outcome, at_s = self._outcome(round_, longest_ns, open_ns), round(round_.start_ns / 1e9, 3)
         if outcome not in ("led", "no leader"):
             return Round(outcome, self._name, at_s, fault=round_.name)
-        first = bisect.bisect_left(self._writes, round_.began)
-        before = self._writes[bisect.bisect_left(self._writes, round_.began - QUIET_NS) : first]
-        during = self._writes[first : bisect.bisect_left(self._writes, ended)]
+        first = bisect.bisect_left(self._writes, round_.start_ns)
+        before = self._writes[bisect.bisect_left(self._writes, round_.start_ns - QUIET_NS) : first]
+        during = self._writes[first : bisect.bisect_left(self._writes, end_ns)]
         return Round(
             outcome,
             self._name,
             at_s,
             None if open_ns else _ms(longest_ns),
-            _longest_ms([before[-1], *during, ended]) if before else None,
+            _longest_ms([before[-1], *during, end_ns]) if before else None,
             _longest_ms(before) if len(before) > 1 else None,
             round_.name,
         )

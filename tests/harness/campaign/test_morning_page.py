@@ -106,7 +106,7 @@ def fake_campaign(tmp_path: Path) -> Told:
     messages.follow("g1", "replay", ok=True, words="replayed")
     messages.follow("g1", "shrink", ok=True, story=story, faults=2, faults_before=18, servers=3, folder="", test="")
     messages.follow("g2", "replay", ok=False, words="replayed, and not the same")
-    messages.follow("g2", "shrink", ok=False, words="its 12 faults broke nothing in 102 simulated backends")
+    messages.follow("g2", "shrink", ok=False, words="its 12 faults broke nothing in 102 simulated worlds")
     return messages
 
 
@@ -137,14 +137,14 @@ def test_the_verdict_comes_first_and_real_failures_stand_before_planted_ones(pag
     expect(cards.nth(0)).to_contain_text("not planted")
     expect(cards.nth(1)).to_contain_text("planted: forgets-epoch")
     expect(cards.nth(1)).to_contain_text("replayed, and not the same")
-    expect(cards.nth(1)).to_contain_text("its 12 faults broke nothing in 102 simulated backends")
+    expect(cards.nth(1)).to_contain_text("its 12 faults broke nothing in 102 simulated worlds")
 
 
 def test_a_failure_is_told_by_its_shortest_story_and_leads_to_its_run(page: Page) -> None:
     card = page.locator("#g1")
     expect(card.locator(".narrative")).to_contain_text("n3 leads epoch 1; n3 is cut off")
     expect(card).to_contain_text("2 of 18 faults, 3 servers")
-    expect(card).to_contain_text("the same, from its journals")
+    expect(card).to_contain_text("with the same result")
     card.get_by_role("link", name="plain, 5 servers, all, seed 7").click()
     expect(page).to_have_title("the run's report")
 
@@ -160,7 +160,7 @@ def test_nothing_that_came_from_a_host_is_markup(page: Page) -> None:
 def test_coverage_shows_what_came_and_what_never_did(page: Page) -> None:
     folded = page.locator("#coverage details")
     assert folded.evaluate_all("all => all.map((one) => one.open)") == [False] * 4
-    expect(folded.first).to_contain_text("never came")
+    expect(folded.first).to_contain_text("not reached")
     folded.first.locator("summary").click()
     row = page.locator("#coverage table.cells").first.locator(
         "tr", has=page.get_by_role("rowheader", name="kill", exact=True)

@@ -59,8 +59,8 @@ def fake_campaign(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return campaign
 
 
-def test_a_planted_bug_is_found_grouped_and_replayed_and_the_rest_is_valid(night: Path) -> None:
-    result = summary(night)
+def test_a_planted_bug_is_found_grouped_and_replayed_and_the_rest_is_valid(campaign_folder: Path) -> None:
+    result = summary(campaign_folder)
     assert result["valid"] is False
     assert result["summary"].startswith("Invalid: only what was planted failed, in 1 distinct way")
     (group,) = result["groups"]
@@ -72,8 +72,8 @@ def test_a_planted_bug_is_found_grouped_and_replayed_and_the_rest_is_valid(night
     assert by_target["plain"]["valid"] == by_target["plain"]["runs"] > 0
 
 
-def test_failing_seeds_are_kept_whole_up_to_a_number_and_passing_ones_not_at_all(night: Path) -> None:
-    saved = sorted(path.parent for path in night.glob("runs/*/*/history.jsonl"))
+def test_failing_seeds_are_kept_whole_up_to_a_number_and_passing_ones_not_at_all(campaign_folder: Path) -> None:
+    saved = sorted(path.parent for path in campaign_folder.glob("runs/*/*/history.jsonl"))
     assert 1 <= len(saved) <= 5  # [retention] failing_seeds
     for run in saved:
         assert check(run).valid is False
@@ -81,14 +81,14 @@ def test_failing_seeds_are_kept_whole_up_to_a_number_and_passing_ones_not_at_all
         assert all((run / host / "journal.jsonl").exists() for host in ("n1", "n2", "n3"))
 
 
-def test_the_canary_was_found_and_is_no_failure_of_the_campaign(night: Path) -> None:
-    result = summary(night)
+def test_the_canary_was_found_and_is_no_failure_of_the_campaign(campaign_folder: Path) -> None:
+    result = summary(campaign_folder)
     assert result["canary"]["simulator"]["found"] > 0
     assert all(group["bug"] != result["canary"]["simulator"]["bug"] for group in result["groups"])
 
 
-def test_what_was_covered_is_counted_and_what_was_not_is_listed(night: Path) -> None:
-    result = summary(night)
+def test_what_was_covered_is_counted_and_what_was_not_is_listed(campaign_folder: Path) -> None:
+    result = summary(campaign_folder)
     assert result["faults_by_kind"]["kill"]["leader"]["simulator"] > 0
     assert result["victims"]["kill"]["leading broadcast"]["simulator"] > 0
     assert result["states_seen"] > 20
@@ -98,8 +98,8 @@ def test_what_was_covered_is_counted_and_what_was_not_is_listed(night: Path) -> 
     assert 0 < after_kill["simulator"]["median_ms"] <= after_kill["simulator"]["max_ms"]
 
 
-def test_the_junit_file_has_a_failure_for_what_failed_and_counts_that_add_up(night: Path) -> None:
-    root = ET.parse(night / "junit.xml").getroot()
+def test_the_junit_file_has_a_failure_for_what_failed_and_counts_that_add_up(campaign_folder: Path) -> None:
+    root = ET.parse(campaign_folder / "junit.xml").getroot()
     assert root.tag == "testsuites"
     cases = list(root.iter("testcase"))
     for suite in [root, *root]:
@@ -113,15 +113,15 @@ def test_the_junit_file_has_a_failure_for_what_failed_and_counts_that_add_up(nig
     assert [name.partition(":")[0] for name in failed[1:]] == ["planted, crashes"]
 
 
-def test_the_controller_imports_little_and_stays_small(night: Path) -> None:
-    assert 0 < summary(night)["rss_mb"] < 100
+def test_the_controller_imports_little_and_stays_small(campaign_folder: Path) -> None:
+    assert 0 < summary(campaign_folder)["rss_mb"] < 100
 
 
-def test_links_lead_to_the_campaign_and_none_says_that_it_continues(night: Path) -> None:
-    results = night.parent.parent
-    assert folder_of(results) == night == (results / "quick" / "latest").resolve()
+def test_links_lead_to_the_campaign_and_none_says_that_it_continues(campaign_folder: Path) -> None:
+    results = campaign_folder.parent.parent
+    assert folder_of(results) == campaign_folder == (results / "quick" / "latest").resolve()
     assert not (results / "current").is_symlink()
-    assert children(night) == []
+    assert children(campaign_folder) == []
 
 
 def test_a_campaign_that_is_killed_before_its_first_session_can_be_read_and_resumed(tmp_path: Path) -> None:
@@ -154,15 +154,15 @@ def counted_seeds(campaign: Path) -> Counter[int]:
     return seeds
 
 
-def kill_at_random(words: list[str | Path], results: Path, log: Path, sessions: int, chance: random.Random) -> Path:
+def kill_at_random(words: list[str | Path], results: Path, log: Path, sessions: int, rng: random.Random) -> Path:
     """Starts a controller and kills it with SIGKILL some time later; every second time all its children as well."""
     process = begin(*words, log=log)
     try:
         campaign: Path = until(lambda: (results / "latest").exists() and folder_of(results), "it began")
         until(lambda: len(entries(campaign, "session")) > sessions, "a session")
-        done = len(entries(campaign, "begin")) + chance.randrange(4)
+        done = len(entries(campaign, "begin")) + rng.randrange(4)
         until(lambda: len(entries(campaign, "begin")) >= done, "some jobs were begun")
-        until(lambda: chance.random() < 0.02, "an instant")
+        until(lambda: rng.random() < 0.02, "an instant")
         if sessions % 2:
             kill_all(children(campaign))  # as when the machine dies
     finally:
@@ -174,10 +174,10 @@ def kill_at_random(words: list[str | Path], results: Path, log: Path, sessions: 
 def test_kills_at_random_instants_lose_no_run_and_count_none_twice(tmp_path: Path) -> None:
     (tmp_path / "night.toml").write_text(QUICK + PLANTED)
     results, log = tmp_path / "results", tmp_path / "log"
-    chance = random.Random(2026)
+    rng = random.Random(2026)
     argv: list[str | Path] = [tmp_path / "night.toml", "--results", results, "--for", "1h"]
     for kill in range(KILLS):
-        campaign = kill_at_random(argv, results, log, kill, chance)
+        campaign = kill_at_random(argv, results, log, kill, rng)
         argv = ["--resume", campaign, "--for", "1h"]
     before = len(counted_seeds(campaign))
     process = begin(*argv, log=log)
@@ -272,12 +272,12 @@ def test_a_full_disk_stops_new_runs_in_time_and_the_campaign_continues_when_ther
     )
     messages = process.stdout + process.stderr
     assert "first 1" in messages, messages
-    assert "MB are to be left" in messages
+    assert "MB must stay free" in messages
     assert "full 1" in messages, messages
     assert "third 1" in messages, messages
     assert "Traceback" not in messages, messages
     first, last = (folder_of(tmp_path / name) for name in ("one", "two"))
-    assert "ended before its time" in " ".join(summary(first)["doubts"])
+    assert "stopped early" in " ".join(summary(first)["doubts"])
     assert set(counted_seeds(last).values()) == {1}
     assert len(counted_seeds(last)) > len(counted_seeds(first))
 
@@ -306,7 +306,7 @@ def test_a_campaign_continues_in_one_controller_only_and_when_its_time_is_over_i
         assert "this campaign is already running" in actual.stderr
     finally:
         process.send_signal(signal.SIGTERM)
-        assert process.wait(120) == 2  # it ended before its time
+        assert process.wait(120) == 2  # it stopped early
     assert children(campaign) == []
     actual = onethrone("campaign", "--resume", campaign, "--for", "1s", "--json", "--quiet", code=0)
     result = json.loads(actual.stdout)
@@ -340,7 +340,7 @@ def test_init_writes_a_plan_once(tmp_path: Path, capsys: pytest.CaptureFixture[s
     ("words", "reason"),
     [
         (("--resume", "{tmp}"), "not a campaign's folder"),
-        (("--resume", "--results", "{tmp}"), "no campaign to go on with"),
+        (("--resume", "--results", "{tmp}"), "no campaign to resume"),
         (("--init", "--resume"), "give one of them"),
         (("{tmp}/nowhere.toml",), "there is no such plan"),
         (("--for", "8x"), "give a length of time, as in 90s, 10m, 8h or 1d"),
@@ -361,9 +361,9 @@ def test_bad_words_are_refused_in_one_line(
     (begun / "campaign.jsonl").write_text('{"at":1,"what":"session"}\n')
     (changed / "campaign.toml").write_text(QUICK)
     (changed / "campaign.jsonl").write_text('{"at":1,"what":"session"}\n{"at":2,"what":"count","id":"s1","runs":{}}\n')
-    code, said = told(capsys, *(word.format(tmp=tmp_path) for word in words))
+    code, stderr = told(capsys, *(word.format(tmp=tmp_path) for word in words))
     assert code == 254
-    assert reason in said
+    assert reason in stderr
 
 
 @pytest.mark.parametrize(("left", "what"), [("runs/s00001/seeds.jsonl", "runs"), ("summary.json", "summary.json")])
@@ -376,11 +376,11 @@ def test_an_emptied_journal_is_not_gone_on_with_where_there_are_results(
     (tmp_path / "campaign.jsonl").write_text(text)
     (tmp_path / left).parent.mkdir(exist_ok=True)
     (tmp_path / left).write_text("dear")
-    code, said = told(capsys, "--resume", tmp_path, "--for", "1s")
+    code, stderr = told(capsys, "--resume", tmp_path, "--for", "1s")
     assert code == 254
-    assert f"{tmp_path}/campaign.jsonl: the journal is empty, though there are" in said
-    assert what in said
-    assert "Put the journal back" in said
+    assert f"{tmp_path}/campaign.jsonl: the journal is empty, though there are" in stderr
+    assert what in stderr
+    assert "Restore the journal" in stderr
     assert (tmp_path / left).read_text() == "dear"
     assert (tmp_path / "campaign.jsonl").read_text() == text
 

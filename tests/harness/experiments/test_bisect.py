@@ -136,7 +136,7 @@ def test_the_first_good_release_is_named_also_after_a_kill(
     monkeypatch.setattr(runner, "execute", execute)
     results = ("--results", tmp_path / "results")
     assert onethrone(failed, "--versions", "0.3.11..0.3.17", "--runs", "2", *results) == 255
-    assert "go on with: onethrone bisect --resume" in capsys.readouterr().err
+    assert "continue with: onethrone bisect --resume" in capsys.readouterr().err
     assert onethrone("--resume", "--json", *results) == 0
     result = json.loads(capsys.readouterr().out)
     assert result["answer"]["sentence"] == "pysyncobj 0.3.16 is the first good release: durability breaks up to 0.3.15"

@@ -71,7 +71,7 @@ def shrink(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, schedule: Schedule) 
             failures=failures,
             budget_s=budget_s,
             runs_max=runs_max,
-            say=lambda text: None,
+            log=lambda text: None,
         )
 
     return shrunk
@@ -138,7 +138,7 @@ def test_the_runs_of_one_system_do_not_answer_for_another(shrink: Callable[..., 
 def test_a_folder_of_something_else_is_refused(shrink: Callable[..., ShrunkOnHosts], tmp_path: Path) -> None:
     (tmp_path / "small").mkdir()
     (tmp_path / "small" / "mine").touch()
-    with pytest.raises(UsageError, match="there is something in it already"):
+    with pytest.raises(UsageError, match="it is not empty"):
         shrink(Hosts({"f2"}))
     (tmp_path / "small" / "tried.jsonl").write_text("{no JSON\n")
     with pytest.raises(UsageError, match="it is damaged"):

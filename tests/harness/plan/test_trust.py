@@ -42,7 +42,7 @@ from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.nemesis.faults import Fault, When
 from onethrone.nemesis.schedule import Schedule
-from tests.support.campaign_folders import night
+from tests.support.campaign_folders import fake_campaign
 from tests.support.paths import HISTORIES
 
 HISTORY = HISTORIES / "bad-deaf-leader-stays.jsonl"
@@ -262,7 +262,7 @@ def text_keys(table: type, at: str = "") -> Iterator[str]:
     for name, hint in hints_of(table).items():
         inner = next((part for part in (hint, *get_args(hint)) if hasattr(part, "__struct_fields__")), None)
         if name in table.__struct_fields__ and inner is not None:  # type: ignore[attr-defined]
-            yield from text_keys(inner, "" if name == "settings" else f"{at}{name}.")
+            yield from text_keys(inner, "" if name == "targets" else f"{at}{name}.")
         elif name in table.__struct_fields__ and "str" in str(hint) and "Literal" not in str(hint):  # type: ignore[attr-defined]
             yield at + name + (".x" if str(hint).startswith("dict") else "")
 
@@ -282,7 +282,7 @@ def test_every_text_of_a_plan_was_thought_about() -> None:
 
 def test_a_foreign_campaign_is_compared_and_reported_but_not_resumed(onethrone: Command) -> None:
     system = f"{run_with()}.extra:X"
-    folder = night(Path("night"), None)
+    folder = fake_campaign(Path("night"), None)
     plan = {"simulator": {"processes": 0}, "settings": [{"system": system}], "notify": {"url": "http://x/$TOKEN"}}
     (folder / campaigns.PLAN).write_text(tomli_w.dumps(plan))
     edit(folder / journal.FILE, '"onethrone"', f'"{system}"')
@@ -296,7 +296,7 @@ def test_a_foreign_campaign_is_compared_and_reported_but_not_resumed(onethrone: 
 
 
 def test_a_foreign_campaign_cannot_reach_out_of_its_folder(onethrone: Command) -> None:
-    folder = night(Path("night"), None)
+    folder = fake_campaign(Path("night"), None)
     Path("precious").mkdir()
     (folder / ".report").symlink_to("../precious")
     onethrone("compare", folder, folder)
@@ -310,7 +310,7 @@ def test_a_foreign_campaign_cannot_reach_out_of_its_folder(onethrone: Command) -
 
 def test_a_foreign_campaign_needs_your_consent(onethrone: Command) -> None:
     hosts = campaigns.HostsSection(ensembles=("n1,n2,n3",), allowed=NAMES)
-    folder = night(Path("night"), plan=campaigns.CampaignPlan(hosts=hosts))
+    folder = fake_campaign(Path("night"), plan=campaigns.CampaignPlan(hosts=hosts))
     code, output = onethrone("campaign", "--resume", folder, "--trust")
     assert (code, "faults would hit n1, n2 and n3" in output) == (254, True), output
 

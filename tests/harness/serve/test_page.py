@@ -1,4 +1,4 @@
-"""`onethrone serve`, as somebody looks through the runs of a night, and at the one that goes on."""
+"""`onethrone serve`, as somebody looks through the runs of a campaign, and at the one in progress."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.browser
 
 EVIL = "<script>alert(1)<\\script><img src=x onerror=alert(2)>\"'&"
 
-Look = Callable[..., Page]
+Visit = Callable[..., Page]
 
 
 def put_run(results: Path, name: str, stamp: str, history: str, *, judged: bool = True) -> Path:
@@ -57,7 +57,7 @@ def server(results: Path) -> Iterator[ResultsServer]:
 
 
 @pytest.fixture
-def look(chromium: Browser, server: ResultsServer) -> Iterator[Look]:
+def visit(chromium: Browser, server: ResultsServer) -> Iterator[Visit]:
     """Opens a page of the server; at the end, nothing failed and nothing came from elsewhere."""
     contexts = []
     complaints: list[str] = []
@@ -92,8 +92,8 @@ def names(page: Page) -> list[str]:
     return page.locator("#runs tbody a.open").all_inner_texts()
 
 
-def test_a_column_sorts_by_a_click_and_turns_around_by_another(look: Look) -> None:
-    page = look()
+def test_a_column_sorts_by_a_click_and_turns_around_by_another(visit: Visit) -> None:
+    page = visit()
     assert verdicts(page) == ["valid", "unknown", "invalid", "valid", "valid"]  # the newest first
     page.get_by_role("link", name="Verdict").click()
     expect(page.locator("th[aria-sort=ascending]")).to_contain_text("Verdict")
@@ -107,8 +107,8 @@ def test_a_column_sorts_by_a_click_and_turns_around_by_another(look: Look) -> No
     assert verdicts(page) == ["invalid", "unknown", "valid", "valid", "valid"]
 
 
-def test_filter_and_search_narrow_the_table_as_one_types(look: Look) -> None:
-    page = look()
+def test_filter_and_search_narrow_the_table_as_one_types(visit: Visit) -> None:
+    page = visit()
     page.get_by_label("verdict").select_option("valid")
     expect(page.locator("#count")).to_contain_text("3 of 5")
     assert set(verdicts(page)) == {"valid"}
@@ -116,15 +116,15 @@ def test_filter_and_search_narrow_the_table_as_one_types(look: Look) -> None:
     expect(page.locator("#count")).to_contain_text("1 of 5")
     assert names(page) == ["other"]
     page.get_by_label("Search").fill("two ESTABLISHED leaders")
-    expect(page.locator("main")).to_contain_text("Nothing fits")
+    expect(page.locator("main")).to_contain_text("Nothing matches")
     page.get_by_label("verdict").select_option("")
     expect(page.locator("#count")).to_contain_text("1 of 5")
     expect(page.locator("#runs td.words")).to_contain_text("epoch 2 has two established leaders")
     assert "q=two" in page.url
 
 
-def test_the_keyboard_alone_finds_a_run_and_opens_its_report(look: Look) -> None:
-    page = look()
+def test_the_keyboard_alone_finds_a_run_and_opens_its_report(visit: Visit) -> None:
+    page = visit()
     page.keyboard.press("/")
     page.keyboard.type("nightly")
     expect(page).to_have_url(re.compile("q=nightly"))  # a part of the word finds as many
@@ -147,14 +147,14 @@ def test_the_keyboard_alone_finds_a_run_and_opens_its_report(look: Look) -> None
     page.wait_for_url("**/r/night/20261127T210000Z/")
 
 
-def test_a_report_runs_its_own_script_in_a_sandbox_without_our_origin(look: Look) -> None:
-    page = look("/r/nightly/20261127T190000Z/report.html")
+def test_a_report_runs_its_own_script_in_a_sandbox_without_our_origin(visit: Visit) -> None:
+    page = visit("/r/nightly/20261127T190000Z/report.html")
     expect(page.locator("#lanes")).to_have_attribute("data-until", re.compile("."))  # its timeline is drawn
     assert page.evaluate("self.origin") == "null"
 
 
-def test_a_folder_shows_the_verdict_and_leads_to_report_and_files(look: Look) -> None:
-    page = look("/r/nightly/20261127T190000Z/")
+def test_a_folder_shows_the_verdict_and_leads_to_report_and_files(visit: Visit) -> None:
+    page = visit("/r/nightly/20261127T190000Z/")
     expect(page.locator("h1")).to_contain_text("unique-leader broken")
     page.get_by_role("link", name="history.jsonl").click()
     page.wait_for_url("**/history.jsonl")
@@ -164,8 +164,8 @@ def test_a_folder_shows_the_verdict_and_leads_to_report_and_files(look: Look) ->
     expect(page.locator("#files tbody tr")).to_have_count(3)
 
 
-def test_without_scripts_everything_is_there_too(look: Look) -> None:
-    page = look("/", java_script_enabled=False)
+def test_without_scripts_everything_is_there_too(visit: Visit) -> None:
+    page = visit("/", java_script_enabled=False)
     page.get_by_label("verdict").select_option("invalid")
     page.get_by_role("button", name="Show").click()
     page.wait_for_url(re.compile("=invalid"))
@@ -175,9 +175,9 @@ def test_without_scripts_everything_is_there_too(look: Look) -> None:
     assert verdicts(page) == ["invalid"]
 
 
-def test_a_run_that_continues_is_shown_as_it_grows_and_its_end_too(look: Look, results: Path) -> None:
+def test_a_run_that_continues_is_shown_as_it_grows_and_its_end_too(visit: Visit, results: Path) -> None:
     lines = (HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").read_text().splitlines(keepends=True)
-    page = look("/live/")
+    page = visit("/live/")
     expect(page.locator("h1")).to_contain_text("No run is in progress")
     folder = results / "nightly" / "20261128T100000Z"
     folder.mkdir()
@@ -205,8 +205,8 @@ def test_a_run_that_continues_is_shown_as_it_grows_and_its_end_too(look: Look, r
     expect(page.locator("#runs tbody tr").first).to_contain_text("invalid")
 
 
-def test_a_new_run_appears_in_the_table_by_itself_and_the_chosen_row_stays_chosen(look: Look, results: Path) -> None:
-    page = look()
+def test_a_new_run_appears_in_the_table_by_itself_and_the_chosen_row_stays_chosen(visit: Visit, results: Path) -> None:
+    page = visit()
     page.keyboard.press("j")
     page.keyboard.press("j")
     expect(page.locator("tr.here td.verdict")).to_contain_text("unknown")
@@ -216,7 +216,7 @@ def test_a_new_run_appears_in_the_table_by_itself_and_the_chosen_row_stays_chose
     expect(page.locator("#runs tbody td.verdict").first).to_have_text("valid", use_inner_text=True)
 
 
-def test_text_of_hosts_stays_text(look: Look, results: Path) -> None:
+def test_text_of_hosts_stays_text(visit: Visit, results: Path) -> None:
     """In a server's log line, a run's name, a reason, a fault, a file's name: nothing runs, everything is shown."""
     run = results / EVIL / "20261128T110000Z"
     (run / "n1").mkdir(parents=True)
@@ -236,7 +236,7 @@ def test_text_of_hosts_stays_text(look: Look, results: Path) -> None:
         {"index": 4, "time": 2 * 10**9, "process": 4, "type": "invoke", "f": EVIL},
     ]  # fmt: skip
     (run / "history.jsonl").write_text("".join(json.dumps(op) + "\n" for op in ops))
-    page = look("/")
+    page = visit("/")
     row = page.locator("#runs tbody tr").first
     expect(row).to_contain_text(EVIL)
     row.locator("a.open").click()
@@ -254,15 +254,15 @@ def test_text_of_hosts_stays_text(look: Look, results: Path) -> None:
     assert page.locator("script:not([src='/static/serve.js'])").count() == 0
 
 
-def test_the_scripts_leave_no_name_in_the_page(look: Look) -> None:
-    page = look("/")
+def test_the_scripts_leave_no_name_in_the_page(visit: Visit) -> None:
+    page = visit("/")
     assert globals_of(page) == []
     assert page.evaluate("document.documentElement.className") == "js"  # they ran
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_it_is_usable_on_a_telephone_and_in_the_dark(look: Look, scheme: str) -> None:
-    page = look("/", viewport={"width": 390, "height": 800}, color_scheme=scheme)
+def test_it_is_usable_on_a_telephone_and_in_the_dark(visit: Visit, scheme: str) -> None:
+    page = visit("/", viewport={"width": 390, "height": 800}, color_scheme=scheme)
     assert page.evaluate("document.documentElement.scrollWidth") <= 390  # the table scrolls, the page does not
     background = page.evaluate("getComputedStyle(document.body).backgroundColor")
     red = int(re.findall(r"\d+", background)[0])

@@ -116,7 +116,7 @@ def test_a_page_that_did_not_change_is_not_sent_again(server: ResultsServer) -> 
     assert (again.status, again.body) == (304, "")
 
 
-# ---- the run that is going on --------------------------------------------------------------------------------------
+# ---- the run in progress -------------------------------------------------------------------------------------------
 
 
 def test_the_run_that_continues_is_shown_as_its_history_grows(server: ResultsServer, results: Path) -> None:
@@ -127,7 +127,7 @@ def test_the_run_that_continues_is_shown_as_its_history_grows(server: ResultsSer
     (results / "current").symlink_to("nightly/20261128T100000Z")
     history = folder / "history.jsonl"
     history.write_text(lines[0])
-    until(lambda: get(server, "/live/").status == 302, "the run that goes on is found")
+    until(lambda: get(server, "/live/").status == 302, "the run in progress is found")
     assert get(server, "/live/").headers["location"] == "/live/nightly/20261128T100000Z"
     assert "no report yet" in get(server, "/live/nightly/20261128T100000Z").body
     until(lambda: '<tr class="running">' in get(server, "/").body, "the table says that it goes on")
@@ -154,7 +154,7 @@ def test_a_campaign_that_continues_leads_to_its_run_that_does(server: ResultsSer
     (results / "current").symlink_to("night/20261128T100000Z")
     for run in ("h1", "h2"):
         shutil.copy(HISTORIES / "good-run.jsonl", campaign / "runs" / run / "history.jsonl")
-    until(lambda: get(server, "/live/").status == 302, "a run of the campaign that goes on")
+    until(lambda: get(server, "/live/").status == 302, "a run of the campaign in progress")
     where = get(server, "/live/").headers["location"]
     assert where in {f"/live/night/20261128T100000Z/runs/{run}" for run in ("h1", "h2")}
     assert "Also running: " in get(server, where).body
