@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import shutil
 import signal
 import subprocess
 import urllib.request
@@ -18,7 +19,8 @@ import pytest
 from tests.support.campaigns import ONETHRONE
 from tests.support.ending import until_it_ends
 
-README = (Path(__file__).parents[2] / "README.md").read_text(encoding="utf-8")
+ROOT = Path(__file__).parents[2]
+README = (ROOT / "README.md").read_text(encoding="utf-8")
 RECIPES = [
     [shlex.join(shlex.split(line, comments=True)[1:]) for line in block.splitlines()]
     for block in re.findall(r"^```console\n(.*?)^```", README, re.MULTILINE | re.DOTALL)
@@ -27,9 +29,8 @@ RECIPES = [
 
 FAST_SERVER = "--set tick_ms=200 --set max_notification_interval_ms=500 --time-limit 20"
 SHORTER = {
-    r"run --hosts \S+ (?!--system)|run --hosts \S+$": FAST_SERVER,
+    r"run --hosts \S+ --bug": FAST_SERVER,
     r"simulate .*--seeds": "--seeds 0:2 --no-explain",
-    r"simulate .*--until": "--until 1s",
     r"explore": "--until 1s",
     r"shrink": "--runs 20 --no-explain",
     r"bisect": "--runs 1",
@@ -55,14 +56,14 @@ MARKERS = {
 }
 """What a recipe needs, by a pattern in its lines."""
 
-FAILING = re.compile(r"--bug|pysyncobj@0.3.14|--schedule results/bug")
+FAILING = re.compile(r"--bug|pysyncobj@0.3.14")
 """Lines that have to find a broken promise."""
 
 
 def type_in(line: str, folder: Path) -> None:
     """Run a line; it has to end as the README says, and to print each folder that it made."""
     more = [options for start, options in SHORTER.items() if re.match(f"onethrone (?:{start})", line)]
-    arguments = shlex.split(" ".join([line, *more]).replace("YESTERDAY", "latest"))[1:]
+    arguments = shlex.split(" ".join([line, *more]))[1:]
     before = set(folder.glob("results/*/2*/"))
     with subprocess.Popen(
         [*ONETHRONE, *arguments], cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
@@ -71,7 +72,7 @@ def type_in(line: str, folder: Path) -> None:
             browse(process, before)
         stdout, stderr = until_it_ends(process, 900)
     # So short a run or search may prove nothing, and be unknown.
-    codes = (1,) if FAILING.search(line) else (0,) if arguments[0] in ("replay", "shrink", "serve") else (0, 2)
+    codes = (1,) if FAILING.search(line) else (0,) if arguments[0] in ("replay", "shrink", "serve", "system", "pack") else (0, 2)
     assert process.returncode in codes, f"{line}\n{stdout}{stderr}"
     if "--init" in arguments:
         shorten(folder / arguments[-1])
@@ -110,6 +111,7 @@ def case(recipe: list[str]) -> object:
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("recipe", [case(recipe) for recipe in RECIPES])
 def test_a_recipe_works_line_after_line(recipe: list[str], tmp_path: Path) -> None:
+    shutil.copytree(ROOT / "examples", tmp_path / "examples")
     studied: dict[str, Path] = {}
     for line in recipe:
         for link in re.findall(r"results/\S*latest", line):
