@@ -26,7 +26,7 @@ FOUND = sorted((Path(__file__).parent / "disagreements").glob("*.jsonl"))
 SMALL = sorted((Path(__file__).parent.parent / "histories").glob("*.jsonl"))
 
 
-@pytest.mark.parametrize("part", range(PARTS))
+@pytest.mark.parametrize("part", [0, *(pytest.param(part, marks=pytest.mark.slow) for part in range(1, PARTS))])
 def test_the_checkers_judge_random_histories_as_the_referee_does(part: int, tmp_path: Path) -> None:
     seeds = range(part * HISTORIES // PARTS, (part + 1) * HISTORIES // PARTS)
     counts, disagreements = compare_seeds(seeds)

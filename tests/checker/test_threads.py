@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 CONVERT = """
 import sys, threading
 import msgspec
@@ -27,6 +29,7 @@ for _ in range(500):
 """
 
 
+@pytest.mark.slow
 def test_threads_that_convert_to_a_type_for_the_first_time_at_once_do_not_crash() -> None:
     """msgspec 0.22 did, and a run ended without a word when the first reports of its hosts came together."""
     process = subprocess.run([sys.executable, "-c", CONVERT], capture_output=True, text=True, timeout=120, check=False)

@@ -150,6 +150,7 @@ def test_short_excuses_never_make_a_longer_outage_valid(
     assert with_hiccups(outage(CONVERGENCE_S + excused_s + more_s), drawn).valid is not True
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(hiccups, st.floats(0.1, CONVERGENCE_S), st.floats(0.01, 30))
 def test_an_excuse_never_makes_a_valid_history_invalid(

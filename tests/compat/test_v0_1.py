@@ -162,6 +162,7 @@ def test_the_correct_core_answers_a_planted_bugs_journal_otherwise_and_a_walk_go
 # ---- again ---------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_simulated_run_of_0_1_is_run_again_from_its_folder(results: Path, tmp_path: Path) -> None:
     for run in (planted(results), *(results / name for name in ("shrunk-epochs/small", "shrunk-history/small"))):
         words = ("simulate", "--schedule", run, "--results", tmp_path, "--json", "--no-explain")
@@ -180,6 +181,7 @@ def test_a_run_on_hosts_of_0_1_is_simulated_with_its_schedule_and_plan(results: 
     assert again["counts"]["faults"] == read(hosts_run(results) / "results.json")["counts"]["faults"]
 
 
+@pytest.mark.slow
 def test_a_schedule_of_0_1_with_every_kind_target_and_shape_is_carried_out(results: Path, tmp_path: Path) -> None:
     words = ("simulate", "--schedule", V0_1 / "every-kind.json", "--seed", "5", "--results", tmp_path, "--json")
     again = read(Path(json.loads(onethrone(*words, code=0))["run"]) / "results.json")
@@ -200,6 +202,7 @@ def test_a_plan_of_0_1_means_what_it_meant(tmp_path: Path) -> None:
     assert '"role":"observer"' in history(run)[0].replace(" ", "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("find", "bug"), [(planted, "forgets-epoch"), (canary, "half-quorum")])
 def test_a_failing_run_of_0_1_is_shrunk(find: Any, bug: str, results: Path, tmp_path: Path) -> None:
     words = ("--out", tmp_path / "small", "--runs", "20", "--json")
@@ -245,6 +248,7 @@ def test_a_finished_campaign_of_0_1_is_tallied_and_reported_as_it_was(tmp_path: 
     assert "<testsuite" in (campaign / "junit.xml").read_text(encoding="utf-8")
 
 
+@pytest.mark.slow
 def test_a_campaign_that_was_killed_under_0_1_goes_on_where_it_was(tmp_path: Path) -> None:
     """It was killed after three seeds of a batch: every batch is whole in the end, so that no seed counts twice."""
     results = unpacked(tmp_path)

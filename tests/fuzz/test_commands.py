@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import click
+import pytest
 
 from onethrone.harness.cli.commands import onethrone
 from tests.fuzz.commands import TARGETS, cases
@@ -23,6 +24,7 @@ def test_every_command_has_a_target() -> None:
             }
 
 
+@pytest.mark.slow
 def test_mutated_input_of_every_command_is_accepted_or_refused_with_a_clear_error(tmp_path: Path) -> None:
     names = [name for name in TARGETS if name != "ssh_config"]  # it may name any address
     problems = {number: (case.argv, case.problem()) for number, case in cases(6, range(400), names, tmp_path)}

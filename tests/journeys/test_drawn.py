@@ -15,6 +15,7 @@ from tests.journeys.command import onethrone
 from tests.journeys.kinds import QUICKLY
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "promise"),
     [

@@ -243,6 +243,7 @@ def test_every_journal_repeats_step_by_step_across_crashes(three: Servers) -> No
     three.wait_until_all_serve()
 
 
+@pytest.mark.slow
 def test_a_long_log_becomes_a_snapshot_from_which_servers_restart_and_are_synchronised(tmp_path: Path) -> None:
     """snapCount; with processes, disks and sockets: compaction, a SNAP to a server that was down, kill -9 of all."""
     written: dict[str, bytes] = {}

@@ -68,6 +68,7 @@ def events(path: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in path.read_text().splitlines()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rate", ["+1d", "+0 x0.5", "2001-02-03 04:05:06"], ids=["jumped", "slow", "frozen"])
 def test_host_time_is_the_hosts_clock_even_in_a_process_whose_clock_is_bent(one: One, rate: str) -> None:
     """libfaketime skews what the server believes, and not what its events file says."""
@@ -107,6 +108,7 @@ def test_a_cut_line_of_the_events_file_is_removed_at_the_next_start(one: One) ->
     assert events(path)[-1]["f"] == "stopped"
 
 
+@pytest.mark.slow
 def test_a_wrong_configuration_ends_with_254_and_one_line_that_names_it(one: One) -> None:
     one.config.write_text(one.config.read_text().replace("tickTime=200", "tickTime=soon"))
     done = one.run()
@@ -126,6 +128,7 @@ def test_a_wrong_configuration_ends_with_254_and_one_line_that_names_it(one: One
     assert "/no/such/folder/events" in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last", [False, True])
 def test_a_damaged_log_ends_with_254_and_one_line_that_names_file_and_offset(one: One, last: bool) -> None:
     with subprocess.Popen(one.command, stderr=subprocess.DEVNULL) as process:

@@ -231,6 +231,7 @@ def test_any_text_gives_a_config_or_a_config_error(tmp_path_factory: pytest.Temp
         assert error.remedy  # noqa: PT017 - both outcomes are right, and each is held to its promise
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "content", "expected"),
     [

@@ -307,6 +307,7 @@ def test_every_event_comes_back(tmp_path_factory: pytest.TempPathFactory, delive
     )
 
 
+@pytest.mark.slow
 @given(
     stream=st.lists(st.sampled_from([b"'", b'"', b"\\", b"\0", b"abc", b"\xff" * 70_000, b"x" * 65_536])).map(b"".join),
     number=st.integers(),

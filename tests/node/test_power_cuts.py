@@ -61,6 +61,7 @@ def forgets(folder: Path, monkeypatch: pytest.MonkeyPatch, bug: str, crash_at: i
         shutil.rmtree(folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", FORGETFUL)
 def test_a_server_that_does_not_sync_forgets_in_a_power_cut_and_not_when_it_is_killed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str

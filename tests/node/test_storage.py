@@ -162,6 +162,7 @@ def test_a_host_that_lost_a_marker_and_kept_the_next_record_lost_nothing(tmp_pat
     assert log.read_bytes() == data[:first_ends]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("records", [1, 2, 3])
 @pytest.mark.parametrize("bit", [0x40, 0x01])
 def test_any_changed_byte_of_any_synced_record_is_refused_with_file_and_offset(
@@ -262,6 +263,7 @@ def test_a_folder_that_cannot_be_made_is_refused(tmp_path: Path) -> None:
 # ---- crashes -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_crash_at_any_instant_leaves_what_was_reported_done_and_nothing_but_what_was_asked(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -340,6 +342,7 @@ EFFECTS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(effects=st.lists(EFFECTS, max_size=8))
 def test_files_hold_what_the_model_without_files_holds(
     tmp_path_factory: pytest.TempPathFactory, effects: list[StorageEffect]

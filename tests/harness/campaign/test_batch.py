@@ -58,6 +58,7 @@ def kill_at(monkeypatch: pytest.MonkeyPatch, number: int) -> None:
     monkeypatch.setattr(search, "runs", runs)
 
 
+@pytest.mark.slow
 def test_a_guided_batch_that_was_killed_comes_to_the_same_as_one_that_was_not(tmp_path: Path) -> None:
     whole = finished(tmp_path, begun(tmp_path))
     assert whole.valid == RUNS
@@ -70,6 +71,7 @@ def test_a_guided_batch_that_was_killed_comes_to_the_same_as_one_that_was_not(tm
     assert finished(tmp_path, folder) == whole
 
 
+@pytest.mark.slow
 def test_a_run_of_a_search_that_keeps_killing_its_process_is_unknown_and_the_others_are_made(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -83,6 +85,7 @@ def test_a_run_of_a_search_that_keeps_killing_its_process_is_unknown_and_the_oth
     assert result.harness[0].why.startswith("in run 14 of this seed's search")
 
 
+@pytest.mark.slow
 def test_a_failure_of_a_short_run_is_kept_with_its_schedule(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(search, "DRAWN_FIRST", 1)
     monkeypatch.setattr(search, "DRAWN_EVERY", search.RUNS)
@@ -92,6 +95,7 @@ def test_a_failure_of_a_short_run_is_kept_with_its_schedule(tmp_path: Path, monk
     assert all(failure.signature.promise in verdict.broken for failure, verdict in verdicts)
 
 
+@pytest.mark.slow
 def test_a_failure_counts_even_if_its_folder_cannot_be_made(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def dies(words: list[str], **how: object) -> None:
         raise subprocess.CalledProcessError(-9, words)

@@ -166,6 +166,7 @@ def test_a_server_that_never_answers_does_not_hold_the_campaign_up(
     assert lines == ["the webhook was not called: the webhook's server took longer than 1 s"] * 2
 
 
+@pytest.mark.slow
 def test_the_first_failure_is_announced_once_also_after_a_restart(tmp_path: Path) -> None:
     with hook(200) as server:
         plan = planned(server.url)

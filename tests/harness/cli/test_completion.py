@@ -94,6 +94,7 @@ def zsh(here: Path) -> Iterator[Shell]:
         yield shell
 
 
+@pytest.mark.slow
 def test_bash_completes_commands_options_bugs_kinds_systems_and_runs(bash: Shell) -> None:
     bash.completes("onethrone simu", "onethrone simulate")
     bash.completes("onethrone run --sched", "onethrone run --schedule")
@@ -137,6 +138,7 @@ def test_fish_completes_commands_options_bugs_kinds_systems_and_runs(here: Path)
     assert not [each for each in offered("onethrone check results/") if "results/night/" in each]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("shell", "path"),
     [
@@ -170,6 +172,7 @@ WORDS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", WORDS)
 def test_no_answer_waits_for_paramiko_or_networkx(here: Path, words: str) -> None:
     program = """

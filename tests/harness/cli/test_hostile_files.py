@@ -45,6 +45,7 @@ def hostile(kind: str, path: Path) -> Path:
     return path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["pipe", "device", "folder", "large"])
 @pytest.mark.parametrize(
     "words",
@@ -81,6 +82,7 @@ def kept(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["pipe", "device"])
 @pytest.mark.parametrize(
     ("name", "words"),
@@ -107,6 +109,7 @@ def test_a_file_of_a_runs_folder_that_is_none_is_refused(
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["pipe", "device"])
 @pytest.mark.parametrize(
     ("name", "words"),
@@ -170,6 +173,7 @@ def test_the_end_of_a_packed_history_is_found_in_one_pass(tmp_path: Path, monkey
 # ---- nothing in it ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", [b"", b"garbage", b"\xff\xfe\x00", b"garbage\n", b'{"index": 0'])
 @pytest.mark.parametrize("words", [("report", "--to", "edn"), ("report", "--to", "perfetto"), ("check",)])
 def test_what_holds_no_op_is_refused_and_gives_no_file(tmp_path: Path, text: bytes, words: tuple[str, ...]) -> None:

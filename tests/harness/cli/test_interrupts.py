@@ -25,6 +25,7 @@ BEGIN = """if True:
 """Interrupts itself at the import of a module."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "module",
     [

@@ -19,6 +19,7 @@ HOSTILE = "\x1b[31m\x1b]0;owned\x07\x9b2J\u202etxt"
 ESCAPED = "\\u001b[31m\\u001b]0;owned\\u0007\\u009b2J\\u202etxt"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "words",
     [

@@ -145,6 +145,7 @@ def test_the_first_good_release_is_named_also_after_a_kill(
     assert "0.3.16 is the first good release" in Path(result["report"]).read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "says"),
     [

@@ -126,6 +126,7 @@ def promises_too(server: Server) -> None:
         server.leading.epoch_acks = {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bounds", "reorderings"),
     [(TWO, None), (ExplorationBounds(), 1)],
@@ -150,6 +151,7 @@ def test_a_reduction_that_cuts_too_much_is_noticed(
     assert suspicion != right
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bounds", "bug", "reorderings"),
     [(plain.NO_FAULT, "", 3), (plain.NO_FAULT, "half-quorum", 2)],
@@ -164,6 +166,7 @@ def test_sleep_sets_save_transitions_and_lose_no_state_no_suspicion_and_no_wait(
     assert bool(reached.suspicion) == bool(bug)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", ["", "forgets-epoch"])
 def test_what_is_asleep_is_reached_in_the_other_order_under_every_kind_of_fault(bug: str) -> None:
     assert plain.skipped_on_random_paths(bug, transitions=3) > 20
@@ -177,6 +180,7 @@ def at_the_same_server_too(servers: int, due: list[EnabledEvent]) -> int:
     return sum(event for _, _, _, involved, event in due if involved <= servers)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("broken", [neither_order, at_the_same_server_too])
 def test_a_sleep_set_that_leaves_out_too_much_is_noticed(
     broken: Callable[[int, list[EnabledEvent]], int], monkeypatch: pytest.MonkeyPatch
@@ -191,6 +195,7 @@ def test_a_sleep_set_that_leaves_out_too_much_is_noticed(
 # ---- bugs ------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "promise", "bounds"),
     [
@@ -222,6 +227,7 @@ class WaitsWithoutDeadline(Server):
         pass
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("core", "bounds"),
     [(bugs.load("votes-for-the-dead"), ExplorationBounds(crashes=1, epochs=2)), (WaitsWithoutDeadline, TWO)],

@@ -102,10 +102,12 @@ class CommitsWithTheNextPing(Server):
         super().on_leader_timer()
 
 
+@pytest.mark.slow
 def test_a_write_whose_commit_is_still_to_come_is_not_lost() -> None:
     assert broken(CommitsWithTheNextPing, TWO._replace(writes=1)) == []
 
 
+@pytest.mark.slow
 def test_nothing_is_read_before_a_tick_has_passed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("onethrone.harness.explore.counterexample.STEPS_MAX", 1)
     assert broken(CommitsWithTheNextPing, TWO._replace(writes=1)) == []

@@ -59,6 +59,7 @@ def alone() -> tuple[int, ...]:
     return explored(here(1))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "place", [here(3), functools.partial(workers.in_processes, count=2)], ids=["here", "processes"]
 )
@@ -75,6 +76,7 @@ def test_no_figure_depends_on_how_many_waits_are_asked_about_at_once(
     assert explored(here(3)) == alone
 
 
+@pytest.mark.slow
 def test_shards_share_the_steps_of_servers_that_they_work_out_for_a_sample_of_waits() -> None:
     def deep(shards: int) -> tuple[int, ...]:
         space = plain.of(ExplorationBounds(2, partitions=1, epochs=2))
@@ -144,6 +146,7 @@ def test_the_path_to_a_violation_leads_back_through_all_shards(
     assert (exploration.longest_ms == NEVER_MS) == (promise == "convergence")
 
 
+@pytest.mark.slow
 def test_a_cluster_finds_the_same_and_keeps_nothing_and_a_worker_that_dies_ends_the_search(
     cluster: Cluster, alone: tuple[int, ...]
 ) -> None:
@@ -203,6 +206,7 @@ def running(results: Path) -> Iterator[tuple[subprocess.Popen[str], list[int]]]:
             process.kill()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP])
 def test_a_signal_to_all_processes_loses_nothing(
     number: signal.Signals, alone: tuple[int, ...], tmp_path: Path, capsys: pytest.CaptureFixture[str]

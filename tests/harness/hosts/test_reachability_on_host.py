@@ -77,6 +77,7 @@ def test_whoever_connects_learns_who_answered_and_else_why_nobody_did(python: st
         assert (first.end(), second.end()) == (0, 0)
 
 
+@pytest.mark.slow
 def test_what_listens_and_says_nothing_is_no_answer(python: str) -> None:
     address = f"{network()}.1"
     with program(python) as process, socket.socket() as mute, socket.socket(type=socket.SOCK_DGRAM) as deaf:

@@ -399,6 +399,7 @@ except ImportError:
 """
 
 
+@pytest.mark.slow
 def test_no_process_of_ours_imports_a_run_from_the_working_directory() -> None:
     for name in ("harness", "pip", "multiprocessing", "mine", "gssapi_of_a_library"):
         folder = run_with().rename(name)

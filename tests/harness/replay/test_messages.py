@@ -57,6 +57,7 @@ class Traffic:
         monkeypatch.setattr(World, "step", noting_step)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "bug"), [(3, ""), (7, "half-quorum"), (4, ""), (22, "")])
 def test_every_message_that_a_simulated_network_carried_is_found_with_both_its_ends_and_no_other_arrived(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int, bug: str

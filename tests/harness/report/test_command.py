@@ -57,6 +57,7 @@ def test_a_bare_history_gets_its_report_beside_it(tmp_path: Path) -> None:
     assert "What broke" in (tmp_path / "x.html").read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("make", "message"),
     [
@@ -76,6 +77,7 @@ def test_bad_input_is_one_clear_error_and_leaves_nothing_behind(tmp_path: Path, 
     assert sorted(tmp_path.rglob("*")) == before
 
 
+@pytest.mark.slow
 def test_a_report_that_cannot_be_written_says_where(run: Path) -> None:
     process = onethrone("report", run, "--out", run / "none" / "report.html")
     assert process.returncode == 254

@@ -22,6 +22,7 @@ from tests.checker.random_histories import random_history
 from tests.support.group_histories import led, together
 
 
+@pytest.mark.slow
 def test_reports_exports_coverage_and_failover_read_every_kind_of_op(tmp_path: Path) -> None:
     path, kinds = tmp_path / "history.jsonl", set[str]()
     for seed in range(60):

@@ -49,6 +49,7 @@ def results(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("client", ["127.0.0.1", "127.0.0.7"])
 def test_400_silent_connections_of_one_address_are_in_nobodys_way(results: Path, client: str) -> None:
     with serving(results, server_module.CONNECTIONS_MAX) as server, contextlib.ExitStack() as stack:

@@ -32,6 +32,7 @@ TOO_SHORT = {
 KEPT = sorted(file.stem for file in HERE.iterdir())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", KEPT)
 def test_the_smallest_case_shows_the_bug_and_the_correct_server_keeps_every_promise_on_it(name: str) -> None:
     case = case_file.load(HERE / f"{name}.json")

@@ -26,6 +26,7 @@ def test_a_case_that_names_the_old_promise_fails_with_its_bug_and_passes_without
     assert case.promise not in case.run(bug="").broken
 
 
+@pytest.mark.slow
 def test_a_run_that_broke_the_old_promise_is_shrunk_to_the_part_that_breaks(tmp_path: Path) -> None:
     folder = tmp_path / "run"
     folder.mkdir()

@@ -142,6 +142,7 @@ def test_the_emitted_test_says_how_to_install_onethrone_and_imports_only_its_pub
     assert imported == {"__future__", "onethrone.testing"}
 
 
+@pytest.mark.slow
 def test_more_cores_give_the_same_result(run: Path, tmp_path: Path) -> None:
     outcome = [
         shrink(run, tmp_path / str(jobs), runs_max=12, jobs=jobs, log=lambda text: None).folder for jobs in (1, 2)
@@ -159,6 +160,7 @@ def test_of_a_run_on_hosts_a_seed_is_searched_that_breaks_the_promise(run: Path,
     assert any("searching for a seed" in line for line in logged)
 
 
+@pytest.mark.slow
 def test_where_no_seed_breaks_it_the_command_says_so(run: Path, tmp_path: Path) -> None:
     hosts = like_hosts(run, tmp_path / "hosts")
     with pytest.raises(NotReproduced, match=f"did not break {PROMISE} in 3 simulated runs"):
@@ -190,6 +192,7 @@ def test_a_budget_that_ends_before_anything_is_found_says_so(run: Path, tmp_path
     assert "--budget" in result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_interrupted_it_saves_the_best_so_far(number: signal.Signals, run: Path, tmp_path: Path) -> None:
     small = tmp_path / "small"

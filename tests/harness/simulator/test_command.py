@@ -75,6 +75,7 @@ def test_branches_that_are_none_are_refused(wrong: str, capsys: pytest.CaptureFi
 # ---- many ------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_many_seeds_save_only_the_failing_ones_and_each_is_repeated_by_its_command(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -95,6 +96,7 @@ def test_many_seeds_save_only_the_failing_ones_and_each_is_repeated_by_its_comma
     assert result["canary"] == {"runs": 0, "found": 0}  # the bug is its own
 
 
+@pytest.mark.slow
 def test_the_same_faults_with_many_seeds_show_how_often_the_promise_breaks_again_with_an_interval(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -157,6 +159,7 @@ def test_the_commands_that_repeat_name_the_run_that_latest_was_when_the_command_
 # ---- interrupted -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_an_interrupted_campaign_prints_what_it_has_counted_and_leaves_no_process(
     number: signal.Signals, tmp_path: Path

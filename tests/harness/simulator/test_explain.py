@@ -95,6 +95,7 @@ def test_a_failure_is_called_inevitable_only_where_no_later_continuation_escaped
     assert last in lines[-1]
 
 
+@pytest.mark.slow
 def test_the_report_shows_the_turning_point_and_links_to_the_run_that_passes(tmp_path: Path) -> None:
     result = explain.explain(RECIPE, RECIPE.run(save_to=tmp_path), tmp_path, 1)
     page = (tmp_path / "report.html").read_text()

@@ -79,6 +79,7 @@ def test_a_run_that_leaves_another_is_the_same_up_to_the_instant_and_then_differ
     assert differ >= 25
 
 
+@pytest.mark.slow
 def test_a_fault_that_is_aimed_at_an_instant_begins_right_after_its_feature_was_reached() -> None:
     rng, outcomes = random.Random(2), []
     for _ in range(8):
@@ -136,6 +137,7 @@ def test_to_aim_at_a_coverage_point_the_corpus_goes_back_to_the_nearest_one_that
 # ---- the search ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_runs_alone")
 @pytest.mark.parametrize(
     "base",
@@ -149,6 +151,7 @@ def test_every_run_of_the_correct_server_is_valid_and_has_a_schedule_that_a_file
         assert schedules.parse(run.schedule.to_json()) == run.schedule
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_runs_alone")
 def test_a_search_is_a_function_of_its_seed() -> None:
     once, repeated, other = ([r for r, _ in islice(search.runs(THREE._replace(seed=s)), 25)] for s in (3, 3, 4))
@@ -171,6 +174,7 @@ def test_a_search_in_slices_is_the_same_as_in_one_piece(monkeypatch: pytest.Monk
     assert sum((Counter(done.reached) for done in slices), Counter()) == unsliced.reached
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("interrupted", [False, True])
 def test_a_search_that_is_cut_short_counts_the_runs_that_it_made(interrupted: bool) -> None:
     counts: list[int] = []
@@ -224,6 +228,7 @@ def test_a_seed_ends_as_the_worst_run_of_its_search(
 # ---- the command -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_rare_bug_is_found_and_its_folder_repeats_it_byte_for_byte(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

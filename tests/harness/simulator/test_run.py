@@ -35,6 +35,7 @@ def _calm(servers: int, *faults: Fault) -> Schedule:
 # ---- determinism -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [9, 11])  # in the world of 9 connections are cut, stall, and end half open
 def test_one_seed_gives_one_folder_byte_for_byte_in_processes_with_different_hash_seeds(
     tmp_path: Path, seed: int

@@ -49,6 +49,7 @@ def counted(monkeypatch: pytest.MonkeyPatch) -> Counter[int]:
 # ---- workers that die ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_worker_that_is_killed_in_mid_campaign_costs_no_seed_and_none_is_counted_twice(counted: Counter[int]) -> None:
     killed: list[int] = []
 
@@ -77,6 +78,7 @@ def kills_its_worker(batch: Batch) -> BatchResult:
     return BatchResult(tuple(SeedResult(seed, True, (), "", 1.0, 1, ()) for seed in batch.seeds), {}, 0.0)
 
 
+@pytest.mark.slow
 def test_a_seed_that_always_kills_its_worker_is_found_and_unknown_and_all_others_are_counted(
     counted: Counter[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -103,6 +105,7 @@ def quick(batch: Batch) -> BatchResult:
     return BatchResult(tuple(SeedResult(seed, True, (), "", 1.0, 1, ()) for seed in batch.seeds), {}, 0.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batches", [100, 101, 102, 103])
 def test_a_campaign_on_one_worker_ends_however_many_batches_it_has(
     batches: int, counted: Counter[int], monkeypatch: pytest.MonkeyPatch
@@ -117,6 +120,7 @@ def test_a_campaign_on_one_worker_ends_however_many_batches_it_has(
 # ---- a cluster -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_cluster_that_loses_a_worker_loses_no_seed_and_repeats_none_and_one_without_workers_is_reported_gone(
     cluster: Cluster, counted: Counter[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -40,6 +40,7 @@ def test_a_bug_that_only_a_crash_at_one_instant_shows_is_found_by_a_trigger() ->
         assert run_of(LEADER_DIES, at_the_instant, seed=seed).valid is True
 
 
+@pytest.mark.slow
 def test_a_vote_lost_on_a_trigger_is_found_shrunk_with_its_trigger_and_replayed(tmp_path: Path) -> None:
     voter_dies = Fault("f2", "kill", 1.5, 1.0, "reporter", when=When("vote granted", within_s=5.0))
     harmless = Fault("f3", "pause", 6.0, 0.5, "follower"), Fault("f4", "pause", 7.0, 0.5, "leader")

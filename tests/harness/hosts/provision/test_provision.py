@@ -130,6 +130,7 @@ def test_a_wrong_text_is_refused_with_the_reason_and_what_to_do(text: str, says:
     assert time.thread_time() - began < 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("argv", [["run"], ["hosts", "check"], ["hosts", "up", "--dir", "x"]])
 @pytest.mark.parametrize("text", ["lab", "lab:0", "lab:99999999999", "lba:5"])
 def test_every_command_refuses_a_wrong_text_alike(argv: list[str], text: str) -> None:
@@ -211,6 +212,7 @@ def test_what_the_machine_lacks_is_said_before_anything_is_made(
     assert not (tmp_path / "hosts").exists()
 
 
+@pytest.mark.slow
 def test_hosts_check_looks_at_hosts_of_an_unknown_kind(toy: Path) -> None:
     done = onethrone("hosts", "check", "--hosts", "toy:2", "--json")
     assert done.returncode == 0, done.stdout + done.stderr
@@ -229,6 +231,7 @@ def test_a_run_connects_to_hosts_of_an_unknown_kind_at_the_addresses_that_it_giv
     assert [config.exists() for config in configs if config] == [False]
 
 
+@pytest.mark.slow
 def test_down_may_be_called_twice_and_says_whether_there_was_something(toy: Path, tmp_path: Path) -> None:
     up = onethrone("hosts", "up", "--hosts", "toy:1", "--dir", tmp_path / "hosts", "--json")
     assert up.returncode == 0, up.stderr

@@ -23,6 +23,7 @@ from tests.support.deadlines import returns_within, stopped, wait_until
 from tests.support.sshd import Sshd
 
 
+@pytest.mark.slow
 def test_many_threads_share_one_connection_and_lose_no_command(ssh: SshTransport) -> None:
     """Sixteen threads at once killed 14 of 15 connections, or were refused by MaxSessions, without rules 3 and 6."""
     errors: list[Exception] = []
@@ -68,6 +69,7 @@ def test_a_sixth_command_waits_for_a_channel_and_says_so_when_none_comes(remote:
         process.close()
 
 
+@pytest.mark.slow
 def test_refused_channels_are_waited_for_and_then_named(tmp_path: Path, ssh: SshTransport) -> None:
     with Sshd(tmp_path, "MaxSessions 2") as sshd, Remote("here", sshd.config, ssh=ssh) as remote:
         assert remote.count_sessions(SESSIONS_MAX) == 2

@@ -125,6 +125,7 @@ def test_what_a_proxy_command_complains_of_is_in_the_error(sshd: Sshd, ssh: SshT
         Remote("here", sshd.config, ssh=ssh).connect()
 
 
+@pytest.mark.slow
 def test_a_proxy_command_that_hangs_is_given_up_and_ended(sshd: Sshd, ssh: SshTransport) -> None:
     sshd.write_config(ProxyCommand=f"sh -c 'echo $$ > {sshd.directory}/proxy; exec sleep 600'")
     with returns_within(DEADLINE_S), pytest.raises(DeadlinePassed):

@@ -36,6 +36,7 @@ def test_a_file_is_put_whole_and_not_sent_again(remote: Remote, tmp_path: Path) 
     assert [path.name for path in target.parent.iterdir()] == ["file's"]
 
 
+@pytest.mark.slow
 def test_a_file_whose_connection_is_lost_on_the_way_is_sent_again(
     remote: Remote, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -25,6 +25,7 @@ def test_there_are_as_many_variants_as_were_promised() -> None:
     assert len(VARIANTS) >= 60
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("title", VARIANTS)
 def test_it_is_as_openssh_does(world: World, title: str, monkeypatch: pytest.MonkeyPatch) -> None:
     variant = VARIANTS[title]

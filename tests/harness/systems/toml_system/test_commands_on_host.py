@@ -127,6 +127,7 @@ def test_it_is_ready_when_the_command_succeeds(python: str) -> None:
         assert (server.folder / "data/ready").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["sleep 1000", "yes", "sleep 1000 & echo hello", DAEMON])
 def test_a_command_that_hangs_or_prints_without_end_has_no_answer(command: str) -> None:
     with running(sys.executable, "sleep 1000", poll=command) as server:
