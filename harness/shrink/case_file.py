@@ -87,7 +87,7 @@ def parse(text: str | bytes, where: str = "case") -> SavedCase:
 def _current_promise(case: SavedCase) -> str:
     """The promise's current name. Where a promise of version 0.1 has been split, the part that the bug breaks."""
     names = current_names([case.promise])
-    of_bug = bugs.about(case.bug).promise if case.bug in bugs.names() else ""
+    of_bug = bugs.info(case.bug).promise if case.bug in bugs.names() else ""
     return of_bug if of_bug in names else names[0]
 
 
