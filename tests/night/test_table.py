@@ -39,7 +39,7 @@ def broken_of(mode: FailureMode) -> Outage:
     return BROKEN if mode.repairs else Outage(at=100.0, by=101.0)
 
 
-@pytest.mark.parametrize("way", MODES, ids=lambda mode: mode.name)
+@pytest.mark.parametrize("mode", MODES, ids=lambda mode: mode.name)
 def test_runs_that_end_as_written_are_no_deviation_and_each_that_does_not_is_named(mode: FailureMode) -> None:
     runs, broken = as_written(mode), broken_of(mode)
     assert deviations(mode, runs, broken) == []

@@ -291,7 +291,7 @@ def test_a_crash_at_any_instant_leaves_what_was_reported_done_and_nothing_but_wh
         assert crashed_in == set(range(len(STORAGE_STEPS) + 1))
 
 
-@pytest.mark.parametrize("made", ["", "data", "data/version-2"])
+@pytest.mark.parametrize("created", ["", "data", "data/version-2"])
 def test_a_folder_that_a_start_makes_outlasts_a_crash(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, created: str
 ) -> None:

@@ -61,7 +61,7 @@ def alone() -> tuple[int, ...]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "place", [here(3), functools.partial(workers.in_processes, count=2)], ids=["here", "processes"]
+    "make_shards", [here(3), functools.partial(workers.in_processes, count=2)], ids=["here", "processes"]
 )
 def test_no_figure_depends_on_the_number_of_shards(make_shards: ShardFactory, alone: tuple[int, ...]) -> None:
     assert explored(make_shards) == alone
