@@ -75,7 +75,7 @@ class ResultsServer:
         self._sockets: dict[int, Any] = {}
         self._stopped = threading.Event()
         logging.getLogger("waitress.queue").setLevel(logging.ERROR)  # it warns whenever a request waits for a thread
-        self._waitress: Any = create_server(
+        server: Any = create_server(
             self.site.app,
             map=self._sockets,
             sockets=[listener],
@@ -86,7 +86,8 @@ class ResultsServer:
             log_socket_errors=False,
             ident="onethrone",
         )
-        self._waitress.channel_class = _Connection
+        server.channel_class = _Connection
+        self._waitress = server
 
     @property
     def url(self) -> str:

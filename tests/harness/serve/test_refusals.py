@@ -15,7 +15,8 @@ from onethrone.harness.serve import catalog
 from onethrone.harness.serve.catalog import Catalog
 from onethrone.harness.serve.server import ResultsServer, serving
 from onethrone.harness.serve.tree import NotFound, Tree
-from tests.support.serving import HISTORIES, SECRET, get, put_run, raw, results, server, until
+from tests.support.paths import HISTORIES
+from tests.support.serving import SECRET, get, put_run, raw, results, server, until
 
 __all__ = ["results", "server"]
 

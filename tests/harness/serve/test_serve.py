@@ -12,7 +12,8 @@ import sys
 from pathlib import Path
 
 from onethrone.harness.serve.server import ResultsServer
-from tests.support.serving import HISTORIES, LATER, get, put_run, results, server, until
+from tests.support.paths import HISTORIES
+from tests.support.serving import LATER, get, put_run, results, server, until
 
 __all__ = ["results", "server"]
 
