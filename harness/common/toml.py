@@ -344,6 +344,7 @@ def _key_lines(text: str) -> Iterator[tuple[KeyPath, int]]:
             names = _split(header[2])
             if header[1] == "[[":
                 counts[names[0]] = counts.get(names[0], 0) + 1
+                yield names, number  # the array as a whole
             if names[0] in counts:
                 names = (f"{names[0]} {counts[names[0]]}", *names[1:])
             table = names

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from pathlib import Path
 
@@ -60,7 +61,7 @@ def test_each_old_key_in_a_users_plan_is_an_error_that_names_the_new_one(tmp_pat
     lines = error.value.message.splitlines()
     renamed = [("fail_on_complaints", "fail_on_reported_errors"), ("mixes", "fault_sets"), ("settings", "targets")]
     for (old, new), line in zip(renamed, lines, strict=True):
-        assert f" {old}: " in line
+        assert re.search(rf"campaign.toml:\d+: {old}: ", line)
         assert new in line
     (tmp_path / "plan.toml").write_text("[[targets]]\nmixes = ['all']\n")
     with pytest.raises(UsageError, match=r"plan.toml:2: \[targets 1\] mixes: .*fault_sets"):

@@ -32,7 +32,7 @@ def lengths(*ms: float) -> Histogram:
     return result
 
 
-class Told:
+class SampleCampaign:
     """A campaign's folder, told job by job."""
 
     def __init__(self, folder: Path) -> None:
@@ -76,9 +76,9 @@ def failed(signature: Signature, message: str, folder: str) -> JobOutcome:
 
 
 @pytest.fixture
-def fake_campaign(tmp_path: Path) -> Told:
+def sample(tmp_path: Path) -> SampleCampaign:
     """A night with a real failure, a planted one, a harness that failed, and what hosts said in it."""
-    messages = Told(tmp_path)
+    messages = SampleCampaign(tmp_path)
     messages.job("s00001", JobOutcome(invalid=3, groups={"x": 3}), bug="half-quorum", canary=True)
     messages.job("h00001", JobOutcome(invalid=1), bug="half-quorum", canary=True)
     saved = tmp_path / "runs" / "h00002" / "h00002" / "20261128T000000Z"
@@ -111,18 +111,18 @@ def fake_campaign(tmp_path: Path) -> Told:
 
 
 @pytest.fixture
-def page(chromium: Browser, night: Told) -> Iterator[Page]:
+def page(chromium: Browser, sample: SampleCampaign) -> Iterator[Page]:
     """The report, opened; at the end nothing was asked for and nothing had failed."""
-    night.journal.write("alive", rss_mb=41.5, free_mb=9)
-    night.journal.write("over", why="the time is up")
-    report.write(night.folder)
+    sample.journal.write("alive", rss_mb=41.5, free_mb=9)
+    sample.journal.write("over", why="the time is up")
+    report.write(sample.folder)
     reported_errors: list[str] = []
     context = chromium.new_context(viewport={"width": 1280, "height": 900})
     opened = context.new_page()
     opened.on("console", lambda message: reported_errors.append(f"{message.type}: {message.text}"))
     opened.on("pageerror", lambda error: reported_errors.append(str(error)))
     opened.on("request", lambda request: reported_errors.append(request.url) if "file://" not in request.url else None)
-    opened.goto((night.folder / "report.html").as_uri())
+    opened.goto((sample.folder / "report.html").as_uri())
     yield opened
     context.close()
     assert reported_errors == []
@@ -213,10 +213,10 @@ def test_dark_narrow_and_printed_it_stays_within_the_page(page: Page) -> None:
     expect(page.locator("nav")).to_be_hidden()
 
 
-def test_a_campaign_that_continues_says_so(chromium: Browser, night: Told) -> None:
-    report.write(night.folder)
+def test_a_campaign_that_continues_says_so(chromium: Browser, sample: SampleCampaign) -> None:
+    report.write(sample.folder)
     context = chromium.new_context()
     opened = context.new_page()
-    opened.goto((night.folder / "report.html").as_uri())
+    opened.goto((sample.folder / "report.html").as_uri())
     expect(opened.locator("#running")).to_contain_text("The campaign is still running")
     context.close()

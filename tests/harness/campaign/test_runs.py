@@ -43,19 +43,19 @@ KILLS = int(os.environ.get("ONETHRONE_TEST_KILLS", "2"))
 
 
 @pytest.fixture(scope="module")
-def fake_campaign(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def campaign_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of a short campaign with a planted bug among its targets."""
-    worker = tmp_path_factory.mktemp("night")
-    (worker / "night.toml").write_text(QUICK.replace("[simulator]", '[simulator]\nsearch = "random"') + PLANTED)
-    results = worker / "results"
+    folder = tmp_path_factory.mktemp("night")
+    (folder / "nightly.toml").write_text(QUICK.replace("[simulator]", '[simulator]\nsearch = "random"') + PLANTED)
+    results = folder / "results"
 
     def enough(campaign: Path) -> bool:
         counted = {entry["id"] for entry in entries(campaign, "count")}
         targets = {key[1] for key in totals(campaign).by_target}
         return "g1-replay" in counted and targets == {"plain", "planted"}
 
-    campaign, code = interrupted(worker / "night.toml", results, enough, "a replay, and both targets")
-    assert code == 1, (worker / "log").read_text()
+    campaign, code = interrupted(folder / "nightly.toml", results, enough, "a replay, and both targets")
+    assert code == 1, (folder / "log").read_text()
     return campaign
 
 
@@ -125,8 +125,8 @@ def test_links_lead_to_the_campaign_and_none_says_that_it_continues(campaign_fol
 
 
 def test_a_campaign_that_is_killed_before_its_first_session_can_be_read_and_resumed(tmp_path: Path) -> None:
-    (tmp_path / "night.toml").write_text(QUICK)
-    _create_folder(load(tmp_path / "night.toml"), tmp_path / "results")  # the links lead to it from now on
+    (tmp_path / "nightly.toml").write_text(QUICK)
+    _create_folder(load(tmp_path / "nightly.toml"), tmp_path / "results")  # the links lead to it from now on
     campaign = folder_of(tmp_path / "results")
     assert totals(campaign).sessions == 0
     onethrone("campaign", "--resume", campaign, "--for", "1s")
@@ -172,10 +172,10 @@ def kill_at_random(words: list[str | Path], results: Path, log: Path, sessions: 
 
 
 def test_kills_at_random_instants_lose_no_run_and_count_none_twice(tmp_path: Path) -> None:
-    (tmp_path / "night.toml").write_text(QUICK + PLANTED)
+    (tmp_path / "nightly.toml").write_text(QUICK + PLANTED)
     results, log = tmp_path / "results", tmp_path / "log"
     rng = random.Random(2026)
-    argv: list[str | Path] = [tmp_path / "night.toml", "--results", results, "--for", "1h"]
+    argv: list[str | Path] = [tmp_path / "nightly.toml", "--results", results, "--for", "1h"]
     for kill in range(KILLS):
         campaign = kill_at_random(argv, results, log, kill, rng)
         argv = ["--resume", campaign, "--for", "1h"]
@@ -204,9 +204,11 @@ def test_kills_at_random_instants_lose_no_run_and_count_none_twice(tmp_path: Pat
 
 def test_a_batch_that_hangs_is_ended_and_its_other_seeds_are_run(tmp_path: Path) -> None:
     deadlines = "[deadlines]\nseed_s = 10.0\nend_s = 0.5\n"
-    (tmp_path / "night.toml").write_text(QUICK.replace("batch = 6", "batch = 50").replace("40.0", "600.0") + deadlines)
+    (tmp_path / "nightly.toml").write_text(
+        QUICK.replace("batch = 6", "batch = 50").replace("40.0", "600.0") + deadlines
+    )
     results = tmp_path / "results"
-    process = begin(tmp_path / "night.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
+    process = begin(tmp_path / "nightly.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
     try:
         campaign = until(lambda: (results / "latest").exists() and folder_of(results), "it began")
         seeds = campaign / "runs" / "s00002" / "seeds.jsonl"
@@ -226,9 +228,9 @@ def test_a_batch_that_hangs_is_ended_and_its_other_seeds_are_run(tmp_path: Path)
 
 
 def test_a_batch_that_was_cut_off_is_finished_and_counted_even_if_no_time_is_left(tmp_path: Path) -> None:
-    (tmp_path / "night.toml").write_text(QUICK.replace("batch = 6", "batch = 50"))
+    (tmp_path / "nightly.toml").write_text(QUICK.replace("batch = 6", "batch = 50"))
     results = tmp_path / "results"
-    process = begin(tmp_path / "night.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
+    process = begin(tmp_path / "nightly.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
     try:
         campaign = until(lambda: (results / "latest").exists() and folder_of(results), "it began")
         until(lambda: len(entries(campaign, "begin")) > 1, "a batch after the canary's")
@@ -242,11 +244,11 @@ def test_a_batch_that_was_cut_off_is_finished_and_counted_even_if_no_time_is_lef
 
 def test_a_full_disk_stops_new_runs_in_time_and_the_campaign_continues_when_there_is_room(tmp_path: Path) -> None:
     plan = QUICK.replace("free_mb = 1.0", "free_mb = 4.0") + PLANTED
-    (tmp_path / "night.toml").write_text(plan)
+    (tmp_path / "nightly.toml").write_text(plan)
     command = " ".join(f"'{word}'" for word in ONETHRONE)
     script = f"""
         mkdir small && mount -t tmpfs -o size=26m tmpfs small
-        {command} campaign night.toml --results small/results --for 10m; echo first $?
+        {command} campaign nightly.toml --results small/results --for 10m; echo first $?
         cp -r small/results one
         dd if=/dev/zero of=small/more bs=1M count=100 2>dd.log
         {command} campaign --resume small/results/latest --for 10m; echo full $?
@@ -259,7 +261,7 @@ def test_a_full_disk_stops_new_runs_in_time_and_the_campaign_continues_when_ther
         cp -r small/results two
     """
     # retention keeps so much that the disk fills
-    (tmp_path / "night.toml").write_text(plan + "[retention]\nfailing_seeds = 1000\n")
+    (tmp_path / "nightly.toml").write_text(plan + "[retention]\nfailing_seeds = 1000\n")
     root = [] if os.geteuid() == 0 else ["--user", "--map-root-user"]
     process = subprocess.run(
         ["unshare", *root, "--mount", "sh", "-c", script],
@@ -284,9 +286,9 @@ def test_a_full_disk_stops_new_runs_in_time_and_the_campaign_continues_when_ther
 
 def test_a_canary_or_a_planted_bug_that_is_not_found_makes_the_verdict_unknown(tmp_path: Path) -> None:
     hidden = "connects-for-ever"  # which no storm of crashes shows
-    text = QUICK.replace("1000 }", f"1000, bug = '{hidden}' }}") + f"[canary]\nbug = '{hidden}'\n"
-    (tmp_path / "night.toml").write_text(text)
-    campaign, code = interrupted(tmp_path / "night.toml", tmp_path / "results", counted_seeds, "a run is counted")
+    text = QUICK + f"ensemble.bug = '{hidden}'\n[canary]\nbug = '{hidden}'\n"
+    (tmp_path / "nightly.toml").write_text(text)
+    campaign, code = interrupted(tmp_path / "nightly.toml", tmp_path / "results", counted_seeds, "a run is counted")
     result = summary(campaign)
     assert code == 2
     assert result["valid"] == "unknown"
@@ -295,9 +297,9 @@ def test_a_canary_or_a_planted_bug_that_is_not_found_makes_the_verdict_unknown(t
 
 
 def test_a_campaign_continues_in_one_controller_only_and_when_its_time_is_over_it_is_valid(tmp_path: Path) -> None:
-    (tmp_path / "night.toml").write_text(QUICK)
+    (tmp_path / "nightly.toml").write_text(QUICK)
     results = tmp_path / "results"
-    process = begin(tmp_path / "night.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
+    process = begin(tmp_path / "nightly.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
     try:
         campaign = until(lambda: (results / "latest").exists() and folder_of(results), "it began")
         until(lambda: counted_seeds(campaign), "a run is counted")
@@ -329,7 +331,7 @@ def told(capsys: pytest.CaptureFixture[str], *words: str | Path) -> tuple[int, s
 
 
 def test_init_writes_a_plan_once(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    path = tmp_path / "night.toml"
+    path = tmp_path / "nightly.toml"
     assert told(capsys, "--init", path) == (0, f"{path} is a plan; onethrone campaign {path}\n")
     code, words = told(capsys, "--init", path)
     assert code == 254
@@ -344,16 +346,16 @@ def test_init_writes_a_plan_once(tmp_path: Path, capsys: pytest.CaptureFixture[s
         (("--init", "--resume"), "give one of them"),
         (("{tmp}/nowhere.toml",), "there is no such plan"),
         (("--for", "8x"), "give a length of time, as in 90s, 10m, 8h or 1d"),
-        (("{tmp}/night.toml", "--results", "{tmp}/results", "--for", ""), "--for '': give a length of time"),
+        (("{tmp}/nightly.toml", "--results", "{tmp}/results", "--for", ""), "--for '': give a length of time"),
         (("--resume", "{tmp}/begun", "--for", ""), "--for '': give a length of time"),
-        (("{tmp}/night.toml", "--results", "{tmp}/night.toml/x"), "no run can be saved there"),
+        (("{tmp}/nightly.toml", "--results", "{tmp}/nightly.toml/x"), "no run can be saved there"),
         (("--resume", "{tmp}/changed"), "campaign.jsonl:2"),
     ],
 )
 def test_bad_words_are_refused_in_one_line(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], words: tuple[str, ...], reason: str
 ) -> None:
-    (tmp_path / "night.toml").write_text(QUICK)
+    (tmp_path / "nightly.toml").write_text(QUICK)
     changed, begun = tmp_path / "changed", tmp_path / "begun"
     changed.mkdir()
     begun.mkdir()
@@ -378,7 +380,7 @@ def test_an_emptied_journal_is_not_gone_on_with_where_there_are_results(
     (tmp_path / left).write_text("dear")
     code, stderr = told(capsys, "--resume", tmp_path, "--for", "1s")
     assert code == 254
-    assert f"{tmp_path}/campaign.jsonl: the journal is empty, though there are" in stderr
+    assert f"{tmp_path}/campaign.jsonl: the journal is empty, but there are" in stderr
     assert what in stderr
     assert "Restore the journal" in stderr
     assert (tmp_path / left).read_text() == "dear"
@@ -391,9 +393,9 @@ def test_hosts_that_are_gone_are_a_failure_of_the_harness_and_the_simulator_cont
         "ensembles = []",
         'ensembles = ["gone1,gone2,gone3"]\nssh_config = "ssh_config"\nallowed = ["gone1", "gone2", "gone3"]',
     )
-    (tmp_path / "night.toml").write_text(plan)
+    (tmp_path / "nightly.toml").write_text(plan)
     # As if they went when they had been checked: a campaign that is resumed only warns of such workers.
-    campaign = _create_folder(load(tmp_path / "night.toml"), tmp_path / "results")
+    campaign = _create_folder(load(tmp_path / "nightly.toml"), tmp_path / "results")
 
     def both(campaign: Path) -> bool:
         return len(list(campaign.glob("runs/h*/outcome.json"))) >= 2 and bool(counted_seeds(campaign))
