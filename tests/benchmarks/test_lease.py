@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.hosts.provision.lab import Lab
-from tests.support.lab_runs import in_the_middle, ours, until
+from tests.support.lab_runs import onethrone_processes, start_run_with_faults, until
 
 LEASE_S = 5.0
 ROUNDS = 3
@@ -35,7 +35,7 @@ def test_hosts_are_healed_within_the_lease_of_a_controller_that_is_killed(tmp_pa
     took_s = []
     with Lab.up(3, tmp_path / "lab", ephemeral=False) as lab:
         for number in range(ROUNDS):
-            controller = in_the_middle(lab, tmp_path / f"results{number}", LEASE_S)
+            controller = start_run_with_faults(lab, tmp_path / f"results{number}", LEASE_S)
             watches = [
                 subprocess.Popen(["ssh", "-F", lab.ssh_config, host, WATCH], stdout=subprocess.PIPE, text=True)
                 for host in lab.hosts
@@ -50,7 +50,7 @@ def test_hosts_are_healed_within_the_lease_of_a_controller_that_is_killed(tmp_pa
             healed = [float(watch.communicate(timeout=60)[0]) for watch in watches]
             took_s += [at - killed for at in healed if at > killed]
             # An injector outlives its controller by two leases, and refuses the next run's injector until it has ended.
-            until(lambda: not any(ours(lab, host) for host in lab.hosts), 60, "the injectors have ended")
+            until(lambda: not any(onethrone_processes(lab, host) for host in lab.hosts), 60, "the injectors have ended")
     leases = [s / LEASE_S for s in took_s]
     print(
         json.dumps(

@@ -11,14 +11,14 @@ from typing import Any, NamedTuple
 from onethrone.harness.cli import main
 
 
-class Ended(NamedTuple):
+class CommandResult(NamedTuple):
     """How a command ended."""
 
     code: int
     stdout: str
     stderr: str
 
-    def expect(self, *codes: int) -> Ended:
+    def expect(self, *codes: int) -> CommandResult:
         assert self.code in codes, f"exit code {self.code}\n{self.stdout}{self.stderr}"
         return self
 
@@ -34,7 +34,7 @@ class Ended(NamedTuple):
         return folder
 
 
-def onethrone(*arguments: str | int | Path) -> Ended:
+def onethrone(*arguments: str | int | Path) -> CommandResult:
     """Run a command in the working directory."""
     stdout, stderr, code = io.StringIO(), io.StringIO(), None
     with contextlib.redirect_stdout(stdout), contextlib.redirect_stderr(stderr):
@@ -43,4 +43,4 @@ def onethrone(*arguments: str | int | Path) -> Ended:
         except SystemExit as stop:
             code = stop.code
     assert isinstance(code, int)
-    return Ended(code, stdout.getvalue(), stderr.getvalue())
+    return CommandResult(code, stdout.getvalue(), stderr.getvalue())

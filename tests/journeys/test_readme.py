@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.campaigns import ONETHRONE
-from tests.support.ending import until_it_ends
+from tests.support.processes import wait_for_exit
 
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text(encoding="utf-8")
@@ -70,9 +70,15 @@ def type_in(line: str, folder: Path) -> None:
     ) as process:
         if arguments[0] == "serve":
             browse(process, before)
-        stdout, stderr = until_it_ends(process, 900)
+        stdout, stderr = wait_for_exit(process, 900)
     # So short a run or search may prove nothing, and be unknown.
-    codes = (1,) if FAILING.search(line) else (0,) if arguments[0] in ("replay", "shrink", "serve", "system", "pack") else (0, 2)
+    codes = (
+        (1,)
+        if FAILING.search(line)
+        else (0,)
+        if arguments[0] in ("replay", "shrink", "serve", "system", "pack")
+        else (0, 2)
+    )
     assert process.returncode in codes, f"{line}\n{stdout}{stderr}"
     if "--init" in arguments:
         shorten(folder / arguments[-1])

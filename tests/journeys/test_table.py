@@ -24,7 +24,7 @@ from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS as FAULT_KINDS
 from onethrone.nemesis.faults import Fault
 from tests.journeys import record
-from tests.journeys.command import Ended, onethrone
+from tests.journeys.command import CommandResult, onethrone
 from tests.journeys.kinds import KINDS, QUICKLY
 from tests.support.serving import get
 
@@ -70,44 +70,44 @@ class Run(NamedTuple):
         return self.path.with_suffix("")
 
 
-def gives_the_verdict(result: Ended, run: Run) -> None:
+def gives_the_verdict(result: CommandResult, run: Run) -> None:
     assert result.expect(run.code).stdout.startswith(("Valid", "Invalid", "Unknown")[run.code])
 
 
-def writes_a_page(result: Ended, run: Run) -> None:
+def writes_a_page(result: CommandResult, run: Run) -> None:
     assert result.expect(0).json["valid"] == (True, False, "unknown")[run.code]
     assert Path(result.json["report"]).read_text(encoding="utf-8").rstrip().endswith("</html>")
 
 
-def prints_markdown(result: Ended, run: Run) -> None:
+def prints_markdown(result: CommandResult, run: Run) -> None:
     headline = result.expect(0).stdout.partition("\n")[0]
     assert re.match(("## Valid", "## (Invalid|.*broken)", "## Unknown")[run.code], headline)
 
 
-def keeps_the_verdict_when_unpacked(result: Ended, run: Run) -> None:
+def keeps_the_verdict_when_unpacked(result: CommandResult, run: Run) -> None:
     gives_the_verdict(onethrone("check", result.expect(0).stdout.strip()), run)
 
 
-def exports_every_op(result: Ended, run: Run) -> None:
+def exports_every_op(result: CommandResult, run: Run) -> None:
     result.expect(0)
     assert Path("out").read_text(encoding="utf-8").count(":index ") == len(list(read(run.folder)))
 
 
-def exports_a_trace(result: Ended, run: Run) -> None:
+def exports_a_trace(result: CommandResult, run: Run) -> None:
     result.expect(0)
     assert any(event["ph"] in "XB" for event in json.loads(Path("out").read_bytes())["traceEvents"])
 
 
-def exports_vector_clocks(result: Ended, run: Run) -> None:
+def exports_vector_clocks(result: CommandResult, run: Run) -> None:
     result.expect(0)
     assert re.search(r'\{"n\d": ?\d+, ?"n\d": ?\d+', Path("out").read_text(encoding="utf-8"))
 
 
-def finds_no_difference(result: Ended, run: Run) -> None:
+def finds_no_difference(result: CommandResult, run: Run) -> None:
     result.expect(0)
 
 
-def simulates_it(result: Ended, run: Run) -> None:
+def simulates_it(result: CommandResult, run: Run) -> None:
     """A simulated run comes out the same.  Any other gets a verdict, and so do its faults in other worlds."""
     result.expect(0, 1, 2)
     if (run.folder / "simulated.json").exists():
@@ -117,7 +117,7 @@ def simulates_it(result: Ended, run: Run) -> None:
     assert (result.code == 1) == (run.code == 1)
 
 
-def breaks_the_same_promise(result: Ended, run: Run) -> None:
+def breaks_the_same_promise(result: CommandResult, run: Run) -> None:
     """For a shrink in the simulator, or on hosts."""
     small = result.expect(0).folder
     assert result.json["promise"] in check(run.folder).broken
@@ -125,7 +125,7 @@ def breaks_the_same_promise(result: Ended, run: Run) -> None:
     assert result.json["faults"] <= result.json["faults_before"]
 
 
-def shows_its_faults(result: Ended, run: Run) -> None:
+def shows_its_faults(result: CommandResult, run: Run) -> None:
     for fault in json.loads((run.folder / "schedule.json").read_bytes())["faults"]:
         assert re.search(rf"\b{fault['id']}\b", result.expect(0).stdout)
     assert not Path("results").exists()
@@ -137,25 +137,25 @@ def usual_faults(folder: Path) -> list[Fault]:
     return [fault for fault in faults if FAULT_KINDS[fault.kind].needs not in (storm.NETEM, storm.DEVICE_MAPPER)]
 
 
-def runs_it_again(result: Ended, run: Run) -> None:
+def runs_it_again(result: CommandResult, run: Run) -> None:
     """Hosts never behave the same twice, so a failure may not come again.  But a correct server stays correct."""
     again = result.expect(0, 2, *([1] if run.code == 1 else [])).folder
     assert usual_faults(again) == usual_faults(run.folder)
     assert "--trust" not in onethrone("run", "--schedule", again, "--dry-run").expect(0).stdout, "it was made here"
 
 
-def finds_nothing_worse(result: Ended, run: Run) -> None:
+def finds_nothing_worse(result: CommandResult, run: Run) -> None:
     result.expect(0, 2)
 
 
-def tries_both_releases(result: Ended, run: Run) -> None:
+def tries_both_releases(result: CommandResult, run: Run) -> None:
     assert len(list(result.expect(0, 2).folder.glob("**/2*/history.jsonl*"))) >= 2
 
 
 class Column(NamedTuple):
     line: str
     """RUN stands for the run."""
-    works: Callable[[Ended, Run], None]
+    works: Callable[[CommandResult, Run], None]
 
 
 COLUMNS = {
@@ -210,7 +210,7 @@ def cells(*contents: str, but: tuple[str, ...] = ()) -> list[tuple[str, str]]:
     return [key for key, cell in CELLS.items() if cell in contents and key[1] not in but]
 
 
-def command(column: str, run: Run) -> Ended:
+def command(column: str, run: Run) -> CommandResult:
     values = {"RUN": str(run.path), "RELEASES": RELEASES.get(run.kind, "0.3.14,0.3.16")}
     arguments = [values.get(word, word) for word in COLUMNS[column].line.split()]
     if column == "simulate" and not (run.folder / "simulated.json").exists():

@@ -14,6 +14,7 @@ STORMS = 1000
 
 
 @pytest.mark.parametrize("part", range(4))
+@pytest.mark.slow
 def test_storms_break_no_promise(part: int) -> None:
     """Cuts, crashes between effects, resets, pauses and writes; unique leaders, epochs, prefixes, convergence."""
     for seed in range(part, STORMS, 4):

@@ -17,7 +17,7 @@ from onethrone.harness.campaign.totals import TIME_UP
 PLAN_OF_ONE = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)), simulator=SimulatorSection(processes=0))
 
 
-def broke(code: str, message: str, bug: str = "", seed: int = 7) -> Failure:
+def make_failure(code: str, message: str, bug: str = "", seed: int = 7) -> Failure:
     """A failure of a run on n1, n2 and n3."""
     return Failure(Signature(CODES[code].promise, code, "onethrone", bug), message, seed, 1.5)
 
@@ -55,6 +55,6 @@ def _count(journal: CampaignJournal, job: Job, **runs: Any) -> None:
     journal.write("count", id=job.id, runs=runs)
 
 
-def run_of(number: int, kind: str = "hosts", **fields: Any) -> Job:
+def make_job(number: int, kind: str = "hosts", **fields: Any) -> Job:
     worker = "lab:3" if kind == "hosts" else SIMULATOR
     return Job(f"{kind[0]}{number:05}", kind, worker, "plain", 3, "all", number, system="onethrone", **fields)

@@ -55,7 +55,7 @@ def onethrone(
     return process
 
 
-def begin(*arguments: str | Path, log: Path) -> subprocess.Popen[bytes]:
+def start_campaign(*arguments: str | Path, log: Path) -> subprocess.Popen[bytes]:
     """A controller in a session of its own."""
     with log.open("ab") as file:
         return subprocess.Popen(
@@ -65,9 +65,9 @@ def begin(*arguments: str | Path, log: Path) -> subprocess.Popen[bytes]:
 
 def interrupted(plan: Path, results: Path, when: Callable[[Path], Any], why: str, *arguments: str) -> tuple[Path, int]:
     """The folder and the exit code of a campaign that got Ctrl-C as soon as `when` returned true."""
-    process = begin(plan, *arguments, "--results", results, "--for", "1h", log=results.with_name("log"))
+    process = start_campaign(plan, *arguments, "--results", results, "--for", "1h", log=results.with_name("log"))
     try:
-        campaign = until(lambda: (results / "latest").exists() and folder_of(results), "the campaign starts")
+        campaign = until(lambda: (results / "latest").exists() and latest_campaign(results), "the campaign starts")
         until(lambda: when(campaign), why)
         process.send_signal(signal.SIGINT)
         return campaign, process.wait(120)
@@ -76,7 +76,7 @@ def interrupted(plan: Path, results: Path, when: Callable[[Path], Any], why: str
         process.wait()
 
 
-def folder_of(results: Path) -> Path:
+def latest_campaign(results: Path) -> Path:
     return (results / "latest").resolve()
 
 

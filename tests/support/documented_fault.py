@@ -14,7 +14,7 @@ PAGE = ROOT / "docs" / "writing-a-fault.md"
 
 
 @contextmanager
-def followed() -> Iterator[str]:
+def registered_kind() -> Iterator[str]:
     """Register the page's kind of fault and its model for the duration of the block, and yield its name."""
     kinds, fault_models = dict(KINDS), dict(FAULT_MODELS)
     source = "\n\n".join(re.findall(r"```python\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL))

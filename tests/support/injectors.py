@@ -33,7 +33,7 @@ def wait_for(condition: Callable[[], Any], description: str, deadline_s: float =
     return result
 
 
-class Seen:
+class InjectorReports:
     """What the injectors reported, by host."""
 
     def __init__(self) -> None:
@@ -56,7 +56,7 @@ class Seen:
 class Ensemble:
     """Hosts with injectors."""
 
-    def __init__(self, lab: Lab, remotes: dict[str, Remote], injectors: Injectors, seen: Seen) -> None:
+    def __init__(self, lab: Lab, remotes: dict[str, Remote], injectors: Injectors, seen: InjectorReports) -> None:
         self.lab = lab
         self.remotes = remotes
         self.injectors = injectors
@@ -103,7 +103,7 @@ def ensemble(hosts: int, lease_s: float = 30.0) -> Iterator[Ensemble]:
         remotes = {host: stack.enter_context(Remote(host, lab.ssh_config)) for host in lab.hosts}
         # An injector's client replaces its connection when it receives nothing, with all that runs over it.
         injector_remotes = {host: stack.enter_context(Remote(host, lab.ssh_config)) for host in lab.hosts}
-        seen = Seen()
+        seen = InjectorReports()
         injectors = stack.enter_context(
             Injectors(injector_remotes, DIRECTORY, lease_s=lease_s, on_lines=seen.on_lines, on_event=seen.on_event)
         )
@@ -196,11 +196,13 @@ class Packets:
 
 IDLE = "import time\nprint('up')\nwhile True: time.sleep(60)"
 # The processes of the injector and what it started, but not those of sshd's sessions.
-OURS = "ps -eo pid=,args= | grep -E 'onethrone-injector|nft -i|time.sleep\\(60\\)' | grep -v -e grep -e attach || true"
+LIST_PROCESSES = (
+    "ps -eo pid=,args= | grep -E 'onethrone-injector|nft -i|time.sleep\\(60\\)' | grep -v -e grep -e attach || true"
+)
 
 
-def nothing_is_left(hosts: Ensemble) -> None:
-    wait_for(lambda: hosts.sh("n1", OURS) == "", "no process of ours is left")
+def assert_host_is_clean(hosts: Ensemble) -> None:
+    wait_for(lambda: hosts.sh("n1", LIST_PROCESSES) == "", "no process of ours is left")
     assert hosts.table("n1") == ""
     assert "htb" not in hosts.sh("n1", "tc qdisc show")
     assert "onethrone on" not in hosts.sh("n1", "mount")

@@ -21,7 +21,7 @@ def onethrone(*arguments: str | Path, timeout_s: float = 240) -> subprocess.Comp
     )
 
 
-def run_of(results: Path) -> Path:
+def latest_run(results: Path) -> Path:
     return (results / "latest").resolve()
 
 
@@ -47,11 +47,11 @@ def stopped_processes(lab: Lab, host: str) -> list[str]:
     return [line for line in on_host(lab, host, "ps -eo stat=,args=").splitlines() if line.startswith("T")]
 
 
-def ours(lab: Lab, host: str) -> list[str]:
+def onethrone_processes(lab: Lab, host: str) -> list[str]:
     return [line for line in on_host(lab, host, "ps -eo args=").splitlines() if "onethrone" in line and ".pyz" in line]
 
 
-def in_the_middle(lab: Lab, results: Path, lease_s: float) -> subprocess.Popen[str]:
+def start_run_with_faults(lab: Lab, results: Path, lease_s: float) -> subprocess.Popen[str]:
     """A run that holds a partition and a pause, both verified, seen from outside too."""
     controller = subprocess.Popen(
         [*ONETHRONE, "run", "-F", str(lab.ssh_config), "--hosts", "n1,n2,n3", "--results", str(results),

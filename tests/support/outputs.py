@@ -39,7 +39,7 @@ def letters(text: str) -> str:
     return re.sub(r"\W", "", re.sub(r"(?<=irst at )[\d:.]+(\ss)?", "", text)).lower()
 
 
-def pages_say(folder: Path, word: str, sentence: str, served: str) -> None:
+def assert_pages_show(folder: Path, word: str, sentence: str, served: str) -> None:
     """The report in `results/NAME/TIME` shows this verdict, and so does `serve`, with the words `served`."""
     page = (folder / "report.html").read_text(encoding="utf-8")
     assert f"<title>{word} " in page

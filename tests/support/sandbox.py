@@ -18,8 +18,8 @@ from pathlib import Path
 import pytest
 
 from tests.support import ordinary_user
-from tests.support.ending import until_it_ends
 from tests.support.paths import ROOT
+from tests.support.processes import wait_for_exit
 
 DEADLINE_S = 800
 NEEDS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="only root can make a sandbox")
@@ -73,7 +73,7 @@ def _start(command: list[str]) -> subprocess.Popen[str]:
 
 
 def output_of(process: subprocess.Popen[str]) -> str:
-    output, errors = until_it_ends(process, DEADLINE_S)
+    output, errors = wait_for_exit(process, DEADLINE_S)
     assert process.returncode == 0, output + errors
     return output
 

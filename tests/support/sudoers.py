@@ -49,7 +49,7 @@ touch $own/made
 """
 
 
-def give_user(lab: Lab, host: str, *, sudoers: str = RULE, bashrc: str = "", more: str = "true") -> None:
+def add_user(lab: Lab, host: str, *, sudoers: str = RULE, bashrc: str = "", more: str = "true") -> None:
     """Make USER on the host, with these lines in its sudoers and in the user's .bashrc; then log in as that user.
 
     `more` is a command that root runs on the host at the end.

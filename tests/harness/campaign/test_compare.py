@@ -14,11 +14,11 @@ from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.outcome import Failure, Signature
 from onethrone.harness.campaign.plan import VIOLATION, Target
 from onethrone.harness.cli.commands import main
-from tests.support.campaign_folders import PLAN_OF_ONE, broke, fake_campaign
+from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, make_failure
 
-FELL = broke("epoch-decreased", "n1's accepted epoch fell from 2 (op 56) to 0 (op 70)")
-SAME = broke("epoch-decreased", "n3's accepted epoch fell from 9 (op 8) to 1 (op 99)")
-LOST = broke("lost-write", "value 7 was lost")
+FELL = make_failure("epoch-decreased", "n1's accepted epoch fell from 2 (op 56) to 0 (op 70)")
+SAME = make_failure("epoch-decreased", "n3's accepted epoch fell from 9 (op 8) to 1 (op 99)")
+LOST = make_failure("lost-write", "value 7 was lost")
 
 
 def covering(*kinds: str, leaderless_ms: tuple[float, ...] = ()) -> Coverage:
@@ -32,7 +32,7 @@ def covering(*kinds: str, leaderless_ms: tuple[float, ...] = ()) -> Coverage:
 def test_a_failure_is_new_gone_or_in_both_whatever_its_names_and_numbers(tmp_path: Path) -> None:
     before = fake_campaign(tmp_path / "a", FELL, LOST, None)
     comparison = compare(
-        before, fake_campaign(tmp_path / "b", SAME, None, None, broke("vote-not-stored", "a vote was lost"))
+        before, fake_campaign(tmp_path / "b", SAME, None, None, make_failure("vote-not-stored", "a vote was lost"))
     )
     assert [(failure.change, failure.promise) for failure in comparison.failures] == [
         ("new", "stored"),
@@ -52,7 +52,7 @@ def test_one_more_way_to_fail_is_worse_only_if_it_is_significant(tmp_path: Path)
 
 
 def test_a_planted_bug_does_not_excuse_a_failure_of_the_correct_server(tmp_path: Path) -> None:
-    planted = broke("lost-write", "value 7 was lost", bug="trunc-skipped")
+    planted = make_failure("lost-write", "value 7 was lost", bug="trunc-skipped")
     assert (
         compare(fake_campaign(tmp_path / "a", planted, None), fake_campaign(tmp_path / "b", planted, LOST)).valid
         is False
@@ -64,7 +64,7 @@ def test_a_failure_is_not_gone_if_its_system_did_not_run(tmp_path: Path) -> None
     comparison = compare(fake_campaign(tmp_path / "a", LOST), fake_campaign(tmp_path / "b", None, plan=other))
     assert (comparison.valid, [failure.change for failure in comparison.failures]) == ("unknown", ["not run"])
     assert "Gone" not in table(comparison)
-    planted = fake_campaign(tmp_path / "c", broke("lost-write", "value 7 was lost", bug="trunc-skipped"))
+    planted = fake_campaign(tmp_path / "c", make_failure("lost-write", "value 7 was lost", bug="trunc-skipped"))
     assert [failure.change for failure in compare(planted, fake_campaign(tmp_path / "d", None)).failures] == ["not run"]
 
 

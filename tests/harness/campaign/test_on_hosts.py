@@ -12,7 +12,7 @@ import pytest
 
 from onethrone.checker.verdict import check
 from onethrone.harness.hosts.provision import lab
-from tests.support.campaigns import begin, children, entries, folder_of, kill_all, summary, totals, until
+from tests.support.campaigns import children, entries, kill_all, latest_campaign, start_campaign, summary, totals, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -75,9 +75,9 @@ def killed(process: Any, campaign: Path, when: Callable[[], Any]) -> list[Path]:
 def test_a_campaign_killed_in_the_middle_of_a_run_leaves_clean_hosts_and_counts_that_run_once(tmp_path: Path) -> None:
     (tmp_path / "short.toml").write_text(PLAN)
     results, log = tmp_path / "results", tmp_path / "log"
-    process = begin(tmp_path / "short.toml", "--results", results, "--for", "1h", log=log)
+    process = start_campaign(tmp_path / "short.toml", "--results", results, "--for", "1h", log=log)
     try:
-        campaign = until(lambda: (results / "latest").exists() and folder_of(results), "it began")
+        campaign = until(lambda: (results / "latest").exists() and latest_campaign(results), "it began")
         created = killed(process, campaign, lambda: storm(campaign))
     finally:
         process.kill()
@@ -86,7 +86,7 @@ def test_a_campaign_killed_in_the_middle_of_a_run_leaves_clean_hosts_and_counts_
     (history,) = storm(campaign)
     check(history)  # it can be read, up to the cut
 
-    process = begin("--resume", campaign, "--for", "1h", log=log)
+    process = start_campaign("--resume", campaign, "--for", "1h", log=log)
     try:
         until(lambda: canaries_found(campaign), "the canary, whose run was cut, is found")
         process.send_signal(signal.SIGINT)

@@ -32,7 +32,7 @@ from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.totals import Totals, read_totals
 from onethrone.harness.common.terminal import printable
 from tests.checker.story import Story, cut
-from tests.support.campaign_folders import run_of
+from tests.support.campaign_folders import make_job
 from tests.support.campaigns import until
 from tests.support.paths import HISTORIES
 
@@ -186,7 +186,7 @@ def write_run(state: CampaignJournal, job: Job, **runs: Any) -> None:
 def test_a_journal_cut_at_any_byte_is_read_up_to_its_last_whole_line_and_continues(tmp_path: Path) -> None:
     state = CampaignJournal(tmp_path)
     for number in range(3):
-        write_run(state, run_of(number), valid=1)
+        write_run(state, make_job(number), valid=1)
     state.close()
     whole = (tmp_path / journal.FILE).read_bytes()
     for at in range(len(whole) - 400, len(whole) + 1, 7):
@@ -203,7 +203,7 @@ def test_a_journal_cut_at_any_byte_is_read_up_to_its_last_whole_line_and_continu
 
 def test_a_run_that_is_counted_twice_is_an_error_that_names_the_line(tmp_path: Path) -> None:
     state = CampaignJournal(tmp_path)
-    write_run(state, run_of(1), valid=1)
+    write_run(state, make_job(1), valid=1)
     state.write("count", id="h00001", runs={"valid": 1})
     with pytest.raises(UsageError, match=r"campaign\.jsonl:5"):
         read_totals(tmp_path)
@@ -229,7 +229,7 @@ def test_a_damaged_journal_is_refused_in_words_with_the_line_and_what_to_do(
 ) -> None:
     state = CampaignJournal(tmp_path)
     state.write("session", pid=1, length_s=1.0)
-    state.write("plan", job=msgspec.to_builtins(run_of(1)))
+    state.write("plan", job=msgspec.to_builtins(make_job(1)))
     state.write("begin", id="h00001", pid=1)
     state.close()
     with (tmp_path / journal.FILE).open("ab") as file:
@@ -257,7 +257,7 @@ def test_passing_runs_that_stay_are_spread_and_failing_ones_are_never_removed(tm
     plan = msgspec.structs.replace(CampaignPlan(), retention=Retention(passing=4))
     state = CampaignState(tmp_path, plan, lambda text: None)
     for number in range(1, 33):
-        job = run_of(number)
+        job = make_job(number)
         run = tmp_path / "runs" / job.id / job.id / f"20261128T0000{number:02}Z"
         run.mkdir(parents=True)
         (run / "history.jsonl.gz").write_bytes(b"x" * 100)
@@ -420,7 +420,7 @@ def test_what_runs_left_is_added_up_once_and_again_from_the_start_when_the_sum_i
     state = CampaignJournal(tmp_path)
     state.write("session", pid=1, length_s=9)
     for number in (1, 2):
-        job = run_of(number, "simulate")
+        job = make_job(number, "simulate")
         folder = tmp_path / "runs" / job.id
         folder.mkdir(parents=True)
         outcomes.save(JobOutcome(valid=1, coverage=Coverage(faults={"kill": {"leader": 2}}, states={"x": 1})), folder)

@@ -25,13 +25,13 @@ from tests.support.campaigns import (
     ONETHRONE,
     PLANTED,
     QUICK,
-    begin,
     children,
     entries,
-    folder_of,
     interrupted,
     kill_all,
+    latest_campaign,
     onethrone,
+    start_campaign,
     summary,
     totals,
     until,
@@ -119,7 +119,7 @@ def test_the_controller_imports_little_and_stays_small(campaign_folder: Path) ->
 
 def test_links_lead_to_the_campaign_and_none_says_that_it_continues(campaign_folder: Path) -> None:
     results = campaign_folder.parent.parent
-    assert folder_of(results) == campaign_folder == (results / "quick" / "latest").resolve()
+    assert latest_campaign(results) == campaign_folder == (results / "quick" / "latest").resolve()
     assert not (results / "current").is_symlink()
     assert children(campaign_folder) == []
 
@@ -127,7 +127,7 @@ def test_links_lead_to_the_campaign_and_none_says_that_it_continues(campaign_fol
 def test_a_campaign_that_is_killed_before_its_first_session_can_be_read_and_resumed(tmp_path: Path) -> None:
     (tmp_path / "nightly.toml").write_text(QUICK)
     _create_folder(load(tmp_path / "nightly.toml"), tmp_path / "results")  # the links lead to it from now on
-    campaign = folder_of(tmp_path / "results")
+    campaign = latest_campaign(tmp_path / "results")
     assert totals(campaign).sessions == 0
     onethrone("campaign", "--resume", campaign, "--for", "1s")
     assert (totals(campaign).sessions, totals(campaign).stop_reason) == (1, TIME_UP)
@@ -156,9 +156,9 @@ def counted_seeds(campaign: Path) -> Counter[int]:
 
 def kill_at_random(words: list[str | Path], results: Path, log: Path, sessions: int, rng: random.Random) -> Path:
     """Starts a controller and kills it with SIGKILL some time later; every second time all its children as well."""
-    process = begin(*words, log=log)
+    process = start_campaign(*words, log=log)
     try:
-        campaign: Path = until(lambda: (results / "latest").exists() and folder_of(results), "it began")
+        campaign: Path = until(lambda: (results / "latest").exists() and latest_campaign(results), "it began")
         until(lambda: len(entries(campaign, "session")) > sessions, "a session")
         done = len(entries(campaign, "begin")) + rng.randrange(4)
         until(lambda: len(entries(campaign, "begin")) >= done, "some jobs were begun")
@@ -180,7 +180,7 @@ def test_kills_at_random_instants_lose_no_run_and_count_none_twice(tmp_path: Pat
         campaign = kill_at_random(argv, results, log, kill, rng)
         argv = ["--resume", campaign, "--for", "1h"]
     before = len(counted_seeds(campaign))
-    process = begin(*argv, log=log)
+    process = start_campaign(*argv, log=log)
     until(lambda: len(counted_seeds(campaign)) > before and totals(campaign).overall.invalid, "it goes on")
     process.send_signal(signal.SIGINT)
     assert process.wait(120) == 1
@@ -208,9 +208,9 @@ def test_a_batch_that_hangs_is_ended_and_its_other_seeds_are_run(tmp_path: Path)
         QUICK.replace("batch = 6", "batch = 50").replace("40.0", "600.0") + deadlines
     )
     results = tmp_path / "results"
-    process = begin(tmp_path / "nightly.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
+    process = start_campaign(tmp_path / "nightly.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
     try:
-        campaign = until(lambda: (results / "latest").exists() and folder_of(results), "it began")
+        campaign = until(lambda: (results / "latest").exists() and latest_campaign(results), "it began")
         seeds = campaign / "runs" / "s00002" / "seeds.jsonl"
         until(lambda: seeds.exists() and seeds.read_bytes().count(b"\n") > 6, "some seeds are done")
         until(lambda: entries(campaign, "begin")[-1]["id"] == "s00002", "the journal has its process")
@@ -230,9 +230,9 @@ def test_a_batch_that_hangs_is_ended_and_its_other_seeds_are_run(tmp_path: Path)
 def test_a_batch_that_was_cut_off_is_finished_and_counted_even_if_no_time_is_left(tmp_path: Path) -> None:
     (tmp_path / "nightly.toml").write_text(QUICK.replace("batch = 6", "batch = 50"))
     results = tmp_path / "results"
-    process = begin(tmp_path / "nightly.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
+    process = start_campaign(tmp_path / "nightly.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
     try:
-        campaign = until(lambda: (results / "latest").exists() and folder_of(results), "it began")
+        campaign = until(lambda: (results / "latest").exists() and latest_campaign(results), "it began")
         until(lambda: len(entries(campaign, "begin")) > 1, "a batch after the canary's")
     finally:
         process.kill()
@@ -278,7 +278,7 @@ def test_a_full_disk_stops_new_runs_in_time_and_the_campaign_continues_when_ther
     assert "full 1" in messages, messages
     assert "third 1" in messages, messages
     assert "Traceback" not in messages, messages
-    first, last = (folder_of(tmp_path / name) for name in ("one", "two"))
+    first, last = (latest_campaign(tmp_path / name) for name in ("one", "two"))
     assert "stopped early" in " ".join(summary(first)["doubts"])
     assert set(counted_seeds(last).values()) == {1}
     assert len(counted_seeds(last)) > len(counted_seeds(first))
@@ -299,9 +299,9 @@ def test_a_canary_or_a_planted_bug_that_is_not_found_makes_the_verdict_unknown(t
 def test_a_campaign_continues_in_one_controller_only_and_when_its_time_is_over_it_is_valid(tmp_path: Path) -> None:
     (tmp_path / "nightly.toml").write_text(QUICK)
     results = tmp_path / "results"
-    process = begin(tmp_path / "nightly.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
+    process = start_campaign(tmp_path / "nightly.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
     try:
-        campaign = until(lambda: (results / "latest").exists() and folder_of(results), "it began")
+        campaign = until(lambda: (results / "latest").exists() and latest_campaign(results), "it began")
         until(lambda: counted_seeds(campaign), "a run is counted")
         assert (results / "current").resolve() == campaign
         actual = onethrone("campaign", "--resume", campaign, code=254)

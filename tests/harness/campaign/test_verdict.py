@@ -21,13 +21,13 @@ from onethrone.harness.campaign.report import write as write_report
 from onethrone.harness.campaign.totals import TIME_UP, Totals, read_totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.plan.schema import EnsemblePlan
-from tests.support.campaign_folders import run_of
-from tests.support.outputs import VALID, command, pages_say
+from tests.support.campaign_folders import make_job
+from tests.support.outputs import VALID, assert_pages_show, command
 
 Entries = list[tuple[str, dict[str, Any]]]
 
 ON_HOSTS = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)), simulator=SimulatorSection(processes=0))
-"""A plan of one worker, which `run_of` runs at."""
+"""A plan of one worker, which `make_job` runs at."""
 BEGUN: Entries = [("session", {"pid": 1, "length_s": 9})]
 
 
@@ -46,13 +46,13 @@ def over(why: str = TIME_UP) -> Entries:
     return [("over", {"why": why})]
 
 
-CANARY = counted(run_of(1, canary=True, bug="half-quorum"), invalid=1)
-CANARY_FAILED = counted(run_of(10, canary=True, bug="half-quorum"), unknown=1, harness=1)
-PASSED = counted(run_of(2), valid=1)
-CUT = counted(run_of(3), cut=1)
-FAILED_IN_THE_HARNESS = counted(run_of(4), unknown=1, harness=1)
-UNKNOWN = counted(run_of(6), unknown=1)
-BROKEN = counted(run_of(5), invalid=1)
+CANARY = counted(make_job(1, canary=True, bug="half-quorum"), invalid=1)
+CANARY_FAILED = counted(make_job(10, canary=True, bug="half-quorum"), unknown=1, harness=1)
+PASSED = counted(make_job(2), valid=1)
+CUT = counted(make_job(3), cut=1)
+FAILED_IN_THE_HARNESS = counted(make_job(4), unknown=1, harness=1)
+UNKNOWN = counted(make_job(6), unknown=1)
+BROKEN = counted(make_job(5), invalid=1)
 
 
 def verdict(*entries: Entries, plan: CampaignPlan = ON_HOSTS) -> CampaignVerdict:
@@ -70,7 +70,7 @@ def test_invalid_beats_unknown_beats_valid_and_what_the_campaign_cut_counts_agai
 
 
 def test_a_batch_that_was_started_and_not_counted_may_hold_a_violation_so_the_campaign_is_unknown() -> None:
-    batch = msgspec.structs.replace(run_of(7), kind="simulate")
+    batch = msgspec.structs.replace(make_job(7), kind="simulate")
     planned: Entries = [("plan", {"job": msgspec.to_builtins(batch)})]
     assert verdict(CANARY, PASSED, planned, over()).valid is True
     started = verdict(CANARY, PASSED, planned, [("begin", {"id": batch.id})], over())
@@ -82,7 +82,7 @@ def test_broken_safety_is_listed_before_broken_liveness_however_often_each_came(
     def broke(number: int, promise: str, times: int) -> Entries:
         failure = Failure(Signature(promise, "shape", "onethrone"), "message", number, 1.0)
         new = [msgspec.to_builtins(failure)]
-        return counted(run_of(number), invalid=times, new=new, groups={failure.signature.key: times})
+        return counted(make_job(number), invalid=times, new=new, groups={failure.signature.key: times})
 
     result = verdict(CANARY, broke(2, "convergence", 9), broke(3, "unique-leader", 1), broke(4, "epochs", 3))
     assert [group.failure.signature.promise for group in result.groups] == ["epochs", "unique-leader", "convergence"]
@@ -90,7 +90,7 @@ def test_broken_safety_is_listed_before_broken_liveness_however_often_each_came(
 
 def test_a_worker_that_the_plan_names_and_that_gave_no_run_makes_the_campaign_unknown() -> None:
     two = msgspec.structs.replace(ON_HOSTS, hosts=HostsSection(ensembles=("lab:3", "n1,n2,n3")))
-    failed = run_of(7)
+    failed = make_job(7)
     failed.worker = "n1,n2,n3"
     result = verdict(CANARY, PASSED, over(), plan=two)
     assert result.valid == "unknown"
@@ -103,9 +103,9 @@ def test_a_worker_that_the_plan_names_and_that_gave_no_run_makes_the_campaign_un
 def test_a_campaign_in_which_only_the_simulator_ran_is_unknown_where_the_plan_names_hosts() -> None:
     """The expired key at 22:00: every canary on hosts fails, and so no run on hosts is ever begun."""
     both = msgspec.structs.replace(ON_HOSTS, simulator=SimulatorSection(processes=1))
-    canary_on_hosts = counted(run_of(1, canary=True, bug="half-quorum"), unknown=1, harness=1)
-    simulated_canary = counted(run_of(1, "simulate", canary=True, bug="half-quorum", seeds=3), invalid=3)
-    simulated = counted(run_of(2, "simulate", seeds=180), valid=180)
+    canary_on_hosts = counted(make_job(1, canary=True, bug="half-quorum"), unknown=1, harness=1)
+    simulated_canary = counted(make_job(1, "simulate", canary=True, bug="half-quorum", seeds=3), invalid=3)
+    simulated = counted(make_job(2, "simulate", seeds=180), valid=180)
     result = verdict(canary_on_hosts, simulated_canary, simulated, over(), plan=both)
     assert result.valid == "unknown"
     assert result.exit_code == 2
@@ -115,8 +115,8 @@ def test_a_campaign_in_which_only_the_simulator_ran_is_unknown_where_the_plan_na
 
 def test_a_canary_that_was_found_is_no_run_of_its_worker() -> None:
     both = msgspec.structs.replace(ON_HOSTS, simulator=SimulatorSection(processes=1))
-    simulated_canary = counted(run_of(3, "simulate", canary=True, bug="half-quorum", seeds=3), invalid=3)
-    simulated = counted(run_of(2, "simulate", seeds=180), valid=180)
+    simulated_canary = counted(make_job(3, "simulate", canary=True, bug="half-quorum", seeds=3), invalid=3)
+    simulated = counted(make_job(2, "simulate", seeds=180), valid=180)
     result = verdict(CANARY, simulated_canary, simulated, over(), plan=both)
     assert result.valid == "unknown"
     assert result.doubts == ("the ensemble lab:3 completed no run",)
@@ -129,14 +129,14 @@ def test_a_target_that_never_ran_is_in_doubt_whether_or_not_it_plants_a_bug() ->
 
 
 def test_a_canary_that_was_not_found_is_named() -> None:
-    missed = counted(run_of(1, canary=True, bug="half-quorum"), valid=1)
+    missed = counted(make_job(1, canary=True, bug="half-quorum"), valid=1)
     result = verdict(missed, PASSED, over())
     assert "the planted test bug half-quorum was not detected in 1 run" in result.sentence
 
 
 def test_a_planted_bug_that_was_expected_makes_the_campaign_valid_and_one_that_was_not_found_unknown() -> None:
     planted = msgspec.structs.replace(ON_HOSTS, targets=(Target(), Target(name="planted", expect=VIOLATION)))
-    job = run_of(8, bug="half-quorum")
+    job = make_job(8, bug="half-quorum")
     job.target = "planted"
     result = verdict(CANARY, PASSED, counted(job, invalid=1), over(), plan=planted)
     assert (result.valid, result.exit_code) == (True, 0)
@@ -158,7 +158,7 @@ ENDINGS: dict[str, tuple[list[Entries], Any]] = {
     "nothing ran": ([over()], "unknown"),
     "only the canary ran": ([CANARY, over()], "unknown"),
     "the canary was not found": (
-        [counted(run_of(1, canary=True, bug="half-quorum"), valid=1), PASSED, over()],
+        [counted(make_job(1, canary=True, bug="half-quorum"), valid=1), PASSED, over()],
         "unknown",
     ),
     "the hosts died when the canary was due": ([CANARY, PASSED, CANARY_FAILED, over()], "unknown"),
@@ -173,7 +173,7 @@ TWO_PLACES = ONE_PLACE.replace("'lab:3'", "'lab:3', 'lab:5'")
 TWO_SETTINGS = ONE_PLACE + "[[targets]]\nname = 'plain'\n[[targets]]\nname = 'other'\n"
 PLANTED = TWO_SETTINGS + "ensemble = { bug = 'half-quorum' }\n"
 EXPECTED = PLANTED + "expect = 'violation'\n"
-WITH_BUG = msgspec.structs.replace(run_of(8, bug="half-quorum"), target="other")
+WITH_BUG = msgspec.structs.replace(make_job(8, bug="half-quorum"), target="other")
 FOUND, MISSED = counted(WITH_BUG, invalid=1), counted(WITH_BUG, valid=1)
 
 OF_PLANS: dict[str, tuple[str, Entries, Any, str]] = {
@@ -230,7 +230,7 @@ def every_output_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: p
             list(verdict.doubts),
         )
         assert messages["harness_failed"] == verdict.harness_failed
-        pages_say(folder, verdict.word, verdict.sentence, verdict.sentence)
+        assert_pages_show(folder, verdict.word, verdict.sentence, verdict.sentence)
         suites = ET.parse(folder / "junit.xml").getroot()
         result = {child.tag for child in next(suites.iter("testcase"))}
         assert result == ({"failure"} if valid is False else {"error"} if valid == "unknown" else set())
@@ -260,7 +260,7 @@ def test_what_servers_report_is_shown_and_fails_a_campaign_only_if_its_plan_says
     fail: bool, tmp_path: Path, every_output_says: Says
 ) -> None:
     plan = f"{ONE_PLACE}fail_on_reported_errors = {str(fail).lower()}"
-    with_errors = counted(run_of(9), valid=1, complained=1)
+    with_errors = counted(make_job(9), valid=1, complained=1)
     sentence = every_output_says(not fail, [CANARY, PASSED, with_errors, over()], plan)
     assert "servers themselves reported errors in 1 run" in sentence.lower()
     assert sentence.startswith("Invalid: servers" if fail else "Valid: every promise")

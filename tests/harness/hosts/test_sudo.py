@@ -15,7 +15,7 @@ from onethrone.harness.hosts.root import SUDO, SharedFolder
 from onethrone.harness.hosts.ssh.remote import Remote
 from tests.support import sudoers
 from tests.support.lab_runs import onethrone
-from tests.support.sudoers import NOISY, RULE, USER, give_user
+from tests.support.sudoers import NOISY, RULE, USER, add_user
 
 pytestmark = [pytest.mark.lab, pytest.mark.sudo]
 
@@ -26,9 +26,9 @@ HOSTS = ("n1", "n2", "n3")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     """Three hosts that a user with sudo can use: as Debian sets it up, with a terminal of sudo's own, and closed."""
     with Lab.up(3, tmp_path_factory.mktemp("sudo") / "lab") as new_lab:
-        give_user(new_lab, "n1")
-        give_user(new_lab, "n2", sudoers=f"Defaults use_pty\n{RULE}", bashrc=NOISY, more=sudoers.WITH_SFTP_SERVER)
-        give_user(
+        add_user(new_lab, "n1")
+        add_user(new_lab, "n2", sudoers=f"Defaults use_pty\n{RULE}", bashrc=NOISY, more=sudoers.WITH_SFTP_SERVER)
+        add_user(
             new_lab, "n3", sudoers=f"Defaults secure_path=/usr/sbin:/usr/bin:/sbin:/bin\n{RULE}", bashrc="umask 077"
         )
         yield new_lab
@@ -132,7 +132,7 @@ REFUSALS = {
 def refused(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Lab, dict[str, HostReport]]]:
     with Lab.up(len(REFUSALS), tmp_path_factory.mktemp("refused") / "lab") as new_lab:
         for host, (rules, more, _, _) in zip(new_lab.hosts, REFUSALS.values(), strict=True):
-            give_user(new_lab, host, sudoers=rules, more=more)
+            add_user(new_lab, host, sudoers=rules, more=more)
         reports = check_hosts(list(new_lab.hosts), new_lab.ssh_config)
         yield new_lab, dict(zip(REFUSALS, reports, strict=True))
 

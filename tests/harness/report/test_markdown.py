@@ -9,7 +9,7 @@ import pytest
 
 from onethrone.harness.cli.commands import main
 from onethrone.harness.report.markdown import fenced, text
-from tests.support.campaign_folders import broke, fake_campaign
+from tests.support.campaign_folders import fake_campaign, make_failure
 from tests.support.paths import HISTORIES
 
 
@@ -48,9 +48,9 @@ def test_a_run_that_proves_nothing_says_why(capsys: pytest.CaptureFixture[str]) 
 def test_a_night_lists_each_distinct_failure_and_what_was_not_shown(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    lost = broke("lost-write", "value 7 was lost by n1")
+    lost = make_failure("lost-write", "value 7 was lost by n1")
     output = markdown(
-        fake_campaign(tmp_path / "n", lost, lost, broke("epoch-decreased", "n2's epoch fell"), None), capsys
+        fake_campaign(tmp_path / "n", lost, lost, make_failure("epoch-decreased", "n2's epoch fell"), None), capsys
     )
     assert output.startswith("## Invalid: 2 distinct failures; 3 of 4 runs")
     assert "### durability broken: value 7 was lost by n1" in output

@@ -11,7 +11,7 @@ import pytest
 from onethrone.harness.campaign import host_run, journal, report
 from onethrone.harness.results import version
 from tests.checker.story import SETTINGS, good
-from tests.support.campaign_folders import fake_campaign, run_of
+from tests.support.campaign_folders import fake_campaign, make_job
 from tests.support.outputs import command, facts
 
 
@@ -25,7 +25,7 @@ def test_the_reports_of_a_run_and_of_its_night_name_both_versions(
     for op in story.ops:
         if logged and op.f == "started":
             op.value["version"] = "3.4.5"
-    campaign, job = fake_campaign(tmp_path / "night", None), run_of(2)
+    campaign, job = fake_campaign(tmp_path / "night", None), make_job(2)
     folder = campaign / "runs" / job.id
     run = folder / job.id / "20261127T180000Z"
     run.mkdir(parents=True)

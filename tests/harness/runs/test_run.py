@@ -20,18 +20,18 @@ from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.harness.hosts.provision.lab import Lab
 from tests.journeys.record import unpack
-from tests.support.ending import until_it_ends
 from tests.support.lab_runs import (
     ONETHRONE,
     faults,
-    in_the_middle,
+    latest_run,
     on_host,
     onethrone,
-    ours,
-    run_of,
+    onethrone_processes,
+    start_run_with_faults,
     until,
 )
 from tests.support.paths import SCHEDULES
+from tests.support.processes import wait_for_exit
 
 pytestmark = pytest.mark.lab
 
@@ -44,7 +44,7 @@ def minute(tmp_path_factory: pytest.TempPathFactory) -> Path:
     assert ended.returncode == 0, ended.stdout + ended.stderr
     assert ended.stdout.startswith("Valid: ")
     assert "leads epoch" in ended.stderr  # progress is visible
-    return run_of(results)
+    return latest_run(results)
 
 
 def test_a_minute_of_chaos_holds_a_dozen_verified_faults_of_four_kinds_and_five_epochs(minute: Path) -> None:
@@ -109,7 +109,7 @@ def run_with(bug: str, schedule: str, folder: Path) -> Path:
     )
     assert ended.returncode == 1, ended.stdout + ended.stderr
     assert json.loads(ended.stdout)["valid"] is False
-    return run_of(folder)
+    return latest_run(folder)
 
 
 @pytest.fixture(scope="module")
@@ -175,7 +175,7 @@ def test_the_correct_server_breaks_nothing_under_the_schedules_that_show_the_bug
 ) -> None:
     ended = onethrone("run", "--hosts", "lab:5", "--schedule", SCHEDULES / schedule, "--results", tmp_path)
     assert ended.returncode in (0, 2), ended.stdout + ended.stderr  # acts as short as theirs need not prove anything
-    assert not check(run_of(tmp_path)).violations
+    assert not check(latest_run(tmp_path)).violations
 
 
 # ---- the controller dies -------------------------------------------------------------------------------------------
@@ -193,16 +193,16 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
 def test_a_run_that_is_interrupted_leaves_the_hosts_as_it_found_them_and_judges_what_it_saw(
     lab: Lab, tmp_path: Path, number: signal.Signals
 ) -> None:
-    controller = in_the_middle(lab, tmp_path / "results", 30.0)
+    controller = start_run_with_faults(lab, tmp_path / "results", 30.0)
     controller.send_signal(number)
-    output, _ = until_it_ends(controller, 120)
+    output, _ = wait_for_exit(controller, 120)
     assert controller.returncode == 255, output
     assert "interrupted" in output
     for host in lab.hosts:
         assert "onethrone" not in on_host(lab, host, "nft list tables")
-        assert ours(lab, host) == []
+        assert onethrone_processes(lab, host) == []
         assert on_host(lab, host, "ls /var/lib/onethrone").split() == []
-    folder = run_of(tmp_path / "results")
+    folder = latest_run(tmp_path / "results")
     assert json.loads((folder / "results.json").read_text())["valid"] == "unknown"
     assert (folder / "report.html").stat().st_size > 0
     assert not (tmp_path / "results" / "current").is_symlink()
@@ -220,7 +220,7 @@ def test_a_run_that_is_interrupted_before_its_history_began_leaves_no_folder(tmp
     try:
         until((results if moment == "it has a folder" else connecting).exists, 60, moment, every_s=0.0)
         controller.send_signal(signal.SIGINT)
-        _, said = until_it_ends(controller, 120)
+        _, said = wait_for_exit(controller, 120)
     finally:
         controller.kill()
     assert controller.returncode == 255, said
@@ -256,7 +256,7 @@ def test_a_disk_that_fills_up_ends_the_run_with_a_clear_error_and_clean_hosts(la
     assert "Traceback" not in ended.stderr
     for host in lab.hosts:
         assert "onethrone" not in on_host(lab, host, "nft list tables")
-        assert ours(lab, host) == []
+        assert onethrone_processes(lab, host) == []
 
 
 # ---- nothing grows -------------------------------------------------------------------------------------------------
@@ -292,7 +292,7 @@ def test_no_thread_descriptor_or_process_is_added_per_fault(lab: Lab, tmp_path: 
         return min(s[0] for s in samples), min(s[1] for s in samples), min(s[2] for s in samples)
 
     early, late = after(12), after(33)
-    output, _ = until_it_ends(controller, 120)
+    output, _ = wait_for_exit(controller, 120)
     assert controller.returncode in (0, 2), output
     # Each kind came seven times between the two, so a leak of one kind alone would be seven.  A worker of the workload
     # may be between two sessions, and a fault or a new connection under way.

@@ -17,7 +17,7 @@ from onethrone.checker.verdict import check
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.runs import run as runs
 from tests.checker.story import Story, good
-from tests.support.outputs import VALID, command, facts, pages_say
+from tests.support.outputs import VALID, assert_pages_show, command, facts
 
 Change = Callable[[Story], object]
 RUN = ("run", "--hosts", "lab:3", "--seed", "1", "--quiet", "--results")
@@ -123,7 +123,7 @@ def test_every_output_of_a_run_gives_the_same_verdict(
     }
     assert failure == lines[ending.error]
     violations = check(folder).violations
-    pages_say(folder, ending.word, sentence, violations[0].message if violations else sentence)
+    assert_pages_show(folder, ending.word, sentence, violations[0].message if violations else sentence)
     assert ("planted bug half-quorum" in facts(folder)["system"]) == (PLANTED in ending.changes)
 
     code, out, _ = command(capsys, *RUN, tmp_path, "--json")

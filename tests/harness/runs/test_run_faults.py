@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.history import read
-from tests.support.lab_runs import onethrone, run_of
+from tests.support.lab_runs import latest_run, onethrone
 from tests.support.paths import SCHEDULES
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
@@ -17,7 +17,7 @@ def test_restarts_full_disks_and_a_leader_that_is_asked_to_go_are_carried_out_an
     schedule = SCHEDULES / "whole-ensemble.json"
     ended = onethrone("run", "--hosts", "lab:3", "--schedule", schedule, "--results", tmp_path)
     assert ended.returncode in (0, 2), ended.stdout + ended.stderr  # acts as short as these need not prove anything
-    ops = list(read(run_of(tmp_path)))
+    ops = list(read(latest_run(tmp_path)))
     answers = [op for op in ops if op.process == "nemesis" and op.type != "invoke"]
     assert [op for op in answers if op.type != "ok"] == []
     restarted = [op.value["hosts"] for op in answers if op.f == "rolling-restart" and op.value["step"] == "start"]

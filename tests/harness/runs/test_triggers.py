@@ -10,8 +10,17 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import Op, read
-from tests.support.injectors import DEADLINE_S, DIRECTORY, IDLE, RUNNING, Ensemble, ensemble, nothing_is_left, wait_for
-from tests.support.lab_runs import onethrone, run_of
+from tests.support.injectors import (
+    DEADLINE_S,
+    DIRECTORY,
+    IDLE,
+    RUNNING,
+    Ensemble,
+    assert_host_is_clean,
+    ensemble,
+    wait_for,
+)
+from tests.support.lab_runs import latest_run, onethrone
 from tests.support.paths import SCHEDULES
 
 pytestmark = pytest.mark.lab
@@ -43,7 +52,7 @@ def say(hosts: Ensemble, event: str) -> None:
 def test_a_server_is_killed_as_it_accepts_an_epoch_and_an_event_that_does_not_come_is_no_fault(tmp_path: Path) -> None:
     ended = onethrone("run", "--hosts", "lab:3", "--schedule", SCHEDULES / "triggers.json", "--results", tmp_path)
     assert ended.returncode in (0, 2), ended.stdout + ended.stderr  # the acts are short
-    history = list(read(run_of(tmp_path) / "history.jsonl"))
+    history = list(read(latest_run(tmp_path) / "history.jsonl"))
 
     def ops(fault: str) -> dict[str, Op]:
         return {f"{op.type} {op.value['step']}": op for op in history if op.process == "nemesis"
@@ -95,4 +104,4 @@ def test_what_is_armed_when_the_injector_is_killed_never_happens() -> None:
         say(hosts, "elected")
         assert hosts.state("n1", pid) in RUNNING
         hosts.sh("n1", f"kill -9 {pid}; rm {EVENTS}")
-        nothing_is_left(hosts)
+        assert_host_is_clean(hosts)

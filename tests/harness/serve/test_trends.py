@@ -11,12 +11,12 @@ from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.report import write
 from onethrone.harness.experiments.bisect.bisection import Bisection, Outcome, Release, ReleaseRun
 from onethrone.harness.serve.server import serving
-from tests.support.campaign_folders import broke, fake_campaign
+from tests.support.campaign_folders import fake_campaign, make_failure
 from tests.support.failover_results import measured, row
 from tests.support.serving import get
 
-FELL = broke("epoch-decreased", "n1's accepted epoch fell from 2 to 0")
-LOST = broke("lost-write", "<script>alert(1)</script> was lost")
+FELL = make_failure("epoch-decreased", "n1's accepted epoch fell from 2 to 0")
+LOST = make_failure("lost-write", "<script>alert(1)</script> was lost")
 BISECTED: dict[str, Outcome] = {"1": "broken", "2": "held"}
 
 

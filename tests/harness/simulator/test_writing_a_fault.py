@@ -21,7 +21,7 @@ from onethrone.nemesis.injector import net
 from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.storm import draw
 from onethrone.nemesis.targets import View
-from tests.support.documented_fault import followed
+from tests.support.documented_fault import registered_kind
 from tests.support.simulated import Ensemble
 
 PARAMS = {"percent": 20, "bytes_per_s": 4000}
@@ -29,7 +29,7 @@ PARAMS = {"percent": 20, "bytes_per_s": 4000}
 
 @pytest.fixture(autouse=True)
 def kind() -> Iterator[str]:
-    with followed() as name:
+    with registered_kind() as name:
         yield name
 
 

@@ -18,11 +18,11 @@ from tests.support.injectors import (
     DEADLINE_S,
     DIRECTORY,
     IDLE,
-    OURS,
+    LIST_PROCESSES,
     RUNNING,
     Ensemble,
+    assert_host_is_clean,
     ensemble,
-    nothing_is_left,
     wait_for,
 )
 
@@ -59,7 +59,7 @@ def test_when_the_controller_is_silent_for_a_lease_the_host_heals_itself_and_aft
         hosts.injectors["n1"].close()  # as when the controller is killed: no farewell, and the channel ends
         wait_for(lambda: hosts.table("n1") == "", "the cut is undone")
         wait_for(lambda: hosts.state("n1", pid) != "T", "the server goes on")
-        nothing_is_left(hosts)
+        assert_host_is_clean(hosts)
 
 
 def test_when_the_controller_comes_back_after_its_lease_it_learns_what_was_healed() -> None:
@@ -85,7 +85,7 @@ def test_when_the_injector_is_killed_its_watchdog_heals_the_host_and_then_ends_t
         hosts.sh("n1", f"kill -9 $(cat {DIRECTORY}/pid)")
         wait_for(lambda: hosts.table("n1") == "", "the cut is undone")
         wait_for(lambda: hosts.state("n1", pid) != "T", "the server goes on")
-        nothing_is_left(hosts)
+        assert_host_is_clean(hosts)
         assert hosts.injectors["n1"].request("ping", DEADLINE_S).ok is False
         wait_for(lambda: hosts.injectors["n1"].lost, "the controller knows")
         assert "cannot be reached" in hosts.injectors["n1"].lost
@@ -99,10 +99,10 @@ def test_when_injector_and_watchdog_are_killed_a_command_heals_the_host_and_ends
         pid = tormented(hosts)
         bystander = hosts.remotes["n1"].spawn("exec sleep 611")
         hosts.sh("n1", "for how in STOP KILL; do pkill -$how -f '[i]njector.pyz serve'; done")  # so neither heals
-        wait_for(lambda: "injector.pyz" not in hosts.sh("n1", OURS), "both have died of it")
+        wait_for(lambda: "injector.pyz" not in hosts.sh("n1", LIST_PROCESSES), "both have died of it")
         assert hosts.state("n1", pid) == "T"
         assert json.loads(hosts.sh("n1", HEAL)) == {"ended": [pid], "stuck": []}
-        nothing_is_left(hosts)
+        assert_host_is_clean(hosts)
         assert bystander.alive
         assert json.loads(hosts.sh("n1", HEAL)) is None, "there is nothing left to heal"
 
@@ -112,7 +112,7 @@ def test_an_injector_that_hangs_is_ended_and_what_it_left_is_healed() -> None:
         pid = tormented(hosts)
         hosts.sh("n1", f"kill -STOP $(cat {DIRECTORY}/pid)")
         assert json.loads(hosts.sh("n1", HEAL)) == {"ended": [pid], "stuck": []}
-        nothing_is_left(hosts)
+        assert_host_is_clean(hosts)
 
 
 def test_when_the_watchdog_is_gone_no_fault_is_begun_that_nobody_would_heal() -> None:
@@ -180,7 +180,7 @@ def test_a_watchdog_removes_the_rules_as_soon_as_it_can() -> None:
             hosts.sh("n1", f"kill -9 {daemon}")
             wait_for(lambda: "healing" in hosts.sh("n1", f"cat {DIRECTORY}/injector.log"), "the watchdog is at it")
         wait_for(lambda: hosts.table("n1") == "", "the cut is undone")
-        nothing_is_left(hosts)
+        assert_host_is_clean(hosts)
 
 
 def test_a_lease_that_cannot_undo_everything_says_what_it_did_and_goes_on_with_the_rest() -> None:
@@ -205,7 +205,7 @@ def test_a_shutdown_undoes_everything_stops_the_server_and_leaves_nothing() -> N
         answer = hosts.injectors["n1"].shutdown(DEADLINE_S)
         assert answer.ok
         assert answer.verified["faults"] == ["f1", "f2", "f3", "f4", "f5", "f6"]
-        nothing_is_left(hosts)
+        assert_host_is_clean(hosts)
 
 
 # ---- bad input, and hosts that are full ----

@@ -10,7 +10,7 @@ import pytest
 
 from onethrone.nemesis.faults import Fault, resolve
 from onethrone.nemesis.targets import View
-from tests.support.documented_fault import followed
+from tests.support.documented_fault import registered_kind
 from tests.support.injectors import DEADLINE_S, RUNNING, Ensemble, Packets, ensemble, wait_for
 
 pytestmark = pytest.mark.lab
@@ -66,7 +66,7 @@ def test_a_partition_of_the_ensemble_is_applied_and_undone_by_its_requests(three
 
 
 def test_the_kind_that_the_page_on_faults_writes_is_applied_by_hosts(three: Ensemble, packets: Packets) -> None:
-    with followed() as kind:
+    with registered_kind() as kind:
         params = {"percent": 40, "bytes_per_s": 1e6}
         fault = Fault(id="f1", kind=kind, at_s=0, for_s=1, targets="leader", shape="deaf", params=params)
         resolved = resolve(fault, View(servers=tuple(three.lab.hosts), leader="n2"), seed=1)

@@ -19,9 +19,9 @@ from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.provision.linux import PATH
 from onethrone.harness.hosts.ssh.remote import Remote
 from tests.harness.hosts.provision.images import image_of
-from tests.support.ending import until_it_ends
 from tests.support.lab_runs import onethrone, until
 from tests.support.labs import as_a_user, ssh
+from tests.support.processes import wait_for_exit
 from tests.support.sandbox import NEEDS_ROOT, Sandbox, sandbox
 
 pytestmark = [pytest.mark.lab, pytest.mark.containers]
@@ -101,7 +101,7 @@ def test_a_machine_where_every_trial_fails_is_refused_with_the_reasons(image: Pa
         broken(box, "crun", "runc", "dockerd")
         before = box.traces()
         command = box.start_onethrone("hosts", "check", "--hosts", "containers:1")
-        _, stderr = until_it_ends(command, 240)
+        _, stderr = wait_for_exit(command, 240)
         assert command.returncode == 254, stderr
         assert stderr.startswith("onethrone: no container starts on this machine (podman with crun: ")
         assert box.traces() == before

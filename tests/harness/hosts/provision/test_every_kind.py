@@ -23,8 +23,8 @@ from onethrone.checker.verdict import check
 from onethrone.harness.hosts.provision import container_host
 from onethrone.harness.hosts.provision.images import Recipe
 from tests.harness.hosts.provision.images import image_of
-from tests.support.ending import until_it_ends
-from tests.support.lab_runs import faults, run_of, until
+from tests.support.lab_runs import faults, latest_run, until
+from tests.support.processes import wait_for_exit
 from tests.support.sandbox import DEADLINE_S, NEEDS_ROOT, Sandbox, output_of, sandbox
 from tests.support.sudoers import NOISY, RULE, USER
 
@@ -189,7 +189,7 @@ def test_nothing_but_the_image_is_left_when_controller_supervisor_and_init_are_k
         (folder,) = (trace for trace in box.traces() if trace.startswith("/var/tmp/"))
         killed = site.kill(controller, "harness[.]cli|provision[.]supervisor")
         disappears("the hosts", lambda: [*box.traces() - before, *container_host.cgroups_of(folder)], killed)
-        until_it_ends(controller, 60)
+        wait_for_exit(controller, 60)
         assert site.image is None or any(site.image.iterdir())
 
 
@@ -213,11 +213,11 @@ def run(site: Site) -> Path:
     """A run whose SSH connections are all killed, on the hosts' side, after its faults have begun."""
     controller = site.in_mid_run("whole", KILL, 3, *site.options, "--lease", str(6 * site.kind.lease_s))
     for cut in [site.login(host, f"pkill -KILL -f '^sshd(-session)?: (root|{USER})'") for host in HOSTS]:
-        until_it_ends(cut, DEADLINE_S)
-    output = "".join(until_it_ends(controller, DEADLINE_S))
+        wait_for_exit(cut, DEADLINE_S)
+    output = "".join(wait_for_exit(controller, DEADLINE_S))
     print(output)
     assert controller.returncode in (0, 2), output
-    return run_of(site.box.home / "whole")
+    return latest_run(site.box.home / "whole")
 
 
 def test_servers_are_deployed_and_keep_their_promises(run: Path) -> None:
@@ -263,6 +263,6 @@ def test_the_lease_undoes_what_a_killed_controller_did_and_clean_removes_its_fil
     disappears("the faults", lambda: site.seen(IN_FORCE), killed, lease_s)
     assert any("cut off" in reason for reason in check(site.box.home / "killed" / "latest").reasons)
     disappears("servers and injectors", lambda: site.seen(RUNNING), killed, 2 * lease_s)
-    until_it_ends(controller, 60)
+    wait_for_exit(controller, 60)
     assert site.box.onethrone("heal", *site.options).count("is undone and removed") == len(HOSTS)
     assert site.seen(FILES) == ""

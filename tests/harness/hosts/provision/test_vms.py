@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.history import read
-from tests.support.lab_runs import onethrone, run_of
+from tests.support.lab_runs import latest_run, onethrone
 from tests.support.paths import SCHEDULES
 
 pytestmark = [pytest.mark.lab, pytest.mark.vms, pytest.mark.timeout(900)]
@@ -23,7 +23,7 @@ def test_a_run_freezes_a_machine_sets_its_clock_delays_its_packets_and_cuts_its_
     result = onethrone("run", "--hosts", "vms:3", "--time-limit", "300", "--allow-host-clock", *options, timeout_s=850)
     assert result.returncode == 0, result.stdout + result.stderr
     print(result.stderr, result.stdout)
-    ops = list(read(run_of(tmp_path)))
+    ops = list(read(latest_run(tmp_path)))
     over = {op.f: op.value for op in ops if op.process == "nemesis" and op.type == "ok" and op.value["step"] == "stop"}
     assert over.keys() == {"freeze", "host-clock", "delay", "power-cut"}
     assert next(iter(over["freeze"]["evidence"].values()))["lost_ms"] > 9000

@@ -25,7 +25,7 @@ from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.base import Hosts
 from onethrone.harness.hosts.ssh.remote import Remote
 from tests.harness.hosts.provision.machines import leftovers
-from tests.support.lab_runs import onethrone, run_of
+from tests.support.lab_runs import latest_run, onethrone
 
 pytestmark = [pytest.mark.lab, pytest.mark.vms, pytest.mark.timeout(1900)]
 
@@ -74,10 +74,10 @@ def run_with(hosts: Hosts, folder: Path, faults: list[dict[str, Any]], plan: str
     result = onethrone("run", *options, timeout_s=1800)
     print(result.stderr, result.stdout)
     assert result.returncode in (0, 1, 2)
-    ops = list(read(run_of(folder)))
+    ops = list(read(latest_run(folder)))
     assert ops[-1].value["complete"] is True
     assert len(steps(ops, "start", "ok")) == len(steps(ops, "stop", "ok")) == len(faults)
-    return run_of(folder)
+    return latest_run(folder)
 
 
 def steps(ops: list[Op], step: str, outcome: str) -> list[Op]:

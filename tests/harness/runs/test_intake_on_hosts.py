@@ -20,8 +20,8 @@ import pytest
 from onethrone.checker.history import Op, read
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.hosts.provision.lab import Lab
-from tests.support.ending import until_it_ends
 from tests.support.paths import SCHEDULES
+from tests.support.processes import wait_for_exit
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -94,7 +94,7 @@ class Run:
         self.process.send_signal(signal.SIGCONT)
 
     def end(self) -> tuple[Verdict, str]:
-        output, _ = until_it_ends(self.process, 180)
+        output, _ = wait_for_exit(self.process, 180)
         assert "Traceback" not in output, output
         return check((self.results / "latest").resolve()), output
 

@@ -12,7 +12,7 @@ DUMP_S = 30.0
 """Seconds for a program to dump its stacks."""
 
 
-def until_it_ends(process: subprocess.Popen[str], deadline_s: float) -> tuple[str, str]:
+def wait_for_exit(process: subprocess.Popen[str], deadline_s: float) -> tuple[str, str]:
     """Return its standard output and standard error.  After the deadline, kill it and raise AssertionError."""
     try:
         return process.communicate(timeout=deadline_s)

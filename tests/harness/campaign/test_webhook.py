@@ -19,7 +19,7 @@ from onethrone.harness.campaign import webhook
 from onethrone.harness.campaign.plan import CampaignPlan, Notify
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.webhook import Notifier, send, url_of
-from tests.support.campaign_folders import PLAN_OF_ONE, broke, fake_campaign
+from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, make_failure
 from tests.support.campaigns import until
 
 
@@ -101,7 +101,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_the_body_says_which_campaign_what_broke_and_where_it_is(tmp_path: Path) -> None:
     with hook(200) as server:
         folder = fake_campaign(
-            tmp_path / "n" / "1", broke("epoch-decreased", "n1's epoch fell"), None, plan=planned(server.url)
+            tmp_path / "n" / "1", make_failure("epoch-decreased", "n1's epoch fell"), None, plan=planned(server.url)
         )
         assert send(folder, "first-failure") == 0
         assert send(folder, "end") == 0
@@ -150,7 +150,9 @@ def test_a_server_that_never_answers_does_not_hold_the_campaign_up(
     with silent() as url:
         plan = planned(url)
         state = CampaignState(
-            fake_campaign(tmp_path / "n", broke("epoch-decreased", "n1's epoch fell"), plan=plan), plan, lines.append
+            fake_campaign(tmp_path / "n", make_failure("epoch-decreased", "n1's epoch fell"), plan=plan),
+            plan,
+            lines.append,
         )
         notifier = Notifier(state, lines.append)
         notifier.poll()
@@ -170,7 +172,7 @@ def test_a_server_that_never_answers_does_not_hold_the_campaign_up(
 def test_the_first_failure_is_announced_once_also_after_a_restart(tmp_path: Path) -> None:
     with hook(200) as server:
         plan = planned(server.url)
-        folder = fake_campaign(tmp_path / "n", broke("epoch-decreased", "n1's epoch fell"), plan=plan)
+        folder = fake_campaign(tmp_path / "n", make_failure("epoch-decreased", "n1's epoch fell"), plan=plan)
         for _ in range(2):
             state = CampaignState(folder, plan, print)
             notifier = Notifier(state, print)
