@@ -32,7 +32,7 @@ MEMORY_MB_MAX = 250
 DECODE = "ops = sum(len(ops) for ops in checker.history.read(sys.argv[1]).chunks())"
 CHECK = "verdict = checker.verdict.check(sys.argv[1]); assert verdict.valid is True; ops = verdict.run['ops']"
 PROGRAM = (
-    "import re, sys, time, checker.history, checker.verdict; began = time.process_time(); {}; "
+    "import re, sys, time, onethrone.checker.verdict; from onethrone import checker; began = time.process_time(); {}; "
     "took_s = time.process_time() - began; status = open('/proc/self/status').read(); "
     "print(ops, took_s, int(re.search(r'VmHWM:\\s+(\\d+)', status)[1]) / 1024)"
 )

@@ -17,7 +17,7 @@ from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.worker import make_processes
 from tests.support.simulated import Ensemble
 
-SIMULATED_S_A_S = 2500
+MIN_SPEEDUP = 2.0
 SEEDS = 60
 
 MEMORY_SEEDS = 300
@@ -27,8 +27,8 @@ SIZES = (3, 5, 7, 9, 15, 25, 35, 51)
 ELECTIONS = 3
 
 
-class Night(NamedTuple):
-    """What a process made of the seeds."""
+class Measurement(NamedTuple):
+    """What the seeds cost one process."""
 
     compiled: bool
     core_s: float
@@ -44,25 +44,25 @@ class Night(NamedTuple):
         )
 
 
-def night() -> Night:
+def measure() -> Measurement:
     """Runs the seeds in this process."""
-    began, seconds, steps, messages = time.process_time(), 0.0, 0, 0
+    started_at, seconds, steps, messages = time.process_time(), 0.0, 0, 0
     for seed in range(SEEDS):
         run = simulate(seed)
         seconds, steps, messages = seconds + run.seconds, steps + run.steps, messages + run.messages
-    return Night(compiled.in_use(), time.process_time() - began, seconds, steps, messages)
+    return Measurement(compiled.in_use(), time.process_time() - started_at, seconds, steps, messages)
 
 
-def fastest(monkeypatch: pytest.MonkeyPatch, switch: str) -> Night:
+def fastest(monkeypatch: pytest.MonkeyPatch, switch: str) -> Measurement:
     """The fastest of three rounds, after one that is not counted: this machine is not ours alone."""
     monkeypatch.setenv(compiled.SWITCH, switch)
     with make_processes(1) as pool:
-        return min([pool.submit(night).result(600) for _ in range(4)][1:], key=lambda one: one.core_s)
+        return min([pool.submit(measure).result(600) for _ in range(4)][1:], key=lambda one: one.core_s)
 
 
 @pytest.mark.benchmark
 @pytest.mark.timeout(900)
-def test_a_night_passes_in_twelve_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_compiling_at_least_doubles_the_speed(monkeypatch: pytest.MonkeyPatch) -> None:
     built, sources = fastest(monkeypatch, "yes"), fastest(monkeypatch, "no")
     assert built.compiled
     assert not sources.compiled
@@ -70,7 +70,7 @@ def test_a_night_passes_in_twelve_seconds(monkeypatch: pytest.MonkeyPatch) -> No
         f"\nfive servers, {SEEDS} seeds of default chaos, {built.steps / built.simulated_s:.0f} steps and "
         f"{built.messages / built.simulated_s:.0f} messages a simulated second\ncompiled: {built}\nsources:  {sources}"
     )
-    assert built.simulated_s / built.core_s >= SIMULATED_S_A_S
+    assert sources.core_s / built.core_s >= MIN_SPEEDUP
 
 
 @pytest.mark.benchmark
@@ -82,13 +82,15 @@ def test_memory_stays_flat_over_hundreds_of_seeds() -> None:
 
     for seed in range(40):
         simulate(seed)
-    seen = [megabytes()]
+    samples_mb = [megabytes()]
     for seed in range(40, 40 + MEMORY_SEEDS):
         simulate(seed)
         if seed % 50 == 39:
-            seen.append(megabytes())
-    print(f"\nresident memory over {MEMORY_SEEDS} seeds, every 50: " + ", ".join(f"{mb:.1f}" for mb in seen) + " MB")
-    assert max(seen) - seen[0] < GROWTH_MAX_MB
+            samples_mb.append(megabytes())
+    print(
+        f"\nresident memory over {MEMORY_SEEDS} seeds, every 50: " + ", ".join(f"{mb:.1f}" for mb in samples_mb) + " MB"
+    )
+    assert max(samples_mb) - samples_mb[0] < GROWTH_MAX_MB
 
 
 @pytest.mark.benchmark
@@ -102,18 +104,18 @@ def test_what_an_election_costs_against_the_size_of_the_ensemble() -> None:
             ensemble = Ensemble(size, SimulationParameters(delay=500_000), seed)
             leader = ensemble.settle()
             ensemble.run(1)
-            before, killed_at, began = ensemble.world.network.messages, ensemble.world.now, time.process_time()
+            before, killed_at, started_at = ensemble.world.network.messages, ensemble.world.now, time.process_time()
             ensemble.world.kill(ensemble.process(leader))
-            left = [name for name in ensemble.world.hosts if name != leader]
+            survivors = [name for name in ensemble.world.hosts if name != leader]
             ensemble.until(lambda e=ensemble, k=killed_at: any(  # type: ignore[misc]
                 at > k and f == "state" and value["role"] == "LEADING" and value["phase"] == "broadcast"
                 for at, _, f, value in e.reports[-200:]
             ))  # fmt: skip
             served.append((ensemble.world.now - killed_at) / SECOND * 1000)
-            ensemble.until(lambda e=ensemble, names=left: e.observer.converged(names))  # type: ignore[misc]
+            ensemble.until(lambda e=ensemble, names=survivors: e.observer.converged(names))  # type: ignore[misc]
             followed.append((ensemble.world.now - killed_at) / SECOND * 1000)
             messages.append(ensemble.world.network.messages - before)
-            core.append((time.process_time() - began) * 1000)
+            core.append((time.process_time() - started_at) * 1000)
         messages_of[size], served_of[size] = statistics.median(messages), statistics.median(served)
         pairs = size * (size - 1)
         print(
