@@ -59,11 +59,13 @@ clean: ## Remove the virtual environment, builds and caches
 COVERAGE_FLOOR := 90
 PACKAGES = checker nemesis node $(patsubst %/__init__.py,%,$(wildcard harness/*/__init__.py)) onethrone
 
-# Compiled modules cannot be measured, so everything runs from the sources.
-coverage: $(TOOLS) host-packages test-packages image ## Line coverage of both tiers by package; fastest on Python 3.14
+# Compiled modules cannot be measured, so only the tests of the compiled build use them.
+coverage: PYTEST = $(BIN)/coverage run -m pytest $(PYTEST_ARGS)
+coverage: host-packages test-packages compiled image ## Line coverage of both tiers by package; use Python 3.14
 	rm -rf build/coverage
-	@status=0; ONETHRONE_COMPILED=no $(MAKE) pytest MARKERS='not (compiler or $(ON_REQUEST))' \
-		PYTEST='$(BIN)/coverage run -m pytest $(PYTEST_ARGS)' || status=$$?; \
+	@status=0; \
+	ONETHRONE_COMPILED=no $(MAKE) pytest PYTEST='$(PYTEST)' MARKERS='not (compiler or $(ON_REQUEST))' || status=1; \
+	$(PYTEST) -m 'compiler and not ($(ON_REQUEST))' || status=1; \
 	$(BIN)/coverage combine --quiet && $(MAKE) coverage-report && exit $$status
 
 coverage-report:

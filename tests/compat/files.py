@@ -5,12 +5,12 @@ from __future__ import annotations
 import gzip
 import json
 import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
+from tests.support.processes import ONETHRONE
+
 V0_1 = Path(__file__).with_name("v0_1")
-ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 
 
 def onethrone(*words: str | Path, code: int, or_code: int | None = None) -> str:

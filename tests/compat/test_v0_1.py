@@ -19,7 +19,8 @@ from typing import Any
 import pytest
 
 from onethrone.testing import failing_case
-from tests.compat.files import ONETHRONE, V0_1, history, onethrone, read
+from tests.compat.files import V0_1, history, onethrone, read
+from tests.support.processes import ONETHRONE
 
 EMITTED = ("shrunk-epochs/small/test_forgets_epoch.py", "shrunk-history/small/test_trunc_skipped.py")
 SEEDS_OF_A_BATCH = 12

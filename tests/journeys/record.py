@@ -23,7 +23,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from onethrone.harness.hosts.provision.lab import Lab
-from tests.support.campaigns import ONETHRONE, until
+from tests.support.campaigns import until
+from tests.support.processes import ONETHRONE
 
 HERE = Path(__file__).parent
 RECORDED = HERE / "recorded"

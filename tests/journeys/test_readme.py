@@ -16,8 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.campaigns import ONETHRONE
-from tests.support.processes import wait_for_exit
+from tests.support.processes import ONETHRONE, wait_for_exit
 
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text(encoding="utf-8")

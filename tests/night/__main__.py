@@ -38,8 +38,9 @@ from onethrone.harness.campaign.host_run import run_folder
 from onethrone.harness.campaign.totals import RunCounts
 from onethrone.harness.common import signals
 from onethrone.harness.runs import consent
-from tests.night.lab_worker import ONETHRONE, LabWorker, command_line, in_namespaces, write_config
+from tests.night.lab_worker import LabWorker, command_line, in_namespaces, write_config
 from tests.night.table import LEASE_S, MODES, FailureMode, Hit, ObservedRun, Outage, deviations
+from tests.support.processes import ONETHRONE
 
 PLAN = """
 name = "night"

@@ -12,15 +12,14 @@ import re
 import signal
 import socket
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from onethrone.harness.hosts.provision.lab import Lab
+from tests.support.processes import ONETHRONE
 
-ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 HOSTS = 3
 VICTIM = "n2"
 RUNS_HERE = "/var/lib/onethrone"

@@ -7,7 +7,6 @@ import json
 import os
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -15,8 +14,7 @@ from typing import Any
 
 from onethrone.harness.campaign import child, journal
 from onethrone.harness.campaign.totals import Totals, read_totals
-
-ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
+from tests.support.processes import ONETHRONE
 
 QUICK = """
 name = "quick"

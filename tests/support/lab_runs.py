@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -11,8 +10,7 @@ from pathlib import Path
 from onethrone.checker.history import Op, read
 from onethrone.harness.hosts.provision.lab import Lab
 from tests.support.paths import SCHEDULES
-
-ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
+from tests.support.processes import ONETHRONE
 
 
 def onethrone(*arguments: str | Path, timeout_s: float = 240) -> subprocess.CompletedProcess[str]:

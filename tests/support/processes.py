@@ -1,4 +1,4 @@
-"""Waits for a program that a test started, and shows the stacks of its threads if it hangs.
+"""Programs that tests start: how to start `onethrone`, and how to wait for a program that may hang.
 
 Programs that start at `harness.cli.main` dump their stacks when they receive SIGABRT.
 """
@@ -7,6 +7,10 @@ from __future__ import annotations
 
 import signal
 import subprocess
+import sys
+
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
+"""The command line that starts `onethrone` with this Python."""
 
 DUMP_S = 30.0
 """Seconds for a program to dump its stacks."""

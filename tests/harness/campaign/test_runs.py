@@ -22,7 +22,6 @@ from onethrone.harness.campaign.totals import TIME_UP
 from onethrone.harness.cli.campaign import _create_folder
 from onethrone.harness.cli.commands import main
 from tests.support.campaigns import (
-    ONETHRONE,
     PLANTED,
     QUICK,
     children,
@@ -36,6 +35,7 @@ from tests.support.campaigns import (
     totals,
     until,
 )
+from tests.support.processes import ONETHRONE
 
 pytestmark = pytest.mark.slow
 

@@ -6,7 +6,6 @@ import gzip
 import os
 import resource
 import subprocess
-import sys
 from pathlib import Path
 from typing import IO
 
@@ -17,8 +16,8 @@ from onethrone.harness.common import files
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from tests.checker.story import good
+from tests.support.processes import ONETHRONE
 
-ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 MEMORY_BYTES = 4 << 30
 """Address space of a command; what reads /dev/zero takes more within seconds."""
 

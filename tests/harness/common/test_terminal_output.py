@@ -12,9 +12,9 @@ import pytest
 
 from onethrone.harness.common.terminal import printable
 from tests.checker.story import good
+from tests.support.processes import ONETHRONE
 from tests.support.terminal import Terminal
 
-ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 HOSTILE = "\x1b[31m\x1b]0;owned\x07\x9b2J\u202etxt"
 ESCAPED = "\\u001b[31m\\u001b]0;owned\\u0007\\u009b2J\\u202etxt"
 

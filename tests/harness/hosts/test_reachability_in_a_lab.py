@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -25,10 +24,10 @@ from onethrone.harness.systems.base import ServerPort
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from tests.support import sudoers
 from tests.support.paths import ROOT
+from tests.support.processes import ONETHRONE
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
-ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 NAMES = ("n1", "n2", "n3")
 PORTS = (ServerPort(2888), ServerPort(3888), ServerPort(2181, peers=False))
 

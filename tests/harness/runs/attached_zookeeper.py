@@ -5,13 +5,12 @@ from __future__ import annotations
 import difflib
 import json
 import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
 from onethrone.harness.hosts.ssh.remote import Remote
+from tests.support.processes import ONETHRONE
 
-ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 HOSTS = ("n1", "n2", "n3")
 
 

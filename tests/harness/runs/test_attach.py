@@ -14,9 +14,10 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
-from tests.harness.runs.attached_zookeeper import HOSTS, ONETHRONE, changes, plan, run, serves, verdict
+from tests.harness.runs.attached_zookeeper import HOSTS, changes, plan, run, serves, verdict
 from tests.support.existing_hosts import existing_hosts
 from tests.support.injectors import wait_for
+from tests.support.processes import ONETHRONE
 
 LEASE_S = 20
 """Of the run whose controller is killed: so long its hosts wait for it."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -16,10 +15,9 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.run import judge
 from tests.checker.story import good
+from tests.support.processes import ONETHRONE
 
 pytestmark = pytest.mark.lab
-
-ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 
 
 @pytest.fixture

@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -21,11 +20,10 @@ from onethrone.checker.history import Op, read
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.hosts.provision.lab import Lab
 from tests.support.paths import SCHEDULES
-from tests.support.processes import wait_for_exit
+from tests.support.processes import ONETHRONE, wait_for_exit
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
-ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 SCHEDULE = SCHEDULES / "one-cut.json"
 LEASE_S = 6.0
 

@@ -21,7 +21,6 @@ from onethrone.checker.verdict import check
 from onethrone.harness.hosts.provision.lab import Lab
 from tests.journeys.record import unpack
 from tests.support.lab_runs import (
-    ONETHRONE,
     faults,
     latest_run,
     on_host,
@@ -31,7 +30,7 @@ from tests.support.lab_runs import (
     until,
 )
 from tests.support.paths import SCHEDULES
-from tests.support.processes import wait_for_exit
+from tests.support.processes import ONETHRONE, wait_for_exit
 
 pytestmark = pytest.mark.lab
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 import tempfile
 import time
 from collections import Counter
@@ -12,9 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.processes import ONETHRONE
+
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
-ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 HOSTS = ["n1", "n2", "n3"]
 
 

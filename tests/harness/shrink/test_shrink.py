@@ -31,9 +31,9 @@ from onethrone.harness.simulator.run import judge, simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.nemesis import schedule as schedules
 from tests.support.paths import TESTS
+from tests.support.processes import ONETHRONE
 
 BUG, PROMISE, SEED = "forgets-epoch", "epochs", 3
-ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 
 
 @pytest.fixture(scope="module")

@@ -27,9 +27,9 @@ from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.support.paths import ROOT
+from tests.support.processes import ONETHRONE
 from tests.support.simulations import simulate
 
-ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 WITHOUT_ROOM = "import resource; resource.setrlimit(resource.RLIMIT_FSIZE, (4096, 4096)); "
 DEADLINE_S = 120.0
 

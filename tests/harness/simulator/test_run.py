@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 from pathlib import Path
 
 import msgspec
@@ -22,9 +21,9 @@ from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import Notification
+from tests.support.processes import ONETHRONE
 
 SHORT = SimulatorSettings(duration_s=40.0)
-ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 
 
 def _calm(servers: int, *faults: Fault) -> Schedule:

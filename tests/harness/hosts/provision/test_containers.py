@@ -82,7 +82,6 @@ def broken(box: Sandbox, *programs: str) -> None:
 
 
 @NEEDS_ROOT
-@pytest.mark.skipif(not shutil.which("runc", path=PATH), reason="there is no runc; `make test-all` installs it")
 def test_another_runtime_is_found_by_trial_and_its_cgroups_go_when_the_supervisor_is_killed(image: Path) -> None:
     with sandbox() as box:
         broken(box, "crun")
