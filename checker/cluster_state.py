@@ -211,7 +211,8 @@ class ClusterState(ServerStates):
         """Applies a `state` op with this value.  Returns whether the liveness promises need to see it."""
         time, error = op.time, op.time_error or 0
         host: Any = op.process
-        relevant = time - error < self.now or time > self.next_review
+        joins = self.states[host] is None
+        relevant = joins or time - error < self.now or time > self.next_review
         if time >= self.snapshot_due:
             self.take_snapshot(op)
             relevant = True
@@ -225,15 +226,10 @@ class ClusterState(ServerStates):
             times.not_before = time - error
         if error > self.error_ns:  # noqa: PLR1730
             self.error_ns = error
-        if self.states[host] is None:
-            if not self._join(op, host):
-                return True
-            relevant = True
+        if joins and not self._join(op, host):
+            return True
         self.states[host] = state
         self.state_ops[host] = op.index
-        return self._apply_role(op, host, state, relevant)
-
-    def _apply_role(self, op: Op, host: str, state: State, relevant: bool) -> bool:
         role, phase = state.role, state.phase
         in_broadcast = phase is None or phase == "broadcast"
         if role == "LEADING":

@@ -228,25 +228,25 @@ class Dispatcher:
         cluster = ClusterState(self.run.for_group(group), self.horizon, created)
         cluster.voter_set = self._voter_sets.setdefault(cluster.voter_set.voters, cluster.voter_set)
         promises = [promise(cluster) for promise in PROMISES if promise is not Durability]
-        group_dispatcher = self.by_group[group] = GroupDispatcher(cluster, promises)
+        dispatcher = self.by_group[group] = GroupDispatcher(cluster, promises)
         for op in self._shared_ops:
             cluster.feed(op)
-            group_dispatcher.feed(op)
+            dispatcher.feed(op)
         cluster.share_fault_state(self.cluster.fault_state)
 
     @property
     def clusters(self) -> list[ClusterState]:
         """The state of each group."""
         return [
-            group_dispatcher.cluster
-            for group, group_dispatcher in self.by_group.items()
+            dispatcher.cluster
+            for group, dispatcher in self.by_group.items()
             if group is not None or len(self.by_group) == 1
         ]
 
     @property
     def promises(self) -> list[Promise]:
         """The promises of all groups."""
-        return [promise for group_dispatcher in self.by_group.values() for promise in group_dispatcher.promises]
+        return [promise for dispatcher in self.by_group.values() for promise in dispatcher.promises]
 
     def _dispatch(self, ops: list[Op]) -> None:
         by_group, counted_types = self.by_group, self.facts.op_types

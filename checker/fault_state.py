@@ -129,7 +129,7 @@ class FaultState:
         self.events = 0
         """Counts the ops that may have changed something: all but the nemesis's `invoke` and `fail`."""
         self.unanswered: set[str] = set()
-        """Faults with an `invoke` that has no answer yet."""
+        """Faults with an `invoke` that is still unanswered."""
         self.starvation = Starvation(effects.down, run.detection_ns)
         self.running: dict[str, bool | None] = dict.fromkeys(effects.hosts)
         """Whether each host's server runs; None if nothing is known of it yet."""

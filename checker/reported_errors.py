@@ -42,7 +42,7 @@ class ReportedError(msgspec.Struct):
     """The log line of the first occurrence."""
 
     @property
-    def words(self) -> str:
+    def description(self) -> str:
         """The count with the signature, such as "3 digest mismatches"."""
         return describe_count(self.count, self.signature)
 
@@ -93,7 +93,7 @@ class ReportedErrors:
         errors = self.errors
         if not errors:
             return ""
-        phrases = [error.words for error in errors[:NAMED_MAX]]
+        phrases = [error.description for error in errors[:NAMED_MAX]]
         if len(errors) > NAMED_MAX:
             phrases.append(f"{plural(len(errors) - NAMED_MAX, 'more kind')} of errors")
         first = ", ".join(phrases[:-1])

@@ -16,8 +16,39 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Reason, Result, Valid, seconds
 from onethrone.checker.schema import UNSORTED_REPORTS, Bound
 
-LABELS = {"longest_without_leader_s": "longest wait", "longest_leaderless_s": "longest without a leader"}
-"""Labels for the statistics of `convergence` whose keys are misleading.  The keys are fixed by older results."""
+STAT_LABELS = {
+    "unique-leader": {"established": "leaderships"},
+    "epochs": {"reports": "state reports checked"},
+    "votes": {"votes": "votes checked"},
+    "leader-history": {"leaders_judged": "leaders checked"},
+    "evidence": {"leaderships": "leaders checked"},
+    "durability": {"creates": "writes sent", "acknowledged": "writes acknowledged"},
+    "convergence": {
+        "bound_s": "time bound",
+        "windows": "periods with a connected majority",
+        "proving": "periods that tested it",
+        "short": "periods too short to tell",
+        "longest_without_leader_s": "longest wait for a leader",
+        "longest_leaderless_s": "longest time without a leader",
+        "led_s": "time with a leader",
+        "waiting_s": "time waiting for one",
+        "faulted_s": "time in which faults left no majority",
+        "excused_s": "time excused by slow hosts",
+        "unobserved_s": "time not observed",
+    },
+    "stepping-down": {
+        "bound_s": "time bound",
+        "leaders_without_quorum": "leaders that lost their quorum",
+        "longest_s": "longest time leading without a quorum",
+    },
+    "partial-connectivity": {
+        "windows": "periods with a partly connected majority",
+        "total_s": "their total length",
+        "without_leader_s": "of that, without a leader",
+        "longest_without_leader_s": "longest time without a leader",
+    },
+}
+"""Labels for those keys of a promise's `Result.stats` that do not explain themselves."""
 
 
 class LongestTimes(msgspec.Struct, frozen=True):
@@ -49,8 +80,7 @@ class LongestTimes(msgspec.Struct, frozen=True):
 
 def label(promise: str, key: str) -> str:
     """Returns the label, without a unit, for a key of a promise's `Result.stats`."""
-    plain = key.removesuffix("_s").replace("_", " ")
-    return LABELS.get(key, plain) if promise == "convergence" else plain
+    return STAT_LABELS.get(promise, {}).get(key, key.removesuffix("_s").replace("_", " "))
 
 
 class Summary(NamedTuple):

@@ -97,7 +97,7 @@ class Window:
         self.majority = majority
         self.opened = start
         self.leaderless_since = start
-        """The run time, in ns, at which the last stretch without a leader that was not judged yet began, or may end."""
+        """The start, in ns, of the first stretch without a leader that has not been judged yet."""
         self.leaderless_op = op_index
         self.closed = FOREVER
         """The run time, in ns, at which it may have been over."""
@@ -121,7 +121,7 @@ class LeaderlessPeriod(SuspectedViolation):
         self.first_op = window.leaderless_op
         self.ops: list[int] = []
         self.faults: list[dict[str, Any]] = []
-        self.ended = ""
+        self.ending = ""
         """What ended it, for the message."""
         self.description = ""
         """What the members were doing, for the message."""
@@ -174,7 +174,9 @@ class Convergence:
         """Windows that are over and not judged yet."""
         self.windows = 0
         self.short = 0
+        """Windows that ended before their bound, without convergence."""
         self.proving = 0
+        """Windows in which the majority may have converged."""
         self.longest_ns = 0
         self.recovered_phases: set[str] = set()
         """The recovery phases in which a majority was seen converged after the phase's last fault started."""
@@ -296,15 +298,15 @@ class Convergence:
         """Judges the stretches without a leader that ended before this time, in ns."""
         intervals = self.cluster.intervals
         window.leaderless_since = max(window.leaderless_since, intervals.dropped_until)
-        for began, began_op, ended, ended_op in intervals.may_have_converged(
+        for start, start_op, end, end_op in intervals.may_have_converged(
             window.majority, window.leaderless_since, until
         ):
             window.may_have_converged = True
-            self._judge(window, began, began_op, RECOVERED)
-            if min(ended, until) >= window.leaderless_since:
-                window.leaderless_since = min(ended, until)
-                if ended <= until and ended_op is not None:
-                    window.leaderless_op = ended_op
+            self._judge(window, start, start_op, RECOVERED)
+            if min(end, until) >= window.leaderless_since:
+                window.leaderless_since = min(end, until)
+                if end <= until and end_op is not None:
+                    window.leaderless_op = end_op
 
     def _judge_window(self, window: Window) -> None:
         """Judges a window that is over."""
@@ -317,7 +319,7 @@ class Convergence:
         elif not window.accused:
             self.short += 1
 
-    def _judge(self, window: Window, now: int, op_index: int | None, ended: str) -> None:
+    def _judge(self, window: Window, now: int, op_index: int | None, ending: str) -> None:
         """Keeps the stretch without a leader that lasted until `now`, if it is longer than the bound."""
         cluster = self.cluster
         until = min(now, cluster.horizon)
@@ -334,8 +336,8 @@ class Convergence:
             return
         members = sorted(window.majority, key=cluster.run.sid)
         servers, suspect.faults = self._snapshot(window)
-        suspect.ended, suspect.description = (
-            ended if until == now else ENDED,
+        suspect.ending, suspect.description = (
+            ending if until == now else ENDED,
             _describe_members(servers, members, suspect.faults),
         )
         suspect.ops = [window.leaderless_op, *(servers.state_ops[h] for h in members if h in servers.state_ops)]
@@ -359,13 +361,14 @@ class Convergence:
             members = sorted(suspect.hosts, key=self.cluster.run.sid)
             for wait in suspect.waits(self.cluster, self.bound_ns):
                 if wait.overdue_at is not None:
-                    ended = suspect.ended if wait.until == suspect.until else "and longer"
+                    ending = suspect.ending if wait.until == suspect.until else "and longer"
                     message = (
-                        f"{', '.join(members)} had no common leader for {seconds(wait.until - wait.since)} s ({ended}; "
-                        f"{wait.describe_bound(self.bound_ns)}; from op {suspect.first_op}): {suspect.description}"
+                        f"{', '.join(members)} had no common leader for {seconds(wait.until - wait.since)} s "
+                        f"({ending}; {wait.describe_bound(self.bound_ns)}; from op {suspect.first_op}): "
+                        f"{suspect.description}"
                     )
                     span, numbers = (wait.since, wait.until), wait.numbers(self.bound_ns)
-                    if ended == RECOVERED:
+                    if ending == RECOVERED:
                         numbers["recovered_s"] = seconds(wait.until)
                     violations.add(
                         "no-leader", message, suspect.ops, members, suspect.faults, wait.overdue_at, span, **numbers

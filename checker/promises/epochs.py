@@ -102,8 +102,8 @@ class Epochs:
         if current is not None and current > last.current:
             last.current, last.current_op = current, stored.index
 
-    def _add_decrease(self, op: Op, host: Process, which: str, highest: int, at: int, epoch: int) -> None:
-        message = f"{host}'s {which} epoch fell from {highest} (op {at}) to {epoch} (op {op.index})"
+    def _add_decrease(self, op: Op, host: Process, kind: str, highest: int, at: int, epoch: int) -> None:
+        message = f"{host}'s {kind} epoch fell from {highest} (op {at}) to {epoch} (op {op.index})"
         self.violations.add(
             "epoch-decreased",
             message,

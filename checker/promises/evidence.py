@@ -140,9 +140,9 @@ class Evidence:
         early = [kind for kind in lacking if self._had_no_time(leadership, kind, ended)]
         if early and len(self.unfinished) < VIOLATIONS_MAX:
             label = " and ".join(KIND_LABELS[kind] for kind in early)
-            who = f"{host}, established at op {required_since[early[0]].index},"
-            before = f"the history ends before {who}" if ended is None else f"{who} was killed before it"
-            self.unfinished.append(Reason("evidence-pending", f"{before} showed its {label}", (str(host),)))
+            leader = f"{host}, established at op {required_since[early[0]].index},"
+            subject = f"the history ends before {leader}" if ended is None else f"{leader} was killed before it"
+            self.unfinished.append(Reason("evidence-pending", f"{subject} showed its {label}", (str(host),)))
         lacking = [kind for kind in lacking if kind not in early]
         for kind in lacking:
             if kind in partial:

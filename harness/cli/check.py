@@ -62,7 +62,8 @@ def render(verdict: Verdict) -> str:
         word = result.status.replace("invalid", "INVALID")
         lines.append(f"  {result.name:<{width}}  {word:<10}  {_stats(result)}".rstrip())
     if account := verdict.account_s:
-        lines += ["", "Time: " + ", ".join(f"{state} {length_s} s" for state, length_s in account.items() if length_s)]
+        times = [f"{label('convergence', f'{state}_s')} {time_s} s" for state, time_s in account.items() if time_s]
+        lines += ["", ", ".join(times).capitalize()]
     for result in verdict.results:
         if result.judged and result.valid is False:
             lines += ["", *_violations(result)]
@@ -82,12 +83,12 @@ def render(verdict: Verdict) -> str:
 
 def _reported_error(error: ReportedError) -> str:
     line = f": {error.line}" if error.line else ""
-    return f"  - {error.words} ({', '.join(error.hosts)}); first at {error.time / 1e9:.3f} s{line}"
+    return f"  - {error.description} ({', '.join(error.hosts)}); first at {error.time / 1e9:.3f} s{line}"
 
 
 def _stats(result: Result) -> str:
     shown = {name: value for name, value in result.stats.items() if not isinstance(value, list | dict)}
-    return ", ".join(
+    return "; ".join(
         f"{label(result.name, name)} {value}{' s' if name.endswith('_s') else ''}" for name, value in shown.items()
     )
 

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from onethrone.checker.catalog import rank
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Result, Violation
+from onethrone.checker.summary import STAT_LABELS
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.causes import Cause
@@ -44,40 +45,6 @@ MEANINGS = {
     "stepping-down": "a leader that outlasted its quorum",
 }
 """What a violation of each promise means, for the headline."""
-
-_METRIC_LABELS = {
-    "unique-leader": {"established": "leaderships"},
-    "epochs": {"reports": "state reports checked"},
-    "votes": {"votes": "votes checked"},
-    "leader-history": {"leaders_judged": "leaders checked"},
-    "evidence": {"leaderships": "leaders checked"},
-    "durability": {"creates": "writes sent", "acknowledged": "writes acknowledged"},
-    "convergence": {
-        "bound_s": "time bound",
-        "windows": "periods with a connected majority",
-        "proving": "periods that tested it",
-        "short": "periods too short to tell",
-        "longest_without_leader_s": "longest wait for a leader",
-        "longest_leaderless_s": "longest time without a leader",
-        "led_s": "time with a leader",
-        "waiting_s": "time waiting for one",
-        "faulted_s": "time in which faults left no majority",
-        "excused_s": "time excused by slow hosts",
-        "unobserved_s": "time not observed",
-    },
-    "stepping-down": {
-        "bound_s": "time bound",
-        "leaders_without_quorum": "leaders that lost their quorum",
-        "longest_s": "longest time leading without a quorum",
-    },
-    "partial-connectivity": {
-        "windows": "periods with a partly connected majority",
-        "total_s": "their total length",
-        "without_leader_s": "of that, without a leader",
-        "longest_without_leader_s": "longest time without a leader",
-    },
-}
-"""Labels for those keys of a promise's `Result.stats` that do not explain themselves."""
 
 _SPANS = {
     "convergence": ("no common leader", "{servers} are a healthy majority without a common leader from here on"),
@@ -129,7 +96,7 @@ def promise_row(result: Result, explanations: Mapping[str, str]) -> dict[str, An
     """`explanations` has, for each promise, where its bound comes from or why it is not judged."""
     metrics = dict(result.stats)
     metrics |= {f"{state}_s": length_s for state, length_s in as_dict(metrics.pop("account_s", None)).items()}
-    labels, stats = _METRIC_LABELS.get(result.name, {}), []
+    labels, stats = STAT_LABELS.get(result.name, {}), []
     for name, value in metrics.items():
         if value is not None:
             label, text = format_field(name, value)

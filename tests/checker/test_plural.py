@@ -21,11 +21,11 @@ def test_one_is_singular_and_everything_else_plural() -> None:
 
 @pytest.mark.parametrize("folder", ["checker", "harness/cli", "harness/shrink", "harness/replay", "harness/watch"])
 def test_no_message_puts_a_plural_behind_a_number_that_may_be_one(folder: str) -> None:
-    plural = re.compile(r"\{[^{}]*\} (more )?(" + "|".join(f"{one}(s|es)" for one in PRINTED) + r")\b(?!/s)")
+    pattern = re.compile(r"\{[^{}]*\} (more )?(" + "|".join(f"{one}(s|es)" for one in PRINTED) + r")\b(?!/s)")
     offenders = [
         f"{file.relative_to(ROOT)}:{number}: {line.strip()}"
         for file in sorted((ROOT / folder).rglob("*.py"))
         for number, line in enumerate(file.read_text().splitlines(), 1)
-        if plural.search(line) and "_MAX" not in line
+        if pattern.search(line) and "_MAX" not in line
     ]
     assert not offenders, "\n".join(offenders)

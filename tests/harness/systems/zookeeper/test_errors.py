@@ -129,7 +129,7 @@ def test_they_are_in_the_summary_and_the_report_and_change_no_verdict(tmp_path: 
     )
     first = verdict.reported_errors[0]
     assert (first.hosts, first.time, first.line) == (["n1", "n2"], 3_000_000_000, NULL)
-    assert f"  - {first.words} (n1, n2); first at 3.000 s: {NULL}\n" in render(verdict)
+    assert f"  - {first.description} (n1, n2); first at 3.000 s: {NULL}\n" in render(verdict)
     page = write_report(tmp_path / "history.jsonl", verdict, tmp_path / "report.html", "again").read_text()
     assert page.count(NULL.replace('"', "&#34;")) == 1
     assert "&lt;b&gt;DataTree&lt;/b&gt;" in page
