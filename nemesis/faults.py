@@ -173,7 +173,7 @@ class Resolved(msgspec.Struct, frozen=True):
         return value
 
     def requests(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Request]:
-        """One request for each host that has to act.  `addresses` are all IP addresses of each host, as literals."""
+        """One request for each host that has to act.  `addresses` has all IP addresses of each host, as literals."""
         return self.kind.requests(self.fault, self.hosts, self.grudge, addresses)
 
     def undo(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Request]:
@@ -186,7 +186,7 @@ class Resolved(msgspec.Struct, frozen=True):
 
 
 def check(fault: Fault) -> None:
-    """Raises FaultError, with the field that is wrong and what there is instead."""
+    """Validate a fault.  Raises FaultError, which names the wrong field and the valid values."""
     kind = KINDS.get(fault.kind)
     if kind is None:
         raise FaultError("kind", f"there is no kind {fault.kind!r}; there are: {', '.join(KINDS)}")
@@ -249,7 +249,7 @@ def _check_params(fault: Fault, kind: Kind) -> None:
 
 
 def resolve(fault: Fault, view: View, seed: int) -> Resolved:
-    """What the fault is now, for the ensemble as it is seen; a function of its arguments."""
+    """Resolve a fault's targets and shape to servers and links.  A function of its arguments."""
     rng = targets.rng_of(seed, fault.id)
     hosts, reason = targets.pick(fault.targets, view, rng)
     if not KINDS[fault.kind].shaped:

@@ -39,7 +39,7 @@ from onethrone.nemesis.targets import View
 
 
 class Limits(msgspec.Struct, frozen=True):
-    """What faults may hit.  None, and nobody, is no limit."""
+    """What faults may hit.  The defaults mean no limit."""
 
     max_down: int | None = None
     """Maximum number of servers that are broken, or have not rejoined, at the same time."""
@@ -87,7 +87,7 @@ def broken(effects: Effects) -> set[str]:
 
 
 class _LimitedPart(NamedTuple):
-    """What one part of a fault does, if nobody knows more than the schedule."""
+    """What one part of a fault does, as far as the schedule alone can tell."""
 
     begin_s: float
     end_s: float
@@ -96,9 +96,9 @@ class _LimitedPart(NamedTuple):
 
 
 def within(schedule: Schedule, limits: Limits, servers: Sequence[str]) -> tuple[Schedule, dict[str, str]]:
-    """The schedule less the faults that cannot keep to the limits, whoever leads; and by their ids, why not.
+    """The schedule without the faults that might exceed the limits, whoever leads; and the reasons, by fault id.
 
-    Permanent faults come first: without one, majority recovery shows nothing.
+    Permanent faults get priority: without one, majority recovery shows nothing.
     """
     free = [server for server in servers if server not in limits.never]
     leader = free[0] if free else None

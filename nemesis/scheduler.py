@@ -86,11 +86,11 @@ class TimelineEntry(NamedTuple):
 
 
 class HostAnswer(NamedTuple):
-    """What one host answered to a request.
+    """One host's answer to a request.
 
-    `began` and `done` are when it began with it and had verified it, in nanoseconds of the run.  `unknown`: nobody
-    knows whether it was done.  Of a host that was armed, `began` is the earliest time at which that can have been, and
-    `due` when it had to act: the event had come, and `after_ms` were over.
+    `began` and `done` are when the host started and when it had verified the result, in nanoseconds of the run.
+    `unknown` means that the outcome is unknown.  For a host that was armed, `began` is the earliest possible time, and
+    `due` is when it had to act: `after_ms` after the event.
     """
 
     ok: bool
@@ -229,9 +229,9 @@ class NemesisScheduler:
         return [failure for failures in self._undo_failures.values() for failure in failures]
 
     def servers_to_await(self, view: View) -> set[str]:
-        """The servers that a driver should wait for before the next fault, which might be refused until they are back.
+        """The servers that a driver should wait for, because the next fault might be refused until they are back.
 
-        None while a fault is in force: the wait would make it last longer, and they may be waiting for its end.
+        Empty while a fault is in force: waiting would prolong it, and they may be waiting for its end.
         """
         if any(
             not (active.stop_due or active.stopping) and active.resolved.effects for active in self._active.values()

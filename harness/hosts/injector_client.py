@@ -52,7 +52,7 @@ OnEvent = Callable[[str, dict[str, Any]], None]
 ARCHIVE = "onethrone-injector.pyz"
 """The injector's program, in its own folder on a host."""
 STALLED = "stalled"
-"""An event that the host cannot know of: a `Stall`, found out by its clock."""
+"""An event that we derive from the host's clock, since the host cannot notice it: a `Stall`."""
 HEARTBEAT_S = 0.5
 SEND_DEADLINE_S = 2.0
 
@@ -65,14 +65,15 @@ class Answer:
     verified: dict[str, Any] = field(default_factory=dict)
     error: str = ""
     unknown: bool = False
-    """Nobody knows whether it was done: the host did not answer in time, or could not tell either."""
+    """The outcome is unknown: the host did not answer in time, or does not know either."""
     began_ns: int = 0
     done_ns: int = 0
     time_error_ns: int = 0
     host: str = ""
 
     def expect(self) -> dict[str, Any]:
-        """What was verified.  HostError when it was not done, DeadlinePassed when nobody knows."""
+        """Return what was verified.  Raises HostError if the request failed, DeadlinePassed if its outcome is
+        unknown."""
         if self.unknown:
             raise DeadlinePassed(self.host, self.error)
         if not self.ok:
@@ -129,7 +130,7 @@ class Injector:
         """When the lines that are being delivered had not appeared in their file yet, and when they had; by the host's
         monotonic clock, in nanoseconds."""
         self.lost = ""
-        """Why the host is given up; empty while it is not."""
+        """Why the host was given up; empty if it was not."""
         self.received: dict[str, int] = {}
         """By stream: how many lines came and were used."""
         self.offline = False
@@ -207,7 +208,7 @@ class Injector:
                 raise HostError(self.host, self.lost or f"its new injector did not answer within {deadline_s:g} s")
 
     def close(self) -> None:
-        """Leave the channel.  The daemon heals the host when its lease runs out."""
+        """Close the channel.  The daemon heals the host when its lease runs out."""
         self._closing.set()
         process = self._process
         if process is not None:
@@ -231,7 +232,7 @@ class Injector:
         return self.wait(pending, time.monotonic() + deadline_s * self.slowness)
 
     def prepare(self, request: Mapping[str, Any], at_ns: int | None = None) -> _Pending:
-        """The request's line, not yet sent.  `at_ns`: not before this instant of our clock."""
+        """Build a request without sending it.  `at_ns`: the host waits until this instant of our clock."""
         number = next(self._ids)
         record: dict[str, Any] = {"id": number, **request}
         if at_ns is not None and self.clock.known:
@@ -249,7 +250,7 @@ class Injector:
         self._transmit(process, pending)
 
     def wait(self, pending: _Pending, until: float) -> Answer:
-        """The answer, or one that says that it is unknown at `until` (time.monotonic(), s)."""
+        """Wait for the answer until `until` (time.monotonic(), s).  After that, return one with an unknown outcome."""
         any(pending.answered.wait(slice_s) for slice_s in signals.slices(until - time.monotonic()))
         with self._lock:
             self._pending.pop(pending.number, None)
@@ -376,7 +377,7 @@ class Injector:
                 return
 
     def _reconnect(self, process: RemoteProcess | None) -> bool:
-        """Make a new channel; False when that is over: closing, or the host is lost."""
+        """Open a new channel.  Returns False if we are closing, or the host is lost."""
         until = time.monotonic() + 2 * self._lease_s
         pause_s, login_s = 0.05, self._deadlines.blocking(self._remote.connect_deadline_s)
         silent = process is not None and time.monotonic_ns() - self._last_message_ns > 1e9
@@ -502,7 +503,7 @@ class Injector:
         )
 
     def _to_controller_time(self, sent: int, host_ns: int, received: int) -> tuple[int, int]:
-        """Our time of the host's, at which it did what we asked for at `sent`, and its error bound."""
+        """Map the time at which the host handled a request to our clock, with its error bound."""
         try:
             return self.clock.to_controller_time(host_ns)
         except TimeUnknown:

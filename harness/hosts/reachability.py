@@ -5,7 +5,7 @@ connects to every other.  Whoever answers sends a token, so a caller knows which
 Vagrant's, 10.0.2.15 answers, and is the machine itself.  A host's address is its first candidate that every peer
 reached.
 
-The candidates of a host are, where there is more than one rule, those of the first that applies:
+The first of these rules that applies gives a host's candidates:
 
 1.  the address that the plan gives it (`[hosts] addresses = { n1 = "10.99.0.1" }`);
 2.  its addresses in the plan's network (`[hosts] network = "10.99.0.0/24"`);
@@ -16,7 +16,7 @@ The candidates of a host are, where there is more than one rule, those of the fi
     result.addresses["n1"]        # ("10.99.0.1", "192.168.7.31")
     result.problems               # ("n1 cannot reach n3 at 10.99.0.3 port 3888: no route to host",)
 
-What is tried leaves nothing on a host, and takes some seconds at most where packets vanish.
+The probe leaves nothing on a host, and takes a few seconds at most, even if packets are dropped.
 """
 
 from __future__ import annotations
@@ -45,9 +45,9 @@ from onethrone.harness.systems.base import ServerPort
 from onethrone.nemesis.formatting import join_names
 
 LISTEN_S = 30.0
-"""For a host to start the program and to listen."""
+"""Maximum seconds for a host to start the probe and listen."""
 SPARE_S = 20.0
-"""For a slow host, beyond what all tries take."""
+"""Extra seconds for a slow host, beyond the time of all tries."""
 CANDIDATES_MAX = 8
 """Maximum number of a host's addresses that are tried."""
 ANSWER_SHOWN_BYTES = 200
@@ -78,7 +78,7 @@ class ReachabilityProblem:
 
 @dataclass(frozen=True)
 class Reachability:
-    """What was found.  Without `problems` every pair of hosts reaches each other, and every port is free."""
+    """The result of a probe.  Without `problems`, all hosts reach each other and every port is free."""
 
     addresses: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """By host: the address that its peers use, then those that no other host has."""
@@ -94,7 +94,7 @@ class Reachability:
         return list(dict.fromkeys(problem.remedy for problem in self.problems if problem.remedy))
 
     def render(self) -> str:
-        """What was found, as text."""
+        """The result as text."""
         if not self.problems:
             where = ", ".join(f"{name} at {addresses[0]}" for name, addresses in self.addresses.items())
             if len(self.addresses) < 2:
@@ -107,7 +107,7 @@ class Reachability:
         )
 
     def shown(self) -> list[str]:
-        """The sentences, of very many the first."""
+        """One sentence for each problem, up to `SHOWN_MAX`."""
         sentences, more = [problem.what for problem in self.problems], len(self.problems) - SHOWN_MAX
         return sentences if more <= 1 else [*sentences[:SHOWN_MAX], f"and {more} more problems like these"]
 
@@ -154,7 +154,7 @@ def recheck(
     ports: Sequence[ServerPort],
     privilege: Mapping[str, str],
 ) -> Reachability:
-    """Try the addresses that were found once more; the servers have to be stopped, so that their ports are free."""
+    """Test the chosen addresses again.  The servers have to be stopped, so that their ports are free."""
     options = {name: addresses[name][:1] for name in remotes}
     return _choose_addresses(addresses, _ConnectivityTest(remotes, options, ports, privilege))
 
@@ -286,7 +286,7 @@ class _ConnectivityTest:
         return [listener for listener in listeners if listener.address in addresses[rank : rank + 1]]
 
     def _listen(self) -> dict[str, list[_Listener]]:
-        """By host that answered: where it listens."""
+        """Make all hosts listen.  Returns the listeners of each host that answered."""
         requests = {
             name: {
                 "token": self._tokens[name],
@@ -308,7 +308,7 @@ class _ConnectivityTest:
         return listening
 
     def _connect(self, listening: Mapping[str, Sequence[_Listener]]) -> None:
-        """From each host that answered to wherever another one listens."""
+        """Connect from each host that answered to the listeners of all others."""
         targets = {
             name: [listener for other in listening if other != name for listener in listening[other]]
             for name in listening
@@ -337,7 +337,7 @@ class _ConnectivityTest:
                 self.problems_by_address[host][address].append(ReachabilityProblem(sentence, host, remedy))
 
     def _request_all(self, deadline_s: float, requests: Mapping[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
-        """What each host answers; one that gives no answer has a problem, and is left out."""
+        """Send each host its request, and return the answers.  A host without an answer gets a problem instead."""
         answers: dict[str, dict[str, Any]] = {}
 
         def send(name: str) -> None:
@@ -412,7 +412,7 @@ def _describe_ports(ports: Sequence[ServerPort]) -> str:
 
 
 class _Probe:
-    """`reach_on_host` on one host."""
+    """`reachability_on_host` on one host."""
 
     def __init__(self, remote: Remote, privilege: str, lifetime_s: float, slowness: float) -> None:
         self._remote = remote
@@ -430,7 +430,7 @@ class _Probe:
         self._process: RemoteProcess | None = None
 
     def request(self, request: dict[str, Any], deadline_s: float) -> dict[str, Any]:
-        """What it answers.  Raises HostError."""
+        """Send a request, and return the answer.  Raises HostError."""
         if self._process is None:
             self._process = self._remote.spawn(self._command, deadline_s=deadline_s / 2)
         self._process.send_line(json.dumps(request).encode())
@@ -450,5 +450,5 @@ class _Probe:
 
 
 def _on_all(do: Callable[[str], None], names: Collection[str]) -> None:
-    """The same on all of these hosts at once."""
+    """Call `do` for all of these hosts at once."""
     signals.thread_map(do, names, max(1, len(names)))

@@ -44,7 +44,7 @@ _QUOTED_CHARS_MAX = 500
 
 
 def privilege_of(remote: Remote) -> str:
-    """What makes the login root: "" or SUDO.  HostError, with sudo's own message and a remedy, when nothing does."""
+    """The prefix that makes a command run as root: "" or SUDO. Raises HostError, quoting sudo, if there is none."""
     if remote.run("id -u", idempotent=True).text == "0":
         return ""
     result = remote.run(_SUDO_ID, check=False, idempotent=True)
@@ -76,10 +76,10 @@ class SharedFolder:
         self._remote = remote
         self._privilege = privilege
         self._existing_parent = os.path.dirname(path)
-        """The deepest folder above it that was there before."""
+        """Its deepest parent that existed before `make`."""
 
     def make(self) -> None:
-        """Make it, with `injector` in it, for the login user.  HostError when that user cannot use it."""
+        """Create it, with `injector` in it, for the login user.  Raises HostError if that user cannot use it."""
         parent = self._as_root(_MAKE, self.path, self._uid()).text
         self._existing_parent = min(
             self._existing_parent, parent, key=len
@@ -98,15 +98,15 @@ class SharedFolder:
             self._as_root('chown -R -- "$2" "$1"', self.path, self._uid())
 
     def remove(self) -> None:
-        """Remove it and all that is in it, whoever's it is, and folders above it that it made.  Raises HostError."""
+        """Remove it with all its contents, and the parents that `make` created.  Raises HostError."""
         self._as_root(_REMOVE, self.path, self._existing_parent)
 
     def run(self, script: str, stdin: bytes | None = None) -> str:
-        """What a text for root's `sh` prints; $1 is the folder, and `stdin` its input.  Raises HostError."""
+        """Run a shell script as root, with the folder as $1, and return its output.  Raises HostError."""
         return self._as_root(script, self.path, stdin=stdin).text
 
     def _as_root(self, script: str, *arguments: str, stdin: bytes | None = None) -> Completed:
-        """It may be run twice."""
+        """Run a shell script as root.  It has to be idempotent: it is retried if the connection is lost."""
         command = self._privilege + self._remote.limited(self._deadline_s, "sh", "-c", script, "sh", *arguments)
         return self._remote.run(command, deadline_s=self._deadline_s + 3, input=stdin, idempotent=True)
 

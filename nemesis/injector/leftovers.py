@@ -72,7 +72,7 @@ def clean(parent: str, force: bool = False) -> dict[str, dict[str, str]]:
 
 
 def still_broken(parent: str) -> list[str]:
-    """What runs below `parent` could not undo, and cannot be undone now either.  No injector may be running."""
+    """What earlier runs below `parent` left broken, after one more try to undo it.  No injector may be running."""
     stuck: list[str] = []
     for injector in sorted(glob.glob(glob.escape(parent) + "/*/injector")):
         if _is_ours(os.path.basename(os.path.dirname(injector)), injector):

@@ -100,7 +100,8 @@ class MappedDisk:
         return in_thread(locked, within_s)
 
     def end(self) -> None:
-        """Remove it.  A change that is under way might mount it again, so that comes first, and none comes after."""
+        """Remove the disk.  It waits for a change that is under way, which might mount it again, and blocks later
+        ones."""
         self._changing.acquire(timeout=DEADLINES.blocking(CHANGE_S))
         repair(self.location)
         remove(self.location)
@@ -245,7 +246,7 @@ def _devices(name: str) -> list[str]:
 
 
 def _release(location: DiskLocation) -> None:
-    """From now on the devices and the file are there for as long as somebody uses them."""
+    """Let the kernel remove the devices and the file as soon as their last user is gone."""
     for device in _devices(location.name):
         with contextlib.suppress(Refused):
             device_mapper.remove(device)

@@ -1,7 +1,7 @@
 """The requests that a host accepts.  Each becomes an operation that acts, verifies, and can be undone.
 
 The model.  A request with a `fault` starts one, and an action applies it (`nemesis.injector.actions`).  `undo` releases
-everything that the fault holds here, and verifies that; what another fault holds too stays held.
+everything that the fault holds here, and verifies that.  Whatever a second fault holds too stays held.
 
     start       {"server": {"argv", "cwd", "env", "stdout", "stderr", "clock", "stop_s", "clck",
                 "step_down", "disk", "watch"}}

@@ -48,7 +48,7 @@ class Trigger:
         self._next = 0
 
     def fired_at(self) -> int | None:
-        """When the event was written, if it is in the file now.  Raises OSError."""
+        """When the event was written (CLOCK_MONOTONIC, ns), if it is in the file now.  Raises OSError."""
         while True:
             push = self.tail.read()
             if push is None:
@@ -79,7 +79,7 @@ class Triggers:
         return sorted([*self._armed, *self._due])
 
     def arm(self, fault_id: str, when: object, on_fire: Callable[[int], None], on_miss: Callable[[str], None]) -> None:
-        """Call one of the two, once.  Raises Refused."""
+        """Wait for the event, and call either `on_fire` or `on_miss`, once.  Raises Refused."""
         checked = _validate(when)
         if fault_id in self._armed or fault_id in self._due:
             raise Refused("%s waits for an event already" % fault_id)
@@ -95,7 +95,7 @@ class Triggers:
         self.poll()
 
     def poll(self) -> None:
-        """Begin what is due."""
+        """Read the files, and fire the triggers whose events have occurred."""
         for fault_id, trigger in list(self._armed.items()):
             try:
                 written = trigger.fired_at()

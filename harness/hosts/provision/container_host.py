@@ -1,7 +1,7 @@
 """One host made by podman or Docker, of an image's files.  Standard library only.
 
-The engine runs inside the lab's init's namespaces (see `supervisor`).  It keeps everything in the lab's directory, and
-in memory of the lab's init's own.  So containers end as other hosts of a lab do, and `podman ps` or `docker ps` shows
+The engine runs inside the lab's namespaces (see `supervisor`).  It keeps everything in the lab's directory, and
+in the lab's own tmpfs mounts.  So containers end as other hosts of a lab do, and `podman ps` or `docker ps` shows
 none.
 
 Which engine, runtime and cgroups work here is found by trial: the first of `ENGINES` that starts n1 starts all hosts.
@@ -31,7 +31,7 @@ LIMIT = 16384
 FOLDER = "containers"
 """In the lab's directory: all that the engine keeps."""
 STORE = "/run/containers"
-"""Where the lab's init sees that folder: engines refuse long paths."""
+"""Where that folder is mounted inside the lab: engines refuse long paths."""
 CGROUPS = "/sys/fs/cgroup"
 VOLUMES = {"ssh": "/etc/ssh", "etc/hosts": "/etc/hosts", "state": "/var/lib/onethrone"}
 """What a container has in the lab's directory, on a disk whose syncs count: an overlay's of podman do not."""

@@ -1,8 +1,8 @@
 """Containers on this machine, with a Debian of their own: `containers:5`, `containers:3@trixie+zookeeper`.
 
-They are hosts of a lab whose files come from an image (`images`), so what `supervisor` promises holds for them.  Beside
-other hosts of a lab they have what people's containers have: their own files and packages, few rights of root, and an
-sshd that listens.
+They are hosts of a lab whose files come from an image (`images`), so what `supervisor` promises holds for them.  Unlike
+other hosts of a lab, they are like ordinary containers: they have their own files and packages, a root with few
+capabilities, and an sshd that listens.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from onethrone.harness.hosts.provision.linux import PATH
 
 
 class ContainersProvisioner(LabProvisioner):
-    """See `base.Provisioner`, and `base.Builds`."""
+    """See `base.Provisioner`, and `base.SupportsBuild`."""
 
     scheme = "containers"
     tools: tuple[MissingTool, ...] = (
@@ -48,7 +48,7 @@ class ContainersProvisioner(LabProvisioner):
         return Recipe.parse(text)
 
     def pending_build(self, spec: HostSpec) -> str:
-        """See `base.Builds`."""
+        """See `base.SupportsBuild`."""
         recipe = self.recipe(spec.image)
         return "" if recipe.is_built else f"building the image {recipe.name}, once; that takes some minutes"
 

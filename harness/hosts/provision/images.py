@@ -118,7 +118,7 @@ class Recipe:
         return (_images_dir() / self.name).is_dir()
 
     def folder(self) -> Path:
-        """The image's files, which are made now if they are not there.  Raises UsageError if that is not possible."""
+        """The image's folder.  It is built now if it is missing; raises UsageError if that fails."""
         path = _images_dir() / self.name
         if not path.is_dir():
             with _scratch_dir() as scratch:
@@ -168,6 +168,7 @@ class Image:
 
     @property
     def size_bytes(self) -> int:
+        """The space that it takes on the disk."""
         result = subprocess.run(
             as_root("du", "-sxB1", str(self.path)), capture_output=True, text=True, timeout=120, check=False
         )
@@ -205,7 +206,7 @@ def _images_dir() -> Path:
 
 @contextlib.contextmanager
 def _scratch_dir() -> Iterator[Path]:
-    """A folder beside the images, which is gone after the block; so is what others left there who were killed."""
+    """A temporary folder beside the images.  Afterward it is removed, as are those of processes that were killed."""
     images_dir = _images_dir()
     folder = images_dir / f"{_SCRATCH_PREFIX}{secrets.token_hex(4)}"
     try:
@@ -233,7 +234,7 @@ def _remove_unless_locked(folder: Path) -> None:
 
 
 def _wait(process: subprocess.Popen[bytes]) -> int:
-    """Its exit status.  Raises TimeoutExpired; whatever is raised, it has ended by then, and cleaned up if it could."""
+    """Wait for the exit status.  Raises TimeoutExpired.  On any exception the process is stopped first."""
     try:
         return process.wait(BUILD_DEADLINE_S + 60)  # mmdebstrap has a deadline of its own
     except BaseException:  # Ctrl-C, too: in a session of its own it does not receive that

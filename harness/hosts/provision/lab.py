@@ -201,7 +201,7 @@ def running() -> list[Lab]:
 
 
 def _without_files(pid: int, processes: Mapping[int, Path]) -> list[Lab]:
-    """The lab of this process, if it is a supervisor whose directory was deleted.  Nobody can reach its hosts."""
+    """The lab of this process, if it is a supervisor whose directory was deleted.  Its hosts are unreachable."""
     path = processes[pid]
     if processes.get(_parent(Path(f"/proc/{pid}"))) == path:
         return []
@@ -378,7 +378,7 @@ def _is_supervisor(pid: int, directory: Path) -> bool:
 
 
 def _choose_directory(directory: Path | str | None) -> Path:
-    """A directory for the lab, that is not there yet, or is empty.  The supervisor makes it."""
+    """A directory for the lab that is missing or empty.  The supervisor creates it."""
     if directory is None:
         return DEFAULT_PARENT / f"{PREFIX}{secrets.token_hex(6)}"
     path = Path(os.path.realpath(directory))

@@ -11,16 +11,16 @@ namespace where the caller is not root, and needs the standard library only.
 
 Why nothing is left behind, however a lab ends:
 
-- Every process of the lab is in the lab's init's pid namespace (the hosts' are nested in it).  When the lab's init
-  dies, the kernel kills all of them before the lab's init can be reaped, and with the last process of a namespace its
-  mounts, interfaces, rules and bridges are gone.
+- Every process of the lab is in the pid namespace of its init (the hosts' are nested in it).  When init dies, the
+  kernel kills all of them before init can be reaped.  With the last process of a namespace, its mounts, interfaces,
+  rules and bridges are gone.
 - The supervisor watches its creator (an ephemeral lab) by a pidfd.  When the creator dies, even by SIGKILL, the
   supervisor kills the lab's init and removes the lab's directory.
 - When the supervisor dies, the kernel kills the lab's init, and the sweeper removes the directory.
 - Only a process can remove files, so they stay if the sweeper dies too, as when the machine loses power.  A living lab
   holds a lock on its directory.  The next lab removes the directories that nobody holds (`is_abandoned`).
 
-What a host is made of: `lab_host`, `container`, `machine`.
+What a host is made of: `lab_host`, `container_host`, `vm_host`.
 """
 
 from __future__ import annotations
@@ -44,13 +44,13 @@ from onethrone.harness.hosts.provision import container_host, lab_host, linux, v
 
 
 class HostFactory(Protocol):
-    """A module that makes hosts of one kind, inside the lab's init's namespaces."""
+    """A module that makes hosts of one kind, inside the lab's namespaces."""
 
     READY_DEADLINE_S: float
     """How long all hosts may take to come up."""
 
     def prepare(self, directory: str, image: str) -> None:
-        """What the lab's init itself needs before there are hosts."""
+        """Set up what the lab's init needs before it creates hosts."""
 
     def make(self, directory: str, number: int, network: str, report: socket.socket, image: str) -> None:
         """Make host `n<number>`, and report that it is ready."""
@@ -76,7 +76,7 @@ OWN_NAMES = (
     "lab.json.new",
     "lab.json",
 )
-"""All that a lab writes into its directory, in the order of removal: the marker that this is a lab goes last."""
+"""Everything that a lab writes into its directory, in the order of removal.  The marker `lab.json` goes last."""
 
 _SWEEPS_MAX = 100
 

@@ -3,5 +3,5 @@
 from typing import Literal, get_args
 
 SshTransport = Literal["paramiko", "openssh"]
-"""Whose connections are used.  paramiko refuses by name what it cannot do of a config; OpenSSH does all of it."""
+"""Which SSH client connects. paramiko refuses, by name, the options that it does not support."""
 SSH_TRANSPORTS: tuple[SshTransport, ...] = get_args(SshTransport)

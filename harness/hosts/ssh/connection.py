@@ -137,7 +137,7 @@ class SshConnection:
         return ConnectionLost(self.name, f"the connection was lost; {activity}", command=command, remedy=remedy)
 
     def failed(self, activity: str, error: BaseException | None, deadline: Deadline, command: str = "") -> HostError:
-        """The error for an operation that did not end well: too late, or the connection broke, or something else."""
+        """The error for a failed operation: a timeout, a lost connection, or anything else."""
         reason = f": {error}" if error is not None and str(error) else ""
         if deadline.passed or isinstance(error, TimeoutError):
             return DeadlinePassed(

@@ -1,4 +1,4 @@
-"""A command on a host that is talked to in lines, and how the channel of any command is read and bounded."""
+"""A long-running command on a host with line-based input and output, and how any command's channel is read."""
 
 from __future__ import annotations
 
@@ -53,9 +53,9 @@ class Streams:
 
 
 class RemoteProcess:
-    """A command that stays, and is talked to in lines.  One thread reads; any number may send.
+    """A long-running command with line-based input and output.  One thread reads; any number may send.
 
-    `close` ends the channel, which the command sees as the end of its input; whether it ends then is its own affair.
+    `close` closes the channel, which the command sees as the end of its input.  It may keep running.
     """
 
     def __init__(self, connection: SshConnection, channel: Channel, command: str, marker: bytes = b"") -> None:

@@ -8,7 +8,7 @@
     injector.send_line(b'{"id": 1, "do": "hello"}')
     injector.read_line(deadline_s=5)
 
-The rules, each of which was paid for (paramiko 5.1, OpenSSH 9.2; tests/harness/hosts/ssh/ holds them):
+The rules, each learned from a failure (paramiko 5.1, OpenSSH 9.2; tests/harness/hosts/ssh/ holds them):
 
 1. We make the socket: TCP_NODELAY (a command takes 3 ms instead of 46), TCP_USER_TIMEOUT (a black hole is noticed).
 2. Everything has a deadline: TCP, banner, authentication, opening a channel, starting a command (for whose answer
@@ -61,10 +61,10 @@ UNREACHABLE = (HostError, UsageError)
 """What every use of a host may raise.  A UsageError: a new connection was needed, and the ssh_config is gone."""
 
 GRACE_S = 5.0
-"""How much later than the host's own deadline for a command we stop to wait for the host to say so."""
+"""Seconds that we wait beyond a command's deadline on the host, so that the host can report the timeout."""
 
 REVIVAL_S = 0.2
-"""How long a silent process may take to speak, once its host has answered a new connection."""
+"""Seconds to wait for output of a silent process, once its host has accepted a new connection."""
 
 QUICK_S = 0.5
 """A host that starts Python for us within this time is not slow."""
@@ -145,7 +145,7 @@ class Remote:
         self.slowness = round(min(SLOWNESS_MAX, max(1.0, (time.monotonic() - began) / QUICK_S)), 1)
 
     def limited(self, deadline_s: float, *argv: str) -> str:
-        """A command with a deadline of its own, as one under sudo needs it.  It learns of the host's slowness."""
+        """Wrap a command in its own timeout, which it needs under sudo, and pass it the host's slowness."""
         timeout = ("timeout", "-k", "2", f"{deadline_s * self.slowness:.3f}")
         return shlex.join([*timeout, "env", f"ONETHRONE_SLOWNESS={self.slowness:g}", *argv])
 
@@ -155,7 +155,7 @@ class Remote:
         self.connect()
 
     def revives(self, silent: RemoteProcess | None, deadline_s: float) -> bool:
-        """Reconnect, unless this process speaks again by the time that there is a new connection: then True.
+        """Reconnect, unless this process sends output before the new connection is up.  Returns True if it did.
 
         The old connection stays in use meanwhile, since a host that was only frozen answers there first.
         """
@@ -293,7 +293,7 @@ class Remote:
                 streams.wait(min(0.005, deadline.remaining_s()) if sent < len(stdin) else deadline.remaining_s())
 
     def spawn(self, command: str | Sequence[str], *, deadline_s: float = 15.0) -> RemoteProcess:
-        """Start a command that stays, and is talked to in lines."""
+        """Start a long-running command with line-based input and output."""
         text = command if isinstance(command, str) else shlex.join(command)
         deadline = Deadline(deadline_s)
         connection = self._connected(deadline)
