@@ -83,7 +83,7 @@ def probed(plan: Plan) -> Reachability:
     config, ports = Path(plan.hosts.ssh_config), system_of(plan).profile().ports
     with contextlib.ExitStack() as stack:
         remotes = {name: stack.enter_context(Remote(name, config)) for name in NAMES}
-        where = {"network": plan.hosts.network, "given": plan.hosts.addresses}
+        where = {"network": plan.hosts.network, "addresses": plan.hosts.addresses}
         return reachability.probe(remotes, Hosts(NAMES, config), ports, dict.fromkeys(NAMES, ""), **where)  # type: ignore[arg-type]
 
 
