@@ -22,7 +22,8 @@ const drawPhase = (phase, i) => {
     ctx.fillStyle = i % 2 ? colors.line : colors.faint;
     ctx.fillRect(x0, AXIS, x1 - x0, PHASE - 4);
   }
-  drawIfFits(phase.name, x0 + 6, AXIS + 8.5, x1 - x0 - 8, colors.ink, true);
+  const write = (text) => drawIfFits(text, x0 + 6, AXIS + 8.5, x1 - x0 - 8, colors.ink, true);
+  if (!write(phase.name)) write(phase.name.split(' ')[0]);
   if (a < size.gutter) return;
   ctx.strokeStyle = colors.dim;
   ctx.lineWidth = 1;

@@ -54,7 +54,7 @@ def test_a_night_lists_each_distinct_failure_and_what_was_not_shown(
     )
     assert output.startswith("## Invalid: 2 distinct failures; 3 of 4 runs")
     assert "### durability broken: value 7 was lost by n1" in output
-    assert "2 runs of onethrone, first with 3 servers, mix all, seed 7, after 1.500 s." in output
+    assert "2 runs of onethrone, first with 3 servers, fault set all, seed 7, after 1.500 s." in output
     assert "### epochs broken" in output
     ran_nothing = "### Not shown\n\n- nothing was run\n- the ensemble lab:3 completed no run\n"
     assert markdown(fake_campaign(tmp_path / "v"), capsys).endswith(ran_nothing)
