@@ -1,1 +1,1 @@
-"""Runs in the formats of other people's tools; `docs/exporting.md` says what each makes of what."""
+"""Runs in the formats of other tools.  `docs/exporting.md` describes each format."""

@@ -27,7 +27,7 @@ const endsOf = (m) => {
   return { x0, y0, x1: x0 + 14, y1: y0 + (y1 - y0) * 0.45 };
 };
 
-/* Which are drawn, and what the line below the lanes says of the others. */
+/* The messages to draw, and a note on the others for the line below the lanes. */
 const choose = () => {
   if (view.until - view.from > SPAN_MAX) return [[], '; zoom in to see messages between servers'];
   const all = messagesIn(view.from, view.until, () => true, ARROWS_MAX);
@@ -81,7 +81,7 @@ const drawLabel = (text, x, y) => {
   return x + extent + 10;
 };
 
-/* Draws them; returns what the line below the lanes says of those that are left out. */
+/* Draws the arrows, and returns the note on those that are left out. */
 export const drawArrows = () => {
   shown = [];
   if (!messages.sent.length) return '';
@@ -92,7 +92,7 @@ export const drawArrows = () => {
   ctx.beginPath();
   ctx.rect(size.gutter, 0, size.width - size.gutter, size.height);
   ctx.clip();
-  // Where on each row of labels the last one ends: one that would cover it is left out, and told under the pointer.
+  // The end of the last label in each row. A label that would overlap it appears only in the tooltip.
   const labels = arrows.length <= LABELS_MAX ? new Map() : null;
   for (const m of arrows) {
     const ends = endsOf(m);

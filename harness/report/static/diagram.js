@@ -1,6 +1,6 @@
 /* The space-time diagram: a line down the page for each server, an arrow for each message between them.
 
-   Time goes down, and not to scale: an instant gets as many lines as its words need so that none covers another,
+   Time goes down, and not to scale: an instant gets as many lines as its labels need so that none covers another,
    and idle time is pressed together.  A server's line is wide while it leads, and colored by its epoch.  The
    diagram is SVG, so that it prints. */
 import { ctx, size } from './canvas.js';
@@ -71,9 +71,9 @@ const describeState = (lane, k) => {
   return `${ROLES[role]}${inPhase}${lane.e[k] >= 0 ? `, epoch ${lane.e[k]}` : ''}`;
 };
 
-// ---- words that do not cover each other ---------------------------------------------------------------------------
+// ---- labels that do not cover each other --------------------------------------------------------------------------
 
-/* Words `aside` of a server's line; on its other side if there is no room on the one that is asked for. */
+/* A label `aside` of a server's line, or on its other side if there is no room. */
 const label = (t, line, aside, text, columns, { toLeft = false, bold = false, name = 'label' }) => {
   ctx.font = `${bold ? '600 ' : ''}10px ${size.font}`;
   const extent = ctx.measureText(text).width;
@@ -81,7 +81,7 @@ const label = (t, line, aside, text, columns, { toLeft = false, bold = false, na
   const x = isLeft ? line - aside : line + aside;
   return { t, x, text, isLeft, name, left: isLeft ? x - extent : x, right: isLeft ? x : x + extent, row: 0 };
 };
-/* One for all messages that a server sends at once, in one direction, with the same words. */
+/* One for all messages that a server sends at once, in one direction, with the same text. */
 const messageLabels = (chosen, from, columns) => {
   const labels = new Map();
   for (const m of chosen) {
@@ -128,7 +128,7 @@ const stackLabels = (labels) => {
   return new Map([...rowsAt].map(([t, rows]) => [t, rows.length]));
 };
 
-/* How far down each instant is: below all of its words, and the farther the longer nothing happened. */
+/* How far down each instant is: below all of its labels, and the farther the longer nothing happened. */
 const scaleOf = (instants, rowsAt) => {
   const times = [...new Set(instants)].sort((a, b) => a - b);
   const downs = [];

@@ -1,4 +1,4 @@
-/* Lines of history.jsonl, those that are in the page: the one that was asked for, and what stands around it. */
+/* The viewer for the lines of history.jsonl that are in the page: one op, and its neighbors. */
 import { lastAtMost } from './columns.js';
 import { byId, element } from './elements.js';
 import { plural } from './formatting.js';

@@ -8,7 +8,7 @@ import { selection, view, xOf } from './view.js';
 
 const LINE = 3;
 
-/* Gives a lane its place; returns where the next may begin. */
+/* Lays out a lane at `y`, and returns its bottom. */
 export const layoutLane = (lane, y) => {
   lane.y = y;
   lane.blockedTop = y + BAR + 4;

@@ -6,7 +6,7 @@ import { duration } from './formatting.js';
 import { run } from './run.js';
 import { view, xOf } from './view.js';
 
-/* Writes the first of several words that fits. */
+/* Writes the first of several texts that fits. */
 const drawFirstThatFits = (choices, y, color) =>
   choices.some(([text, x, room]) => drawIfFits(text, x, y, room, color, true));
 
