@@ -139,7 +139,7 @@ def _markdown(path: Path, out: Path | None, as_json: bool) -> None:
 
 def _export(path: Path, form: str, out: Path | None, since: float | None, until: float | None) -> None:
     if folders.is_campaign(path):
-        raise UsageError(f"--to {form} needs a run, not a campaign", where=str(path), remedy="Name one of its runs.")
+        raise UsageError(f"this is the folder of a campaign; for --to {form}, give one of its runs", where=str(path))
     lines = export(path, form, _warn, since, until)
     if out is None and sys.stdout.isatty():
         sys.stdout.writelines(lines)
