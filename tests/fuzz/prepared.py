@@ -210,9 +210,9 @@ def _stopping() -> Iterator[None]:
         if isolated():
             await listen(agent)
         else:
-            agent.begin()
+            agent.start_core()
 
-    begin = onethrone.node.agent.agent.Agent.begin
+    begin = onethrone.node.agent.agent.Agent.start_core
 
     def begin_and_stop(agent: Any) -> None:
         begin(agent)
@@ -246,7 +246,7 @@ def _stopping() -> Iterator[None]:
             (onethrone.node.agent.agent.Agent, "run", briefly),
             (onethrone.node.agent.agent.Agent, "listen", listening),
             (onethrone.node.agent.links.Links, "dial", lambda links, effect: None),
-            (onethrone.node.agent.agent.Agent, "begin", begin_and_stop),
+            (onethrone.node.agent.agent.Agent, "start_core", begin_and_stop),
         ):
             stack.enter_context(patch.object(owner, name, replacement))
         yield

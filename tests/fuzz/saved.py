@@ -23,7 +23,7 @@ RELEASES = ("0.3.11", "0.3.12", "0.3.13")
 MEASURED = "runs/1-onethrone/20260101T000000Z"
 """The only run of the measurement."""
 OUTCOME = "runs/h00002/outcome.json"
-SUM = ".report/sum.json"
+SUM = metrics.CACHE
 
 _PLAN = Plan(name="1-onethrone", hosts=HostsPlan(make="lab:3"))
 
