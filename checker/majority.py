@@ -62,7 +62,7 @@ class Health:
         directly or through each other.
         """
         self.quorate: dict[tuple[str, int], bool] = {}
-        """The memo table of `Availability.may_have_quorum`, by leader and silent voters."""
+        """The memo table of `ClusterState.may_have_quorum`, by leader and silent voters."""
 
     def _crashes_cost_the_quorum(self, voter_set: VoterSet, verified: int, up: int) -> bool:
         healthy = up & ~voter_set.effects.unhealthy(verified)

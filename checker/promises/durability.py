@@ -429,7 +429,7 @@ class Durability:
 
 
 def _check_answer(value: int, status: int, contradict: tuple[int, ...], before: str, now: str) -> None:
-    """Raises ValueProblem for a create with two outcomes: the record is wrong, and no server is to blame."""
+    """Raises InvalidValue for a create with two outcomes: the record is wrong, and no server is to blame."""
     if status in contradict:
         raise InvalidValue(f"'create' of {value} ended as {before!r} before, and now as {now!r}; it has one outcome")
 
