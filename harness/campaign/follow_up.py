@@ -58,7 +58,7 @@ def result_of(job: Job, campaign: Path, code: int, why: str, folder: Path) -> di
 def _explanation(output: dict[str, Any]) -> list[str]:
     """When the failure became inevitable, and how the nearest passing run differs; empty if that is not known."""
     try:
-        return msgspec.convert(output.get("explained"), Explanation).in_words()
+        return msgspec.convert(output.get("explained"), Explanation).describe()
     except msgspec.ValidationError:
         return []
 

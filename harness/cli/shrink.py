@@ -181,7 +181,7 @@ def _in_simulator(options: _Options, folder: Path) -> int:
             f"{shrunk.servers} servers, after {plural(shrunk.runs, 'run')} in {shrunk.took_s:g} s"
         )
         click.echo(shrunk.story)
-        for line in explained.in_words() if explained else ():
+        for line in explained.describe() if explained else ():
             click.echo(line)
         click.echo(report_in(folder) or folder)
         click.echo(f"test:  {shrunk.test}")

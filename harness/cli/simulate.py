@@ -276,7 +276,7 @@ def _run_one(saver: _RunSaver, recipe: RunRecipe, as_json: bool) -> int:
     else:
         for failure in run.failures:
             click.echo(f"  {failure.strip().splitlines()[-1]}")
-        for line in explained.in_words() if explained else ():
+        for line in explained.describe() if explained else ():
             click.echo(line)
         click.echo(f"{run.seconds:.1f} simulated seconds, {plural(run.messages, 'message')}, in {wall_s:.2f} s")
         click.echo(report_in(folder) or folder)

@@ -23,12 +23,12 @@ def seconds(text: str) -> float | None:
 
 def duration_s(text: str, option: str) -> float:
     """In seconds, more than 0 and finite, of the option's value.  Raises UsageError."""
-    found = seconds(text)
-    if found is None:
+    length_s = seconds(text)
+    if length_s is None:
         raise UsageError(f"{option} {text!r}: give a length of time, as in {EXAMPLES}")
-    if not 0 < found < math.inf:
-        wrong = "finite" if found else "more than nothing"
+    if not 0 < length_s < math.inf:
+        wrong = "finite" if length_s else "more than nothing"
         raise UsageError(
             f"{option} {text[:50]}: a length of time has to be {wrong}", remedy=f"Give one as in {EXAMPLES}."
         )
-    return found
+    return length_s

@@ -27,7 +27,7 @@ class AttachPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The file that the server logs to; empty: the journal of the unit, or the log of the container."""
 
     @property
-    def wanted(self) -> bool:
+    def enabled(self) -> bool:
         """Whether the plan has such servers."""
         return self != AttachPlan()
 
@@ -35,7 +35,7 @@ class AttachPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 def attach_problems(attach: AttachPlan) -> list[Problem]:
     """What is wrong with the table."""
     ways = [key for key in ("unit", "container", "pid_file") if getattr(attach, key)]
-    if not attach.wanted:
+    if not attach.enabled:
         return []
     if len(ways) != 1:
         return [Problem("attach", "unit, container, pid_file", "give one of them")]

@@ -101,7 +101,7 @@ def _incompatible_kinds(plan: Plan) -> Iterator[str]:
 def _attach_problems(plan: Plan) -> list[Problem]:
     """What is wrong with servers that run already, and what cannot be asked of them."""
     result = attach.attach_problems(plan.attach)
-    if plan.attach.wanted:
+    if plan.attach.enabled:
         if plan.hosts.make or plan.hosts.simulated:
             result.append(
                 Problem("attach", "", "hosts that are made for a run have no servers yet; name hosts that exist")

@@ -85,12 +85,12 @@ def host_spec(hosts: HostsPlan) -> HostSpec:
     """The hosts that a plan asks for.  Raises UsageError."""
     ways = [hosts.make != "", hosts.simulated != 0, hosts.names != ()].count(True)
     if ways != 1:
-        what = "no hosts are given" if ways == 0 else "hosts are given in two ways"
+        message = "no hosts are given" if ways == 0 else "hosts are given in two ways"
         remedy = "Make them (make = 'lab:5'), or name hosts that exist (names = ['n1', 'n2', 'n3']), or use --hosts"
-        raise UsageError(what, remedy=remedy)
+        raise UsageError(message, remedy=remedy)
     ssh_config = Path(hosts.ssh_config) if hosts.ssh_config else None
-    made = hosts.make or (f"lab:{hosts.simulated}" if hosts.simulated else "")
-    return registry.parse(made, ssh_config) if made else registry.existing(hosts.names, ssh_config)
+    provisioned = hosts.make or (f"lab:{hosts.simulated}" if hosts.simulated else "")
+    return registry.parse(provisioned, ssh_config) if provisioned else registry.existing(hosts.names, ssh_config)
 
 
 def on_hosts(hosts: HostsPlan, spec: HostSpec) -> HostsPlan:

@@ -64,7 +64,7 @@ class Explanation(msgspec.Struct, frozen=True):
     turning_point: TurningPoint | None
     difference: FirstDifference | None
 
-    def in_words(self) -> list[str]:
+    def describe(self) -> list[str]:
         """A line for each thing that is known."""
         lines = []
         point, difference = self.turning_point, self.difference

@@ -66,7 +66,7 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
         reports = check_hosts(hosts.names, hosts.ssh_config, plan.hosts.ssh, directory=plan.hosts.directory)
         _refuse_unusable(reports)
         remotes, privilege = stack.enter_context(connected(hosts.names, hosts.ssh_config, plan.hosts.ssh))
-        ports = () if plan.attach.wanted else system_of(plan).profile().ports  # of servers that run, they are in use
+        ports = () if plan.attach.enabled else system_of(plan).profile().ports  # of servers that run, they are in use
         reachable = _reach(remotes, hosts, plan.hosts, ports, privilege)
         reachable.refuse()
         power_command = (

@@ -86,7 +86,7 @@ def _describe_unsafe(unsafe: list[trust.UnsafeValue], folder: Path, foreign: boo
 def locate_system(plan: Plan, directory: str, *, connect: bool = True) -> tuple[System, Ensemble]:
     """The system under test, and who takes part.  Servers that run already are looked for on their hosts."""
     spec = host_spec(plan.hosts)
-    if not (plan.attach.wanted and connect):
+    if not (plan.attach.enabled and connect):
         ensemble = ensemble_of(plan, {name: Node(name, sid, "", directory) for sid, name in enumerate(spec.names, 1)})
         return system_of(plan, ensemble), ensemble
     with connected(spec.names, spec.ssh_config, plan.hosts.ssh) as (remotes, privilege):
@@ -104,7 +104,7 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: s
         yield f"  runs an injector as root, which undoes all faults after {plan.nemesis.lease_s:g} s without contact"
         if isinstance(system, AttachedSystem):
             yield from _describe_attached(system, name)
-        elif plan.attach.wanted:
+        elif plan.attach.enabled:
             yield "  looks for the server of [attach], follows its log, and starts it again after each fault"
         else:
             ports = [str(port.number) for port in system.profile().ports]

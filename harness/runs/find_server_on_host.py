@@ -61,26 +61,28 @@ def run(*command: str) -> str | None:
 
 
 def unit(name: str) -> dict[str, Any]:
-    wanted = "LoadState,ActiveState,SubState,MainPID,NRestarts,CanStart,RefuseManualStart,RefuseManualStop,Transient"
-    said = run("systemctl", "show", name, "--property=" + wanted)
-    if said is None:
+    properties = (
+        "LoadState,ActiveState,SubState,MainPID,NRestarts,CanStart,RefuseManualStart,RefuseManualStop,Transient"
+    )
+    output = run("systemctl", "show", name, "--property=" + properties)
+    if output is None:
         raise NotFound(f"systemd does not answer, so {name} cannot be found")
-    found = dict(line.split("=", 1) for line in said.splitlines() if "=" in line)
-    if found["LoadState"] != "loaded":
-        raise NotFound("systemd has no unit {} ({})".format(name, found["LoadState"]))
-    if found["ActiveState"] != "active" or found["MainPID"] == "0":
-        times = int(found.get("NRestarts") or 0)
+    facts = dict(line.split("=", 1) for line in output.splitlines() if "=" in line)
+    if facts["LoadState"] != "loaded":
+        raise NotFound("systemd has no unit {} ({})".format(name, facts["LoadState"]))
+    if facts["ActiveState"] != "active" or facts["MainPID"] == "0":
+        times = int(facts.get("NRestarts") or 0)
         again = f", and was restarted {times} {'time' if times == 1 else 'times'}" if times else ""
-        raise NotFound(f"{name} does not run: it is {found['ActiveState']} ({found['SubState']}){again}")
+        raise NotFound(f"{name} does not run: it is {facts['ActiveState']} ({facts['SubState']}){again}")
     why = ""
-    if found.get("Transient") == "yes":
+    if facts.get("Transient") == "yes":
         why = f"{name} is a transient unit, which is gone when it stops"
-    elif found.get("CanStart") == "no" or "yes" in (found.get("RefuseManualStart"), found.get("RefuseManualStop")):
+    elif facts.get("CanStart") == "no" or "yes" in (facts.get("RefuseManualStart"), facts.get("RefuseManualStop")):
         why = f"{name} may not be started or stopped by hand"
     quoted = shlex.quote(name)
     return {
         "what": name,
-        "pid": int(found["MainPID"]),
+        "pid": int(facts["MainPID"]),
         "find": ["systemctl", "show", name, "--property=MainPID", "--value"],
         # A unit that was killed often may not be started any more, until that is forgotten.
         "start": ["sh", "-c", f"systemctl reset-failed {quoted}; systemctl start {quoted}"],
@@ -93,12 +95,12 @@ def unit(name: str) -> dict[str, Any]:
 
 def container(name: str) -> dict[str, Any]:
     for engine in ("docker", "podman"):
-        said = run(engine, "inspect", "--format", "{{.State.Pid}} {{.HostConfig.AutoRemove}}", name)
-        if said and said.split()[0].isdigit():
+        output = run(engine, "inspect", "--format", "{{.State.Pid}} {{.HostConfig.AutoRemove}}", name)
+        if output and output.split()[0].isdigit():
             break
     else:
         raise NotFound(f"neither docker nor podman has a container {name}")
-    pid, removed = said.split()
+    pid, removed = output.split()
     if pid == "0":
         raise NotFound(f"the container {name} does not run")
     return {
@@ -149,10 +151,10 @@ def family(pid: int) -> list[int]:
                 children.setdefault(int(file.read().rpartition(")")[2].split()[1]), []).append(int(name))
         except OSError:
             continue
-    found = [pid]
-    for parent in found:
-        found += children.get(parent, [])
-    return found
+    facts = [pid]
+    for parent in facts:
+        facts += children.get(parent, [])
+    return facts
 
 
 def listens(pid: int) -> list[int]:
@@ -179,33 +181,33 @@ def listens(pid: int) -> list[int]:
 
 
 def find(request: dict[str, str]) -> dict[str, Any]:
-    def look() -> dict[str, Any]:
+    def probe() -> dict[str, Any]:
         if request.get("unit"):
             return unit(request["unit"])
         if request.get("container"):
             return container(request["container"])
         return pid_file(request["pid_file"], request.get("start", ""))
 
-    found = look()
+    facts = probe()
     time.sleep(STEADY_S)
-    if look()["pid"] != found["pid"]:
-        raise NotFound("{} was restarted just now: it does not run steadily".format(found["what"]))
-    pid, log = found["pid"], request.get("log")
+    if probe()["pid"] != facts["pid"]:
+        raise NotFound("{} was restarted just now: it does not run steadily".format(facts["what"]))
+    pid, log = facts["pid"], request.get("log")
     try:
         with open(f"/proc/{pid}/cmdline", "rb") as file:
             argv = file.read(1 << 20).decode("utf-8", "replace").split("\0")[:-1]
-        found["program"] = os.readlink(f"/proc/{pid}/exe")
+        facts["program"] = os.readlink(f"/proc/{pid}/exe")
         if os.readlink(f"/proc/{pid}/ns/net") != os.readlink("/proc/self/ns/net"):
-            found["no_network"] = f"{found['what']} has a network of its own, apart from its host's"
+            facts["no_network"] = f"{facts['what']} has a network of its own, apart from its host's"
     except OSError:
-        raise NotFound(f"{found['what']} is process {pid}, which root may not look at (CAP_SYS_PTRACE)") from None
+        raise NotFound(f"{facts['what']} is process {pid}, which root may not look at (CAP_SYS_PTRACE)") from None
     if log:
         if not os.path.isfile(log):
             raise NotFound(f"its log {log} is not there")
-        found["log"], found["backlog"] = ["tail", "-n", "0", "-F", log], ["tail", "-c", "1000000", log]
-    if not found["log"]:
+        facts["log"], facts["backlog"] = ["tail", "-n", "0", "-F", log], ["tail", "-c", "1000000", log]
+    if not facts["log"]:
         raise NotFound("nobody said where its log is ([attach] log)")
-    return {**found, "argv": argv, "listens": listens(pid)}
+    return {**facts, "argv": argv, "listens": listens(pid)}
 
 
 def main(request: str) -> None:

@@ -174,7 +174,7 @@ def _check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
         progress.log(f"left out of the schedule, as only {', '.join(plan.nemesis.kinds)} are asked for: {left_out}")
     if schedule is not None:
         generator.check_events(schedule, events_of(system_of(plan)), plan.nemesis.schedule)
-    elif not plan.attach.wanted:  # its times are the same whatever the hosts can do
+    elif not plan.attach.enabled:  # its times are the same whatever the hosts can do
         scheduling.draw(plan, system_of(plan), {kind.needs for kind in KINDS.values()})
     return schedule
 
@@ -326,7 +326,7 @@ class _Run:
 
     def create_system(self, cluster: Cluster, directory: str) -> tuple[System, Ensemble]:
         """The system under test on these hosts, and who takes part."""
-        if self.plan.attach.wanted:
+        if self.plan.attach.enabled:
             self.progress.log("looking for the servers that run there")
             return attach(self.plan, cluster, directory)
         nodes = {name: Node(name, sid, cluster.addresses[name][0], directory) for sid, name in enumerate(self.names, 1)}

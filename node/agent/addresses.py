@@ -201,7 +201,7 @@ async def listeners(
         try:
             servers.append(await loop.create_server(factory, target.host, port, reuse_address=True, backlog=backlog))
         except OSError as error:
-            if error.errno not in _ABSENT:
+            if error.errno not in (*_ABSENT, None):  # from Python 3.13 on, asyncio drops the number of this error
                 for server in servers:
                     server.close()
                 raise

@@ -41,10 +41,10 @@ def environment(home: Path) -> dict[str, str]:
 class Shell:
     """A shell at a prompt, in a folder."""
 
-    def __init__(self, shell: str, folder: Path, *words: str) -> None:
+    def __init__(self, shell: str, folder: Path, *argv: str) -> None:
         program = shutil.which(shell)
         assert program, f"these tests need {shell}; `make test-packages` installs it"
-        self.terminal = Terminal([program, *words], columns=100, rows=40, env=environment(folder))
+        self.terminal = Terminal([program, *argv], columns=100, rows=40, env=environment(folder))
         self._n = 0
         self.run(f"cd {folder}")
 
@@ -124,11 +124,11 @@ def test_fish_completes_commands_options_bugs_kinds_systems_and_runs(here: Path)
     assert fish, "these tests need fish; `make test-packages` installs it"
 
     def offered(line: str) -> list[str]:
-        ended = subprocess.run(
+        result = subprocess.run(
             [fish, "--no-config", "-c", f"onethrone completion fish | source; complete -C '{line}'"],
             capture_output=True, text=True, timeout=60, check=True, cwd=here, env=environment(here),
         )  # fmt: skip
-        return [each.split("\t")[0] for each in ended.stdout.splitlines()]
+        return [each.split("\t")[0] for each in result.stdout.splitlines()]
 
     assert offered("onethrone simu") == ["simulate"]
     assert offered("onethrone run --bug half") == ["half-quorum"]
@@ -148,9 +148,9 @@ def test_fish_completes_commands_options_bugs_kinds_systems_and_runs(here: Path)
     ],
 )
 def test_install_writes_the_script_where_the_shell_looks(tmp_path: Path, shell: str, path: str) -> None:
-    def ask(*words: str) -> str:
+    def ask(*argv: str) -> str:
         return subprocess.run(
-            [str(BIN / "onethrone"), "completion", shell, *words],
+            [str(BIN / "onethrone"), "completion", shell, *argv],
             capture_output=True, text=True, timeout=60, check=True, env=environment(tmp_path),
         ).stdout  # fmt: skip
 
@@ -173,8 +173,8 @@ WORDS = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("words", WORDS)
-def test_no_answer_waits_for_paramiko_or_networkx(here: Path, words: str) -> None:
+@pytest.mark.parametrize("argv", WORDS)
+def test_no_answer_waits_for_paramiko_or_networkx(here: Path, argv: str) -> None:
     program = """
 import sys
 from onethrone.harness.cli import main
@@ -183,14 +183,14 @@ try:
 finally:
     print([m for m in ("paramiko", "networkx", "cryptography") if m in sys.modules], file=sys.stderr)
 """
-    line = f"onethrone {words}"
-    asked = {"COMP_WORDS": line, "COMP_CWORD": str(len(line.split()) - (not line.endswith(" ")))}
-    ended = subprocess.run(
+    line = f"onethrone {argv}"
+    requests = {"COMP_WORDS": line, "COMP_CWORD": str(len(line.split()) - (not line.endswith(" ")))}
+    result = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False, cwd=here,
-        env=environment(here) | asked | {"_ONETHRONE_COMPLETE": "bash_complete"},
+        env=environment(here) | requests | {"_ONETHRONE_COMPLETE": "bash_complete"},
     )  # fmt: skip
-    assert ended.stderr == "[]\n"
-    assert ended.stdout.count("\n") >= 2
+    assert result.stderr == "[]\n"
+    assert result.stdout.count("\n") >= 2
 
 
 # ---- help ------------------------------------------------------------------------------------------------------------
@@ -198,23 +198,23 @@ finally:
 
 def every_command() -> list[tuple[str, ...]]:
     context = click.Context(onethrone)
-    found: list[tuple[str, ...]] = [()]
+    actual: list[tuple[str, ...]] = [()]
     for name in onethrone.list_commands(context):
         command = onethrone.get_command(context, name)
-        found.append((name,))
+        actual.append((name,))
         if isinstance(command, click.Group):
-            found += [(name, below) for below in command.commands]
-    return found
+            actual += [(name, below) for below in command.commands]
+    return actual
 
 
-@pytest.mark.parametrize("words", every_command(), ids=" ".join)
-def test_help_is_whole_within_80_columns(words: tuple[str, ...]) -> None:
-    text = CliRunner().invoke(onethrone, [*words, "--help"], prog_name="onethrone", env={"COLUMNS": "80"}).stdout
+@pytest.mark.parametrize("argv", every_command(), ids=" ".join)
+def test_help_is_whole_within_80_columns(argv: tuple[str, ...]) -> None:
+    text = CliRunner().invoke(onethrone, [*argv, "--help"], prog_name="onethrone", env={"COLUMNS": "80"}).stdout
     assert all(len(line) <= 80 for line in text.splitlines()), text
     assert "RANGE" not in text
     assert "..." not in text.replace("[ARGS]...", "").replace("[COMMAND]...", ""), "a summary is cut"
     command: Any = onethrone
-    for word in words:
+    for word in argv:
         command = command.get_command(click.Context(command), word)
     assert command.help
     for param in command.params:

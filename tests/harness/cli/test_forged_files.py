@@ -28,8 +28,8 @@ SYSTEM = "system check thing.toml --log log"
 
 @pytest.fixture(scope="module")
 def corpus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Corpus]:
-    with prepared(tmp_path_factory.mktemp("corpus")) as made:
-        yield made
+    with prepared(tmp_path_factory.mktemp("corpus")) as created:
+        yield created
 
 
 @pytest.fixture(autouse=True)

@@ -23,8 +23,8 @@ from tests.support.input_journals import command, lines, rewrite
 @pytest.fixture(scope="module")
 def simulated(tmp_path_factory: pytest.TempPathFactory) -> Path:
     results = tmp_path_factory.mktemp("results")
-    ended = CliRunner().invoke(simulate_command, ["--seed", "1", "--servers", "3", "--results", str(results)])
-    assert ended.exit_code == 0, ended.output
+    result = CliRunner().invoke(simulate_command, ["--seed", "1", "--servers", "3", "--results", str(results)])
+    assert result.exit_code == 0, result.output
     return results / "latest"
 
 

@@ -22,9 +22,9 @@ MEMORY_BYTES = 4 << 30
 """Address space of a command; what reads /dev/zero takes more within seconds."""
 
 
-def called(*words: object, deadline_s: float = 120) -> subprocess.CompletedProcess[str]:
+def called(*argv: object, deadline_s: float = 120) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [*ONETHRONE, *map(str, words)], capture_output=True, text=True, check=False, timeout=deadline_s,
+        [*ONETHRONE, *map(str, argv)], capture_output=True, text=True, check=False, timeout=deadline_s,
         stdin=subprocess.DEVNULL,
         preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES)),
     )  # fmt: skip
@@ -47,7 +47,7 @@ def hostile(kind: str, path: Path) -> Path:
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["pipe", "device", "folder", "large"])
 @pytest.mark.parametrize(
-    "words",
+    "argv",
     [
         ("check", "{it}"),
         ("report", "{it}"),
@@ -64,9 +64,9 @@ def hostile(kind: str, path: Path) -> Path:
         ("system", "check", "examples/redis-sentinel.toml", "--log", "{it}"),
     ],
 )
-def test_a_path_that_is_no_file_is_refused_with_one_sentence(tmp_path: Path, kind: str, words: tuple[str, ...]) -> None:
+def test_a_path_that_is_no_file_is_refused_with_one_sentence(tmp_path: Path, kind: str, argv: tuple[str, ...]) -> None:
     it = hostile(kind, tmp_path / "it")
-    done = called(*(word.format(it=it) for word in words))
+    done = called(*(word.format(it=it) for word in argv))
     assert done.returncode == 254, done
     assert str(it) in done.stderr or "/dev/zero" in done.stderr
     assert "Traceback" not in done.stderr
@@ -75,7 +75,7 @@ def test_a_path_that_is_no_file_is_refused_with_one_sentence(tmp_path: Path, kin
 
 
 @pytest.fixture(scope="module")
-def kept(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def saved_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("run")
     simulate(7, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder)
     return folder
@@ -84,7 +84,7 @@ def kept(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["pipe", "device"])
 @pytest.mark.parametrize(
-    ("name", "words"),
+    ("name", "argv"),
     [
         ("history.jsonl", ("check", "{run}")),
         ("history.jsonl", ("replay", "{run}")),
@@ -96,13 +96,13 @@ def kept(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ],
 )
 def test_a_file_of_a_runs_folder_that_is_none_is_refused(
-    kept: Path, tmp_path: Path, kind: str, name: str, words: tuple[str, ...]
+    saved_run: Path, tmp_path: Path, kind: str, name: str, argv: tuple[str, ...]
 ) -> None:
     run = tmp_path / "run"
-    subprocess.run(["cp", "-r", kept, run], check=True)
+    subprocess.run(["cp", "-r", saved_run, run], check=True)
     (run / name).unlink(missing_ok=True)
     hostile(kind, run / name)
-    done = called(*(word.format(run=run) for word in words))
+    done = called(*(word.format(run=run) for word in argv))
     assert done.returncode == 254, done
     assert str(run) in done.stderr
     assert "Traceback" not in done.stderr
@@ -111,7 +111,7 @@ def test_a_file_of_a_runs_folder_that_is_none_is_refused(
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["pipe", "device"])
 @pytest.mark.parametrize(
-    ("name", "words"),
+    ("name", "argv"),
     [
         ("results.json", ("report", "--to", "perfetto", "{run}")),
         ("story.txt", ("report", "{run}")),
@@ -119,13 +119,13 @@ def test_a_file_of_a_runs_folder_that_is_none_is_refused(
     ],
 )
 def test_what_can_be_done_without_is_done_without(
-    kept: Path, tmp_path: Path, kind: str, name: str, words: tuple[str, ...]
+    saved_run: Path, tmp_path: Path, kind: str, name: str, argv: tuple[str, ...]
 ) -> None:
     run = tmp_path / "run"
-    subprocess.run(["cp", "-r", kept, run], check=True)
+    subprocess.run(["cp", "-r", saved_run, run], check=True)
     (run / name).unlink(missing_ok=True)
     hostile(kind, run / name)
-    done = called(*(word.format(run=run) for word in words))
+    done = called(*(word.format(run=run) for word in argv))
     assert done.returncode == 0, done
 
 
@@ -174,11 +174,11 @@ def test_the_end_of_a_packed_history_is_found_in_one_pass(tmp_path: Path, monkey
 
 @pytest.mark.slow
 @pytest.mark.parametrize("text", [b"", b"garbage", b"\xff\xfe\x00", b"garbage\n", b'{"index": 0'])
-@pytest.mark.parametrize("words", [("report", "--to", "edn"), ("report", "--to", "perfetto"), ("check",)])
-def test_what_holds_no_op_is_refused_and_gives_no_file(tmp_path: Path, text: bytes, words: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("argv", [("report", "--to", "edn"), ("report", "--to", "perfetto"), ("check",)])
+def test_what_holds_no_op_is_refused_and_gives_no_file(tmp_path: Path, text: bytes, argv: tuple[str, ...]) -> None:
     (tmp_path / "history.jsonl").write_bytes(text)
     out = tmp_path / "out"
-    done = called(*words, tmp_path / "history.jsonl", *(("--out", out) if words[0] != "check" else ()))
+    done = called(*argv, tmp_path / "history.jsonl", *(("--out", out) if argv[0] != "check" else ()))
     assert done.returncode == 254
     assert f"{tmp_path}/history.jsonl" in done.stderr
     assert not out.exists()

@@ -37,14 +37,14 @@ BEGIN = """if True:
     ],
 )
 def test_ctrl_c_while_modules_are_loaded_prints_no_traceback(tmp_path: Path, module: str) -> None:
-    words = ["simulate", "--seeds", "0:1000", "--results", str(tmp_path)]
-    ended = subprocess.run(
-        [sys.executable, "-c", BEGIN.format(module=module), *words],
+    argv = ["simulate", "--seeds", "0:1000", "--results", str(tmp_path)]
+    result = subprocess.run(
+        [sys.executable, "-c", BEGIN.format(module=module), *argv],
         capture_output=True, text=True, check=False, timeout=60,
     )  # fmt: skip
-    assert ended.returncode in (-signal.SIGINT, 255)
-    assert ended.stderr.strip() in ("", "onethrone: interrupted")
-    assert ended.stdout == ""
+    assert result.returncode in (-signal.SIGINT, 255)
+    assert result.stderr.strip() in ("", "onethrone: interrupted")
+    assert result.stdout == ""
 
 
 def test_many_seeds_that_are_interrupted_before_the_first_batch_end_at_once_and_tell_nothing(tmp_path: Path) -> None:
@@ -60,9 +60,9 @@ def test_many_seeds_that_are_interrupted_before_the_first_batch_end_at_once_and_
         from onethrone.harness.cli import main
         main()
     """
-    words = ["simulate", "--seeds", "0:1000", "--time-limit", "86400", "--jobs", "4", "--results", str(tmp_path)]
+    argv = ["simulate", "--seeds", "0:1000", "--time-limit", "86400", "--jobs", "4", "--results", str(tmp_path)]
     with subprocess.Popen(
-        [sys.executable, "-c", hold, *words, "--quiet"], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+        [sys.executable, "-c", hold, *argv, "--quiet"], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     ) as process:
         assert process.stderr is not None
         assert process.stderr.readline() == "waiting\n"
@@ -87,9 +87,9 @@ def test_the_search_for_all_bugs_ends_at_once_when_it_is_interrupted(tmp_path: P
         from onethrone.harness.cli import main
         main()
     """
-    words = ["simulate", "--bug", "all", "--seeds", "0:1000000", "--jobs", "1", "--quiet"]
+    argv = ["simulate", "--bug", "all", "--seeds", "0:1000000", "--jobs", "1", "--quiet"]
     with subprocess.Popen(
-        [sys.executable, "-c", hold, *words, "--results", str(tmp_path)],
+        [sys.executable, "-c", hold, *argv, "--results", str(tmp_path)],
         stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
     ) as process:  # fmt: skip
         assert process.stderr is not None
@@ -101,17 +101,17 @@ def test_the_search_for_all_bugs_ends_at_once_when_it_is_interrupted(tmp_path: P
 
 
 def test_an_error_is_json_too_where_json_is_asked_for(tmp_path: Path) -> None:
-    for words in (
+    for argv in (
         ["check", "--json"],
         ["replay", "--json"],
         ["report", "--json"],
         ["simulate", "--json", "--schedule"],
     ):
-        ended = subprocess.run(
-            [sys.executable, "-c", "from onethrone.harness.cli import main; main()", *words, str(tmp_path / "none")],
+        result = subprocess.run(
+            [sys.executable, "-c", "from onethrone.harness.cli import main; main()", *argv, str(tmp_path / "none")],
             capture_output=True, text=True, check=False, timeout=60,
         )  # fmt: skip
-        assert ended.returncode == 254
-        (error,) = json.loads(ended.stdout).values()
+        assert result.returncode == 254
+        (error,) = json.loads(result.stdout).values()
         assert str(tmp_path / "none") in error
-        assert error in ended.stderr
+        assert error in result.stderr

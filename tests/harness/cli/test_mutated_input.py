@@ -25,33 +25,33 @@ DIGITS = b'{"a": ' + b"9" * 5000 + b"}\n"
 HALF = b'{"faults": [{"id": "\\ud800", "kind": "kill", "at_s": 1}]}'
 
 
-def refused(capsys: pytest.CaptureFixture[str], *words: object) -> str:
+def refused(capsys: pytest.CaptureFixture[str], *argv: object) -> str:
     """What the command says, having refused its input."""
-    with pytest.raises(SystemExit) as ended:
-        commands.main([*map(str, words)])
-    said = capsys.readouterr()
-    assert ended.value.code == 254, said.err
+    with pytest.raises(SystemExit) as result:
+        commands.main([*map(str, argv)])
+    output = capsys.readouterr()
+    assert result.value.code == 254, output.err
     for raw in ("recursion", "codec", "Traceback", "Error(", "ValueError", "object at 0x"):
-        assert raw not in said.out + said.err
-    assert max(map(len, said.err.splitlines()), default=0) <= 1200
-    return said.out + said.err
+        assert raw not in output.out + output.err
+    assert max(map(len, output.err.splitlines()), default=0) <= 1200
+    return output.out + output.err
 
 
 @pytest.fixture(scope="module")
-def kept(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def saved_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("run")
     simulate(7, servers=3, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder)
     return folder
 
 
 @pytest.fixture
-def run(kept: Path, tmp_path: Path) -> Path:
-    return Path(shutil.copytree(kept, tmp_path / "run"))
+def run(saved_run: Path, tmp_path: Path) -> Path:
+    return Path(shutil.copytree(saved_run, tmp_path / "run"))
 
 
 @pytest.mark.parametrize("text", [DEEP, NOT_UTF_8, DIGITS, HALF], ids=["deep", "not UTF-8", "digits", "half"])
 @pytest.mark.parametrize(
-    "words",
+    "argv",
     [
         ("check", "{file}"),
         ("report", "--to", "edn", "{file}"),
@@ -59,14 +59,14 @@ def run(kept: Path, tmp_path: Path) -> Path:
         ("run", "--hosts", "lab:3", "--plan", "{file}"),
         ("campaign", "{file}"),
     ],
-    ids=lambda words: words[0],
+    ids=lambda argv: argv[0],
 )
 def test_what_a_decoder_raises_is_said_in_words(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], words: tuple[str, ...], text: bytes
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], argv: tuple[str, ...], text: bytes
 ) -> None:
     file = tmp_path / "file"
-    file.write_bytes(b"a = " + text if words[0] in ("run", "campaign") else text)
-    assert str(file) in refused(capsys, *(word.format(file=file) for word in words))
+    file.write_bytes(b"a = " + text if argv[0] in ("run", "campaign") else text)
+    assert str(file) in refused(capsys, *(word.format(file=file) for word in argv))
 
 
 @pytest.mark.parametrize("text", [DEEP, NOT_UTF_8], ids=["deep", "not UTF-8"])
@@ -105,7 +105,7 @@ def test_a_key_with_a_choice_of_words_is_refused_with_the_choices(
 
 
 @pytest.mark.parametrize(
-    "words",
+    "argv",
     [
         ("check", "x" * 70_000),
         ("report", "x" * 300),
@@ -114,12 +114,10 @@ def test_a_key_with_a_choice_of_words_is_refused_with_the_choices(
         ("simulate", "--seed", "9" * 5000),
         ("simulate", "--bug", "x" * 70_000),
     ],
-    ids=lambda words: " ".join(words)[:20],
+    ids=lambda argv: " ".join(argv)[:20],
 )
-def test_options_of_any_length_are_refused_in_a_line(
-    capsys: pytest.CaptureFixture[str], words: tuple[str, ...]
-) -> None:
-    assert refused(capsys, *words)
+def test_options_of_any_length_are_refused_in_a_line(capsys: pytest.CaptureFixture[str], argv: tuple[str, ...]) -> None:
+    assert refused(capsys, *argv)
 
 
 @pytest.mark.parametrize("host", ["x" * 300, "a..b", "\udcff"])
@@ -167,9 +165,9 @@ def test_a_journal_whose_fields_are_of_other_kinds_is_damaged_or_differs(
     data = path.read_bytes()
     assert old in data
     path.write_bytes(chained(data.replace(old, new, 1).splitlines()))
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as result:
         commands.main(["replay", "--server", "n1", str(run)])
-    assert ended.value.code in (1, 254), capsys.readouterr()
+    assert result.value.code in (1, 254), capsys.readouterr()
 
 
 @pytest.mark.parametrize(

@@ -27,14 +27,14 @@ from tests.checker.story import good
 
 @pytest.fixture(autouse=True)
 def no_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
-    def made(*_: Any) -> None:
+    def created(*_: Any) -> None:
         pytest.fail("hosts were made")
 
-    monkeypatch.setattr(runs, "cluster", made)
+    monkeypatch.setattr(runs, "cluster", created)
 
 
 @pytest.mark.parametrize(
-    ("words", "says"),
+    ("argv", "expected"),
     [
         (("--name", ""), "--name: it is empty"),
         (
@@ -51,17 +51,17 @@ def no_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 def test_what_is_known_to_be_wrong_is_refused_before_anything_is_made(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], words: tuple[str, ...], says: str
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], argv: tuple[str, ...], expected: str
 ) -> None:
     (tmp_path / "broken.json").write_text("{")
     (tmp_path / "plan.toml").write_text("[nemesis]\nschedule = 'nowhere.json'\n")
-    words = tuple(word.format(tmp=tmp_path) for word in words)
-    with pytest.raises(SystemExit) as ended:
-        main(["run", "--hosts", "lab:3", "--results", str(tmp_path / "results"), *words])
-    said = capsys.readouterr().err
-    assert ended.value.code == 254
-    assert says in said
-    assert "is saved in" not in said
+    argv = tuple(word.format(tmp=tmp_path) for word in argv)
+    with pytest.raises(SystemExit) as result:
+        main(["run", "--hosts", "lab:3", "--results", str(tmp_path / "results"), *argv])
+    output = capsys.readouterr().err
+    assert result.value.code == 254
+    assert expected in output
+    assert "is saved in" not in output
     assert not (tmp_path / "results").exists()
 
 
@@ -70,11 +70,11 @@ def test_all_mistakes_of_a_plan_are_named_with_its_lines_where_each_key_can_be_r
 ) -> None:
     file = tmp_path / "plan.toml"
     file.write_text("[hosts]\nmake = 'lab:3'\nnames = ['a']\n[nemesis]\nkinds = ['foo']\n[time]\nstart_s = 0\n")
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as result:
         main(["run", "--plan", str(file), "--results", str(tmp_path / "results")])
-    assert ended.value.code == 254
-    said = capsys.readouterr().err.removeprefix("onethrone: ").splitlines()
-    assert [line.removeprefix(f"{file}:").partition(": ")[0] for line in said] == ["1", "5", "7"], said
+    assert result.value.code == 254
+    output = capsys.readouterr().err.removeprefix("onethrone: ").splitlines()
+    assert [line.removeprefix(f"{file}:").partition(": ")[0] for line in output] == ["1", "5", "7"], output
     assert not (tmp_path / "results").exists()
 
 
@@ -83,23 +83,23 @@ def test_a_folder_is_called_kept_only_once_it_is(tmp_path: Path, monkeypatch: py
         raise UsageError("these hosts cannot be used")
 
     monkeypatch.setattr(runs, "cluster", none)
-    said: list[str] = []
-    monkeypatch.setattr(Progress, "log", lambda _, text: said.append(text))
+    output: list[str] = []
+    monkeypatch.setattr(Progress, "log", lambda _, text: output.append(text))
     plan = Plan(name="x", hosts=HostsPlan(simulated=3))
     with pytest.raises(UsageError, match="cannot be used"):
         runs.execute(plan, tmp_path / "results", Progress(quiet=True))
     assert not (tmp_path / "results").exists()
-    assert said == []
+    assert output == []
 
 
 def test_a_run_that_was_interrupted_is_no_failure_of_the_harness(tmp_path: Path) -> None:
     good().write(tmp_path / "history.jsonl")
     verdict, folder = check(tmp_path), RunFolder(tmp_path, tmp_path)
-    said = [
-        runs.RunOutcome(verdict, folder, *ended).summary.splitlines()[0]
-        for ended in (("interrupted by SIGTERM", True), ("interrupted", True), ("no host is left", False), ("", False))
+    output = [
+        runs.RunOutcome(verdict, folder, *result).summary.splitlines()[0]
+        for result in (("interrupted by SIGTERM", True), ("interrupted", True), ("no host is left", False), ("", False))
     ]
-    assert said == ["Interrupted by SIGTERM.", "Interrupted.", "The harness failed: no host is left", verdict.summary]
+    assert output == ["Interrupted by SIGTERM.", "Interrupted.", "The harness failed: no host is left", verdict.summary]
 
 
 @pytest.mark.parametrize(("system", "length_s"), [("onethrone", 60), ("etcd", 60), ("nats", 180)])
@@ -134,17 +134,17 @@ class PlanSeen(Exception):
 
 @pytest.fixture
 def planned(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., Plan]:
-    """The plan that a command line would carry out."""
+    """The plan that a command line would run."""
 
-    def carry_out(plan: Plan, *_: Any, keep: bool) -> None:
+    def execute_plan(plan: Plan, *_: Any, keep: bool) -> None:
         raise PlanSeen(plan)
 
-    def planned(*words: str) -> Plan:
+    def planned(*argv: str) -> Plan:
         with pytest.raises(PlanSeen) as seen:
-            onethrone.main(["run", "--yes-i-own-these-hosts", *words], standalone_mode=False)
+            onethrone.main(["run", "--yes-i-own-these-hosts", *argv], standalone_mode=False)
         return seen.value.plan
 
-    monkeypatch.setattr(runs, "execute", carry_out)
+    monkeypatch.setattr(runs, "execute", execute_plan)
     return planned
 
 
@@ -182,9 +182,9 @@ def test_a_schedule_on_other_hosts_keeps_the_plan_of_its_run_and_says_so(
     assert plan.system_settings is not None
     assert plan.system_settings.tick_ms == 321  # type: ignore[attr-defined]
     assert Path(plan.nemesis.schedule) == run / "schedule.json"
-    said = capsys.readouterr().err
-    assert f"the plan is {run}/plan.toml, with the hosts a,b,c,d,e" in said
-    assert "the bug half-quorum is planted in every server" in said
+    output = capsys.readouterr().err
+    assert f"the plan is {run}/plan.toml, with the hosts a,b,c,d,e" in output
+    assert "the bug half-quorum is planted in every server" in output
 
 
 def test_a_host_without_a_place_in_the_new_ensemble_is_left_out_and_that_is_said(
@@ -249,7 +249,7 @@ def test_kinds_limit_a_given_schedule_too(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "words",
+    "argv",
     [
         ("--hosts", "lab:99999999999"),
         ("--plan", "[hosts]\nmake = 'lab:99999999999'"),
@@ -257,18 +257,18 @@ def test_kinds_limit_a_given_schedule_too(tmp_path: Path) -> None:
     ],
 )
 def test_more_hosts_than_there_can_be_are_refused_without_taking_memory(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], words: tuple[str, str]
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], argv: tuple[str, str]
 ) -> None:
-    option, value = words
+    option, value = argv
     if option == "--plan":
         (tmp_path / "plan.toml").write_text(value)
         value = str(tmp_path / "plan.toml")
     tracemalloc.start()
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as result:
         main(["run", option, value, "--results", str(tmp_path / "results")])
     _, peak = tracemalloc.get_traced_memory()
     tracemalloc.stop()
-    assert ended.value.code == 254
+    assert result.value.code == 254
     assert "1 to 50" in capsys.readouterr().err
     assert peak < 64 << 20
 

@@ -21,7 +21,7 @@ ESCAPED = "\\u001b[31m\\u001b]0;owned\\u0007\\u009b2J\\u202etxt"
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "words",
+    "argv",
     [
         ("check", "{history}"),
         ("check", "{missing}"),
@@ -41,17 +41,17 @@ ESCAPED = "\\u001b[31m\\u001b]0;owned\\u0007\\u009b2J\\u202etxt"
         ("report", "{history}", "--to", "edn"),
     ],
 )
-def test_no_command_sends_a_terminal_what_it_would_obey(tmp_path: Path, words: tuple[str, ...]) -> None:
+def test_no_command_sends_a_terminal_what_it_would_obey(tmp_path: Path, argv: tuple[str, ...]) -> None:
     story = good()
     story.ops[3].error = HOSTILE
     story.write(tmp_path / f"{HOSTILE}.jsonl")
     (tmp_path / "schedule.json").write_text(json.dumps({"faults": [{"id": HOSTILE, "kind": "kill"}]}))
-    places = {
+    paths = {
         "history": tmp_path / f"{HOSTILE}.jsonl",
         "missing": tmp_path / f"{HOSTILE}.none",
         "schedule": tmp_path / "schedule.json",
     }
-    with Terminal([*ONETHRONE, *(word.format(**places) for word in words)], columns=2000) as terminal:
+    with Terminal([*ONETHRONE, *(word.format(**paths) for word in argv)], columns=2000) as terminal:
         terminal.ended()
         assert not set(terminal.sent) & set("\x1b\x07\x9b\u202e"), terminal.sent
         assert "owned" in terminal.sent
@@ -83,12 +83,12 @@ def test_text_that_the_streams_encoding_lacks_is_escaped_too(tmp_path: Path) -> 
     assert f"{tmp_path}/\\xe4\\u202e" in done.stderr
 
 
-@pytest.mark.parametrize("words", [("--help",), ("check", "{history}"), ("report", "{history}", "--to", "edn")])
-def test_standard_output_that_is_full_is_said_by_its_name(tmp_path: Path, words: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("argv", [("--help",), ("check", "{history}"), ("report", "{history}", "--to", "edn")])
+def test_standard_output_that_is_full_is_said_by_its_name(tmp_path: Path, argv: tuple[str, ...]) -> None:
     good().write(tmp_path / "history.jsonl")
     with open("/dev/full", "w") as full:
         done = subprocess.run(
-            [*ONETHRONE, *(word.format(history=tmp_path) for word in words)],
+            [*ONETHRONE, *(word.format(history=tmp_path) for word in argv)],
             stdout=full, stderr=subprocess.PIPE, text=True, check=False,
         )  # fmt: skip
     assert done.returncode == 255
@@ -97,10 +97,10 @@ def test_standard_output_that_is_full_is_said_by_its_name(tmp_path: Path, words:
 
 def test_a_reader_that_went_away_is_not_complained_of(tmp_path: Path) -> None:
     good().write(tmp_path / "history.jsonl")
-    for words in (["check", str(tmp_path)], ["report", str(tmp_path), "--to", "edn"], ["--help"]):
+    for argv in (["check", str(tmp_path)], ["report", str(tmp_path), "--to", "edn"], ["--help"]):
         reading, writing = os.pipe()
         os.close(reading)
-        done = subprocess.run([*ONETHRONE, *words], stdout=writing, stderr=subprocess.PIPE, text=True, check=False)
+        done = subprocess.run([*ONETHRONE, *argv], stdout=writing, stderr=subprocess.PIPE, text=True, check=False)
         os.close(writing)
         assert (done.returncode, done.stderr) == (255, "")
 

@@ -65,10 +65,10 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def onethrone(capsys: pytest.CaptureFixture[str]) -> Command:
-    def command(*words: str | Path) -> tuple[object, str]:
-        with pytest.raises(SystemExit) as ended:
-            main([str(word) for word in words])
-        return ended.value.code, "".join(capsys.readouterr())
+    def command(*argv: str | Path) -> tuple[object, str]:
+        with pytest.raises(SystemExit) as result:
+            main([str(word) for word in argv])
+        return result.value.code, "".join(capsys.readouterr())
 
     return command
 
@@ -118,7 +118,7 @@ HOSTILE: dict[str, tuple[dict[str, Any], str]] = {
 def test_what_a_foreign_run_brings_is_listed_and_never_executed(onethrone: Command, case: str) -> None:
     plan, shown = HOSTILE[case]
     folder = run_with(**plan)
-    for words in (
+    for argv in (
         ["run", "--schedule", folder, MINE],
         ["run", "--schedule", folder / "schedule.json", MINE],
         ["run", "--plan", folder / "plan.toml", MINE],
@@ -127,8 +127,8 @@ def test_what_a_foreign_run_brings_is_listed_and_never_executed(onethrone: Comma
         ["shrink", folder, MINE],
         ["bisect", folder, "--versions", "1,2", MINE],
     ):
-        code, output = onethrone(*words)
-        assert (code, shown in output, "add --trust" in output) == (254, True, True), (words, output)
+        code, output = onethrone(*argv)
+        assert (code, shown in output, "add --trust" in output) == (254, True, True), (argv, output)
     for trusted in ([], ["--trust"]):
         code, output = onethrone("run", "--schedule", folder, "--dry-run", *trusted)
         assert (code, shown in output, "f1   kill" in output) == (0, True, True), output
@@ -141,7 +141,7 @@ def test_a_pack_is_foreign_and_can_be_read_without_trust(onethrone: Command) -> 
     folder = run_with(system="NAME.extra:X")
     pack = packed.pack(folder, Path(f"{folder}.zip"))
     shutil.rmtree(folder)
-    for words, expected in (
+    for argv, expected in (
         (["run", "--schedule", pack], 254),
         (["run", "--schedule", pack, "--dry-run"], 0),
         (["simulate", "--schedule", pack], 254),
@@ -151,8 +151,8 @@ def test_a_pack_is_foreign_and_can_be_read_without_trust(onethrone: Command) -> 
         (["report", pack, "--to", "edn"], 0),
         (["report", pack, "--to", "md"], 0),
     ):
-        code, output = onethrone(*words)
-        assert code == expected, (words, output)
+        code, output = onethrone(*argv)
+        assert code == expected, (argv, output)
     (folder / "n1").mkdir()
     shutil.copy(folder / "plan.toml", folder / "n1" / "other.toml")
     assert onethrone("run", "--plan", folder / "n1" / "other.toml")[0] == 254
@@ -289,8 +289,8 @@ def test_a_foreign_campaign_is_compared_and_reported_but_not_resumed(onethrone: 
     assert onethrone("compare", folder, folder)[0] in (0, 2)
     assert onethrone("check", folder)[0] in (0, 2)
     assert onethrone("report", folder)[0] == onethrone("report", folder, "--to", "md")[0] == 0
-    for words in (["--resume", folder], [folder / campaigns.PLAN]):
-        code, output = onethrone("campaign", *words)
+    for argv in (["--resume", folder], [folder / campaigns.PLAN]):
+        code, output = onethrone("campaign", *argv)
         assert (code, system in output, "$TOKEN" in output) == (254, True, True), output
     assert not ran()
 
@@ -316,24 +316,24 @@ def test_a_foreign_campaign_needs_your_consent(onethrone: Command) -> None:
 
 
 def test_a_resumed_copy_makes_no_links_around_itself() -> None:
-    made = folders.create(Path("results"), "night")
-    made.begin()
-    copy = Path(shutil.copytree(made.path, "home/downloads/night"))
+    created = folders.create(Path("results"), "night")
+    created.begin()
+    copy = Path(shutil.copytree(created.path, "home/downloads/night"))
     with folders.reopen(copy).in_progress():
         assert (os.listdir("home"), os.listdir("home/downloads")) == (["downloads"], ["night"])
-    assert folders.reopen(made.path) == made
+    assert folders.reopen(created.path) == created
 
 
 def test_a_foreign_bisection_runs_its_installer_only_with_trust(onethrone: Command) -> None:
     folder = run_with(system="etcd")
     installer = Installer(f"{TOUCH}; false {{version}}", str(Path.cwd()))
     releases = [Release("1"), Release("2")]
-    found = Bisection(
+    actual = Bisection(
         onethrone="0", started="", source="", system="etcd", promise="votes", hosts="lab:3",
         runs_per_release=1, releases=releases,
         failed="", installer=installer,
     )  # fmt: skip
-    (folder / "bisect.json").write_bytes(msgspec.json.encode(found.to_dict()))
+    (folder / "bisect.json").write_bytes(msgspec.json.encode(actual.to_dict()))
     folder = Path(shutil.copytree(folder, "results/bisect/1"))
     code, output = onethrone("bisect", "--resume", folder)
     assert (code, TOUCH in output, ran()) == (254, True, False), output
@@ -346,12 +346,12 @@ def test_a_foreign_measurement_lists_what_all_its_plans_bring(onethrone: Command
     (folder / "plans").mkdir()
     (folder / "plan.toml").rename(folder / "plans" / "1.toml")
     (folder / "plans" / "2.toml").write_text(tomli_w.dumps({"hosts": {"names": NAMES, "power_command": "reboot"}}))
-    found = Failover(
+    actual = Failover(
         onethrone="0", started="", hosts="lab:3", cores=1, load=0.0, systems=["a", "b"], faults=["kill"],
         rounds_per_fault=1,
         rows=[], broken=[],
     )  # fmt: skip
-    (folder / "failover.json").write_bytes(msgspec.json.encode(found))
+    (folder / "failover.json").write_bytes(msgspec.json.encode(actual))
     code, output = onethrone("failover", "--resume", folder)
     assert (code, ".extra:X" in output, "reboot" in output, ran()) == (254, True, True, False), output
 

@@ -29,10 +29,10 @@ def run(tmp_path: Path) -> Path:
     return folder
 
 
-def onethrone(*words: str | Path) -> object:
-    with pytest.raises(SystemExit) as ended:
-        main([str(word) for word in words])
-    return ended.value.code
+def onethrone(*argv: str | Path) -> object:
+    with pytest.raises(SystemExit) as result:
+        main([str(word) for word in argv])
+    return result.value.code
 
 
 def files_of(folder: Path) -> dict[str, bytes]:
@@ -113,7 +113,7 @@ def without_checksums(file: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "says"),
+    ("change", "expected"),
     [
         (with_member("../outside"), "is not the name of a file in a run"),
         (with_member("/etc/outside"), "is not the name of a file in a run"),
@@ -129,16 +129,16 @@ def without_checksums(file: Path) -> None:
     ],
 )
 def test_a_hostile_archive_is_refused_in_one_sentence_and_leaves_nothing(
-    run: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], change: Callable[[Path], None], says: str
+    run: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], change: Callable[[Path], None], expected: str
 ) -> None:
-    place = tmp_path / "place"
-    place.mkdir()
-    file = packed.pack(run, place / "a.zip")
+    location = tmp_path / "place"
+    location.mkdir()
+    file = packed.pack(run, location / "a.zip")
     change(file)
     before = sorted(tmp_path.rglob("*"))
     assert onethrone("check", file) == 254
     error = capsys.readouterr().err
-    assert says in error
+    assert expected in error
     assert error.count("\n") == 1
     assert sorted(tmp_path.rglob("*")) == before
 

@@ -67,10 +67,10 @@ def test_a_command_keeps_its_verdict_and_warns(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     fail(monkeypatch, target, error)
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as result:
         main([*command.replace("RUN", str(run)).split(), "--results", str(tmp_path)])
     out, err = capsys.readouterr()
-    assert ended.value.code == code, err
+    assert result.value.code == code, err
     assert "broken" in out or "Invalid" in out
     assert any(line.startswith("onethrone: warning: ") and warning in line for line in err.splitlines()), err
     assert json.loads(next(tmp_path.glob("*/2*/results.json")).read_text())["valid"] is False

@@ -14,7 +14,7 @@ from onethrone.harness.results.recorder import Recorder
 
 
 @pytest.mark.parametrize(
-    ("reports", "says"),
+    ("reports", "expected"),
     [
         ([], "n1 was never started"),
         ([("started", {"pid": 1})], "n1 has reported nothing"),
@@ -34,13 +34,13 @@ from onethrone.harness.results.recorder import Recorder
     ],
 )
 def test_what_a_server_is_by_its_last_report_is_told_in_words(
-    reports: list[tuple[str, dict[str, Any]]], says: str, tmp_path: Path
+    reports: list[tuple[str, dict[str, Any]]], expected: str, tmp_path: Path
 ) -> None:
     record = Recorder(tmp_path / "history.jsonl")
     monitor = ClusterMonitor(record, ["n1"], [], Progress(quiet=True))
     for f, value in reports:
         monitor.report("n1", f, value, controller_ns=0, host_time=0, error_ns=0)
-    assert monitor.describe(["n1"]) == says
+    assert monitor.describe(["n1"]) == expected
     record.close()
 
 
@@ -108,9 +108,9 @@ def test_servers_have_ended_when_none_runs_any_more(tmp_path: Path) -> None:
     """Then nobody waits for their first leader."""
     record = Recorder(tmp_path / "history.jsonl")
     monitor = ClusterMonitor(record, ["n1", "n2"], [], Progress(quiet=True))
-    found = []
+    result = []
     for host, f in (("n1", "started"), ("n1", "stopped"), ("n2", "stopped"), ("n1", "started"), ("n2", "started")):
         monitor.report(host, f, {}, controller_ns=0, host_time=0, error_ns=0)
-        found.append((monitor.all_exited(["n1", "n2"]), monitor.all_running(["n1", "n2"])))
-    assert found == [(False, False), (False, False), (True, False), (False, False), (False, True)]
+        result.append((monitor.all_exited(["n1", "n2"]), monitor.all_running(["n1", "n2"])))
+    assert result == [(False, False), (False, False), (True, False), (False, False), (False, True)]
     record.close()

@@ -59,9 +59,9 @@ def plan(
     return file
 
 
-def run(plan: Path, *words: str) -> subprocess.CompletedProcess[str]:
+def run(plan: Path, *argv: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [*ONETHRONE, "run", "--plan", str(plan), "--results", str(plan.parent / "results"), *words],
+        [*ONETHRONE, "run", "--plan", str(plan), "--results", str(plan.parent / "results"), *argv],
         capture_output=True,
         text=True,
         timeout=900,
@@ -72,8 +72,8 @@ def run(plan: Path, *words: str) -> subprocess.CompletedProcess[str]:
 def verdict(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
     """Valid, or unknown for no other reason than a busy machine."""
     assert done.returncode in (0, 2), done.stderr + done.stdout
-    found: dict[str, Any] = json.loads(done.stdout)
-    assert not found["violations"], found
-    if found["valid"] == "unknown":
-        assert "CPU time" in found["summary"], found["summary"]
-    return found
+    result: dict[str, Any] = json.loads(done.stdout)
+    assert not result["violations"], result
+    if result["valid"] == "unknown":
+        assert "CPU time" in result["summary"], result["summary"]
+    return result

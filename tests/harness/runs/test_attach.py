@@ -43,17 +43,17 @@ echo '# data';      find /srv/zookeeper -printf '%y %u %g %m\n' | sort -u
 """
 
 
-def look(config: Path) -> dict[str, list[str]]:
+def snapshot(config: Path) -> dict[str, list[str]]:
     """All that a host's owner would miss, by host; and what the ensemble stores."""
-    found = {}
+    result = {}
     for host in HOSTS:
         with Remote(host, config) as remote:
-            found[host] = remote.run(LOOK, deadline_s=60).text.splitlines()
+            result[host] = remote.run(LOOK, deadline_s=60).text.splitlines()
             with ZooKeeperClient.connect(remote.forward("127.0.0.1", 2181), 10.0) as client:
                 client.sync("/")
-                found[f"{host}: /"] = sorted(client.get_children("/"))
-                found[f"{host}: /theirs"] = [client.get_data("/theirs").decode()]
-    return found
+                result[f"{host}: /"] = sorted(client.get_children("/"))
+                result[f"{host}: /theirs"] = [client.get_data("/theirs").decode()]
+    return result
 
 
 @pytest.fixture(scope="module")
@@ -70,12 +70,12 @@ def config(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 
 def test_a_run_of_a_minute_leaves_everything_as_it_was(config: Path, tmp_path: Path) -> None:
-    before = look(config)
-    found = verdict(run(plan(config, tmp_path), "--json"))
+    before = snapshot(config)
+    result = verdict(run(plan(config, tmp_path), "--json"))
     wait_for(lambda: serves(config), "the ensemble has a leader", 120)
-    assert changes(before, look(config)) == []
-    assert sum(found["counts"]["faults_verified"].values()) >= 10
-    history = list(read(Path(found["run"])))
+    assert changes(before, snapshot(config)) == []
+    assert sum(result["counts"]["faults_verified"].values()) >= 10
+    history = list(read(Path(result["run"])))
     assert len({op.value["epoch"] for op in history if op.f == "state" and op.value["established"]}) >= 3
     killed = {op.process for op in history if op.f == "stopped" and op.value["how"] == "signal"}
     assert killed, "no server was killed"
@@ -83,11 +83,11 @@ def test_a_run_of_a_minute_leaves_everything_as_it_was(config: Path, tmp_path: P
 
 def test_so_does_a_run_whose_controller_is_killed_in_the_middle(config: Path, tmp_path: Path) -> None:
     """The hosts undo the faults by themselves; the run's folder goes with `heal`."""
-    before = look(config)
+    before = snapshot(config)
     history = tmp_path / "results" / "current" / "history.jsonl"
-    given = ("--plan", plan(config, tmp_path, lease_s=LEASE_S), "--results", tmp_path / "results")
+    options = ("--plan", plan(config, tmp_path, lease_s=LEASE_S), "--results", tmp_path / "results")
     controller = subprocess.Popen(
-        [*ONETHRONE, "run", *given, "--kinds", "kill,pause"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        [*ONETHRONE, "run", *options, "--kinds", "kill,pause"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
     )
     try:
         wait_for(lambda: history.exists() and b'"f":"kill"' in history.read_bytes().replace(b" ", b""), "a kill", 600)
@@ -106,7 +106,7 @@ def test_so_does_a_run_whose_controller_is_killed_in_the_middle(config: Path, tm
         300,
     )
     subprocess.run([*heal, "--force"], check=True, timeout=120)  # the folder is young, and might be a run's that begins
-    assert changes(before, look(config)) == []
+    assert changes(before, snapshot(config)) == []
 
 
 DESCRIBED = r"""
@@ -125,8 +125,8 @@ unique-leader = "always"
 
 def test_a_system_in_a_file_is_attached_by_the_end_of_its_log(config: Path, tmp_path: Path) -> None:
     (tmp_path / "keeper.toml").write_text(DESCRIBED)
-    found = verdict(run(plan(config, tmp_path, system="keeper.toml"), "--json", "--time-limit", "40"))
-    assert sum(found["counts"]["faults_verified"].values()) >= 5
+    result = verdict(run(plan(config, tmp_path, system="keeper.toml"), "--json", "--time-limit", "40"))
+    assert sum(result["counts"]["faults_verified"].values()) >= 5
     wait_for(lambda: serves(config), "the ensemble has a leader", 120)
 
 

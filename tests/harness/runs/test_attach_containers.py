@@ -42,16 +42,16 @@ echo '# files';      find /etc/containers /root /srv /var/lib /dev/shm /tmp \
 """
 
 
-def look(config: Path) -> dict[str, list[str]]:
+def snapshot(config: Path) -> dict[str, list[str]]:
     """All that a host's owner would miss, by host; and what the ensemble stores."""
-    found = {}
+    result = {}
     for host in HOSTS:
         with Remote(host, config) as remote:
-            found[host] = remote.run(LOOK, deadline_s=60).text.splitlines()
+            result[host] = remote.run(LOOK, deadline_s=60).text.splitlines()
             with ZooKeeperClient.connect(remote.forward("127.0.0.1", 2181), 10.0) as client:
                 client.sync("/")
-                found[f"{host}: /theirs"] = [client.get_data("/theirs").decode()]
-    return found
+                result[f"{host}: /theirs"] = [client.get_data("/theirs").decode()]
+    return result
 
 
 @pytest.fixture(scope="module")
@@ -68,14 +68,14 @@ def config(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 
 def test_a_run_of_a_minute_leaves_containers_as_they_were(config: Path, tmp_path: Path) -> None:
-    before = look(config)
-    found = verdict(run(plan(config, tmp_path, 'container = "zk"'), "--json"))
+    before = snapshot(config)
+    result = verdict(run(plan(config, tmp_path, 'container = "zk"'), "--json"))
     wait_for(lambda: serves(config), "the ensemble has a leader", 120)
-    assert changes(before, look(config)) == []
-    assert sum(found["counts"]["faults_verified"].values()) >= 10
-    history = list(read(Path(found["run"])))
+    assert changes(before, snapshot(config)) == []
+    assert sum(result["counts"]["faults_verified"].values()) >= 10
+    history = list(read(Path(result["run"])))
     killed = {op.process: op.index for op in history if op.f == "stopped" and op.value["how"] == "signal"}
     assert killed, "no server was killed"
     # The log of a container is followed through its restarts.
-    said = {op.process for op in history if op.f == "state" and op.index > killed.get(str(op.process), op.index)}
-    assert said & set(killed)
+    output = {op.process for op in history if op.f == "state" and op.index > killed.get(str(op.process), op.index)}
+    assert output & set(killed)

@@ -29,9 +29,9 @@ START = ["sh", "-c", "setsid /run/theirs.sh > /dev/null 2>&1 &"]
 
 @pytest.fixture(scope="module")
 def host() -> Iterator[Ensemble]:
-    with ensemble(1) as made:
-        made.sh("n1", SERVER)
-        yield made
+    with ensemble(1) as created:
+        created.sh("n1", SERVER)
+        yield created
 
 
 def pid_of(host: Ensemble) -> int:
@@ -41,8 +41,8 @@ def pid_of(host: Ensemble) -> int:
         pid = host.sh("n1", "cat /run/theirs.pid 2>/dev/null || true")
         return int(pid) if pid and host.state("n1", int(pid)) in RUNNING and child_of(host, int(pid)) else 0
 
-    found: int = wait_for(running, "the server runs")
-    return found
+    actual: int = wait_for(running, "the server runs")
+    return actual
 
 
 def child_of(host: Ensemble, pid: int) -> int:
@@ -136,15 +136,15 @@ def test_the_end_of_a_run_leaves_the_server_and_takes_the_faults(host: Ensemble,
 
 def test_a_log_that_never_ends_takes_no_more_disk_than_it_may(host: Ensemble, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(attached, "LOG_MAX", 1 << 20)
-    places = Servers({"n1": Node("n1", 1, "10.42.0.1", DIRECTORY)})
-    words = ["sh", "-c", "until [ -e /run/now ]; do sleep 0.1; done; exec yes"]
-    endless = RunningServer("n1", "theirs", 2, ("yes",), frozenset(), str.encode, lambda *_: "", words, list, {})
-    system = attached.AttachedSystem(registry.create("zookeeper", None, places), places, {"n1": endless}, {})
+    paths = Servers({"n1": Node("n1", 1, "10.42.0.1", DIRECTORY)})
+    argv = ["sh", "-c", "until [ -e /run/now ]; do sleep 0.1; done; exec yes"]
+    endless = RunningServer("n1", "theirs", 2, ("yes",), frozenset(), str.encode, lambda *_: "", argv, list, {})
+    system = attached.AttachedSystem(registry.create("zookeeper", None, paths), paths, {"n1": endless}, {})
     command = system.command("n1")
     host.ask("n1", "start", server={"name": "log", "argv": list(command.argv), "stdout": command.output})
     host.sh("n1", "touch /run/now")
-    ended = wait_for(lambda: [e for e in host.seen.named("n1", "stopped") if e["server"] == "log"], "it is ended")
-    assert ended[0]["how"] == "signal"
+    result = wait_for(lambda: [e for e in host.seen.named("n1", "stopped") if e["server"] == "log"], "it is ended")
+    assert result[0]["how"] == "signal"
     assert int(host.sh("n1", f"stat -c %s {command.output}")) == 1 << 20
 
 

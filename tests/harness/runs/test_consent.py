@@ -64,24 +64,24 @@ def test_every_command_that_hits_hosts_has_the_option(command: str, capsys: pyte
     importlib.import_module(f"onethrone.harness.cli.{command}")
     with pytest.raises(SystemExit):
         main([command, "--help"])
-    said = capsys.readouterr().out
-    assert all(option in said for option in (consent.OPTION, "--max-down", "--never"))
+    output = capsys.readouterr().out
+    assert all(option in output for option in (consent.OPTION, "--max-down", "--never"))
 
 
-@pytest.mark.parametrize(("planned", "given"), [(1, "2"), (2, "1")])
+@pytest.mark.parametrize(("planned", "options"), [(1, "2"), (2, "1")])
 def test_limits_of_a_plan_and_of_options_combine_to_the_stricter(
-    planned: int, given: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    planned: int, options: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "plan.toml").write_text(f'hosts.make = "lab:5"\nnemesis = {{ never = ["n3"], max_down = {planned} }}')
     with pytest.raises(SystemExit):
-        main(["run", "--plan", str(tmp_path / "plan.toml"), "--never", "n2", "--max-down", given, "--dry-run"])
-    said = capsys.readouterr().out
-    assert [part[0] for part in said.split("\nn") if "(--never)" in part] == ["2", "3"]
-    assert "At most 1 server may be down" in said
+        main(["run", "--plan", str(tmp_path / "plan.toml"), "--never", "n2", "--max-down", options, "--dry-run"])
+    output = capsys.readouterr().out
+    assert [part[0] for part in output.split("\nn") if "(--never)" in part] == ["2", "3"]
+    assert "At most 1 server may be down" in output
 
 
 @pytest.mark.parametrize(
-    ("words", "says"),
+    ("argv", "expected"),
     [
         (["failover", "--faults", "kill,isolate", "--never", "n2"], "--faults: isolate: n2 may never be hit"),
         (["failover", "--faults", "halves", "--hosts", "lab:5", "--max-down", "1"], "at most 1 server may be"),
@@ -90,27 +90,27 @@ def test_limits_of_a_plan_and_of_options_combine_to_the_stricter(
     ],
 )
 def test_commands_that_inject_faults_keep_to_the_limits_of_their_options(
-    words: list[str], says: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    argv: list[str], expected: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with pytest.raises(SystemExit) as ended:
-        main([*words, "--results", str(tmp_path)])
-    assert ended.value.code == 254
-    assert says in capsys.readouterr().err
+    with pytest.raises(SystemExit) as result:
+        main([*argv, "--results", str(tmp_path)])
+    assert result.value.code == 254
+    assert expected in capsys.readouterr().err
 
 
 def test_a_dry_run_needs_no_consent_and_names_each_host_and_fault(capsys: pytest.CaptureFixture[str]) -> None:
-    words = ["run", "--hosts", "n1,n2,n3", "--seed", "7", "--max-down", "1", "--never", "n3", "--dry-run"]
-    with pytest.raises(SystemExit) as ended:
-        main(words)
-    said = capsys.readouterr().out
-    assert not ended.value.code
-    assert [line for line in said.splitlines() if line.startswith("n")] == ["n1:", "n2:", "n3:"]
-    assert "no fault does anything here (--never)" in said
+    argv = ["run", "--hosts", "n1,n2,n3", "--seed", "7", "--max-down", "1", "--never", "n3", "--dry-run"]
+    with pytest.raises(SystemExit) as result:
+        main(argv)
+    output = capsys.readouterr().out
+    assert not result.value.code
+    assert [line for line in output.splitlines() if line.startswith("n")] == ["n1:", "n2:", "n3:"]
+    assert "no fault does anything here (--never)" in output
     with pytest.raises(SystemExit):
-        main([*words, "--json"])
+        main([*argv, "--json"])
     schedule = schedules.parse(capsys.readouterr().out)
     assert schedule.faults
-    assert all(f"  {fault.id:<4} {fault.kind}" in said for fault in schedule.faults)
+    assert all(f"  {fault.id:<4} {fault.kind}" in output for fault in schedule.faults)
 
 
 def test_a_given_schedule_that_breaks_the_limits_is_refused_with_each_fault(
@@ -119,10 +119,10 @@ def test_a_given_schedule_that_breaks_the_limits_is_refused_with_each_fault(
     fault = {"id": "f1", "kind": "kill", "at_s": 5.0, "for_s": 2.0, "targets": "all"}
     times = {"calm_s": 3.0, "majority_at_s": 30.0, "everyone_at_s": 45.0, "duration_s": 60.0}
     (tmp_path / "s.json").write_text(json.dumps({"schema": 2, "seed": 7, "servers": 3, **times, "faults": [fault]}))
-    words = ["--schedule", str(tmp_path / "s.json"), "--hosts", "lab:3", "--max-down", "2"]
-    with pytest.raises(SystemExit) as ended:
-        main(["run", *words, "--results", str(tmp_path / "results")])
-    assert ended.value.code == 254
+    argv = ["--schedule", str(tmp_path / "s.json"), "--hosts", "lab:3", "--max-down", "2"]
+    with pytest.raises(SystemExit) as result:
+        main(["run", *argv, "--results", str(tmp_path / "results")])
+    assert result.value.code == 254
     assert "s.json: f1: n1, n2 and n3 would be broken at the same time, and at most 2 servers may be" in (
         capsys.readouterr().err
     )

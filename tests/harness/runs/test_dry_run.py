@@ -25,10 +25,10 @@ def test_faults_that_only_some_systems_can_suffer_are_drawn_as_for_the_run_itsel
     assert "step-down" not in kinds("zookeeper")
 
 
-@pytest.mark.parametrize("given", [False, True])
-def test_a_fault_that_the_run_would_refuse_for_the_system_is_refused(tmp_path: Path, given: bool) -> None:
+@pytest.mark.parametrize("options", [False, True])
+def test_a_fault_that_the_run_would_refuse_for_the_system_is_refused(tmp_path: Path, options: bool) -> None:
     file = tmp_path / "schedule.json"
     Schedule(1, 3, 20.0, 1.0, 9.0, 14.0, (Fault("f1", "step-down", 2.0, 1.0, "leader"),)).save(file)
-    nemesis = NemesisPlan(schedule=str(file)) if given else NemesisPlan(kinds=("step-down",))
+    nemesis = NemesisPlan(schedule=str(file)) if options else NemesisPlan(kinds=("step-down",))
     with pytest.raises(UsageError, match="has no way to ask its leader to step down"):
         dry_run(Plan(system="zookeeper", hosts=HostsPlan(simulated=3), nemesis=nemesis))

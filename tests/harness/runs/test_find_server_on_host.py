@@ -81,13 +81,13 @@ def test_a_server_is_found_by_its_pid_file_with_the_ports_of_its_children(
     pid, port = server
     (tmp_path / "pid").write_text(f"{pid}\n")
     (tmp_path / "log").touch()
-    found = find({"pid_file": str(tmp_path / "pid"), "log": str(tmp_path / "log")})
-    assert (found["pid"], found["listens"]) == (pid, [port])
-    assert "nobody said how" in found["no_start"]
+    result = find({"pid_file": str(tmp_path / "pid"), "log": str(tmp_path / "log")})
+    assert (result["pid"], result["listens"]) == (pid, [port])
+    assert "nobody said how" in result["no_start"]
 
 
 @pytest.mark.parametrize(
-    ("content", "said"),
+    ("content", "output"),
     [
         ("", "holds '', which is not a process"),
         ("1", "holds '1', which is not a process"),
@@ -97,9 +97,9 @@ def test_a_server_is_found_by_its_pid_file_with_the_ports_of_its_children(
         ("4194304", "names process 4194304, which does not run"),
     ],
 )
-def test_a_pid_file_that_lies_is_refused(tmp_path: Path, content: str, said: str) -> None:
+def test_a_pid_file_that_lies_is_refused(tmp_path: Path, content: str, output: str) -> None:
     (tmp_path / "pid").write_text(content)
-    assert said in why(pid_file=str(tmp_path / "pid"))
+    assert output in why(pid_file=str(tmp_path / "pid"))
 
 
 def test_a_pid_file_that_is_no_file_is_not_waited_for(tmp_path: Path) -> None:
@@ -140,8 +140,8 @@ def test_a_unit_that_cannot_be_started_again_is_known_before_it_is_killed(system
 def test_a_container_is_asked_for_at_the_engine_that_has_it(program: Callable[[str, str], None]) -> None:
     program("docker", "exit 1")
     program("podman", f'[ "$4" = zk ] && echo {os.getpid()} false')
-    found = find({"container": "zk"})
-    assert (found["pid"], found["start"], found["no_start"]) == (os.getpid(), ["podman", "start", "zk"], "")
+    result = find({"container": "zk"})
+    assert (result["pid"], result["start"], result["no_start"]) == (os.getpid(), ["podman", "start", "zk"], "")
     assert why(container="other") == "neither docker nor podman has a container other"
     program("podman", f"echo {os.getpid()} true")
     assert "removed when it ends (--rm)" in find({"container": "zk"})["no_start"]
@@ -161,9 +161,9 @@ echo 2026-12-21T11:00:01Z first; echo 2026-12-21T11:00:01Z second
 [ ! -e {tmp_path}/restarted ] || echo 2026-12-21T11:00:02Z third
 touch {tmp_path}/restarted""",
     )
-    engine, *words = find({"container": "zk"})["log"]
+    engine, *argv = find({"container": "zk"})["log"]
     environment = {**os.environ, "PATH": find_server_on_host.PATH}
-    with subprocess.Popen([engine, *words], stdout=subprocess.PIPE, text=True, env=environment) as follows:
+    with subprocess.Popen([engine, *argv], stdout=subprocess.PIPE, text=True, env=environment) as follows:
         try:
             assert follows.stdout is not None
             assert [follows.stdout.readline() for _ in range(3)] == ["first\n", "second\n", "third\n"]

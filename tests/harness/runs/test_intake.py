@@ -86,12 +86,12 @@ class LocalHosts:
             injector, counted = self.injector(host), tail.summary()
             injector.request = lambda *_, c=counted: _Drained(c)  # type: ignore[method-assign,assignment]
         streams = self.intake.drain(5.0)
-        ended = {
+        result = {
             "complete": not self.intake.errors,
             "streams": streams,
             "reason": "; ".join(self.intake.errors) or None,
         }
-        self.record.note("controller", "info", "end", ended)
+        self.record.note("controller", "info", "end", result)
         self.record.close()
         self.ended = True
         return check(self.folder / "history.jsonl")
@@ -359,7 +359,7 @@ def test_a_host_that_was_starved_before_it_was_first_heard_is_starved_from_then_
 
 
 @pytest.mark.parametrize(
-    ("event", "says"),
+    ("event", "expected"),
     [
         ({"event": "lost", "reason": "it burnt"}, "n2: it is lost: it burnt"),
         ({"event": "missed", "count": 7}, "n2: the controller lost 7 of its injector's events"),
@@ -373,16 +373,16 @@ def test_a_host_that_was_starved_before_it_was_first_heard_is_starved_from_then_
     ],
 )
 def test_what_makes_a_run_incomplete_is_said_at_once(
-    event: dict[str, Any], says: str, hosts: LocalHosts, capsys: pytest.CaptureFixture[str]
+    event: dict[str, Any], expected: str, hosts: LocalHosts, capsys: pytest.CaptureFixture[str]
 ) -> None:
     hosts.deployment._monitor._progress = Progress()
     now = NOW()
     hosts.injector("n2").clock.add_message(now, now)
     hosts.intake.on_event("n2", {"host_time": now, "seq": 0, **event})
-    if says:
-        assert hosts.intake.errors[0].startswith(says)
-        assert says in capsys.readouterr().err
-    assert bool(hosts.intake.errors) == bool(says)
+    if expected:
+        assert hosts.intake.errors[0].startswith(expected)
+        assert expected in capsys.readouterr().err
+    assert bool(hosts.intake.errors) == bool(expected)
 
 
 @pytest.mark.parametrize("whose", ["clock", "host-clock"])
@@ -460,7 +460,7 @@ def test_a_host_that_stood_still_with_its_machine_counts_as_starved_for_that_tim
 def test_each_host_of_a_mix_watches_for_its_own_lines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = LocalHosts(tmp_path, n1="zookeeper")
     sent: dict[str, Any] = {}
-    monkeypatch.setattr(hosts.deployment._injectors, "send_armed", lambda orders, *_: sent.update(orders))
+    monkeypatch.setattr(hosts.deployment._injectors, "send_armed", lambda requests, *_: sent.update(requests))
     hosts.deployment.arm({"n1": {"do": "kill"}, "n2": {"do": "kill"}}, When("looking"), threading.Event())
     hosts.record.close()
     assert {host: (order["when"]["path"], order["when"]["lines"]) for host, order in sent.items()} == {

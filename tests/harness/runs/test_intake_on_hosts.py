@@ -31,23 +31,23 @@ LEASE_S = 6.0
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     """Hosts that outlive the controller."""
-    with Lab.up(3, tmp_path_factory.mktemp("lab") / "lab", ephemeral=False) as made:
-        yield made
+    with Lab.up(3, tmp_path_factory.mktemp("lab") / "lab", ephemeral=False) as created:
+        yield created
 
 
 def on_host(lab: Lab, host: str, command: str) -> str:
-    ended = subprocess.run(
+    result = subprocess.run(
         ["ssh", "-F", lab.ssh_config, host, command], capture_output=True, text=True, timeout=60, check=True
     )
-    return ended.stdout
+    return result.stdout
 
 
-def until(what: Callable[[], Any], why: str, deadline_s: float = 90) -> Any:
+def until(condition: Callable[[], Any], why: str, deadline_s: float = 90) -> Any:
     end = time.monotonic() + deadline_s
-    while not (found := what()):
+    while not (actual := condition()):
         assert time.monotonic() < end, f"not within {deadline_s} s: {why}"
         time.sleep(0.05)
-    return found
+    return actual
 
 
 class Run:
@@ -105,9 +105,9 @@ class Run:
 
 @pytest.fixture
 def run(lab: Lab, tmp_path: Path) -> Iterator[Run]:
-    made = Run(lab, tmp_path)
-    yield made
-    made.kill()
+    created = Run(lab, tmp_path)
+    yield created
+    created.kill()
     until(lambda: not any(ours(lab, host) for host in lab.hosts), "no process of the run is left")
 
 
@@ -138,9 +138,9 @@ os.write(file, event(sid=sid, role="LEADING", phase="broadcast", leader=sid, epo
 
 
 def write(run: Run, host: str, script: str, *arguments: object) -> None:
-    words = " ".join(map(str, (run.directory, *arguments)))
+    argv = " ".join(map(str, (run.directory, *arguments)))
     subprocess.run(
-        ["ssh", "-F", run.lab.ssh_config, host, f"python3 - {words}"],
+        ["ssh", "-F", run.lab.ssh_config, host, f"python3 - {argv}"],
         input=WRITE + script, text=True, timeout=60, check=True, capture_output=True,
     )  # fmt: skip
 
@@ -148,9 +148,9 @@ def write(run: Run, host: str, script: str, *arguments: object) -> None:
 def test_lines_that_cannot_be_read_are_ops_and_what_comes_after_them_is_heard(run: Run) -> None:
     write(run, "n2", HOSTILE)
     until(lambda: sum(op.f == "unreadable" for op in run.ops()) == 6, "every line is an op")
-    heard = sum(op.process == "n2" for op in run.ops())
+    received = sum(op.process == "n2" for op in run.ops())
     on_host(run.lab, "n2", f"pkill -9 -f '{run.directory}/[o]nethrone-node.pyz'")
-    until(lambda: sum(op.process == "n2" for op in run.ops()) > heard, "n2 is heard after them")
+    until(lambda: sum(op.process == "n2" for op in run.ops()) > received, "n2 is heard after them")
     verdict, _ = run.end()
     accuses_nobody(verdict)
     streams = run.ops()[-1].value["streams"]

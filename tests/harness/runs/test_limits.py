@@ -112,5 +112,5 @@ def test_a_server_that_does_not_start_again_ends_the_faults_and_is_named_until_i
         assert "an earlier run left this host broken" in remote.run(serve, check=False).text
         remote.run(START)
         wait_until_ready(lab, "n1")
-        found = clean(remote, STATE_DIRECTORY)
-    assert (len(found["gone"]), found["stuck"]) == (1, {})
+        result = clean(remote, STATE_DIRECTORY)
+    assert (len(result["gone"]), result["stuck"]) == (1, {})

@@ -1,4 +1,4 @@
-"""The conductor's driver on hosts: threads, deadlines and the history.  Its rules are in `tests/nemesis`."""
+"""The nemesis's driver on hosts: threads, deadlines and the history.  Its rules are in `tests/nemesis`."""
 
 from __future__ import annotations
 
@@ -47,11 +47,11 @@ def conducted(path: Path, send_all: SendAll, *faults: Fault) -> tuple[list[Op], 
         seed=1, servers=3, duration_s=0.2, calm_s=0.0, majority_at_s=0.2, everyone_at_s=0.2, faults=faults
     )
     record, progress = Recorder(path), Progress(quiet=True)
-    observer = ClusterMonitor(record, HOSTS, (), progress)
-    conductor = NemesisDriver(schedule, send_all, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress)
-    conductor.run()
+    monitor = ClusterMonitor(record, HOSTS, (), progress)
+    driver = NemesisDriver(schedule, send_all, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, monitor, progress)
+    driver.run()
     record.close()
-    return [op for op in read(path) if op.process == "nemesis"], conductor.errors
+    return [op for op in read(path) if op.process == "nemesis"], driver.errors
 
 
 def steps(ops: list[Op], fault: Fault = FREEZE) -> list[str]:
@@ -59,12 +59,12 @@ def steps(ops: list[Op], fault: Fault = FREEZE) -> list[str]:
 
 
 def test_a_stop_that_hosts_refuse_is_sent_again_until_they_confirm_it(tmp_path: Path) -> None:
-    asked = 0
+    requests = 0
 
     def refuse_twice(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
-        nonlocal asked
-        asked += 1
-        if asked in (2, 3):
+        nonlocal requests
+        requests += 1
+        if requests in (2, 3):
             return {host: Answer(ok=False, error="the clock runs at the rate 29.980, not 1.000") for host in orders}
         return yes(orders)
 
@@ -110,18 +110,18 @@ def test_a_start_whose_sending_raises_is_undone_and_makes_the_run_incomplete(tmp
 def test_with_settle_s_a_fault_waits_until_every_server_follows_one_leader(tmp_path: Path) -> None:
     schedule = Schedule(1, 3, duration_s=0.1, calm_s=0.0, majority_at_s=0.1, everyone_at_s=0.1, faults=(FREEZE,))
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
-    observer = ClusterMonitor(record, HOSTS, (), progress)
+    monitor = ClusterMonitor(record, HOSTS, (), progress)
 
     def follow() -> None:
         for host in HOSTS:
             state = {"role": "LEADING" if host == "n1" else "FOLLOWING", "leader": 1, "epoch": 1, "established": True}
-            observer.report(host, "state", state, controller_ns=time.monotonic_ns())
+            monitor.report(host, "state", state, controller_ns=time.monotonic_ns())
 
     settled = threading.Timer(0.3, follow)
     began = time.monotonic_ns() - record.origin_ns
     settled.start()
     addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
-    NemesisDriver(schedule, lambda o, _: yes(o), addresses, record, observer, progress, settle_s=10).run()
+    NemesisDriver(schedule, lambda o, _: yes(o), addresses, record, monitor, progress, settle_s=10).run()
     settled.join()
     record.close()
     first = next(op for op in read(tmp_path / "history.jsonl") if op.process == "nemesis")
@@ -131,28 +131,28 @@ def test_with_settle_s_a_fault_waits_until_every_server_follows_one_leader(tmp_p
 def test_the_observer_knows_while_a_fault_is_in_force(tmp_path: Path) -> None:
     schedule = Schedule(1, 3, duration_s=0.1, calm_s=0.0, majority_at_s=0.1, everyone_at_s=0.1, faults=(FREEZE,))
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
-    observer = ClusterMonitor(record, HOSTS, (), progress)
+    monitor = ClusterMonitor(record, HOSTS, (), progress)
     seen = []
 
-    def look(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
-        seen.append(observer.faults_in_force)
+    def snapshot(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+        seen.append(monitor.faults_in_force)
         return yes(orders)
 
-    NemesisDriver(schedule, look, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress).run()
+    NemesisDriver(schedule, snapshot, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, monitor, progress).run()
     record.close()
-    assert (seen, observer.faults_in_force) == ([True, True], False)
+    assert (seen, monitor.faults_in_force) == ([True, True], False)
 
 
 def test_the_cut_of_act_one_waits_for_a_leader_to_hit(tmp_path: Path) -> None:
     cut = Fault("f1", "partition", 0.0, targets="leader", shape="isolate")
     schedule = Schedule(1, 3, duration_s=60, calm_s=0.0, majority_at_s=0.0, everyone_at_s=60, faults=(cut,))
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
-    observer = ClusterMonitor(record, HOSTS, (), progress)
+    monitor = ClusterMonitor(record, HOSTS, (), progress)
 
     def elect() -> None:
-        observer.report("n2", "started", {}, controller_ns=time.monotonic_ns())
+        monitor.report("n2", "started", {}, controller_ns=time.monotonic_ns())
         state = {"role": "LEADING", "leader": 2, "epoch": 1, "established": True}
-        observer.report("n2", "state", state, controller_ns=time.monotonic_ns())
+        monitor.report("n2", "state", state, controller_ns=time.monotonic_ns())
 
     def end_the_run(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
         record.failed.set()
@@ -160,7 +160,7 @@ def test_the_cut_of_act_one_waits_for_a_leader_to_hit(tmp_path: Path) -> None:
 
     election = threading.Timer(0.2, elect)
     election.start()
-    NemesisDriver(schedule, end_the_run, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress).run()
+    NemesisDriver(schedule, end_the_run, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, monitor, progress).run()
     election.join()
     record.close()
     first = next(op for op in read(tmp_path / "history.jsonl") if op.process == "nemesis")
@@ -181,12 +181,12 @@ def test_when_the_history_can_no_longer_be_written_nothing_more_is_sent(tmp_path
         record.failed.set()
         return yes(orders)
 
-    observer = ClusterMonitor(record, HOSTS, (), progress)
-    conductor = NemesisDriver(schedule, disk_is_full, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress)
-    conductor.run()
+    monitor = ClusterMonitor(record, HOSTS, (), progress)
+    driver = NemesisDriver(schedule, disk_is_full, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, monitor, progress)
+    driver.run()
     record.close()
     assert sent == ["clock"]
-    assert any("the disk is full" in error for error in conductor.errors)
+    assert any("the disk is full" in error for error in driver.errors)
 
 
 def test_a_run_that_ends_early_waits_for_no_event_and_for_no_fault_that_one_began(tmp_path: Path) -> None:
@@ -213,11 +213,11 @@ def test_a_run_that_ends_early_waits_for_no_event_and_for_no_fault_that_one_bega
         record.failed.set()
 
     began = time.monotonic()
-    observer = ClusterMonitor(record, HOSTS, (), progress)
+    monitor = ClusterMonitor(record, HOSTS, (), progress)
     addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
     ender = threading.Thread(target=end)
     ender.start()
-    NemesisDriver(schedule, send_all, addresses, record, observer, progress, arm).run()
+    NemesisDriver(schedule, send_all, addresses, record, monitor, progress, arm).run()
     ender.join()
     record.close()
     ops = [op for op in read(record.path) if op.process == "nemesis"]
@@ -232,31 +232,31 @@ class Servers:
 
     def __init__(self, path: Path, on_undo: Callable[[Servers, str], object]) -> None:
         self.record, self.on_undo = Recorder(path), on_undo
-        self.observer = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
+        self.monitor = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
         self.absent_at_faults: list[set[str]] = []
         for host in HOSTS:
             self.start(host)
 
     def start(self, host: str, phase: str = "broadcast") -> None:
-        self.observer.report(host, "started", {}, controller_ns=time.monotonic_ns())
+        self.monitor.report(host, "started", {}, controller_ns=time.monotonic_ns())
         state = {"role": "LEADING" if host == "n3" else "FOLLOWING", "leader": 3, "epoch": 1, "established": True}
-        self.observer.report(host, "state", state | {"phase": phase}, controller_ns=time.monotonic_ns())
+        self.monitor.report(host, "state", state | {"phase": phase}, controller_ns=time.monotonic_ns())
 
     def send_all(self, orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
         for host, order in orders.items():
             if order["do"] == "undo":
                 self.on_undo(self, host)
                 continue
-            self.absent_at_faults.append(self.observer.absent())
+            self.absent_at_faults.append(self.monitor.absent())
             if order["do"] == "kill":
-                self.observer.report(host, "stopped", {}, controller_ns=time.monotonic_ns())
+                self.monitor.report(host, "stopped", {}, controller_ns=time.monotonic_ns())
         return yes(orders)
 
     def conduct(self, *faults: Fault, rejoin_s: float = DEADLINE_S, detect_s: float = 0.0) -> list[Op]:
         schedule = Schedule(1, 3, 0.1, 0.0, 0.1, 0.1, faults)
         addresses, progress = dict.fromkeys(HOSTS, ("127.0.0.1",)), Progress(quiet=True)
         NemesisDriver(
-            schedule, self.send_all, addresses, self.record, self.observer, progress,
+            schedule, self.send_all, addresses, self.record, self.monitor, progress,
             limits=Limits(max_down=1), detect_s=detect_s, rejoin_s=rejoin_s,
         ).run()  # fmt: skip
         self.record.close()
@@ -309,13 +309,13 @@ def test_a_fault_that_cannot_be_undone_disarms_the_hosts_and_ends_the_schedule(t
         return dict.fromkeys(orders, Answer(ok=False, error="no"))
 
     addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
-    conductor = NemesisDriver(
+    driver = NemesisDriver(
         schedule, send_all, addresses, record, ClusterMonitor(record, HOSTS, (), progress), progress, arm
     )
-    conductor.run()
+    driver.run()
     record.close()
     assert undone == [False, True, True]
-    assert [failure.fault for failure in conductor.not_undone] == [FREEZE]
+    assert [failure.fault for failure in driver.not_undone] == [FREEZE]
     assert not any(op.value.get("fault") == "f3" for op in read(record.path))
 
 

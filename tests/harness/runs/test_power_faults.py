@@ -58,13 +58,13 @@ esac
 
 @pytest.fixture(scope="module")
 def hosts() -> Iterator[Hosts]:
-    with registry.hosts_for(registry.parse("lab:3")) as made:
-        yield made
+    with registry.hosts_for(registry.parse("lab:3")) as created:
+        yield created
 
 
-def until(what: Callable[[], bool], deadline_s: float = 120) -> None:
+def until(condition: Callable[[], bool], deadline_s: float = 120) -> None:
     end = time.monotonic() + deadline_s
-    while not what():
+    while not condition():
         assert time.monotonic() < end
         time.sleep(0.1)
 
@@ -82,8 +82,8 @@ def test_a_frozen_host_stands_still_and_what_was_stopped_before_stays_stopped_wh
             assert status(hosts.power_command, "n1") == "frozen"
             assert status(hosts.power_command, "n2") == "running"
             power.do(THAW, "n1")
-        look = [*ssh, f"cat /proc/{stopped}/stat /proc/{running}/stat; kill -9 {stopped} {running}"]
-        stats = subprocess.run(look, capture_output=True, text=True, timeout=60, check=True).stdout.splitlines()
+        snapshot = [*ssh, f"cat /proc/{stopped}/stat /proc/{running}/stat; kill -9 {stopped} {running}"]
+        stats = subprocess.run(snapshot, capture_output=True, text=True, timeout=60, check=True).stdout.splitlines()
         of_stopped, of_running = (line.split()[2] for line in stats)
         assert of_stopped == "T"
         assert of_running in RUNNING
@@ -211,8 +211,8 @@ def test_a_host_that_lost_its_power_comes_back_in_the_run_and_serves_again(hosts
         "[nemesis]\nschedule = 'schedule.json'\n"
     )
     onethrone = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
-    words = ["run", "--plan", str(tmp_path / "plan.toml"), "--results", str(tmp_path / "results")]
-    run = subprocess.run([*onethrone, *words], capture_output=True, text=True, timeout=280, check=False)
+    argv = ["run", "--plan", str(tmp_path / "plan.toml"), "--results", str(tmp_path / "results")]
+    run = subprocess.run([*onethrone, *argv], capture_output=True, text=True, timeout=280, check=False)
     assert run.returncode in (0, 2), run.stdout + run.stderr  # a busy machine may prove too little
     ops = list(read(tmp_path / "results" / "latest"))
     assert ops[-1].value["complete"] is True, run.stdout + run.stderr

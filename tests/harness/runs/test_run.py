@@ -39,10 +39,10 @@ pytestmark = pytest.mark.lab
 def minute(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of one run as a newcomer makes it."""
     results = tmp_path_factory.mktemp("results")
-    ended = onethrone("run", "--hosts", "lab:5", "--time-limit", "60", "--seed", "7", "--results", results)
-    assert ended.returncode == 0, ended.stdout + ended.stderr
-    assert ended.stdout.startswith("Valid: ")
-    assert "leads epoch" in ended.stderr  # progress is visible
+    finished = onethrone("run", "--hosts", "lab:5", "--time-limit", "60", "--seed", "7", "--results", results)
+    assert finished.returncode == 0, finished.stdout + finished.stderr
+    assert finished.stdout.startswith("Valid: ")
+    assert "leads epoch" in finished.stderr  # progress is visible
     return latest_run(results)
 
 
@@ -78,19 +78,19 @@ def test_the_history_says_whom_a_fault_hits_before_anything_is_sent(minute: Path
 
 
 def test_every_event_of_every_host_arrived_once(minute: Path) -> None:
-    heard: Counter[str] = Counter()
+    received: Counter[str] = Counter()
     for op in read(minute):
         if op.f in ("state", "started") and isinstance(op.process, str):
-            heard[op.process] += 1
-    for host, count in heard.items():
+            received[op.process] += 1
+    for host, count in received.items():
         lines = [json.loads(line) for line in (minute / host / "events.jsonl").read_text().splitlines()]
         assert count == sum(line["f"] in ("state", "started") for line in lines), host
 
 
 def test_the_verdict_comes_out_the_same_from_the_bare_history(minute: Path) -> None:
-    ended = onethrone("check", minute / "history.jsonl", "--json")
-    assert ended.returncode == 0
-    assert json.loads(ended.stdout)["valid"] is True
+    finished = onethrone("check", minute / "history.jsonl", "--json")
+    assert finished.returncode == 0
+    assert json.loads(finished.stdout)["valid"] is True
 
 
 # ---- the checkers can fail -----------------------------------------------------------------------------------------
@@ -103,11 +103,11 @@ def run_with(bug: str, schedule: str, folder: Path) -> Path:
     """
     plan = folder / "plan.toml"
     plan.write_text("[hosts]\nlab = 5\n[workload]\nworkers = 1\nrate_per_s = 0.1\n")
-    ended = onethrone(
+    finished = onethrone(
         "run", "--plan", plan, "--schedule", SCHEDULES / schedule, "--bug", bug, "--results", folder, "--json"
     )
-    assert ended.returncode == 1, ended.stdout + ended.stderr
-    assert json.loads(ended.stdout)["valid"] is False
+    assert finished.returncode == 1, finished.stdout + finished.stderr
+    assert json.loads(finished.stdout)["valid"] is False
     return latest_run(folder)
 
 
@@ -144,18 +144,18 @@ def test_a_failure_on_hosts_is_repeated_from_its_journals_shrunk_and_kept_as_a_t
 
     repeated = onethrone("replay", failing, "--json")
     assert repeated.returncode == 0, repeated.stdout + repeated.stderr
-    told = json.loads(repeated.stdout)
-    assert told["verdict_same"] is True
-    assert told["verdict"] is False
+    entry = json.loads(repeated.stdout)
+    assert entry["verdict_same"] is True
+    assert entry["verdict"] is False
 
     small = tmp_path / "small"
     shrunk = onethrone("shrink", failing, "--promise", "evidence", "--budget", "60s", "--out", small, "--json")
     assert shrunk.returncode == 0, shrunk.stdout + shrunk.stderr
-    told = json.loads(shrunk.stdout)
-    assert told["faults"] <= 6
+    entry = json.loads(shrunk.stdout)
+    assert entry["faults"] <= 6
 
     def emitted(bug: str) -> subprocess.CompletedProcess[str]:
-        command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", told["test"]]
+        command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", entry["test"]]
         environment = {**os.environ, "ONETHRONE_BUG": bug}
         return subprocess.run(
             command, env=environment, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False
@@ -172,8 +172,10 @@ def test_a_failure_on_hosts_is_repeated_from_its_journals_shrunk_and_kept_as_a_t
 def test_the_correct_server_breaks_nothing_under_the_schedules_that_show_the_bugs(
     schedule: str, tmp_path: Path
 ) -> None:
-    ended = onethrone("run", "--hosts", "lab:5", "--schedule", SCHEDULES / schedule, "--results", tmp_path)
-    assert ended.returncode in (0, 2), ended.stdout + ended.stderr  # acts as short as theirs need not prove anything
+    finished = onethrone("run", "--hosts", "lab:5", "--schedule", SCHEDULES / schedule, "--results", tmp_path)
+    assert finished.returncode in (0, 2), (
+        finished.stdout + finished.stderr
+    )  # acts as short as theirs need not prove anything
     assert not check(latest_run(tmp_path)).violations
 
 
@@ -183,8 +185,8 @@ def test_the_correct_server_breaks_nothing_under_the_schedules_that_show_the_bug
 @pytest.fixture
 def lab(tmp_path: Path) -> Iterator[Lab]:
     """Hosts that outlive the controller."""
-    with Lab.up(3, tmp_path / "lab", ephemeral=False) as made:
-        yield made
+    with Lab.up(3, tmp_path / "lab", ephemeral=False) as created:
+        yield created
 
 
 @pytest.mark.slow
@@ -219,22 +221,22 @@ def test_a_run_that_is_interrupted_before_its_history_began_leaves_no_folder(tmp
     try:
         until((results if moment == "it has a folder" else connecting).exists, 60, moment, every_s=0.0)
         controller.send_signal(signal.SIGINT)
-        _, said = wait_for_exit(controller, 120)
+        _, printed = wait_for_exit(controller, 120)
     finally:
         controller.kill()
-    assert controller.returncode == 255, said
+    assert controller.returncode == 255, printed
     assert not results.exists()
 
 
 def test_a_bad_schedule_is_refused_before_anything_is_done_to_a_host(tmp_path: Path) -> None:
     (tmp_path / "bad.json").write_text("{")
     (tmp_path / "config").write_text("Host n1 n2 n3\n")
-    ended = onethrone(
+    finished = onethrone(
         "run", "--hosts", "n1,n2,n3", "-F", tmp_path / "config", "--results", tmp_path / "results",
         "--schedule", tmp_path / "bad.json",
     )  # fmt: skip
-    assert ended.returncode == 254, ended.stderr
-    assert "bad.json: this is not JSON" in ended.stderr
+    assert finished.returncode == 254, finished.stderr
+    assert "bad.json: this is not JSON" in finished.stderr
     assert not (tmp_path / "results").exists()
 
 
@@ -244,15 +246,15 @@ def test_a_disk_that_fills_up_ends_the_run_with_a_clear_error_and_clean_hosts(la
     small.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=40k", "tmpfs", small], check=True, timeout=30)
     try:
-        ended = onethrone(
+        finished = onethrone(
             "run", "-F", lab.ssh_config, "--hosts", "n1,n2,n3", "--results", small / "results",
             "--schedule", SCHEDULES / "pause-one.json",
         )  # fmt: skip
     finally:
         subprocess.run(["umount", small], check=True, timeout=30)
-    assert ended.returncode == 255, ended.stdout + ended.stderr
-    assert "No space left on device" in ended.stderr
-    assert "Traceback" not in ended.stderr
+    assert finished.returncode == 255, finished.stdout + finished.stderr
+    assert "No space left on device" in finished.stderr
+    assert "Traceback" not in finished.stderr
     for host in lab.hosts:
         assert "onethrone" not in on_host(lab, host, "nft list tables")
         assert onethrone_processes(lab, host) == []

@@ -43,7 +43,7 @@ def ended(**fields: Any) -> Change:
 
 def without(*fs: str) -> Change:
     def change(story: Story) -> None:
-        story.entries = [told for told in story.entries if told[2].f not in fs]
+        story.entries = [entry for entry in story.entries if entry[2].f not in fs]
 
     return change
 

@@ -15,8 +15,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 def test_restarts_full_disks_and_a_leader_that_is_asked_to_go_are_carried_out_and_break_nothing(tmp_path: Path) -> None:
     schedule = SCHEDULES / "whole-ensemble.json"
-    ended = onethrone("run", "--hosts", "lab:3", "--schedule", schedule, "--results", tmp_path)
-    assert ended.returncode in (0, 2), ended.stdout + ended.stderr  # acts as short as these need not prove anything
+    result = onethrone("run", "--hosts", "lab:3", "--schedule", schedule, "--results", tmp_path)
+    assert result.returncode in (0, 2), result.stdout + result.stderr  # acts as short as these need not prove anything
     ops = list(read(latest_run(tmp_path)))
     answers = [op for op in ops if op.process == "nemesis" and op.type != "invoke"]
     assert [op for op in answers if op.type != "ok"] == []
@@ -25,8 +25,8 @@ def test_restarts_full_disks_and_a_leader_that_is_asked_to_go_are_carried_out_an
     [full] = [op.value for op in answers if op.f == "disk-full" and op.value["step"] == "start"]
     [leader] = full["hosts"]
     assert full["evidence"] == {leader: {"free_bytes": 0}}
-    asked = next(op.value["evidence"] for op in answers if op.f == "step-down")  # the new leader, if there is one
-    assert list(asked.values()) == [{"answer": "stepping down"}]
+    requests = next(op.value["evidence"] for op in answers if op.f == "step-down")  # the new leader, if there is one
+    assert list(requests.values()) == [{"answer": "stepping down"}]
     assert (leader, 10) in [(op.process, op.value.get("code")) for op in ops if op.f == "stopped"]  # it could not write
     [held] = [op.value["evidence"] for op in answers if op.f == "hold" and op.value["step"] == "stop"]
     assert sum(seen.get("packets", 0) for seen in held.values()) > 0

@@ -20,15 +20,15 @@ HOSTS = ["n1", "n2", "n3"]
 
 def masters(directory: str) -> list[str]:
     """The hosts of the `ssh` processes that have their control sockets below `directory`."""
-    found = []
+    result = []
     for entry in Path("/proc").iterdir():
         try:
-            words = os.fsdecode((entry / "cmdline").read_bytes()).split("\0")
+            argv = os.fsdecode((entry / "cmdline").read_bytes()).split("\0")
         except OSError:
             continue
-        if words[0].endswith("/ssh") and any(word.startswith(directory) for word in words):
-            found.append(words[-2])
-    return sorted(found)
+        if argv[0].endswith("/ssh") and any(word.startswith(directory) for word in argv):
+            result.append(argv[-2])
+    return sorted(result)
 
 
 def test_a_run_holds_one_master_per_host_and_leaves_none(tmp_path: Path) -> None:
@@ -47,12 +47,12 @@ def test_a_run_holds_one_master_per_host_and_leaves_none(tmp_path: Path) -> None
             while run.poll() is None and time.monotonic() < until:
                 seen[" ".join(masters(temporary))] += 1
                 time.sleep(0.2)
-            said = run.communicate(timeout=60)[0]
+            output = run.communicate(timeout=60)[0]
         finally:
             run.kill()
             run.wait()
-        assert run.returncode == 0, said
-        assert said.startswith("Valid: ")
+        assert run.returncode == 0, output
+        assert output.startswith("Valid: ")
         # While hosts are checked there are more: those on which sessions are counted, and `ssh` before it runs a proxy.
         del seen[""]  # on a busy machine, to make the lab may take longer than the run
         assert seen.most_common(1)[0][0] == " ".join(HOSTS)

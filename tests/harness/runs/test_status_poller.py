@@ -60,9 +60,9 @@ class Watched:
     def statuses(self, *hosts: str) -> list[Op]:
         """The ops `status`, once each of these hosts has been asked twice."""
         self.witness.start()
-        asked: list[str] = []
-        while any(asked.count(host) < 2 for host in hosts):
-            asked.append(self.asked.get(timeout=DEADLINE_S))
+        requests: list[str] = []
+        while any(requests.count(host) < 2 for host in hosts):
+            requests.append(self.asked.get(timeout=DEADLINE_S))
         self.witness.stop()
         for one in self.sockets:
             one.close()
@@ -77,9 +77,9 @@ def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def watched(tmp_path: Path) -> Iterator[Watched]:
-    made = Watched(tmp_path)
-    yield made
-    made.record.close()
+    created = Watched(tmp_path)
+    yield created
+    created.record.close()
 
 
 def by_host(ops: list[Op]) -> dict[Any, Any]:

@@ -50,8 +50,8 @@ def say(hosts: Ensemble, event: str) -> None:
 
 @pytest.mark.slow
 def test_a_server_is_killed_as_it_accepts_an_epoch_and_an_event_that_does_not_come_is_no_fault(tmp_path: Path) -> None:
-    ended = onethrone("run", "--hosts", "lab:3", "--schedule", SCHEDULES / "triggers.json", "--results", tmp_path)
-    assert ended.returncode in (0, 2), ended.stdout + ended.stderr  # the acts are short
+    result = onethrone("run", "--hosts", "lab:3", "--schedule", SCHEDULES / "triggers.json", "--results", tmp_path)
+    assert result.returncode in (0, 2), result.stdout + result.stderr  # the acts are short
     history = list(read(latest_run(tmp_path) / "history.jsonl"))
 
     def ops(fault: str) -> dict[str, Op]:
@@ -66,8 +66,8 @@ def test_a_server_is_killed_as_it_accepts_an_epoch_and_an_event_that_does_not_co
     assert 0 < value["late_ms"] < 2000, "a busy machine may take its time"
     [gone, *_] = [op for op in history if op.process == server and op.f == "stopped"]
     # By the host's own clock: on a busy machine the error of `time` is more than the kill takes.
-    said = [op for op in history if op.process == server and op.f == "state"]
-    before = [op for op in said if (op.host_time or 0) <= (gone.host_time or 0)]
+    output = [op for op in history if op.process == server and op.f == "state"]
+    before = [op for op in output if (op.host_time or 0) <= (gone.host_time or 0)]
     assert any(op.value["reason"].startswith("accepted epoch") for op in before[-3:]), "and not before"
     assert killed["invoke start"].time <= gone.latest
     assert gone.earliest <= killed["ok start"].time

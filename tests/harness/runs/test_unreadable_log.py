@@ -28,10 +28,10 @@ convergence = "1s"
 def test_one_host_whose_log_is_not_understood_stops_the_run_before_the_first_fault(tmp_path: Path) -> None:
     (tmp_path / "toy.toml").write_text(SYSTEM)
     (tmp_path / "plan.toml").write_text('system = "toy.toml"\nhosts.make = "lab:3"\ntime.start_s = 5\n')
-    ended = onethrone("run", "--plan", tmp_path / "plan.toml", "--results", tmp_path / "results", "--quiet")
-    assert ended.returncode == 254, ended.stdout + ended.stderr
-    assert "n2: what its server reports is not understood, for example: the Leader is now n1\n" in ended.stderr
-    assert "Check the patterns under [patterns]." in ended.stderr
+    result = onethrone("run", "--plan", tmp_path / "plan.toml", "--results", tmp_path / "results", "--quiet")
+    assert result.returncode == 254, result.stdout + result.stderr
+    assert "n2: what its server reports is not understood, for example: the Leader is now n1\n" in result.stderr
+    assert "Check the patterns under [patterns]." in result.stderr
     run = tmp_path / "results" / "latest"
     assert not [op for op in read(run) if op.process == "nemesis"]
     assert check(run).valid == "unknown", "the servers are not accused of having no leader"

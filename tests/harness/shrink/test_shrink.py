@@ -108,7 +108,7 @@ def test_the_smallest_case_is_explained_and_a_campaign_passes_that_on(shrunk: Sh
     assert outcome.difference.passing.startswith("without f")
     logged = follow_up.result_of(Job("g1", "shrink", SIMULATOR), tmp_path, 0, "", tmp_path)
     assert logged["folder"] == "small"
-    assert logged["why"] == outcome.in_words() != []
+    assert logged["why"] == outcome.describe() != []
 
 
 def test_the_emitted_test_fails_with_the_bug_and_passes_without_it(shrunk: ShrinkResult, tmp_path: Path) -> None:

@@ -90,7 +90,7 @@ def test_a_failure_is_called_inevitable_only_where_no_later_continuation_escaped
 ) -> None:
     points = tuple((second * SECOND, count) for second, count in enumerate(failing, 1))
     turned = explanation.TurningPoint("votes", 10, points, failing[0], failing[1], 2 * SECOND, 7, "n3 starts")
-    lines = explanation.Explanation(turned, None).in_words()
+    lines = explanation.Explanation(turned, None).describe()
     assert lines[0] == first
     assert last in lines[-1]
 
