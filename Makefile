@@ -8,6 +8,9 @@ BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 PYTEST = $(BIN)/python -m pytest $(PYTEST_ARGS)
 MAKEFLAGS += --no-print-directory
+# Container images often set these.  Without bytecode files, each of the hundreds of processes that the tests start
+# compiles our sources again.  Unbuffered output hides bugs that users would meet.
+unexport PYTHONDONTWRITEBYTECODE PYTHONUNBUFFERED
 
 # Stamps of two installations: what Onethrone needs to run, and that with the tools for tests and docs.
 RUNTIME := $(VENV)/.runtime

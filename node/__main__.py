@@ -21,6 +21,16 @@ class _Parser(argparse.ArgumentParser):
 
 
 def main(arguments: Optional[List[str]] = None) -> int:
+    """Run the command, and return its exit code."""
+    code = _run(arguments)
+    try:
+        sys.stderr.flush()
+    except (OSError, AttributeError):  # None if it was closed before we started
+        os._exit(code or EXIT_DISK)  # a normal exit would try to flush again, and change the code to 120
+    return code
+
+
+def _run(arguments: Optional[List[str]]) -> int:
     parser = _Parser(prog="onethrone-node", description="An election server, wire-compatible with ZooKeeper 3.8.")
     commands = parser.add_subparsers(dest="command", required=True, parser_class=_Parser)
     command = commands.add_parser("serve", help="run one server of the ensemble until SIGTERM")
@@ -55,14 +65,5 @@ def _print_error(code: int, text: str) -> int:
     return code
 
 
-def _exit_with(code: int) -> NoReturn:
-    """Exit with this code.  Python would change it to 120 if a buffer cannot be flushed."""
-    try:
-        sys.stderr.flush()
-    except (OSError, AttributeError):  # None where it was closed before we started
-        os._exit(code or EXIT_DISK)
-    sys.exit(code)
-
-
 if __name__ == "__main__":
-    _exit_with(main())
+    sys.exit(main())
