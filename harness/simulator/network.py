@@ -1,7 +1,7 @@
 """Connections as TCP has them, in virtual time.
 
 The model.  Between two hosts there is a `Path` for each direction, and faults and background noise change what it does.
-A connection is a `Link` with two `Pipe`s, one for each direction.  A message takes its path's delay, and never
+A connection is a `SimulatedLink` with two `Pipe`s, one for each direction.  A message takes its path's delay, and never
 overtakes the one before it on its pipe.  The rules, as in TCP over a network that loses packets:
 
 1.  A message that the path drops when it would arrive (a partition, loss, a policed rate) *stalls* its pipe: nothing
@@ -11,7 +11,7 @@ overtakes the one before it on its pipe.  The rules, as in TCP over a network th
     there (the initial window of RFC 6928), then that direction stalls too.
 3.  On the election port a sender whose data stays unacknowledged for tickTime x syncLimit loses the connection
     (`node.agent.links` sets TCP_USER_TIMEOUT); the other end is not notified, so the connection is half open.
-4.  A connection that is cut (a reset) loses everything in flight, and delivers nothing more.   Each end is notified
+4.  A connection that is cut (a reset) loses everything in flight, and delivers nothing more.  Each end is notified
     once, at once or when it next sends, if at all.
 5.  The kernel accepts connections even for a paused server.  The server learns of a connection with its first
     complete message, and closes one on which no message arrived in time.
