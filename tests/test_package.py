@@ -2,8 +2,8 @@
 
 It is built, and installed into a fresh environment with only the packages that it declares, and pytest.  An ordinary
 user then runs it, so anything that we forget to pack or declare shows here.  Every command runs beside the user's own
-`node.py`, `harness.py`, `nemesis.py` and `checker/`, which are also on PYTHONPATH and fail if they are imported.  The
-commands run in the same way with the editable install that runs these tests.
+modules named like our four folders, which are also on PYTHONPATH and fail if they are imported.  The commands run
+in the same way with the editable install that runs these tests.
 
 `make wheel-test PYTHON=...` installs the wheel for another Python, with the newest dependencies from PyPI.
 """
