@@ -33,9 +33,9 @@ from onethrone.harness import UsageError
 from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.common import durations, toml
 from onethrone.harness.common.toml import KeyPath, Problem, did_you_mean
+from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.base import HOSTS_MAX, HostSpec
-from onethrone.harness.hosts.root import STATE_DIRECTORY
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.plan import checks, document, trust
 from onethrone.harness.plan.file import independent

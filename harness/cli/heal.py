@@ -11,9 +11,9 @@ import click
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import JSON, SSH, SSH_CONFIG
 from onethrone.harness.common import exit_codes, signals
+from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.base import HostSpec
-from onethrone.harness.hosts.root import STATE_DIRECTORY
 from onethrone.harness.hosts.ssh import SshTransport
 
 _MESSAGES = {

@@ -18,8 +18,7 @@ from typing import Any, Protocol
 from onethrone.checker.plural import plural
 from onethrone.harness import HostError, UsageError
 from onethrone.harness.common import signals
-from onethrone.harness.hosts import clock_permission, root
-from onethrone.harness.hosts.root import STATE_DIRECTORY
+from onethrone.harness.hosts import STATE_DIRECTORY, clock_permission, root
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.connection import SESSIONS_MAX
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote

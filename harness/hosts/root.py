@@ -32,8 +32,6 @@ from pathlib import Path
 from onethrone.harness import HostError
 from onethrone.harness.hosts.ssh.remote import Completed, Remote
 
-STATE_DIRECTORY = "/var/lib/onethrone"
-"""The folder on each host that holds the folders of runs, unless a plan names another."""
 SUDO = "sudo -n "
 DEADLINE_S = 20.0
 

@@ -27,7 +27,7 @@ from typing import Any, NamedTuple
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import files, origin, toml
-from onethrone.harness.hosts.root import STATE_DIRECTORY
+from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.plan.document import TARGETS, read, system_tables, with_absolute_paths
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.systems import notation

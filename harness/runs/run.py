@@ -49,8 +49,7 @@ from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import HarnessError, HostError, UsageError, describe_unexpected
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.common.progress import LogFile, Progress
-from onethrone.harness.hosts import reachability
-from onethrone.harness.hosts.root import STATE_DIRECTORY
+from onethrone.harness.hosts import STATE_DIRECTORY, reachability
 from onethrone.harness.plan import generator
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.hosts import host_spec

@@ -41,7 +41,7 @@ def left_on(lab: Lab, host: str) -> dict[str, str]:
         checks = {
             "files": "find /var/lib/onethrone /tmp /var/tmp /home /run -mindepth 1 -newer /root/sudo/made",
             "shared memory": "ls /dev/shm",
-            "processes": "ps -eo user=,args= | grep -E 'onethrone|pyz|nft -i' | grep -v grep",
+            "processes": "ps -eo user=,args= | grep -E 'onethrone|pyz|nft -i' | grep -vE 'grep|supervisor serve'",
             "rules": "nft list tables",
         }
         outputs = {

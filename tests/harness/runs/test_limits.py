@@ -9,9 +9,9 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.leftovers import clean
 from onethrone.harness.hosts.provision.lab import Lab
-from onethrone.harness.hosts.root import STATE_DIRECTORY
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan
