@@ -183,7 +183,7 @@ def shown_commands(page: Path) -> Iterator[str]:
     text = page.read_text(encoding="utf-8")
     for fence in FENCE.findall(text):
         for line in fence.splitlines():
-            if line.lstrip().startswith(("$ ", "onethrone ")):
+            if line.lstrip().startswith(("$ ", "onethrone ")) and "pipx inject" not in line:
                 yield from (match.group(1) for match in COMMAND.finditer(re.sub(r" #.*| {3,}.*", "", line)))
     for line in FENCE.sub("", text).splitlines():
         if line.startswith("    onethrone "):

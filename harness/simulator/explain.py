@@ -9,7 +9,7 @@ The nearest passing run.  That is the same run without one fault, starting with 
 else the same schedule with another seed.  The comparison covers each server's roles, phases, votes, starts and stops.
 It ignores timing; otherwise the first difference would be a microsecond.
 
-Both answers go into the run's folder and report (`harness.results.explained`).  They take about 150 runs.
+Both answers go into the run's folder and report (`harness.results.explanation`).  They take about 150 runs.
 """
 
 from __future__ import annotations

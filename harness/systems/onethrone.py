@@ -55,7 +55,10 @@ except OSError as error:
 
 
 class Onethrone:
-    """Implements `System` and `Lifecycle`."""
+    """Onethrone's own election server, which speaks ZooKeeper's protocol.
+
+    Implements `System` and `Lifecycle`.
+    """
 
     Settings = ZooKeeperSettings
 

@@ -73,7 +73,10 @@ class RabbitSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RabbitMQ:
-    """Implements `System` and `Lifecycle`."""
+    """RabbitMQ's quorum queues, as installed on the hosts (Debian: rabbitmq-server).
+
+    Implements `System` and `Lifecycle`.
+    """
 
     Settings = RabbitSettings
 

@@ -82,7 +82,10 @@ class EtcdSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Etcd:
-    """Implements `System` and `Lifecycle`."""
+    """etcd 3.4 or later, as installed on the hosts (Debian: etcd-server).
+
+    Implements `System` and `Lifecycle`.
+    """
 
     Settings = EtcdSettings
 

@@ -69,7 +69,10 @@ class PySyncObjSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
 
 
 class PySyncObj:
-    """Implements `System` and `Lifecycle`."""
+    """pysyncobj, a Raft library for Python; pysyncobj@VERSION fetches a release from PyPI.
+
+    Implements `System` and `Lifecycle`.
+    """
 
     Settings = PySyncObjSettings
 

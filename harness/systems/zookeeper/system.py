@@ -63,7 +63,10 @@ _WITHOUT_PHASES = re.compile(r"3\.4\.|3\.5\.\d\b")
 
 
 class ZooKeeper:
-    """Implements `System` and `Lifecycle`."""
+    """Apache ZooKeeper, as installed on the hosts (Debian: zookeeper), or from jars that you name.
+
+    Implements `System` and `Lifecycle`.
+    """
 
     Settings = ReleaseSettings
 
