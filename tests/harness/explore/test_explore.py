@@ -286,7 +286,7 @@ def test_an_exploration_out_of_memory_is_unknown_and_says_how_to_continue(
 ) -> None:
     assert explore("--servers", 2, "--memory", "1M", "--results", tmp_path) == 2
     epochs_reported = capsys.readouterr().out.splitlines()
-    assert epochs_reported[0].startswith("Incomplete: it takes more than")
+    assert epochs_reported[0].startswith("Incomplete: it needs more than")
     assert explore(*shlex.split(epochs_reported[-1].removeprefix("continue: onethrone explore "))) == 0
     assert capsys.readouterr().out.startswith("Complete within these bounds: 2 servers")
 
