@@ -36,6 +36,7 @@ simulate = import_module(prefix + "harness.simulator.run").simulate
 load = import_module(prefix + "nemesis.schedule").load
 import msgspec
 
+simulate(0)  # some modules are imported by the first run
 compiled.collect_seldom()
 for seed in range(seeds_to_generate):  # all at once: a seed that has just run is faster the second time
     (folder / f"{seed}.json").write_bytes(msgspec.json.encode(simulate(seed).schedule))
