@@ -23,14 +23,16 @@ from onethrone.harness.simulator import compiled
 T = TypeVar("T")
 
 
-def make_processes(jobs: int) -> ProcessPoolExecutor:
-    """A pool with the given number of processes.
+def make_processes(jobs: int, *, daemon: bool = False) -> ProcessPoolExecutor:
+    """A pool with the given number of processes.  With `daemon`, it need not be shut down before we exit.
 
     Processes are not recycled between batches: memory is flat over seeds (tests/benchmarks), and a pool that
     replaces its processes may wait forever for the last ones (python/cpython#115634).
     """
     with _safe_path():  # the pool starts multiprocessing's resource tracker
-        return ProcessPoolExecutor(jobs, mp_context=_SafeContext(), initializer=_prepare)
+        return ProcessPoolExecutor(
+            jobs, mp_context=_DaemonContext() if daemon else _SafeContext(), initializer=_prepare
+        )
 
 
 @contextlib.contextmanager
@@ -55,6 +57,16 @@ class _SafeProcess(SpawnProcess):
 
 class _SafeContext(SpawnContext):
     Process = _SafeProcess
+
+
+class _DaemonProcess(_SafeProcess):
+    def start(self) -> None:
+        self.daemon = True
+        super().start()
+
+
+class _DaemonContext(SpawnContext):
+    Process = _DaemonProcess
 
 
 def _prepare() -> None:
@@ -108,7 +120,7 @@ def _call_in_child(function: Callable[..., T], *args: Any, **kwargs: Any) -> T:
         # Dask's nanny makes its worker a daemon, which may not have children lest they outlive it.  Ours never do.
         current_process().daemon = False
         _child.started_without_build = compiled.is_missing()
-        _child.pool = make_processes(1)
+        _child.pool = make_processes(1, daemon=True)
     try:
         return _child.pool.submit(function, *args, **kwargs).result()
     except BrokenProcessPool as error:

@@ -124,16 +124,19 @@ def test_a_killed_build_and_concurrent_builds_leave_one_whole_build(cache: Path)
     assert onethrone("compile", main=MAIN_FOR_ONE_MODULE).stdout.startswith("already compiled")
 
 
+WORKER_THREAD = ThreadPoolExecutor(1)
+"""Like a Dask worker's, it still holds its child when the process exits."""
+
+
 def act_as_dask_worker() -> None:
-    with ThreadPoolExecutor(1) as thread:
-        executor = ClusterExecutor(thread)
-        first_child = executor.submit(os.getpid).result()
-        assert executor.submit(os.getpid).result() == first_child != os.getpid()
-        assert isinstance(executor.submit(os._exit, 1).exception(), ChildDied)
-        assert executor.submit(os.getpid).result() != first_child
+    executor = ClusterExecutor(WORKER_THREAD)
+    first_child = executor.submit(os.getpid).result()
+    assert executor.submit(os.getpid).result() == first_child != os.getpid()
+    assert isinstance(executor.submit(os._exit, 1).exception(), ChildDied)
+    assert executor.submit(os.getpid).result() != first_child
 
 
-def test_a_daemonic_dask_worker_keeps_one_child_and_replaces_it_when_it_dies() -> None:
+def test_a_daemonic_dask_worker_keeps_one_child_replaces_a_dead_one_and_exits() -> None:
     worker = multiprocessing.get_context("spawn").Process(target=act_as_dask_worker, daemon=True)
     worker.start()
     try:
