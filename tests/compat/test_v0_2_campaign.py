@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-import subprocess
+import tarfile
 from pathlib import Path
 
 import pytest
@@ -21,7 +21,9 @@ RUNS = 156
 
 @pytest.fixture
 def campaign(tmp_path: Path) -> Path:
-    subprocess.run(["tar", "-xf", V0_2 / "campaign.tar.xz", "--no-same-owner", "-C", tmp_path], check=True)
+    with tarfile.open(V0_2 / "campaign.tar.xz") as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12 has none
+        archive.extractall(tmp_path)
     (folder,) = tmp_path.glob("results/nightly/2*")
     return folder
 

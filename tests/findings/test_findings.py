@@ -12,6 +12,7 @@ from tests.findings.__main__ import FINDINGS, HERE, PAGE, note
 from tests.support.failover_results import measured, row
 
 
+@pytest.mark.system  # checking a plan looks for its system's release
 @pytest.mark.parametrize("name", FINDINGS)
 def test_a_finding_has_a_plan_a_schedule_and_a_row(name: str) -> None:
     checks.check(load(HERE / f"{name}.toml"), name)

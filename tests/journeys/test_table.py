@@ -178,7 +178,18 @@ COLUMNS = {
 RELEASES = {"many groups": "2.12.3,2.12.4"}
 """For `bisect`; those of pysyncobj for all other kinds."""
 
-TAKE_NO_RUN = {"explore", "campaign", "failover", "preflight", "hosts", "heal", "list", "system", "completion"}
+TAKE_NO_RUN = {
+    "explore",
+    "campaign",
+    "failover",
+    "preflight",
+    "hosts",
+    "heal",
+    "list",
+    "system",
+    "compile",
+    "completion",
+}
 
 # ---- the cells -------------------------------------------------------------------------------------------------------
 

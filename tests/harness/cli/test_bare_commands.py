@@ -13,7 +13,7 @@ from onethrone.harness.cli.commands import onethrone
 from tests.support.outputs import command
 
 NEED_NOTHING = {
-    *("simulate", "explore", "failover", "serve"),
+    *("simulate", "explore", "failover", "serve", "compile"),
     *("hosts down", "hosts list", "hosts images build", "hosts images list"),
 }
 ASK_FOR = {

@@ -30,7 +30,7 @@ def no_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
     def created(*_: Any) -> None:
         pytest.fail("hosts were made")
 
-    monkeypatch.setattr(runs, "cluster", created)
+    monkeypatch.setattr(runs, "open_cluster", created)
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_a_folder_is_called_kept_only_once_it_is(tmp_path: Path, monkeypatch: py
     def none(*_: Any, **__: Any) -> None:
         raise UsageError("these hosts cannot be used")
 
-    monkeypatch.setattr(runs, "cluster", none)
+    monkeypatch.setattr(runs, "open_cluster", none)
     output: list[str] = []
     monkeypatch.setattr(Progress, "log", lambda _, text: output.append(text))
     plan = Plan(name="x", hosts=HostsPlan(simulated=3))

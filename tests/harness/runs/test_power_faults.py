@@ -1,4 +1,4 @@
-"""Faults of whole hosts: a command outside of them carries these out, and undoes them when the controller is killed."""
+"""Faults of whole hosts: a power command applies them, and they are undone when the controller is killed."""
 
 from __future__ import annotations
 
@@ -95,7 +95,8 @@ def test_what_a_controller_leaves_frozen_goes_on_when_it_is_killed_or_silent(hos
     program = (
         "import sys, time; from onethrone.harness.hosts.power_command.client import *\n"
         "from onethrone.harness.hosts.provision.base import *\n"
-        "PowerOverHosts(Outside(tuple(sys.argv[1:])), 3).do(FREEZE, 'n2'); print('frozen', flush=True); time.sleep(600)"
+        "PowerController(PowerCommand(tuple(sys.argv[1:])), 3).do(FREEZE, 'n2')\n"
+        "print('frozen', flush=True); time.sleep(600)"
     )
     command = [sys.executable, "-c", program, *hosts.power_command.command]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as controller:
@@ -113,7 +114,7 @@ def test_a_command_that_refuses_or_says_nonsense_is_a_reason_in_its_own_words(tm
     assert "no such machine: n1" in capabilities(PowerCommand((str(script),)), "n1")["freeze"]
     assert "prints 'status n1'" in capabilities(PowerCommand(("echo",)), "n1")["power"]
     assert "cannot be run" in capabilities(PowerCommand((str(tmp_path / "none"),)), "n1")["power"]
-    assert "outside" in capabilities(None, "n1")["freeze"]
+    assert "power_command" in capabilities(None, "n1")["freeze"]
     with pytest.raises(HostError, match="no such machine"), PowerController(PowerCommand((str(script),)), 30) as power:
         power.do(FREEZE, "n1")
 
@@ -179,7 +180,7 @@ def test_a_server_runs_on_where_the_power_was_not_cut_since_its_last_words_did_n
         pid = lab.start("n1", "import time\nwhile True: time.sleep(60)")
         cluster = Cluster(lab.remotes, lab.addresses, {}, {}, PowerCommand((str(script),)))
         whole = PowerFaults(cluster, lab.injectors, 30, lambda _: None, lambda *_: None)
-        monkeypatch.setattr(power_faults, "LAST_WORDS_S", 0.0)
+        monkeypatch.setattr(power_faults, "DRAIN_DEADLINE_S", 0.0)
         relay = lab.sh("n1", "pgrep -f '[i]njector.pyz attach'")
         lab.sh("n1", f"kill -STOP {relay}")  # else an answer may come before a starved controller looks for it
         cut = whole.send_all({"n1": Request(do=POWER_OFF, fault="f1")})["n1"]
@@ -207,7 +208,8 @@ def test_a_host_that_lost_its_power_comes_back_in_the_run_and_serves_again(hosts
     schedule = {"schema": 2, "seed": 7, "servers": 3, **times, "faults": faults}
     (tmp_path / "schedule.json").write_text(json.dumps(schedule))
     (tmp_path / "plan.toml").write_text(
-        f"[hosts]\nnames = ['n1', 'n2', 'n3']\nssh_config = '{hosts.ssh_config}'\noutside = '{tmp_path}/switch'\n"
+        f"[hosts]\nnames = ['n1', 'n2', 'n3']\nssh_config = '{hosts.ssh_config}'\n"
+        f"power_command = '{tmp_path}/switch'\n"
         "[nemesis]\nschedule = 'schedule.json'\n"
     )
     onethrone = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
