@@ -164,7 +164,7 @@ failover: $(TOOLS) host-packages test-packages ## The table of docs/failover.md;
 search: compiled ## docs/search-trials.md and docs/bugs.md (4 hours, resumable)
 	$(BIN)/python -m tests.benchmarks.search_trials
 	$(BIN)/python -m tests.benchmarks.search_results
-	$(BIN)/python -m onethrone.harness.shrink.catalogue > docs/bugs.md
+	$(BIN)/python -m onethrone.harness.shrink.bug_cases > docs/bugs.md
 
 # ---- Steps of the targets above
 

@@ -9,7 +9,7 @@ Reading a history
     fast_decoder     a faster path for the most common lines
 
 Tracking the cluster
-    effects          what faults do to hosts and links, as bit sets
+    fault_effects    what faults do to hosts and links, as bit sets
     quorums          majority and hierarchical quorums
     fault_state      which faults are active, and which servers run
     majority         which voters form the healthy majority that must have a leader

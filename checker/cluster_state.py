@@ -24,7 +24,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Any
 
-from onethrone.checker.effects import Effect
+from onethrone.checker.fault_effects import Effect
 from onethrone.checker.fault_state import FaultState
 from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER, LeaderRef, RoleIntervals, may_follow
@@ -113,7 +113,7 @@ class _ReportTimes:
 class ClusterState(ServerStates):
     """The state of one group after the ops so far.  `feed` it each op before any promise sees that op.
 
-    Sets of hosts are bit sets, as in `checker.effects`, unless their type says otherwise.
+    Sets of hosts are bit sets, as in `checker.fault_effects`, unless their type says otherwise.
 
     Args:
         run: The run, or one of its groups (`RunOp.for_group`).

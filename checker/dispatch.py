@@ -12,7 +12,7 @@ dispatched in batches of `BATCH_OPS`, which takes about 25 MB.  With batches of 
 tenth longer on a busy machine.  No verdict depends on the batch size.
 
 Most server reports are states, and few of those matter to any one promise.  So each promise declares which it needs
-(`ReportPromise.state_filter`).  The referee (docs/referee.md) sees every state, and checks that this changes no result.
+(`SortedOpsPromise.state_filter`).  The referee (docs/referee.md) sees every state, and checks that this changes no result.
 """
 
 from __future__ import annotations
@@ -26,19 +26,19 @@ from onethrone.checker.history import Op, Process, ReorderBuffer
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.majority import VoterSet
 from onethrone.checker.parsing import FastParser, check_process, parse_value
-from onethrone.checker.promises.base import (
+from onethrone.checker.promises.convergence import Convergence
+from onethrone.checker.promises.durability import Durability
+from onethrone.checker.promises.epochs import Epochs
+from onethrone.checker.promises.evidence import Evidence
+from onethrone.checker.promises.interface import (
     ALL_STATES,
     CLUSTER_CHANGES,
     DURABLE_CHANGES,
     LEADER_STATES,
     Promise,
-    ReportPromise,
-    is_report_promise,
+    SortedOpsPromise,
+    is_sorted_ops_promise,
 )
-from onethrone.checker.promises.convergence import Convergence
-from onethrone.checker.promises.durability import Durability
-from onethrone.checker.promises.epochs import Epochs
-from onethrone.checker.promises.evidence import Evidence
 from onethrone.checker.promises.leader_history import LeaderHistory
 from onethrone.checker.promises.partial_connectivity import PartialConnectivity
 from onethrone.checker.promises.stepping_down import SteppingDown
@@ -297,7 +297,7 @@ class GroupDispatcher:
     def __init__(self, cluster: ClusterState, promises: Sequence[Promise]) -> None:
         self.cluster = cluster
         self.promises = promises
-        report_promises = [promise for promise in promises if is_report_promise(promise)]
+        report_promises = [promise for promise in promises if is_sorted_ops_promise(promise)]
         others = [promise for promise in report_promises if promise.state_filter != LEADER_STATES]
         self._feeds: dict[type, list[Feed]] = {
             kind: [promise.feed for promise in others if kind in promise.op_types] for kind in SORTED_TYPES
@@ -339,5 +339,5 @@ class GroupDispatcher:
                 feed(op)
 
 
-def _feeds(promises: Sequence[ReportPromise], state_filter: str) -> list[Feed]:
+def _feeds(promises: Sequence[SortedOpsPromise], state_filter: str) -> list[Feed]:
     return [promise.feed for promise in promises if promise.state_filter == state_filter and State in promise.op_types]

@@ -2,7 +2,7 @@
 
 None of this depends on what servers report about elections, so all groups of a run share one `FaultState`.
 
-The model (docs/history.md, "Faults" and "Servers").  A fault is a set of effects (`checker.effects`).  The history
+The model (docs/history.md, "Faults" and "Servers").  A fault is a set of effects (`checker.fault_effects`).  The history
 brackets its start and its end, and each promise uses the bracket that cannot cause a false accusation:
 
     time ------- start.invoke ---- start.ok ------------------- stop.invoke ---- stop.ok ------->
@@ -24,7 +24,7 @@ brackets its start and its end, and each promise uses the bracket that cannot ca
 *   An unknown effect may do anything: while one is possible, no server is healthy.
 *   A sure effect is *verified* if the `ok` of its fault's start had evidence.  Only verified effects explain an outage.
 
-Sets of hosts and of effects are bit sets, as in `checker.effects`.
+Sets of hosts and of effects are bit sets, as in `checker.fault_effects`.
 """
 
 from __future__ import annotations
@@ -142,7 +142,7 @@ class FaultState:
         self.offline = 0
         """The hosts whose servers are surely paused, or do not run."""
         self.key = 0
-        """Everything that a `Health` depends on, packed into one number."""
+        """Everything that a `GroupHealth` depends on, packed into one number."""
         self.crashed = 0
         """The hosts whose servers are down, although no injected fault explains it."""
         self.state_lost = 0

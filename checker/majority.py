@@ -1,7 +1,7 @@
 """Finds the healthy majority, which must have a leader (docs/history.md, "The healthy majority").
 
 The answer depends on who is healthy, who is offline, and which links are cut.  The same few combinations recur, so each
-is computed once.  Sets of hosts and of effects are bit sets, as in `checker.effects`.
+is computed once.  Sets of hosts and of effects are bit sets, as in `checker.fault_effects`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ MEMO_MAX = 1000
 """Maximum number of entries in each memo table."""
 
 
-class Health:
+class GroupHealth:
     """What the faults mean for one group: who is healthy, who is offline, and which majority must have a leader.
 
     Get one from `VoterSet.health`, which describes the arguments.
@@ -80,11 +80,11 @@ class VoterSet:
         self.voters = sum(self.effects.down[host] for host in run.voters)
         self._quorums: dict[int, frozenset[str] | None] = {}
         self._majorities: dict[tuple[int, int, int, int], int] = {}
-        self._healths: dict[tuple[int, int, int, int, int], Health] = {}
+        self._healths: dict[tuple[int, int, int, int, int], GroupHealth] = {}
 
     def health(
         self, fault_state: FaultState, with_state: int, crashed: int, unseen: int, maybe_restarted: int
-    ) -> Health:
+    ) -> GroupHealth:
         """Returns the group's health.
 
         Args:
@@ -99,7 +99,7 @@ class VoterSet:
         if health is None:
             if len(self._healths) > MEMO_MAX:
                 self._healths.clear()
-            health = self._healths[key] = Health(self, fault_state, with_state, crashed, unseen, maybe_restarted)
+            health = self._healths[key] = GroupHealth(self, fault_state, with_state, crashed, unseen, maybe_restarted)
         return health
 
     def majority(self, possible: int, sure: int, offline: int, healthy: int) -> int:

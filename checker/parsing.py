@@ -20,7 +20,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import catalog
-from onethrone.checker.effects import InvalidEffect
+from onethrone.checker.fault_effects import InvalidEffect
 from onethrone.checker.history import Op, Process
 from onethrone.checker.schema import (
     BOUND_MAX_S,

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from onethrone.checker.effects import Effects
+from onethrone.checker.fault_effects import Effects
 from onethrone.checker.quorums import Quorum
 
 SCHEMA = 1

@@ -2,9 +2,9 @@
 
 The model.  A `Fault` is a line of a schedule.  It names a kind of the registry (`KINDS`), its targets symbolically
 (`nemesis.targets`), for faults of the network a shape (`nemesis.grudges`), when it starts, how long it lasts, and the
-kind's own parameters.  It holds no host names: `resolve` makes a `Resolved` of it when it is due.
+kind's own parameters.  It holds no host names: `resolve` makes a `ResolvedFault` of it when it is due.
 
-A `Resolved` fault says exactly which servers and links it touches.  It goes into the history before anything is sent.
+A `ResolvedFault` fault says exactly which servers and links it touches.  It goes into the history before anything is sent.
 The injectors execute its `requests`, the simulator applies the same fault (`harness.simulator.fault_models`),
 and its `effects` tell a checker, without knowledge of the kind, what the fault takes from whom:
 
@@ -27,7 +27,7 @@ The rules:
 Example: at 12.5 s, for 3 s, the leader of that moment is cut off:
 
     >>> fault = Fault(id="f3", kind="partition", shape="isolate", targets="leader", at_s=12.5, for_s=3.0)
-    >>> resolve(fault, View(servers=("n1", "n2", "n3"), leader="n2"), seed=7).grudge
+    >>> resolve(fault, ClusterView(servers=("n1", "n2", "n3"), leader="n2"), seed=7).grudge
     {'n1': ['n2'], 'n2': ['n1', 'n3'], 'n3': ['n2']}
 """
 
@@ -40,7 +40,6 @@ from typing import Any
 import msgspec
 
 from onethrone.nemesis import grudges, targets
-from onethrone.nemesis.kinds.base import Effects, Fault, FaultError, Kind, Param, Request, When
 from onethrone.nemesis.kinds.clock import ServerClockFault
 from onethrone.nemesis.kinds.cold_start import ColdStart
 from onethrone.nemesis.kinds.corrupt import Corrupt
@@ -55,6 +54,7 @@ from onethrone.nemesis.kinds.freeze import Freeze
 from onethrone.nemesis.kinds.hold import Hold
 from onethrone.nemesis.kinds.host_clock import HostClockFault
 from onethrone.nemesis.kinds.host_kill import HostKill
+from onethrone.nemesis.kinds.interface import Effects, Fault, FaultError, Kind, Param, Request, When
 from onethrone.nemesis.kinds.kill import Kill
 from onethrone.nemesis.kinds.loss import PacketLoss
 from onethrone.nemesis.kinds.partition import Partition
@@ -66,7 +66,7 @@ from onethrone.nemesis.kinds.rolling_restart import RollingRestart
 from onethrone.nemesis.kinds.slow import Slow
 from onethrone.nemesis.kinds.step_down import StepDown
 from onethrone.nemesis.kinds.stop import Stop
-from onethrone.nemesis.targets import View
+from onethrone.nemesis.targets import ClusterView
 
 __all__ = [
     "KINDS",
@@ -75,7 +75,7 @@ __all__ = [
     "Kind",
     "Param",
     "Request",
-    "Resolved",
+    "ResolvedFault",
     "When",
     "check",
     "conflicts",
@@ -130,7 +130,7 @@ def conflicts(kinds: Collection[str]) -> list[str]:
     ]
 
 
-class Resolved(msgspec.Struct, frozen=True):
+class ResolvedFault(msgspec.Struct, frozen=True):
     """A fault that is due: the servers and links are known.
 
     `hosts` are those that are hit, in the order of their sids; `targets` those that the fault was aimed at, and
@@ -248,24 +248,24 @@ def _check_params(fault: Fault, kind: Kind) -> None:
     kind.check_params(fault)
 
 
-def resolve(fault: Fault, view: View, seed: int) -> Resolved:
+def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
     """Resolve a fault's targets and shape to servers and links.  A function of its arguments."""
     rng = targets.rng_of(seed, fault.id)
     hosts, reason = targets.pick(fault.targets, view, rng)
     if not KINDS[fault.kind].shaped:
-        return Resolved(fault, hosts, hosts, reason)
+        return ResolvedFault(fault, hosts, hosts, reason)
     links = grudges.links(fault.shape, view.servers, hosts, rng)
-    return Resolved(fault, _acting(links, view.servers), hosts, reason, links)
+    return ResolvedFault(fault, _acting(links, view.servers), hosts, reason, links)
 
 
 def _acting(links: Mapping[str, Sequence[str]], servers: Sequence[str]) -> tuple[str, ...]:
     return tuple(server for server in servers if server in links)
 
 
-# ---- the catalogue as a page -----------------------------------------------------------------------------------------
+# ---- the catalog as a page -----------------------------------------------------------------------------------------
 
 
-def catalogue() -> str:
+def catalog() -> str:
     """`docs/faults.md`, made from the code."""
     lines = [
         "# Faults",
@@ -311,4 +311,4 @@ def _first_line(documented: Callable[..., Any]) -> str:
 
 
 if __name__ == "__main__":
-    print(catalogue(), end="")
+    print(catalog(), end="")

@@ -13,7 +13,7 @@ The rules:
 2.  A server is *broken* while a fault takes anything from it: it is down, paused, or cut off, its clock is skewed, its
     disk is full, its links are poor.  Of links, the fewest servers count that have a part in all of them, or a few
     more: the count is greedy.
-3.  A server that does not serve counts as well (`View.absent`): one that has not rejoined after a fault, and one that
+3.  A server that does not serve counts as well (`ClusterView.absent`): one that has not rejoined after a fault, and one that
     failed by itself.  During an election that a fault in force has caused, those that served until then do not count.
 4.  Limits from several sources combine to the stricter of each.
 
@@ -33,9 +33,9 @@ import msgspec
 
 from onethrone.nemesis.faults import KINDS, Fault, resolve
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.base import Effects
+from onethrone.nemesis.kinds.interface import Effects
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.targets import View
+from onethrone.nemesis.targets import ClusterView
 
 
 class Limits(msgspec.Struct, frozen=True):
@@ -102,7 +102,7 @@ def within(schedule: Schedule, limits: Limits, servers: Sequence[str]) -> tuple[
     """
     free = [server for server in servers if server not in limits.never]
     leader = free[0] if free else None
-    view = View(tuple(servers), leader=leader, reporter=leader, protected=frozenset(limits.never))
+    view = ClusterView(tuple(servers), leader=leader, reporter=leader, protected=frozenset(limits.never))
     accepted: list[_LimitedPart] = []
     refused: dict[str, str] = {}
     for fault in sorted(schedule.faults, key=lambda fault: (fault.for_s is not None, fault.at_s)):
@@ -118,7 +118,7 @@ def within(schedule: Schedule, limits: Limits, servers: Sequence[str]) -> tuple[
     return msgspec.structs.replace(schedule, faults=faults), refused
 
 
-def _resolve_part(part: Fault, schedule: Schedule, view: View) -> _LimitedPart:
+def _resolve_part(part: Fault, schedule: Schedule, view: ClusterView) -> _LimitedPart:
     resolved = resolve(part, view, schedule.seed)
     return _LimitedPart(part.at_s, schedule.end_s(part), resolved.acting, resolved.effects)
 

@@ -21,7 +21,7 @@ simulated world, and both write the same history.  The rules:
 5.  At one instant, first come the stops, then the phase, then the starts.
 6.  A stop that a host did not confirm is sent again, up to `UNDO_TRIES` times in all.  Otherwise its servers would be
     in doubt for the rest of the run.
-7.  Servers under a permanent fault count as broken (`View.broken`) from its start to its stop, and are not hit again.
+7.  Servers under a permanent fault count as broken (`ClusterView.broken`) from its start to its stop, and are not hit again.
 8.  A fault that would exceed the limits (`nemesis.limits`) is not sent.  Its servers were not known any earlier.
 9.  While a stop has failed (`undo_failures`), no fault starts.  After the last try, that holds for the rest of the run.
 
@@ -44,7 +44,7 @@ Example: the only host of a kill answers, and the fault is in force:
     >>> scheduler = NemesisScheduler(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (kill,)))
     >>> [entry.at_s for entry in scheduler.timeline()]
     [0.0, 1.0, 1.0, 3.0, 5.0, 7.0, 9.0]
-    >>> op, send = scheduler.on_due(scheduler.timeline()[2], View(("n1", "n2", "n3"), leader="n2"))
+    >>> op, send = scheduler.on_due(scheduler.timeline()[2], ClusterView(("n1", "n2", "n3"), leader="n2"))
     >>> op.type, op.f, send.step, send.resolved.hosts
     ('invoke', 'kill', 'start', ('n2',))
     >>> [ok] = scheduler.on_answers("f1", {"n2": HostAnswer(True, {"gone": True})}, took_ms=2.5)
@@ -59,11 +59,11 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from onethrone.nemesis.faults import Fault, Resolved, resolve
+from onethrone.nemesis.faults import Fault, ResolvedFault, resolve
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.targets import REPORTER, View, pick, rng_of
+from onethrone.nemesis.targets import REPORTER, ClusterView, pick, rng_of
 
 UNDO_TRIES, UNDO_AGAIN_S = 3, 2.0
 """Maximum number of times that a stop is sent, and seconds between them."""
@@ -113,7 +113,7 @@ class RecordOp(NamedTuple):
     f: str
     value: dict[str, Any]
     error: str | None = None
-    resolved: Resolved | None = None
+    resolved: ResolvedFault | None = None
     at: int | None = None
 
 
@@ -123,7 +123,7 @@ class Dispatch(NamedTuple):
     The hosts in `done` have applied their part already.
     """
 
-    resolved: Resolved
+    resolved: ResolvedFault
     step: str
     done: Collection[str] = ()
 
@@ -136,13 +136,13 @@ class Arm(NamedTuple):
     """
 
     fault: Fault
-    hosts: dict[str, Resolved | None]
+    hosts: dict[str, ResolvedFault | None]
 
 
 class Retry(NamedTuple):
     """Call `on_timer` after `after_s`, unless the history can no longer be written."""
 
-    resolved: Resolved
+    resolved: ResolvedFault
     after_s: float
 
 
@@ -162,7 +162,7 @@ class UndoFailure(NamedTuple):
 class StopAfter(NamedTuple):
     """Call `on_timer` after `for_s`, the duration of a triggered fault, or when the schedule is over."""
 
-    resolved: Resolved
+    resolved: ResolvedFault
     for_s: float
 
 
@@ -172,7 +172,7 @@ Commands = list[RecordOp | Dispatch | Arm | Retry | StopAfter]
 class _ActiveFault:
     """A fault between its start and its end."""
 
-    def __init__(self, resolved: Resolved, event: tuple[str, int] | None = None) -> None:
+    def __init__(self, resolved: ResolvedFault, event: tuple[str, int] | None = None) -> None:
         self.resolved = resolved
         self.event = event
         """Of one that waited for an event: the server that reported it, and when the fault was due, in ns."""
@@ -228,7 +228,7 @@ class NemesisScheduler:
         """The stops that failed at their latest try."""
         return [failure for failures in self._undo_failures.values() for failure in failures]
 
-    def servers_to_await(self, view: View) -> set[str]:
+    def servers_to_await(self, view: ClusterView) -> set[str]:
         """The servers that a driver should wait for, because the next fault might be refused until they are back.
 
         Empty while a fault is in force: waiting would prolong it, and they may be waiting for its end.
@@ -240,7 +240,7 @@ class NemesisScheduler:
         awaited = {failure.host for failure in self.undo_failures}
         return awaited if self._limits.max_down is None else awaited.union(self._held(), view.absent)
 
-    def on_due(self, entry: TimelineEntry, view: View) -> Commands:
+    def on_due(self, entry: TimelineEntry, view: ClusterView) -> Commands:
         """The commands for an entry that is due.  `view` is what is known of the ensemble at this instant."""
         if entry.fault is None:
             return [RecordOp("controller", "info", "phase", {"phase": entry.phase})]
@@ -258,7 +258,7 @@ class NemesisScheduler:
             else self._on_start_answers(active, answers, took_ms)
         )
 
-    def on_trigger(self, fault_id: str, answers: Mapping[str, HostAnswer], view: View) -> Commands:
+    def on_trigger(self, fault_id: str, answers: Mapping[str, HostAnswer], view: ClusterView) -> Commands:
         """The commands after all hosts of an `Arm` have stopped waiting for its event."""
         arm = self._armed.pop(fault_id)
         fired = {host: answer for host, answer in answers.items() if answer.ok}
@@ -286,14 +286,14 @@ class NemesisScheduler:
         self._stop_due.update(self._armed)
         return [command for fault_id in list(self._active) for command in self._stop(fault_id)]
 
-    def _with_protected(self, view: View) -> View:
+    def _with_protected(self, view: ClusterView) -> ClusterView:
         return msgspec.structs.replace(view, protected=frozenset(self._limits.never))
 
     def _held(self) -> set[str]:
         """The servers that are broken by faults that have begun, and are not confirmed to be over."""
         return {server for active in self._active.values() for server in broken(active.resolved.effects)}
 
-    def _admit(self, resolved: Resolved, view: View) -> str:
+    def _admit(self, resolved: ResolvedFault, view: ClusterView) -> str:
         """Counts the fault against the limits.  Returns why it may not begin; empty if it may."""
         if self._undo_failures:
             return self.undo_failures[0].message
@@ -309,7 +309,7 @@ class NemesisScheduler:
 
     # ---- one fault -------------------------------------------------------------------------------------------------
 
-    def _arm(self, fault: Fault, view: View) -> Commands:
+    def _arm(self, fault: Fault, view: ClusterView) -> Commands:
         assert fault.when is not None
         seed = self._schedule.seed
         watched = pick(fault.when.server or "all", view, rng_of(seed, fault.id)).hosts
@@ -324,7 +324,7 @@ class NemesisScheduler:
         )
         return [_arm_op("invoke", arm), arm]
 
-    def _on_self_start(self, resolved: Resolved, answers: dict[str, HostAnswer], first: str) -> Commands:
+    def _on_self_start(self, resolved: ResolvedFault, answers: dict[str, HostAnswer], first: str) -> Commands:
         """Hosts began by themselves.  What a fault of links needs on other hosts follows now."""
         active = self._activate(resolved, (first, answers[first].due))
         active.self_started = answers
@@ -337,10 +337,10 @@ class NemesisScheduler:
         error = f"{join_names(list(answers))} reported it at once, and each cut its own links"
         return [invoke, self._start_op("info", active, error), *self._undo(active)]
 
-    def _start(self, fault: Fault, view: View) -> Commands:
+    def _start(self, fault: Fault, view: ClusterView) -> Commands:
         return self._begin(resolve(fault, view, self._schedule.seed), view)
 
-    def _begin(self, resolved: Resolved, view: View, event: tuple[str, int] | None = None) -> Commands:
+    def _begin(self, resolved: ResolvedFault, view: ClusterView, event: tuple[str, int] | None = None) -> Commands:
         refused = self._admit(resolved, view)
         active = self._activate(resolved, event)
         invoke = self._start_op("invoke", active)
@@ -350,7 +350,7 @@ class NemesisScheduler:
             return [invoke, self._start_op("fail", active, refused or f"nobody to hit: {resolved.reason}")]
         return [invoke, Dispatch(resolved, START)]
 
-    def _activate(self, resolved: Resolved, event: tuple[str, int] | None) -> _ActiveFault:
+    def _activate(self, resolved: ResolvedFault, event: tuple[str, int] | None) -> _ActiveFault:
         fault = resolved.fault
         if fault.for_s is None:
             self._broken[fault.id] = resolved.targets or resolved.hosts
@@ -445,7 +445,7 @@ def _arm_op(type: OpType, arm: Arm, error: str | None = None, server: str | None
     return RecordOp("nemesis", type, fault.kind, value, error)
 
 
-def _merge(parts: Iterable[Resolved]) -> Resolved:
+def _merge(parts: Iterable[ResolvedFault]) -> ResolvedFault:
     """One fault, merged from the parts that several hosts started by themselves."""
     first, *others = parts
     for other in others:
@@ -454,7 +454,7 @@ def _merge(parts: Iterable[Resolved]) -> Resolved:
             for host in {**first.grudge, **other.grudge}
         }
         hosts = tuple(dict.fromkeys([*first.hosts, *other.hosts]))
-        first = Resolved(first.fault, hosts, (*first.targets, *other.targets), first.reason, grudge)
+        first = ResolvedFault(first.fault, hosts, (*first.targets, *other.targets), first.reason, grudge)
     return first
 
 

@@ -40,7 +40,7 @@ from typing import NamedTuple
 import msgspec
 
 from onethrone.nemesis.faults import KINDS, default_kinds
-from onethrone.nemesis.kinds.base import Fault, FaultTemplate, Params, When, log_uniform
+from onethrone.nemesis.kinds.interface import Fault, FaultTemplate, Params, When, log_uniform
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.targets import REPORTER
 

@@ -1,7 +1,7 @@
 """Which servers a fault hits: targets such as "leader", resolved to servers when the fault starts.
 
 The model.  A schedule is drawn before anybody knows who will lead, so a fault names its targets symbolically.  When the
-fault is due, the controller supplies what it knows of the ensemble (a `View`), and the target becomes host names.  They
+fault is due, the controller supplies what it knows of the ensemble (a `ClusterView`), and the target becomes host names.  They
 go into the history before anything is sent to a host.
 
 The rules:
@@ -10,12 +10,12 @@ The rules:
     that the same schedule with the same views hits the same servers.
 2.  A target that matches nobody (nobody leads just now) falls back, and says so in the reason: a fault is never
     silently aimed at somebody else.
-3.  Servers that are to stay broken until full recovery (`View.broken`) are never chosen again.
-4.  Servers that may never be hit (`View.protected`) are never chosen.  A target that means one of them hits nobody.
+3.  Servers that are to stay broken until full recovery (`ClusterView.broken`) are never chosen again.
+4.  Servers that may never be hit (`ClusterView.protected`) are never chosen.  A target that means one of them hits nobody.
 
 Example: n3 leads, and n1 led before it:
 
-    >>> view = View(servers=("n1", "n2", "n3"), leader="n3", previous_leaders=("n1",))
+    >>> view = ClusterView(servers=("n1", "n2", "n3"), leader="n3", previous_leaders=("n1",))
     >>> pick("previous-leader", view, rng_of(7, "f4"))
     Targets(hosts=('n1',), reason='previous-leader')
 """
@@ -29,7 +29,7 @@ from typing import NamedTuple
 import msgspec
 
 
-class View(msgspec.Struct, frozen=True):
+class ClusterView(msgspec.Struct, frozen=True):
     """What the controller knows of the ensemble when a fault starts.
 
     `servers` are all host names in the order of their sids.  `leader` is the established leader (the latest epoch's,
@@ -77,7 +77,7 @@ def rng_of(seed: int, fault_id: str) -> random.Random:
     return random.Random(f"{seed}/{fault_id}")
 
 
-def pick(target: str, view: View, rng: random.Random) -> Targets:
+def pick(target: str, view: ClusterView, rng: random.Random) -> Targets:
     """The servers that `target` means now; none for "" and when nobody is left.  ValueError: no such target."""
     if not target:
         return Targets((), "")
@@ -98,7 +98,7 @@ def pick(target: str, view: View, rng: random.Random) -> Targets:
 Choice = tuple[Sequence[str], str]
 
 
-def leader(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+def leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """The established leader; if there is none, the one just elected, then any server that runs."""
     if view.leader in candidates:
         return [str(view.leader)], ""
@@ -107,14 +107,14 @@ def leader(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
     return _pick_one(view, candidates, rng), "nobody leads: a random one"
 
 
-def elected(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+def elected(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """The server that most recently won a vote, whether established or not."""
     if view.elected in candidates:
         return [str(view.elected)], ""
     return leader(view, candidates, rng)[0], "nobody was just elected"
 
 
-def previous_leader(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+def previous_leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """The latest of those that were established before the current leader."""
     for server in view.previous_leaders:
         if server in candidates and server != view.leader:
@@ -122,7 +122,7 @@ def previous_leader(view: View, candidates: Sequence[str], rng: random.Random) -
     return _pick_one(view, candidates, rng), "nobody led before: a random one"
 
 
-def follower(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+def follower(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """One server that does not lead."""
     others = [server for server in candidates if server != view.leader]
     if not others:
@@ -130,62 +130,62 @@ def follower(view: View, candidates: Sequence[str], rng: random.Random) -> Choic
     return _pick_one(view, others, rng), ""
 
 
-def followers(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+def followers(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """Every server that does not lead."""
     others = [server for server in candidates if server != view.leader]
     return (others, "") if others else (list(candidates), "only the leader is left")
 
 
-def majority(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+def majority(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """A random smallest majority of the voters."""
     return _pick_voters(view, candidates, rng, view.majority, ())
 
 
-def majority_with_leader(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+def majority_with_leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """A smallest majority of the voters, the leader among them."""
     first = leader(view, candidates, rng)
     return _pick_voters(view, candidates, rng, view.majority, first[0])[0], first[1]
 
 
-def majority_without_leader(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+def majority_without_leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """A smallest majority of the voters, without the leader."""
     first = leader(view, candidates, rng)
     others = [server for server in candidates if server not in first[0]]
     return _pick_voters(view, others, rng, view.majority, ())[0], first[1]
 
 
-def minority(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+def minority(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """As many voters, at random, as may be missing while a majority is left."""
     return _pick_voters(view, candidates, rng, len(view.voters) - view.majority, ())
 
 
-def random_one(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+def random_one(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """One server, any."""
     return _pick_one(view, candidates, rng), ""
 
 
-def oldest(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+def oldest(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """The server that was started or stopped the longest ago: hit again and again, it is each server in turn."""
     return next(([server] for server in view.by_age if server in candidates), _pick_one(view, candidates, rng)), ""
 
 
-def voter(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+def voter(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """One voter, any."""
     voters = [server for server in candidates if server not in view.observers]
     return _pick_one(view, voters or candidates, rng), "" if voters else "no voter is left"
 
 
-def reporter(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+def reporter(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """The server that reported the event that the fault waits for (`when`)."""
     return [server for server in candidates if server == view.reporter], ""
 
 
-def all_servers(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+def all_servers(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """Every server."""
     return list(candidates), ""
 
 
-TARGETS: dict[str, Callable[[View, Sequence[str], random.Random], Choice]] = {
+TARGETS: dict[str, Callable[[ClusterView, Sequence[str], random.Random], Choice]] = {
     "leader": leader,
     "elected": elected,
     "previous-leader": previous_leader,
@@ -203,7 +203,7 @@ TARGETS: dict[str, Callable[[View, Sequence[str], random.Random], Choice]] = {
 }
 
 
-def _pick_one(view: View, candidates: Sequence[str], rng: random.Random) -> list[str]:
+def _pick_one(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> list[str]:
     """One of them, a voter that runs if there is one: a fault on a server that is down already changes nothing."""
     for preferred in (
         [server for server in candidates if server not in view.down and server not in view.observers],
@@ -214,7 +214,9 @@ def _pick_one(view: View, candidates: Sequence[str], rng: random.Random) -> list
     return [rng.choice(list(candidates))]
 
 
-def _pick_voters(view: View, candidates: Sequence[str], rng: random.Random, count: int, first: Sequence[str]) -> Choice:
+def _pick_voters(
+    view: ClusterView, candidates: Sequence[str], rng: random.Random, count: int, first: Sequence[str]
+) -> Choice:
     voters = [server for server in candidates if server not in view.observers and server not in first]
     rng.shuffle(voters)
     hosts = [*first, *voters][:count]

@@ -35,7 +35,7 @@ the rules.
 """
 
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.hosts.provision.base import (
+from onethrone.harness.hosts.provision.interface import (
     HOSTS_MAX,
     Hosts,
     HostSpec,

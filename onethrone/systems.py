@@ -82,7 +82,7 @@ Example:
 """
 
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer, SupportsAttach, SupportsPolling
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
@@ -121,7 +121,7 @@ from onethrone.harness.systems.base import (
 )
 from onethrone.harness.systems.log_parsing import ErrorLimiter, unix_ns, without_numbers
 from onethrone.harness.systems.pypi import PyPIArchive, fetch_release, list_releases
-from onethrone.harness.workloads.base import (
+from onethrone.harness.workloads.interface import (
     ClientError,
     Clients,
     Connect,

@@ -19,7 +19,7 @@ from onethrone import errors, systems
 from tests.support.paths import ROOT
 
 PUBLIC = sorted(f"onethrone.{file.stem}" for file in (ROOT / "onethrone").glob("[!_]*.py"))
-SEAMS = ["onethrone.harness.systems.base", "onethrone.harness.workloads.base"]
+SEAMS = ["onethrone.harness.systems.interface", "onethrone.harness.workloads.interface"]
 INTERNAL_IMPORT = re.compile(r"^ *(?:from|import) (?:onethrone\.)?(?:harness|checker|nemesis|node)\b.*", re.MULTILINE)
 
 

@@ -1,4 +1,4 @@
 """The promises, one module each.  docs/history.md, "What must hold", states their rules.
 
-`base` has their interface, and `leadership` what `evidence` and `leader_history` share.
+`interface` has their interface, and `leadership` what `evidence` and `leader_history` share.
 """

@@ -52,7 +52,7 @@ from onethrone.checker.cross_check import SuspectedViolation
 from onethrone.checker.excuses import Excuse
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER, LeaderRef, RoleInterval, may_follow
-from onethrone.checker.promises.base import CLUSTER_CHANGES
+from onethrone.checker.promises.interface import CLUSTER_CHANGES
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violations, seconds, withdrawn
 from onethrone.checker.schema import SORTED_TYPES, RunOp
 from onethrone.checker.time_account import FAILED_STEP_MAX_NS, SPANS_MAX, TimeAccount, overlaps
@@ -188,7 +188,7 @@ class Convergence:
         """Whether the majority had converged at `_leaders_revision`."""
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `ReportPromise.feed`."""
+        """Processes the next op; see `SortedOpsPromise.feed`."""
         cluster = self.cluster
         self.account.feed(op)
         if self.recovered_phases and op.type == "invoke" and op.value.step == "start":

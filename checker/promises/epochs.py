@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.base import ALL_STATES
+from onethrone.checker.promises.interface import ALL_STATES
 from onethrone.checker.results import Reason, Result, Violations
 from onethrone.checker.schema import Started, State, Stored
 
@@ -52,7 +52,7 @@ class Epochs:
         self.reports = 0
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `ReportPromise.feed`."""
+        """Processes the next op; see `SortedOpsPromise.feed`."""
         value = op.value
         if type(value) is not State:
             if type(value) is Stored:

@@ -36,7 +36,7 @@ from typing import Any
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER
-from onethrone.checker.promises.base import LEADER_STATES
+from onethrone.checker.promises.interface import LEADER_STATES
 from onethrone.checker.promises.leadership import Leadership, Leaderships
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violations
 from onethrone.checker.schema import CastVote, Started, State, Stopped
@@ -87,7 +87,7 @@ class Evidence:
         """Evidence that a leader had no time to show."""
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `ReportPromise.feed`."""
+        """Processes the next op; see `SortedOpsPromise.feed`."""
         ended, current = self.leaderships.feed(op)
         if ended is not None:
             self._end(op.process, ended, op)

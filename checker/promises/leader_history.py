@@ -28,7 +28,7 @@ from typing import Any
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op
-from onethrone.checker.promises.base import LEADER_STATES
+from onethrone.checker.promises.interface import LEADER_STATES
 from onethrone.checker.promises.leadership import Leadership, Leaderships
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violations
 from onethrone.checker.schema import LeaderEvidence, Started, State, Stopped
@@ -60,7 +60,7 @@ class LeaderHistory:
         """Reports of established leaders with epoch acks."""
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `ReportPromise.feed`."""
+        """Processes the next op; see `SortedOpsPromise.feed`."""
         _, leadership = self.leaderships.feed(op)
         if leadership is None:
             return

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op
-from onethrone.checker.promises.base import CLUSTER_CHANGES
+from onethrone.checker.promises.interface import CLUSTER_CHANGES
 from onethrone.checker.results import Result, seconds
 from onethrone.checker.schema import SORTED_TYPES
 
@@ -42,7 +42,7 @@ class PartialConnectivity:
         self.longest_leaderless_ns = 0
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `ReportPromise.feed`."""
+        """Processes the next op; see `SortedOpsPromise.feed`."""
         if not self.cluster.health.partly_connected:
             if self.since is not None:
                 self._close(op.time)

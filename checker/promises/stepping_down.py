@@ -32,7 +32,7 @@ from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.cross_check import SuspectedViolation
 from onethrone.checker.excuses import Excuse
 from onethrone.checker.history import Op
-from onethrone.checker.promises.base import CLUSTER_CHANGES
+from onethrone.checker.promises.interface import CLUSTER_CHANGES
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violations, seconds
 from onethrone.checker.schema import SORTED_TYPES, RunOp
 from onethrone.checker.time_account import FAILED_STEP_MAX_NS, SPANS_MAX, WaitingStretch
@@ -101,7 +101,7 @@ class SteppingDown:
         self._long_in_doubt: list[WaitingStretch] = []
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `ReportPromise.feed`."""
+        """Processes the next op; see `SortedOpsPromise.feed`."""
         cluster = self.cluster
         if self.too_long:
             self._shorten_losses(op)

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.base import DURABLE_CHANGES
+from onethrone.checker.promises.interface import DURABLE_CHANGES
 from onethrone.checker.promises.votes import describe_vote, may_succeed
 from onethrone.checker.results import Result, Violations, not_reported
 from onethrone.checker.schema import Started, State, Stopped, Stored
@@ -50,7 +50,7 @@ class StoredState:
         self.compared = 0
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `ReportPromise.feed`."""
+        """Processes the next op; see `SortedOpsPromise.feed`."""
         value = op.value
         last = self.last_reports.get(op.process)
         if last is None:

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.base import LEADER_STATES
+from onethrone.checker.promises.interface import LEADER_STATES
 from onethrone.checker.results import Result, Violations
 from onethrone.checker.schema import Started, State, Stopped
 
@@ -38,7 +38,7 @@ class UniqueLeader:
         self.established = 0
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `ReportPromise.feed`."""
+        """Processes the next op; see `SortedOpsPromise.feed`."""
         value, host = op.value, op.process
         if type(value) is not State or not value.established or value.epoch is None:
             if host in self.leads and not (

@@ -27,7 +27,7 @@ from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.base import DURABLE_CHANGES
+from onethrone.checker.promises.interface import DURABLE_CHANGES
 from onethrone.checker.results import Result, Violations, not_reported
 from onethrone.checker.schema import Granted, RunOp, Started, State, Stored
 
@@ -68,7 +68,7 @@ class Votes:
         self.votes_cast = 0
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `ReportPromise.feed`."""
+        """Processes the next op; see `SortedOpsPromise.feed`."""
         value, host = op.value, op.process
         if type(value) is Started:
             reported, on_disk = self.reported.get(host), self.on_disk.get(host)

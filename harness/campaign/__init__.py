@@ -1,6 +1,6 @@
 """Campaigns: many runs, on hosts and in the simulator in parallel, with one report at the end.
 
-    plan, template     the campaign's TOML file
+    plan               the campaign's TOML file (`plan_template` has an example)
     rotation           which target, size and fault set a worker runs next
     host_check         checks every ensemble of hosts before the campaign starts
     controller         assigns jobs to workers, and stops children that hang

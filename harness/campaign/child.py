@@ -1,6 +1,6 @@
 """A child process with a deadline for each step.
 
-    child = Child(["command", "run", ...], folder, end_s=60)   # `harness.cli.worker`, in a session of its own
+    child = ChildProcess(["command", "run", ...], folder, end_s=60)   # `harness.cli.worker`, in a session of its own
     child.allow(180, "creating hosts")                         # it has 180 s for its current step
     child.poll()                                               # None while it runs; stops it when the time is up
 
@@ -29,7 +29,7 @@ KILLED_S = 10.0
 """Seconds to wait for a killed process to disappear."""
 
 
-class Child:
+class ChildProcess:
     """One process and its session."""
 
     def __init__(self, argv: list[str], folder: Path, end_s: float, out_name: str = "out") -> None:

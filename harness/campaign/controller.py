@@ -35,7 +35,7 @@ from onethrone.harness import HarnessError
 from onethrone.harness.campaign import follow_up
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.batch import abandon
-from onethrone.harness.campaign.child import Child, stop_orphans
+from onethrone.harness.campaign.child import ChildProcess, stop_orphans
 from onethrone.harness.campaign.deadlines import BatchDeadlines, RunDeadlines
 from onethrone.harness.campaign.host_run import run_folder
 from onethrone.harness.campaign.journal import SEEDS, SIMULATOR, SPEC, Job, JobSpec
@@ -68,7 +68,7 @@ class Worker:
     name: str
     kind: str
     """Its jobs: "hosts", "simulate", or "follow" (only follow-ups, in a plan that simulates nothing)."""
-    child: Child | None = None
+    child: ChildProcess | None = None
     deadlines: RunDeadlines | BatchDeadlines | None = None
     pending: PendingJob | None = None
     judging: bool = False
@@ -103,7 +103,7 @@ class Controller:
         self._disk_full = False
         """The disk is full. The next session counts whatever this one cannot."""
         self._heartbeat_at = 0.0
-        self._report: Child | None = None
+        self._report: ChildProcess | None = None
         self._report_at = time.monotonic() + plan.report_s
         self.workers = [Worker(ensemble, "hosts") for ensemble in plan.hosts.ensembles]
         self.workers += [Worker(SIMULATOR, "simulate") for _ in range(plan.simulator.processes)]
@@ -240,7 +240,7 @@ class Controller:
         try:
             folder.mkdir(parents=True, exist_ok=True)
             argv = self._judge_arguments(pending, folder) if worker.judging else self._prepare(job, folder)
-            worker.child = Child(argv, folder, self.plan.deadlines.end_s, JUDGE_OUT if worker.judging else "out")
+            worker.child = ChildProcess(argv, folder, self.plan.deadlines.end_s, JUDGE_OUT if worker.judging else "out")
         except OSError as error:
             self._failed_to_start(worker, pending, error)
             return
@@ -272,7 +272,7 @@ class Controller:
         pending.why = f"no process could be started: {error.strerror}"
         self._count(worker, JobOutcome(unknown=1, harness=[self._problem(pending.job, pending.why)]))
 
-    def _set_deadlines(self, job: Job, folder: Path, child: Child) -> RunDeadlines | BatchDeadlines | None:
+    def _set_deadlines(self, job: Job, folder: Path, child: ChildProcess) -> RunDeadlines | BatchDeadlines | None:
         """Set the child's first deadline, and return the object that sets its later ones, if it has any."""
         if job.kind == "hosts":
             return RunDeadlines(folder, self.plan, self._run_lengths_s[job.target], child)
@@ -429,7 +429,9 @@ class Controller:
     def _start_report(self) -> None:
         try:
             (self.folder / ".report").mkdir(exist_ok=True)
-            self._report = Child(["report", str(self.folder)], self.folder / ".report", self.plan.deadlines.end_s)
+            self._report = ChildProcess(
+                ["report", str(self.folder)], self.folder / ".report", self.plan.deadlines.end_s
+            )
             self._report.allow(REPORT_S, "writing the report")
         except OSError as error:
             self.state.on_write_error(error)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from onethrone.harness.campaign.child import Child
+from onethrone.harness.campaign.child import ChildProcess
 from onethrone.harness.campaign.host_run import run_folder
 from onethrone.harness.campaign.journal import SEEDS
 from onethrone.harness.campaign.plan import CampaignPlan
@@ -16,7 +16,7 @@ _CHUNK = 1 << 20
 class RunDeadlines:
     """For a run on hosts, whose history shows its phase."""
 
-    def __init__(self, folder: Path, plan: CampaignPlan, length_s: float, child: Child) -> None:
+    def __init__(self, folder: Path, plan: CampaignPlan, length_s: float, child: ChildProcess) -> None:
         self._folder = folder
         self._child = child
         self._history: Path | None = None
@@ -72,7 +72,7 @@ class RunDeadlines:
 class BatchDeadlines:
     """For a batch of seeds, whose `seeds.jsonl` grows or is touched with each run."""
 
-    def __init__(self, folder: Path, plan: CampaignPlan, child: Child) -> None:
+    def __init__(self, folder: Path, plan: CampaignPlan, child: ChildProcess) -> None:
         self._path = folder / SEEDS
         self._seconds = plan.deadlines.seed_s
         self._child = child

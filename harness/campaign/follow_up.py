@@ -15,7 +15,7 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.common import files
-from onethrone.harness.results.explanation import Explanation
+from onethrone.harness.results.explanation_file import Explanation
 
 KINDS = ("replay", "shrink")
 OUTPUT_BYTES_MAX = 4 << 20

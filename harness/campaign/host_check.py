@@ -14,7 +14,7 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.cluster import open_cluster
-from onethrone.harness.systems.base import ServerPort
+from onethrone.harness.systems.interface import ServerPort
 
 
 def check(plan: CampaignPlan, log: Callable[[str], None]) -> None:

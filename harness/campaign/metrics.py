@@ -80,7 +80,7 @@ class ReportedErrorStats(msgspec.Struct):
         return describe_count(self.count, self.first.signature)
 
 
-class Aggregate(msgspec.Struct):
+class OutcomeSum(msgspec.Struct):
     """The sum of the jobs' outcomes."""
 
     counted: Amount = 0
@@ -108,7 +108,7 @@ class CampaignMetrics(msgspec.Struct):
     """Everything that is known about a campaign."""
 
     totals: Totals
-    aggregate: Aggregate
+    aggregate: OutcomeSum
     timeline: list[tuple[float, str, RunCounts, bool]]
     """For each counted job: Unix time, backend, its runs, and whether a bug was planted."""
 
@@ -139,7 +139,7 @@ def read(campaign: Path) -> CampaignMetrics:
     return CampaignMetrics(totals, aggregate, timeline)
 
 
-def _forget_removed_folders(aggregate: Aggregate, campaign: Path) -> None:
+def _forget_removed_folders(aggregate: OutcomeSum, campaign: Path) -> None:
     """Retention removes passing runs, and the report must not link to them."""
     for row in aggregate.rows:
         if row.folder and not (campaign / row.folder).is_dir():
@@ -149,7 +149,7 @@ def _forget_removed_folders(aggregate: Aggregate, campaign: Path) -> None:
             error.run = ""
 
 
-def _add(aggregate: Aggregate, campaign: Path, job: Job, counts: RunCounts, at: float, states: set[str]) -> None:
+def _add(aggregate: OutcomeSum, campaign: Path, job: Job, counts: RunCounts, at: float, states: set[str]) -> None:
     outcome = outcomes.load(campaign / "runs" / job.id) or outcomes.JobOutcome()
     _add_problems(aggregate, job, counts, outcome, at)
     if not job.bug:
@@ -165,7 +165,7 @@ def _add(aggregate: Aggregate, campaign: Path, job: Job, counts: RunCounts, at: 
         aggregate.systems.add(system)
 
 
-def _add_problems(aggregate: Aggregate, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, at: float) -> None:
+def _add_problems(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, at: float) -> None:
     unknowns = [] if job.canary else outcome.unknowns
     failures = outcome.harness
     if counts.harness and not failures:
@@ -177,7 +177,7 @@ def _add_problems(aggregate: Aggregate, job: Job, counts: RunCounts, outcome: ou
 
 
 def _add_coverage(
-    aggregate: Aggregate, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, states: set[str]
+    aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, states: set[str]
 ) -> None:
     aggregate.coverage[job.backend].add(outcome.coverage)
     for point, count in outcome.coverage_points.items():
@@ -190,7 +190,7 @@ def _add_coverage(
             aggregate.states = aggregate.states[::2]
 
 
-def _add_reported_errors(aggregate: Aggregate, outcome: outcomes.JobOutcome) -> None:
+def _add_reported_errors(aggregate: OutcomeSum, outcome: outcomes.JobOutcome) -> None:
     for error in outcome.reported_errors:
         if error.signature in aggregate.reported_errors or len(aggregate.reported_errors) < REPORTED_ERRORS_MAX:
             stats = aggregate.reported_errors.setdefault(error.signature, ReportedErrorStats(error, outcome.folder))
@@ -198,7 +198,7 @@ def _add_reported_errors(aggregate: Aggregate, outcome: outcomes.JobOutcome) -> 
             stats.runs += 1
 
 
-def _withdraw(aggregate: Aggregate, name: str) -> None:
+def _withdraw(aggregate: OutcomeSum, name: str) -> None:
     """Remove a run that was repeated from the lists of problems."""
     aggregate.unknowns = [problem for problem in aggregate.unknowns if problem.id != name]
     aggregate.harness = [problem for problem in aggregate.harness if problem.id != name]
@@ -207,7 +207,7 @@ def _withdraw(aggregate: Aggregate, name: str) -> None:
             row.word = "repeated"
 
 
-def _add_row(aggregate: Aggregate, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, at: float) -> None:
+def _add_row(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, at: float) -> None:
     aggregate.rows.append(
         HostRunRow(
             job.id,
@@ -235,14 +235,14 @@ def _add_row(aggregate: Aggregate, job: Job, counts: RunCounts, outcome: outcome
         aggregate.rows_left_out += 1
 
 
-def _load(campaign: Path) -> Aggregate:
+def _load(campaign: Path) -> OutcomeSum:
     try:
-        return msgspec.json.decode(files.read(campaign / CACHE), type=Aggregate)
+        return msgspec.json.decode(files.read(campaign / CACHE), type=OutcomeSum)
     except (OSError, *JSON_ERRORS):
-        return Aggregate()
+        return OutcomeSum()
 
 
-def _save(aggregate: Aggregate, campaign: Path) -> None:
+def _save(aggregate: OutcomeSum, campaign: Path) -> None:
     path = campaign / CACHE
     if not path.parent.is_symlink():  # the folder may come from anybody
         path.parent.mkdir(exist_ok=True)

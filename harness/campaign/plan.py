@@ -14,7 +14,7 @@ plan (`harness.plan.schema.Plan`) is built from these. Every key has a default.
     name = "plain"
     servers = [5, 3]
 
-`harness.campaign.template` has a plan with every key.
+`harness.campaign.plan_template` has a plan with every key.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ from onethrone.harness.common import durations, toml
 from onethrone.harness.common.toml import KeyPath, Problem, did_you_mean
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry as provisioners
-from onethrone.harness.hosts.provision.base import HOSTS_MAX, HostSpec
+from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import checks, document, trust
+from onethrone.harness.plan import checks, toml_document, trust
 from onethrone.harness.plan.file import independent
 from onethrone.harness.plan.hosts import address_problems, on_hosts
 from onethrone.harness.plan.schema import (
@@ -53,7 +53,7 @@ from onethrone.harness.plan.schema import (
     system_of,
     time_limit_s,
 )
-from onethrone.harness.runs import scheduling
+from onethrone.harness.runs import run_schedule
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import draw_schedule, run_value
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
@@ -238,7 +238,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
         return seconds_of(self.length, "length")
 
     def to_toml(self) -> str:
-        return document.dumps(self)
+        return toml_document.dumps(self)
 
     def target(self, name: str) -> Target:
         return next(target for target in self.targets if target.name == name)
@@ -269,7 +269,9 @@ def read(path: Path) -> CampaignPlan:
     Its systems are not checked.  A plan that is to be run comes from `load`.
     """
     unreadable: list[Problem] = []
-    plan = document.decode(document.read(path, CampaignPlan, saved=True), CampaignPlan, unreadable, as_data=True)
+    plan = toml_document.decode(
+        toml_document.read(path, CampaignPlan, saved=True), CampaignPlan, unreadable, as_data=True
+    )
     toml.refuse(path, [*unreadable, *independent(unreadable, _problems(plan, of_runs=False))])
     return plan
 
@@ -280,10 +282,10 @@ def load(path: Path, trusted: trust.Trust = trust.NO_TRUST, *, resumed: Path | N
     Raises UsageError with everything that is wrong, one problem a line.
     """
     remedy = f"`onethrone campaign --init {path}` writes one."
-    parsed = document.read(path, CampaignPlan, remedy, saved=resumed is not None)
+    parsed = toml_document.read(path, CampaignPlan, remedy, saved=resumed is not None)
     admitted = trust.admit(path, parsed, trusted, resumed=resumed)
     unreadable: list[Problem] = []
-    plan = document.decode(admitted, CampaignPlan, unreadable)
+    plan = toml_document.decode(admitted, CampaignPlan, unreadable)
     if plan.hosts.ssh_config:
         beside = str(path.resolve().parent / plan.hosts.ssh_config)
         plan = msgspec.structs.replace(plan, hosts=msgspec.structs.replace(plan.hosts, ssh_config=beside))
@@ -539,7 +541,7 @@ def _too_short(plan: CampaignPlan, target: Target) -> list[Problem]:
     problems = []
     if (run := _any_run(plan, target)) is not None:
         try:
-            scheduling.draw(run.replace(nemesis=NemesisPlan()), system_of(run), {k.needs for k in KINDS.values()})
+            run_schedule.draw(run.replace(nemesis=NemesisPlan()), system_of(run), {k.needs for k in KINDS.values()})
         except UsageError as error:
             problems.append(Problem("time", f"limit_s, for target {target.name}", error.message))
     if SIMULATOR in target.on and plan.simulator.processes:

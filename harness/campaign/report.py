@@ -25,8 +25,8 @@ from onethrone.harness.campaign.totals import FailureGroup, RunCounts, Totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command
-from onethrone.harness.report.document import Document
 from onethrone.harness.report.formatting import duration, thousands, visible
+from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.harness.results import version
 from onethrone.harness.simulator import coverage_points
 
@@ -98,7 +98,7 @@ def _header(campaign: Path, plan: CampaignPlan, results: CampaignMetrics, verdic
     }
 
 
-def _runs(plan: CampaignPlan, totals: Totals, aggregate: metrics.Aggregate) -> dict[str, Any]:
+def _runs(plan: CampaignPlan, totals: Totals, aggregate: metrics.OutcomeSum) -> dict[str, Any]:
     return {
         "runs": {backend: _counts(_of_backend(totals.by_target, backend)) for backend in BACKENDS},
         "canary": {
@@ -132,7 +132,7 @@ def _runs(plan: CampaignPlan, totals: Totals, aggregate: metrics.Aggregate) -> d
     }
 
 
-def _reported_errors(aggregate: metrics.Aggregate) -> list[dict[str, Any]]:
+def _reported_errors(aggregate: metrics.OutcomeSum) -> list[dict[str, Any]]:
     return [
         {
             "signature": visible(error.first.signature),
@@ -148,7 +148,7 @@ def _reported_errors(aggregate: metrics.Aggregate) -> list[dict[str, Any]]:
     ]
 
 
-def _covered(aggregate: metrics.Aggregate, kinds: list[str]) -> dict[str, Any]:
+def _covered(aggregate: metrics.OutcomeSum, kinds: list[str]) -> dict[str, Any]:
     """The coverage of both backends together."""
     both = Coverage()
     for backend in BACKENDS:
@@ -171,7 +171,7 @@ def _covered(aggregate: metrics.Aggregate, kinds: list[str]) -> dict[str, Any]:
     }
 
 
-def _slowest(campaign: Path, plan: CampaignPlan, aggregate: metrics.Aggregate) -> list[dict[str, Any]]:
+def _slowest(campaign: Path, plan: CampaignPlan, aggregate: metrics.OutcomeSum) -> list[dict[str, Any]]:
     return [
         {
             "ms": election.ms,
@@ -333,7 +333,7 @@ def _stack(bucket: dict[str, int], highest: int) -> list[tuple[str, float, float
     return parts
 
 
-def _coverage(aggregate: metrics.Aggregate, kinds: list[str]) -> dict[str, Any]:
+def _coverage(aggregate: metrics.OutcomeSum, kinds: list[str]) -> dict[str, Any]:
     faults, victims, _ = coverage.reachable(kinds)
     return {
         "faults": _matrix(faults, aggregate, "faults"),
@@ -354,7 +354,7 @@ def _coverage(aggregate: metrics.Aggregate, kinds: list[str]) -> dict[str, Any]:
     }
 
 
-def _matrix(expected: coverage.Table, aggregate: metrics.Aggregate, name: str) -> dict[str, Any]:
+def _matrix(expected: coverage.Table, aggregate: metrics.OutcomeSum, name: str) -> dict[str, Any]:
     """Kinds of fault by target or state.  A cell is None if it was neither expected nor reached."""
     tables = {backend: getattr(aggregate.coverage[backend], name) for backend in BACKENDS}
     columns: dict[str, None] = {column: None for row in expected.values() for column in row}
@@ -431,7 +431,7 @@ def _points(curve: Iterable[tuple[int, int]]) -> str:
     return " ".join(f"{600 * x / right:.1f},{120 - 120 * y / top:.1f}" for x, y in points)
 
 
-_PAGE = Document(
+_PAGE = StandalonePage(
     "onethrone.harness.campaign",
     "morning.html",
     "morning.css",

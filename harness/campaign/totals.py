@@ -95,7 +95,7 @@ class PendingJob(msgspec.Struct):
     why: str = ""
 
 
-class Repeat(msgspec.Struct):
+class RepeatedRun(msgspec.Struct):
     """A run that was unknown because of its hosts, and what became of its repeat."""
 
     job: Job
@@ -182,7 +182,7 @@ class Totals:
         self.workers: dict[str, WorkerStats] = {}
         self.groups: dict[str, FailureGroup] = {}
         self.pending: dict[str, PendingJob] = {}
-        self.repeats: dict[str, Repeat] = {}
+        self.repeats: dict[str, RepeatedRun] = {}
         """By the id of the run that needed one."""
         self.assigned: dict[str, int] = {}
         """Worker -> number of combinations assigned to it."""
@@ -281,7 +281,7 @@ class Totals:
         size, runs.bytes = runs.bytes, 0
         self.overall.add(runs)
         if runs.repeat:
-            self.repeats[job.id] = Repeat(job, runs)
+            self.repeats[job.id] = RepeatedRun(job, runs)
         elif job.repeats and not runs.aborted:
             self._replace(job, runs)
         self._count_failures(job, runs, at)

@@ -21,7 +21,7 @@ import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import follow_up
-from onethrone.harness.campaign.child import Child
+from onethrone.harness.campaign.child import ChildProcess
 from onethrone.harness.campaign.plan import END, FIRST_FAILURE, PLAN, VIOLATION, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.campaign.state import CampaignState
@@ -138,7 +138,7 @@ class Notifier:
         self._log = log
         self._events = state.plan.notify.on if state.plan.notify.url else ()
         self._expected = {target.name for target in state.plan.targets if target.expect == VIOLATION}
-        self._child: Child | None = None
+        self._child: ChildProcess | None = None
 
     def poll(self) -> None:
         """Start a call that is due, or check on the last one.  Never blocks."""
@@ -163,7 +163,7 @@ class Notifier:
         folder = self._state.folder / ".notify"
         try:
             folder.mkdir(exist_ok=True)
-            self._child = Child(["notify", str(self._state.folder), event], folder, end_s=1.0)
+            self._child = ChildProcess(["notify", str(self._state.folder), event], folder, end_s=1.0)
             self._child.allow(DEADLINE_S, "the webhook's server")
         except OSError as error:
             self._log(f"the webhook was not called: {error.strerror}")

@@ -30,7 +30,7 @@ from onethrone.harness.results import folder as folders
 from onethrone.harness.results import version
 from onethrone.harness.runs import consent
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.base import System, Versioned
+from onethrone.harness.systems.interface import System, Versioned
 
 if TYPE_CHECKING:
     from onethrone.harness.experiments.bisect.bisection import Bisection
@@ -59,7 +59,7 @@ RUNS, RUNS_MAX = 3, 1000
     help="The system under test. Default: the one in RUN's plan.",
     shell_complete=system_option.complete,
 )
-@click.option("--hosts", metavar="lab:N|A,B,C", help="Make N throw-away hosts (lab:N), or use existing hosts.")
+@click.option("--hosts", metavar="lab:N|A,B,C", help="Make N throwaway hosts (lab:N), or use existing hosts.")
 @OWN_HOSTS
 @TRUST
 @MAX_DOWN
@@ -178,7 +178,7 @@ def _new_bisection(
     from onethrone.harness.experiments.bisect.bisection import Bisection, Release
     from onethrone.harness.experiments.bisect.runner import release_plan
     from onethrone.harness.experiments.bisect.versions import PLACEHOLDER, Installer
-    from onethrone.harness.runs.scheduling import load_schedule
+    from onethrone.harness.runs.run_schedule import load_schedule
     from onethrone.harness.simulator.source_run import broken_promises
 
     file = schedule_file(run)
@@ -216,7 +216,7 @@ def _new_bisection(
 
 def _with_limits(plan: Plan, max_down: int | None, never: tuple[str, ...]) -> Plan:
     """The plan with the limits of the options.  Raises UsageError if its schedule exceeds them."""
-    from onethrone.harness.runs.scheduling import load_schedule
+    from onethrone.harness.runs.run_schedule import load_schedule
 
     plan = checks.check(plan.limited(max_down, never), "")
     load_schedule(plan)

@@ -17,7 +17,7 @@ from onethrone.harness.campaign import journal
 from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.plan import PLAN
-from onethrone.harness.campaign.template import TEMPLATE
+from onethrone.harness.campaign.plan_template import TEMPLATE
 from onethrone.harness.campaign.totals import quantity, read_totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.webhook import url_of

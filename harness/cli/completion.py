@@ -70,7 +70,7 @@ def completion(ctx: click.Context, shell: str, install: bool) -> None:
 
 
 def bugs(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """The catalogue's bugs, and what else the option takes (`NAME|all`)."""
+    """The catalog's bugs, and what else the option takes (`NAME|all`)."""
     from onethrone.node.bugs import names
 
     others = (param.metavar or "").split("|")[1:]

@@ -30,7 +30,7 @@ from onethrone.harness.explore.search import Exploration, ShardFactory
 from onethrone.harness.explore.state_space import ExplorationBounds, StateSpace
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.best_effort import report_in
-from onethrone.harness.simulator.sweep import ClusterGone
+from onethrone.harness.simulator.sweep import DaskClusterGone
 from onethrone.node import bugs
 from onethrone.node.protocol.server import Server
 
@@ -125,7 +125,7 @@ def explore(
         else:
             bounds = ExplorationBounds(servers, crashes, partitions, epochs, writes)
             exploration = Exploration(StateSpace(bounds, bugs.load(bug) if bug else Server, bug), make_shards)
-    except (workers.ShardLost, ClusterGone) as error:
+    except (workers.ShardLost, DaskClusterGone) as error:
         raise HarnessError(f"the exploration cannot begin: {error}") from None
     watch = _ExplorationWatch(exploration, reorderings, until, memory_max, quiet)
     with contextlib.closing(exploration), signals.handled(signals.TERMINATING, watch.interrupted):

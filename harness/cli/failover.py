@@ -24,7 +24,7 @@ from onethrone.harness.plan.trust import Trust
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs import consent
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.base import Ensemble, SupportsSingleGroup
+from onethrone.harness.systems.interface import Ensemble, SupportsSingleGroup
 from onethrone.harness.systems.notation import EnsembleSpec
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ _GIVEN = click.core.ParameterSource.COMMANDLINE
 )
 @click.option("--rounds", type=click.IntRange(1, ROUNDS_MAX), help="Repeat each fault this many times.  [default: 20]")
 @click.option(
-    "--hosts", metavar="lab:N|A,B,C", default="lab:3", help="Make N throw-away hosts (lab:N), or use existing hosts."
+    "--hosts", metavar="lab:N|A,B,C", default="lab:3", help="Make N throwaway hosts (lab:N), or use existing hosts."
 )
 @SSH_CONFIG
 @SSH

@@ -13,7 +13,7 @@ from onethrone.harness.cli.options import JSON, SSH, SSH_CONFIG
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry
-from onethrone.harness.hosts.provision.base import HostSpec
+from onethrone.harness.hosts.provision.interface import HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
 
 _MESSAGES = {

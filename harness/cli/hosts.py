@@ -19,7 +19,7 @@ from onethrone.harness.cli.images import images
 from onethrone.harness.cli.options import JSON, SSH, SSH_CONFIG, TRUST
 from onethrone.harness.common import exit_codes
 from onethrone.harness.hosts.provision import registry
-from onethrone.harness.hosts.provision.base import Hosts, Provisioner, RunningHosts
+from onethrone.harness.hosts.provision.interface import Hosts, Provisioner, RunningHosts
 from onethrone.harness.hosts.ssh import SshTransport
 
 DIRECTORY = click.option("--dir", "directory", type=click.Path(path_type=Path), help="The folder of the hosts' files.")

@@ -104,10 +104,10 @@ class RunPath(click.Path):
             )
         if path.suffix != files.PACK_SUFFIX or not path.is_file() or (ctx and ctx.resilient_parsing):
             return path
-        from onethrone.harness.results import archive
+        from onethrone.harness.results import packed_run
 
-        existed = archive.folder_of(path).exists()
-        folder = archive.unpack(path)
+        existed = packed_run.folder_of(path).exists()
+        folder = packed_run.unpack(path)
         if not existed:
             click.echo(f"onethrone: unpacked into {folder}", err=True)
         return folder
@@ -115,7 +115,7 @@ class RunPath(click.Path):
 
 def dask_workers(scheduler: str, quiet: bool) -> int:
     """How many tasks the cluster of `--scheduler` runs at once.  Raises UsageError."""
-    from onethrone.harness.simulator.sweep import CONNECT_S, ClusterGone, workers_of
+    from onethrone.harness.simulator.sweep import CONNECT_S, DaskClusterGone, workers_of
 
     waiting = f"onethrone: waiting up to {CONNECT_S} s for the scheduler at {scheduler}"
     notice = threading.Timer(NOTICE_AFTER_S, click.echo, [waiting], {"err": True})
@@ -126,7 +126,7 @@ def dask_workers(scheduler: str, quiet: bool) -> int:
     except ImportError:
         remedy = "Install it beside Onethrone: `pipx inject onethrone distributed`, or `pip install distributed`."
         raise UsageError("--scheduler needs Dask", remedy=remedy) from None
-    except ClusterGone as error:
+    except DaskClusterGone as error:
         remedy = "Start `dask scheduler` and at least one `dask worker tcp://HOST:PORT`, and give that address."
         raise UsageError(f"--scheduler {scheduler}: {error}", remedy=remedy) from None
     finally:

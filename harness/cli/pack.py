@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from onethrone.harness.cli.options import RunPath
-from onethrone.harness.results import archive
+from onethrone.harness.results import packed_run
 
 
 @click.command()
@@ -26,4 +26,4 @@ def pack(run: Path, out: Path | None) -> None:
 
     Every command that takes a run also takes this file, and unpacks it next to itself.
     """
-    click.echo(archive.pack(run, out))
+    click.echo(packed_run.pack(run, out))

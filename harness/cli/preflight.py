@@ -25,7 +25,7 @@ NAME = "preflight"
 
 @click.command()
 @click.option("--plan", "plan_path", type=click.Path(path_type=Path), help="Take hosts and system from this plan.")
-@click.option("--hosts", metavar="lab:N|A,B,C", help="Make N throw-away hosts (lab:N), or use existing hosts.")
+@click.option("--hosts", metavar="lab:N|A,B,C", help="Make N throwaway hosts (lab:N), or use existing hosts.")
 @SSH_CONFIG
 @SSH
 @OWN_HOSTS

@@ -28,9 +28,9 @@ from onethrone.harness.cli.options import (
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.toml import Table
 from onethrone.harness.hosts.provision import registry as provisioners
-from onethrone.harness.hosts.provision.base import HostSpec
+from onethrone.harness.hosts.provision.interface import HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import checks, document, trust
+from onethrone.harness.plan import checks, toml_document, trust
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.file import load, read
 from onethrone.harness.plan.hosts import on_hosts
@@ -224,7 +224,7 @@ def _untrusted(
     source = plan_path or (schedule and _saved_plan(schedule, needed=not hosts))
     try:
         if source:
-            parsed = document.read(source, plans.Plan, saved=plan_path is None)
+            parsed = toml_document.read(source, plans.Plan, saved=plan_path is None)
             trust.admit(source, parsed, trust_options._replace(granted=False), of_run=plan_path is None, quiet=True)
     except trust.Untrusted as untrusted:
         return untrusted
@@ -268,7 +268,7 @@ def source_plan(
     if not (plan_path or schedule or hosts):
         raise UsageError(
             "no hosts are given",
-            remedy="Give --hosts lab:5 for five throw-away hosts, --hosts n1,n2,n3 for your own, or a --plan.",
+            remedy="Give --hosts lab:5 for five throwaway hosts, --hosts n1,n2,n3 for your own, or a --plan.",
         )
     saved_plan = None if plan_path or schedule is None else _saved_plan(schedule, needed=not hosts)
     source = plan_path or saved_plan

@@ -29,7 +29,7 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.best_effort import report_in, warn_on_error
-from onethrone.harness.results.explanation import Explanation
+from onethrone.harness.results.explanation_file import Explanation
 from onethrone.harness.runs import consent
 from onethrone.nemesis import schedule as schedules
 
@@ -246,7 +246,7 @@ def _plan_on_hosts(run: Path, trusted: bool) -> Plan | None:
 def _with_limits(plan: Plan | None, run: Path, max_down: int | None, never: tuple[str, ...]) -> Plan | None:
     """The plan with the limits of the options.  Raises UsageError if the run's schedule exceeds them."""
     from onethrone.harness.plan import checks
-    from onethrone.harness.runs.scheduling import load_schedule
+    from onethrone.harness.runs.run_schedule import load_schedule
 
     if not (max_down or never):
         return plan

@@ -28,11 +28,11 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.best_effort import report_in
-from onethrone.harness.results.explanation import Explanation
+from onethrone.harness.results.explanation_file import Explanation
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.bug_search import (
     SIZES,
-    CatalogueResult,
+    BugSearchResults,
     find_all_bugs,
     find_bug,
     find_bug_in_worker,
@@ -239,7 +239,7 @@ def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: Progress, as
         text = (
             f"{search.bug} broke no {search.promise} in {plural(search.runs, 'run')}, {search.took_s:.1f} s of a core"
         )
-        click.echo(json.dumps(CatalogueResult((search,)).to_json()) if as_json else text)
+        click.echo(json.dumps(BugSearchResults((search,)).to_json()) if as_json else text)
         return exit_codes.of("unknown")
     progress.log(f"{search.description} of a core")
     saver.spec = saver.spec._replace(servers=search.servers)

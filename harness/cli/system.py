@@ -15,9 +15,9 @@ from onethrone.harness.cli.options import Duration
 from onethrone.harness.common import exit_codes, files
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, host_names, system_of
 from onethrone.harness.systems import notation
-from onethrone.harness.systems.base import System
-from onethrone.harness.systems.toml_system.explain import ExplainedLine, LogExplainer
+from onethrone.harness.systems.interface import System
 from onethrone.harness.systems.toml_system.local_server import HOST, run_local_server
+from onethrone.harness.systems.toml_system.log_check import CheckedLine, LogCheck
 from onethrone.harness.systems.toml_system.schema import read
 from onethrone.harness.systems.toml_system.system import TomlSystem
 
@@ -71,10 +71,10 @@ def check(name: str, log_path: Path | None, server: int, start_s: float | None) 
     elif log_path is None:
         click.echo("no pattern was tried: give a log with --log, or start a server with --start 10s")
         return exit_codes.VALID
-    return _explain(LogExplainer(under_test, host, hosts), text)
+    return _explain(LogCheck(under_test, host, hosts), text)
 
 
-def _explain(explainer: LogExplainer, text: str) -> int:
+def _explain(explainer: LogCheck, text: str) -> int:
     """Print how the log is parsed, and return the exit code."""
     shown, leaders = 0, 0
     for line in explainer.explain(text):
@@ -113,6 +113,6 @@ def _promises(under_test: System) -> Iterator[str]:
     yield f"not judged: {', '.join(claim.promise for claim in claims if claim.kind == 'reported')}"
 
 
-def _format(line: ExplainedLine) -> str:
+def _format(line: CheckedLine) -> str:
     text = line.text if len(line.text) <= LINE_SHOWN else f"{line.text[:LINE_SHOWN]}..."
     return f"line {line.number}: {line.meaning}\n    {text}"

@@ -17,7 +17,7 @@ from pathlib import Path
 from onethrone.checker.history.reader import open_file as open_file  # noqa: PLC0414 - the one way to open a file
 
 PACK_SUFFIX = ".zip"
-"""The suffix of a run in one file (`harness.results.archive`)."""
+"""The suffix of a run in one file (`harness.results.packed_run`)."""
 
 PLAN_BYTES_MAX = 1 << 20
 JSON_BYTES_MAX = 64 << 20

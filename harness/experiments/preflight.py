@@ -31,7 +31,7 @@ from onethrone.harness.plan.schema import Plan, host_names
 from onethrone.harness.report.violations import PROMISES
 from onethrone.harness.runs.dry_run import RUN, locate_system
 from onethrone.harness.runs.run import RunOutcome, execute
-from onethrone.harness.runs.scheduling import limits_of, run_op_value
+from onethrone.harness.runs.run_schedule import limits_of, run_op_value
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import within
@@ -61,7 +61,7 @@ FAULTS = {
 Held = Literal["yes", "no", "unknown", "not tested", "not promised"]
 
 
-class PromiseHeld(msgspec.Struct, frozen=True):
+class PromiseOutcome(msgspec.Struct, frozen=True):
     """The result of one promise."""
 
     promise: str
@@ -86,7 +86,7 @@ class Preflight(msgspec.Struct, frozen=True, kw_only=True):
     summary: str
     system: str
     hosts: int
-    promises: list[PromiseHeld]
+    promises: list[PromiseOutcome]
     faults: list[FaultCost]
     run: str
     """The folder of the run."""
@@ -183,14 +183,14 @@ def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run
     )
 
 
-def _held(result: Result) -> PromiseHeld:
+def _held(result: Result) -> PromiseOutcome:
     if not result.judged:
-        return PromiseHeld(result.name, "not promised", PROMISES[result.name])
+        return PromiseOutcome(result.name, "not promised", PROMISES[result.name])
     if result.status == "not tested":
-        return PromiseHeld(result.name, "not tested", "; ".join(result.reasons))
+        return PromiseOutcome(result.name, "not tested", "; ".join(result.reasons))
     held: dict[Valid, Held] = {True: "yes", False: "no", "unknown": "unknown"}
     first = result.violations[0].message if result.violations else "; ".join(result.reasons)
-    return PromiseHeld(result.name, held[result.valid], PROMISES[result.name] if result.valid is True else first)
+    return PromiseOutcome(result.name, held[result.valid], PROMISES[result.name] if result.valid is True else first)
 
 
 def _cost(name: str, round_: Round | None, left_out: str) -> FaultCost:

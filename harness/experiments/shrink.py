@@ -30,7 +30,7 @@ from onethrone.harness.experiments.bisect.bisection import Outcome, outcome_of
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.run import execute
-from onethrone.harness.runs.scheduling import over_limits
+from onethrone.harness.runs.run_schedule import over_limits
 from onethrone.harness.shrink.run import NotReproduced
 from onethrone.harness.shrink.search import BudgetSpent, Case, Search, Seeds
 from onethrone.harness.simulator.parameters import SimulationParameters

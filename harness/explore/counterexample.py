@@ -38,7 +38,7 @@ from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.run import judge, run_value
 from onethrone.harness.workloads.registers import ranges
 from onethrone.nemesis import grudges
-from onethrone.nemesis.faults import Fault, Resolved
+from onethrone.nemesis.faults import Fault, ResolvedFault
 from onethrone.nemesis.schedule import Schedule
 from onethrone.node.agent.agent import code_version
 from onethrone.node.agent.journal import Journal
@@ -85,7 +85,7 @@ class PathRunner:
                 journal = Journal(str(folder / f"n{sid}" / "journal.jsonl"))
             self.servers[sid] = _RealServer(f"n{sid}", space.steps.initial_state(sid), journal)
         self.code = code_version() if folder is not None else ""
-        self.faults: list[tuple[Resolved, float]] = []
+        self.faults: list[tuple[ResolvedFault, float]] = []
         """Each fault with its end, in seconds since the servers started."""
 
     def run_path(self, choices: Iterable[int]) -> Verdict:
@@ -124,12 +124,12 @@ class PathRunner:
             side = [real.name for sid, real in self.servers.items() if event[1] >> sid & 1]
             parts = (side, [name for name in names if name not in side])
             fault = Fault(f"f{len(self.faults) + 1}", "partition", self._since_begin(), shape="halves")
-            resolved = Resolved(fault, tuple(names), (), "", grudges.to_dict(grudges.complete(names, parts)))
+            resolved = ResolvedFault(fault, tuple(names), (), "", grudges.to_dict(grudges.complete(names, parts)))
             self._fault(resolved, {name: {"links": len(parts[name in side])} for name in names})
         else:
             self._end_fault("partition")
 
-    def _fault(self, resolved: Resolved, evidence: dict[str, Any]) -> None:
+    def _fault(self, resolved: ResolvedFault, evidence: dict[str, Any]) -> None:
         self.faults.append((resolved, inf))
         value = resolved.value("start")
         self.record.note("nemesis", "invoke", resolved.fault.kind, value)
@@ -229,7 +229,7 @@ class PathRunner:
         epochs = real.disk.epochs
         stored = {"accepted_epoch": epochs["acceptedEpoch"], "current_epoch": epochs["currentEpoch"]}
         self._report(real, "stored", stored)
-        self._fault(Resolved(fault, (real.name,), (real.name,), "explored"), {real.name: {"gone": True}})
+        self._fault(ResolvedFault(fault, (real.name,), (real.name,), "explored"), {real.name: {"gone": True}})
 
     def _compare(self, state: State) -> None:
         """Check that the real servers are in the states that the exploration predicted."""

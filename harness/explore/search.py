@@ -11,7 +11,7 @@ order with one reordering, with two ...; and when no state is left, for every or
     time, so a few states are also followed on the path there.
 3.  Each suspicious path goes to `confirm`, which judges its run.  If no promise is broken, the search continues.
 4.  `save` writes all that the search knows, and `load` resumes it, on any number of shards.  Python's pickle does
-    both, and can run anything.  So the file has a checksum, and this user's seal on that (`harness.common.origin`).
+    both, and can run anything.  So the file has a checksum, and this user's seal on that (`harness.common.provenance`).
 
 How likely is it that a state was taken for another one?  With n states, less than n^2 / 2^65: one in four million for
 three million states.  For the states of single servers, which are far fewer, it is n^2 / 2^61.
@@ -27,9 +27,9 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.common import files, origin
+from onethrone.harness.common import files, provenance
 from onethrone.harness.explore.convergence import CONVERGENCE_MS, NEVER_MS, STEPS_MAX, wait_for_leader
-from onethrone.harness.explore.shard import ASKED_MAX, SHARED, Mail, Shard, ShardStats, Suspect, memory, version
+from onethrone.harness.explore.shard import ASKED_MAX, SHARED, Mail, Shard, ShardStats, SuspectState, memory, version
 from onethrone.harness.explore.state_space import DEFAULT, State, StateSpace
 from onethrone.harness.explore.workers import Shards, in_this_process
 
@@ -50,7 +50,7 @@ _SAVED = (
 )
 
 
-class Level(NamedTuple):
+class ReorderingLevel(NamedTuple):
     """The cumulative cost of finishing every order with up to this many reorderings."""
 
     reorderings: int
@@ -82,7 +82,7 @@ class Exploration:
         the states of fewer reorderings are looked at for their next one."""
         self.seconds = 0.0
         """CPU seconds of all shards."""
-        self.growth: list[Level] = []
+        self.growth: list[ReorderingLevel] = []
         """One for each number of reorderings that was explored."""
         self.counterexample: list[int] | None = None
         """The choices that lead to a broken promise."""
@@ -144,7 +144,7 @@ class Exploration:
                 self.explored = self.reorderings - (self.counterexample is not None)
                 if self.explored == len(self.growth):
                     cost = round(self.seconds, 2), self.memory >> 20
-                    self.growth.append(Level(self.explored, self.states, self.transitions, *cost))
+                    self.growth.append(ReorderingLevel(self.explored, self.states, self.transitions, *cost))
                 if self.counterexample is not None or not self._stats.later or self.reorderings >= limit:
                     break
                 self._count(self._shards.all(Shard.switch_to, "later"))
@@ -189,7 +189,7 @@ class Exploration:
                 self._judge_wait(endless, confirm)
 
     def _judge_wait(self, fingerprint: int, confirm: Confirm) -> None:
-        choices, state = self._path_to(Suspect(fingerprint))
+        choices, state = self._path_to(SuspectState(fingerprint))
         self._judge(choices + [DEFAULT] * wait_for_leader(self.space, state)[1], confirm)
 
     def _slowest(self) -> tuple[int, int]:
@@ -203,7 +203,7 @@ class Exploration:
         endless = [state for state in shards.all(Shard.give_up, None) if state is not None]
         return (NEVER_MS, endless[0]) if endless else longest
 
-    def _path_to(self, suspect: Suspect) -> tuple[list[int], State]:
+    def _path_to(self, suspect: SuspectState) -> tuple[list[int], State]:
         """The choices that lead there from the first state, and the state that they end in."""
         state = self.space.initial().state
         back, first = [suspect.state], hash(state)
@@ -231,7 +231,7 @@ class Exploration:
         partial_file = files.temporary_path(path)
         try:
             with partial_file.open("w+b") as file:
-                body_at = file.write(_header() + bytes(_DIGEST_BYTES + origin.SEAL_BYTES))
+                body_at = file.write(_header() + bytes(_DIGEST_BYTES + provenance.SEAL_BYTES))
                 pickle.dump((self.space.fresh_copy(), {name: getattr(self, name) for name in _SAVED}), file)
                 for index in range(self.shards):
                     first = True
@@ -242,7 +242,7 @@ class Exploration:
                 file.seek(body_at)
                 digest = _digest(file)
                 file.seek(0)
-                file.write(_header() + digest + origin.seal(digest))
+                file.write(_header() + digest + provenance.seal(digest))
             partial_file.replace(path)
         finally:
             partial_file.unlink(missing_ok=True)
@@ -258,11 +258,11 @@ class Exploration:
                     where=str(path),
                     remedy="Explore again from the start.",
                 )
-            digest, seal = file.read(_DIGEST_BYTES), file.read(origin.SEAL_BYTES)
+            digest, seal = file.read(_DIGEST_BYTES), file.read(provenance.SEAL_BYTES)
             body_at = file.tell()
             if _digest(file) != digest:  # damaged bytes can make pickle do anything
                 raise UsageError("the file is cut off or damaged", where=str(path), remedy="Explore again.")
-            if not trusted and seal != origin.seal(digest):
+            if not trusted and seal != provenance.seal(digest):
                 raise UsageError(
                     "you did not save this exploration here, and it is a Python pickle, which can run any code",
                     where=str(path),

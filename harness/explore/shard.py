@@ -47,7 +47,7 @@ SHARED = "shared"
 _TABLES, _QUEUES = ("parents", "waits_ms", "successors", "asleep"), ("now", "next", "later")
 
 
-class Suspect(NamedTuple):
+class SuspectState(NamedTuple):
     """A suspicious state, or a suspicious transition from it to `leads_to`. Both are fingerprints."""
 
     state: int
@@ -62,7 +62,7 @@ class RoundResult(NamedTuple):
     mail: Mail
     updates: bytes
     """States and steps of single servers, for all other shards."""
-    suspects: list[Suspect]
+    suspects: list[SuspectState]
     transitions: int
     settled: int
     out_of_bounds: int
@@ -133,19 +133,19 @@ class Shard:
                 transitions = space.reordered(state, asleep)
             else:
                 if space.bounds.writes and space.diverged(state):
-                    suspects.append(Suspect(fingerprint))
+                    suspects.append(SuspectState(fingerprint))
                 transitions = self._in_order(fingerprint, state)
                 if not transitions and space.settled(state):
                     settled += 1
                     if steps := steps_to_failure(space, state):
-                        suspects.append(Suspect(fingerprint, None, steps))
+                        suspects.append(SuspectState(fingerprint, None, steps))
             for transition in transitions:
                 to = hash(transition.state)
                 reached[to % shards].append(
                     (to, fingerprint, transition.asleep if reordering else None, transition.state)
                 )
                 if transition.suspicion:
-                    suspects.append(Suspect(fingerprint, to))
+                    suspects.append(SuspectState(fingerprint, to))
         transition_count = sum(map(len, reached))
         self._reach(reached[self.index])
         reached[self.index] = []

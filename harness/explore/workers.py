@@ -150,7 +150,7 @@ def serve() -> None:
 
 
 def on_cluster(space: StateSpace, scheduler: str) -> Shards:
-    """One shard on each worker.  Raises ClusterGone, ShardLost, and UsageError if a worker has other code."""
+    """One shard on each worker.  Raises DaskClusterGone, ShardLost, and UsageError if a worker has other code."""
     client = connect(scheduler)
     with contextlib.ExitStack() as undo, _losses():
         undo.callback(client.close)

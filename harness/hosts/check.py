@@ -18,7 +18,7 @@ from typing import Any, Protocol
 from onethrone.checker.plural import plural
 from onethrone.harness import HostError, UsageError
 from onethrone.harness.common import signals
-from onethrone.harness.hosts import STATE_DIRECTORY, clock_permission, root
+from onethrone.harness.hosts import STATE_DIRECTORY, clock_permission, privileges
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.connection import SESSIONS_MAX
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
@@ -139,7 +139,7 @@ def _inspect(remote: Remote, report: HostReport, directory: str) -> None:
     remote.measure()
     if remote.slowness > 1:
         add("fine", f"it is slow, so its deadlines are {remote.slowness:g} times as long")
-    sudo = root.privilege_of(remote)
+    sudo = privileges.privilege_of(remote)
     add("fine", "sudo without a password" if sudo else "root")
 
     version_command = f"{sudo}python3 -c 'import sys; print(*sys.version_info[:3])'"
@@ -156,7 +156,7 @@ def _inspect(remote: Remote, report: HostReport, directory: str) -> None:
     answer = remote.run(probe_command, input=_PROBE.read_bytes(), deadline_s=_PROBE_DEADLINE_S + 3, idempotent=True)
     _read_probe(json.loads(answer.stdout), report, directory, add)
     if report.usable:
-        root.rehearse(remote, sudo, directory)
+        privileges.rehearse(remote, sudo, directory)
         add("fine", f"a run can keep its files in {directory}")
     _measure_clock(remote, report, add)
     sessions = remote.count_sessions(SESSIONS_MAX)

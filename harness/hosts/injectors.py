@@ -20,7 +20,7 @@ from typing import Any
 
 from onethrone.harness import describe_unexpected
 from onethrone.harness.common import signals
-from onethrone.harness.common.archive import build
+from onethrone.harness.common.pyz import build
 from onethrone.harness.hosts.injector_client import HEARTBEAT_S, Answer, Injector, OnEvent, OnLines
 from onethrone.harness.hosts.ssh.remote import Remote
 

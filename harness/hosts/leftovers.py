@@ -7,9 +7,9 @@ import secrets
 from collections.abc import Mapping
 
 from onethrone.harness import HostError
-from onethrone.harness.common import archive
+from onethrone.harness.common import pyz
 from onethrone.harness.hosts.injector_client import ARCHIVE
-from onethrone.harness.hosts.root import SharedFolder, privilege_of
+from onethrone.harness.hosts.privileges import SharedFolder, privilege_of
 from onethrone.harness.hosts.ssh.remote import Remote
 
 DEADLINE_S = 120.0
@@ -25,7 +25,7 @@ def clean(remote: Remote, directory: str, *, force: bool = False) -> Mapping[str
     folder = SharedFolder(remote, privilege_of(remote), f"{directory}/{name}", deadline_s=DEADLINE_S)
     try:
         folder.make()
-        remote.put(archive.build("onethrone.nemesis.injector", compiled=True), f"{folder.path}/{ARCHIVE}")
+        remote.put(pyz.build("onethrone.nemesis.injector", compiled=True), f"{folder.path}/{ARCHIVE}")
         # Not in a folder like those of runs, or it would remove itself.
         folder.run('rmdir "$1/injector"')
         options = f"--slowness {remote.slowness:g}{' --force' if force else ''}"

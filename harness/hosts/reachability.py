@@ -37,11 +37,11 @@ from typing import Any
 from onethrone.harness import HostError, UnusableHosts, UsageError
 from onethrone.harness.common import signals
 from onethrone.harness.hosts import reachability_on_host
-from onethrone.harness.hosts.provision.base import Hosts
+from onethrone.harness.hosts.provision.interface import Hosts
 from onethrone.harness.hosts.ssh.config import read_settings
 from onethrone.harness.hosts.ssh.process import RemoteProcess
 from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
-from onethrone.harness.systems.base import ServerPort
+from onethrone.harness.systems.interface import ServerPort
 from onethrone.nemesis.formatting import join_names
 
 LISTEN_S = 30.0

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from onethrone.harness import HostError
-from onethrone.harness.hosts.root import SharedFolder
+from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
 
 DEADLINE_S = 600.0

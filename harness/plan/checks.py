@@ -22,7 +22,7 @@ from onethrone.harness.plan.hosts import address_problems
 from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.attached import SupportsAttach
-from onethrone.harness.systems.base import SupportsValidation, System
+from onethrone.harness.systems.interface import SupportsValidation, System
 from onethrone.nemesis.faults import KINDS, conflicts
 from onethrone.nemesis.storm import HOST_CLOCK
 

@@ -9,7 +9,7 @@ import msgspec
 
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import KeyPath, Problem
-from onethrone.harness.plan import checks, document, trust
+from onethrone.harness.plan import checks, toml_document, trust
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import NO_TRUST, Trust, UnsafeValue
 from onethrone.harness.systems import registry
@@ -24,7 +24,7 @@ def read(path: Path) -> Plan:
     The result is only for display.  To run a plan, use `load`.
     """
     problems: list[Problem] = []
-    plan = document.decode(document.read(path, Plan, saved=True), Plan, problems, as_data=True)
+    plan = toml_document.decode(toml_document.read(path, Plan, saved=True), Plan, problems, as_data=True)
     toml.refuse(path, problems)
     return _with_paths(plan, path)
 
@@ -43,9 +43,9 @@ def load(
     still change it.
     """
     problems: list[Problem] = []
-    parsed = document.read(path, Plan, saved=of_run or resumed is not None)
+    parsed = toml_document.read(path, Plan, saved=of_run or resumed is not None)
     admitted = trust.admit(path, parsed, trusted, of_run=of_run, also=also, resumed=resumed)
-    plan = document.decode(admitted, Plan, problems)
+    plan = toml_document.decode(admitted, Plan, problems)
     if problems:
         others = independent(problems, checks.problems(plan))
         toml.refuse(

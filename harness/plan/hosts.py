@@ -27,7 +27,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry
-from onethrone.harness.hosts.provision.base import HOSTS_MAX, HostSpec
+from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
 
 SIMULATED_MAX = 99

@@ -32,12 +32,12 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from onethrone.harness.plan import document
+from onethrone.harness.plan import toml_document
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
 from onethrone.harness.plan.hosts import names_of
 from onethrone.harness.systems import mixed, registry
-from onethrone.harness.systems.base import Ensemble, Node, System
+from onethrone.harness.systems.interface import Ensemble, Node, System
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import SEED_MAX
 
@@ -136,7 +136,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return self.replace(nemesis=msgspec.structs.replace(self.nemesis, max_down=both.max_down, never=both.never))
 
     def to_toml(self) -> str:
-        return document.dumps(self)
+        return toml_document.dumps(self)
 
 
 def host_names(plan: Plan) -> tuple[str, ...]:

@@ -26,10 +26,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import files, origin, toml
+from onethrone.harness.common import files, provenance, toml
 from onethrone.harness.hosts import STATE_DIRECTORY
-from onethrone.harness.plan.document import TARGETS, read, system_tables, with_absolute_paths
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.toml_document import TARGETS, read, system_tables, with_absolute_paths
 from onethrone.harness.systems import notation
 
 OPTION = "--trust"
@@ -151,7 +151,7 @@ def admit(
         Untrusted: The plan is foreign, has unsafe values, and is not trusted.
     """
     also = list(also)
-    if not (of_run or resumed or origin.in_run(path)) or _is_sealed(path, document, also):
+    if not (of_run or resumed or provenance.in_run(path)) or _is_sealed(path, document, also):
         return document
     keys = {item.key for item in unsafe_values(document)}
     unused = [key for key in trust.replaced if key in keys or any(other.startswith(f"{key}.") for other in keys)]
@@ -276,7 +276,7 @@ def _seal(path: Path, document: dict[str, Any], also: list[UnsafeValue]) -> str:
     named = [folder / item.value for item in unsafe if item.is_description or item.key == "hosts.ssh_config"]
     contents = [hashlib.sha256(_content(file)).hexdigest() for file in named if file.is_relative_to(folder)]
     sealed = ["plan", str(folder / path.name), sorted(unsafe), consent, sorted(contents)]
-    return origin.seal(json.dumps(sealed, sort_keys=True, default=str).encode()).hex()
+    return provenance.seal(json.dumps(sealed, sort_keys=True, default=str).encode()).hex()
 
 
 def _is_sealed(path: Path, document: dict[str, Any], also: list[UnsafeValue]) -> bool:

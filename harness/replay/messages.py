@@ -67,7 +67,7 @@ _DIALS_TRIED = 200
 _FOREVER = 1 << 62
 
 
-class Refusal(NamedTuple):
+class RefusedDial(NamedTuple):
     """A dial that never became a connection."""
 
     at_ns: int
@@ -110,7 +110,7 @@ class Exchange:
     """
     descriptions: list[tuple[str, str, str]] = field(default_factory=list)
     """The distinct (kind, text, label) of all messages."""
-    refusals: list[Refusal] = field(default_factory=list)
+    refusals: list[RefusedDial] = field(default_factory=list)
     """Dials that failed, by time."""
 
     def __len__(self) -> int:
@@ -364,7 +364,7 @@ def _match(result: Exchange, ends: list[_ConnectionEnd], known_until: dict[str, 
         pair(source, receiver, target)
     result.rows.sort(key=lambda row: (row[0], row[2], row[6]))
     result.refusals = sorted(
-        Refusal(end.refused[0], end.host, end.peer, end.port, end.refused[2])
+        RefusedDial(end.refused[0], end.host, end.peer, end.port, end.refused[2])
         for end in ends
         if end.refused is not None and end.known and end.peer
     )

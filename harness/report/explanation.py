@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 
 from onethrone.harness.report.formatting import visible
-from onethrone.harness.results import explanation
-from onethrone.harness.results.explanation import PASSING, FirstDifference, TurningPoint
+from onethrone.harness.results import explanation_file
+from onethrone.harness.results.explanation_file import PASSING, FirstDifference, TurningPoint
 
 WIDTH, HEIGHT = 1000, 60
 """The size of the chart in its own units.  The page stretches it."""
@@ -17,7 +17,7 @@ WIDTH, HEIGHT = 1000, 60
 
 def read_explanation(folder: Path | None, end: int) -> dict[str, Any]:
     """What the page shows of `explained.json` in the run's folder.  The run ended at `end`, in nanoseconds."""
-    saved = explanation.read(folder) if folder is not None else None
+    saved = explanation_file.read(folder) if folder is not None else None
     if saved is None:
         return {"turning_point": None, "difference": None}
     return {

@@ -21,7 +21,7 @@ from onethrone.harness.report.formatting import as_dict, visible
 from onethrone.harness.report.narrative import story
 from onethrone.harness.report.page import start_time
 from onethrone.harness.report.violations import PROMISES, ranked_violations
-from onethrone.harness.results import archive, version
+from onethrone.harness.results import packed_run, version
 from onethrone.nemesis.formatting import join_names
 
 PROOFS_MAX = 10
@@ -57,7 +57,7 @@ def again(path: Path) -> str:
     if not path.is_dir():
         return f"**See it again:**\n\n{fenced([f'$ {rerun_command(path)}'], 'console')}"
     folder = path.resolve()
-    name = archive.name_of(folder)
+    name = packed_run.name_of(folder)
     return (
         f"**Run it again** with the attached file, which `onethrone pack` makes of the run's folder:\n\n"
         f"{fenced([f'$ {rerun_command(folder, name)}', f'$ onethrone report {shlex.quote(name)}'], 'console')}"

@@ -17,8 +17,8 @@ from onethrone.harness.common.rerun import rerun_command as usual_command
 from onethrone.harness.report.build import build
 from onethrone.harness.report.bundle import bundle
 from onethrone.harness.report.columns import pack
-from onethrone.harness.report.document import Document
 from onethrone.harness.report.formatting import as_dict, duration, format_value, thousands, timestamp
+from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.harness.results import version
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import STAMP
@@ -119,7 +119,7 @@ def scripts() -> dict[str, str]:
     return {file.name: file.read_text(encoding="utf-8") for file in folder.iterdir() if file.name.endswith(".js")}
 
 
-_PAGE = Document(
+_PAGE = StandalonePage(
     "onethrone.harness.report",
     "page.html",
     "static/board.css",

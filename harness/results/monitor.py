@@ -22,7 +22,7 @@ from onethrone.checker.plural import plural
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.recorder import Recorder
-from onethrone.nemesis.targets import View
+from onethrone.nemesis.targets import ClusterView
 
 _REMEMBERED_LEADERS = 16
 
@@ -115,11 +115,11 @@ class ClusterMonitor:
         elif _leads(before) and not _leads(value) and group is None:
             self._progress.log(f"{host} stopped leading: {value.get('reason') or value.get('role')}")
 
-    def view(self, broken: Iterable[str] = ()) -> View:
+    def view(self, broken: Iterable[str] = ()) -> ClusterView:
         """What the nemesis may know now; `broken` are the servers that stay broken until full recovery."""
         with self._lock:
             leader = self._leader()
-            return View(
+            return ClusterView(
                 servers=self._servers,
                 leader=leader,
                 elected=self._elected if self._elected in self._up else None,

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from onethrone.checker.history import HistoryError, read
 from onethrone.harness import UsageError
-from onethrone.harness.systems.base import Ensemble, System
+from onethrone.harness.systems.interface import Ensemble, System
 
 SCHEMA = 1
 

@@ -28,7 +28,7 @@ from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.attached import AttachedSystem, RunningServer, SupportsAttach
-from onethrone.harness.systems.base import Command, Ensemble, Node
+from onethrone.harness.systems.interface import Command, Ensemble, Node
 from onethrone.nemesis.formatting import join_names
 
 LOG_STREAMER, POLLER = "log", "asker"

@@ -19,18 +19,19 @@ from pathlib import Path
 from onethrone.harness import UnusableHosts
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.hosts import clock_permission, reachability, root
+from onethrone.harness.hosts import clock_permission, reachability
+from onethrone.harness.hosts import privileges as root
 from onethrone.harness.hosts.check import HostReport, check_hosts
 from onethrone.harness.hosts.power_command import client
 from onethrone.harness.hosts.provision import registry
-from onethrone.harness.hosts.provision.base import Hosts, PowerCommand
+from onethrone.harness.hosts.provision.interface import Hosts, PowerCommand
 from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
 from onethrone.harness.plan.hosts import HostsPlan, host_spec
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs import consent
-from onethrone.harness.systems.base import ServerPort
+from onethrone.harness.systems.interface import ServerPort
 
 
 @dataclass(frozen=True)

@@ -19,7 +19,7 @@ import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.hosts.provision import registry
-from onethrone.harness.hosts.provision.base import HostSpec
+from onethrone.harness.hosts.provision.interface import HostSpec
 from onethrone.harness.plan.hosts import HostsPlan, host_spec
 from onethrone.nemesis.formatting import join_names
 

@@ -28,7 +28,7 @@ from onethrone.harness.common import signals
 from onethrone.harness.hosts import data_folder, leftovers, reboots
 from onethrone.harness.hosts.injector_client import ARCHIVE, Answer
 from onethrone.harness.hosts.injectors import Injectors
-from onethrone.harness.hosts.root import SharedFolder
+from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, UNREACHABLE
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
@@ -36,7 +36,7 @@ from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.intake import EVENTS, Intake
 from onethrone.harness.runs.power_faults import PowerFaults
 from onethrone.harness.runs.status_poller import StatusPoller
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     SupportsDataDir,
     SupportsInspection,
     SupportsLiveStoredState,
@@ -49,7 +49,7 @@ from onethrone.harness.systems.base import (
 )
 from onethrone.harness.systems.log_parsing import sample_line
 from onethrone.nemesis.faults import Request, When
-from onethrone.nemesis.kinds.base import POWER_COMMAND
+from onethrone.nemesis.kinds.interface import POWER_COMMAND
 
 LOG = logging.getLogger(__name__)
 

@@ -17,11 +17,11 @@ from onethrone.harness.hosts import reachability
 from onethrone.harness.plan import generator, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import NemesisPlan, Plan, ensemble_of, system_of
-from onethrone.harness.runs import scheduling
+from onethrone.harness.runs import run_schedule
 from onethrone.harness.runs.attach import attach
 from onethrone.harness.runs.cluster import Cluster, connected
 from onethrone.harness.systems.attached import AttachedSystem
-from onethrone.harness.systems.base import Ensemble, Node, SupportsPrepare, SupportsStepDown, System, events_of
+from onethrone.harness.systems.interface import Ensemble, Node, SupportsPrepare, SupportsStepDown, System, events_of
 from onethrone.nemesis import grudges, storm
 from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.nemesis.formatting import join_names
@@ -47,15 +47,15 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
 
     Raises UsageError where a run would be refused for what is known by now.
     """
-    fixed_schedule, left_out = scheduling.load_schedule(plan)
+    fixed_schedule, left_out = run_schedule.load_schedule(plan)
     directory = f"{plan.hosts.directory}/{RUN}"
     system, ensemble = locate_system(plan, directory, connect=not foreign)
     if fixed_schedule is not None:
         generator.check_events(fixed_schedule, events_of(system), plan.nemesis.schedule)
     kinds = plan.nemesis.kinds if fixed_schedule is None else [fault.kind for fault in fixed_schedule.faults]
     assumed = dict.fromkeys([*COMMON_CAPABILITIES, *(KINDS[kind].needs for kind in kinds)], "")
-    capabilities = scheduling.usable_capabilities(dict.fromkeys(ensemble.nodes, assumed), system)
-    schedule, over_limits = scheduling.choose(plan, system, ensemble, capabilities, fixed_schedule)
+    capabilities = run_schedule.usable_capabilities(dict.fromkeys(ensemble.nodes, assumed), system)
+    schedule, over_limits = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
     unsafe = _describe_unsafe(trust.unsafe_values(tomllib.loads(plan.to_toml())), Path(), foreign)
     lines = [*unsafe, *_describe_hosts(plan, system, ensemble, directory), "", *_describe_schedule(schedule)]
     if left_out or over_limits:
@@ -71,7 +71,7 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
 
 def without_system(plan: Plan, untrusted: trust.Untrusted) -> tuple[Schedule | None, str]:
     """The given schedule, if any, and all that can be said of a foreign plan without making its system."""
-    schedule, _ = scheduling.load_schedule(plan.replace(nemesis=NemesisPlan(schedule=plan.nemesis.schedule)))
+    schedule, _ = run_schedule.load_schedule(plan.replace(nemesis=NemesisPlan(schedule=plan.nemesis.schedule)))
     lines = _describe_unsafe(untrusted.unsafe, untrusted.path.resolve().parent, foreign=True)
     lines.append("The system was not loaded. It may run anything, here as you and on each host as root.")
     return schedule, "\n".join([*lines, *(["", *_describe_schedule(schedule)] if schedule else [])])

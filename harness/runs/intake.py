@@ -30,7 +30,7 @@ from onethrone.harness.hosts.host_clock import TimeUnknown
 from onethrone.harness.hosts.injector_client import STALLED, Injector, Line
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import LEVELS_MAX, nests_too_deep
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     GroupCreated,
     HostTime,
     ProcessStarted,

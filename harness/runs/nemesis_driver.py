@@ -29,7 +29,7 @@ from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.watch.status import PHASES
-from onethrone.nemesis.faults import Fault, Request, Resolved, When
+from onethrone.nemesis.faults import Fault, Request, ResolvedFault, When
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
 from onethrone.nemesis.schedule import Schedule
@@ -49,7 +49,7 @@ from onethrone.nemesis.scheduler import (
     UndoFailure,
 )
 from onethrone.nemesis.storm import ISOLATE
-from onethrone.nemesis.targets import View
+from onethrone.nemesis.targets import ClusterView
 
 LOG = logging.getLogger("onethrone.nemesis")
 
@@ -193,7 +193,7 @@ class NemesisDriver:
         ):
             self._submit(pool, self._decide(lambda: self._scheduler.on_due(entry, self._view())))
 
-    def _view(self) -> View:
+    def _view(self) -> ClusterView:
         now = time.monotonic()
         unconfirmed = {server for server, until in self._unconfirmed_until.items() if now < until}
         view = self._monitor.view(self._scheduler.broken)
@@ -338,7 +338,7 @@ def _arm_progress_line(op: RecordOp) -> str:
     return "" if op.type == "ok" else f"{short}: not in effect: {op.error}"
 
 
-def _describe_fault(resolved: Resolved) -> str:
+def _describe_fault(resolved: ResolvedFault) -> str:
     fault = resolved.fault
     params = " ".join(f"{name}={value}" for name, value in fault.params.items())
     targets = ", ".join(resolved.targets or resolved.hosts)

@@ -61,13 +61,13 @@ from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs import scheduling
+from onethrone.harness.runs import run_schedule
 from onethrone.harness.runs.attach import AttachedDeployment, attach
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.nemesis_driver import NemesisDriver
 from onethrone.harness.systems.attached import AttachedSystem
-from onethrone.harness.systems.base import Ensemble, Node, System, events_of
+from onethrone.harness.systems.interface import Ensemble, Node, System, events_of
 from onethrone.harness.systems.log_parsing import UnreadableLog
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.registers import Workload
@@ -168,13 +168,13 @@ def execute(
 
 def _check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
     """Refuse a schedule that no hosts could run, before any are created.  Returns the one that the plan names."""
-    schedule, left_out = scheduling.load_schedule(plan)
+    schedule, left_out = run_schedule.load_schedule(plan)
     if left_out:
         progress.log(f"left out of the schedule, as only {', '.join(plan.nemesis.kinds)} are asked for: {left_out}")
     if schedule is not None:
         generator.check_events(schedule, events_of(system_of(plan)), plan.nemesis.schedule)
     elif not plan.attach.enabled:  # its times are the same whatever the hosts can do
-        scheduling.draw(plan, system_of(plan), {kind.needs for kind in KINDS.values()})
+        run_schedule.draw(plan, system_of(plan), {kind.needs for kind in KINDS.values()})
     return schedule
 
 
@@ -273,8 +273,8 @@ class _Run:
         ):
             directory = f"{plan.hosts.directory}/{folder.path.parent.name}-{folder.path.name}"
             system, ensemble = self.create_system(cluster, directory)
-            capabilities = scheduling.usable_capabilities(cluster.capabilities, system)
-            schedule, left_out = scheduling.choose(plan, system, ensemble, capabilities, fixed_schedule)
+            capabilities = run_schedule.usable_capabilities(cluster.capabilities, system)
+            schedule, left_out = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
             if left_out:
                 progress.log(f"left out of the schedule, to stay within its limits: {left_out}")
             schedule.save(folder.schedule)
@@ -294,7 +294,7 @@ class _Run:
         """Begin the history, and go through the phases with the injectors up."""
         self.folder.begin()
         self.progress.log(f"this run is saved in {self.folder.path}")
-        first_op = recorder.note("controller", "info", "run", scheduling.run_op_value(self.plan, system, ensemble))
+        first_op = recorder.note("controller", "info", "run", run_schedule.run_op_value(self.plan, system, ensemble))
         run = msgspec.convert(first_op.value, RunOp)
         monitor = ClusterMonitor(recorder, self.names, ensemble.observers, self.progress, system.profile().epoch_word)
         self.progress.start_clock()
@@ -371,7 +371,7 @@ class _Phases:
                 self.progress,
                 self.deployment.arm,
                 settle_s=settle_s,
-                limits=scheduling.limits_of(self.plan),
+                limits=run_schedule.limits_of(self.plan),
                 detect_s=self.system.profile().detect_s,
                 rejoin_s=self.plan.time.start_s,
             )
@@ -552,7 +552,7 @@ def network_problems(cluster: Cluster, system: System) -> dict[str, str]:
     return {host: "; ".join(sentences) for host, sentences in by_host.items()}
 
 
-def _needed_capabilities(capabilities: scheduling.Capabilities, schedule: Schedule) -> dict[str, dict[str, str]]:
+def _needed_capabilities(capabilities: run_schedule.Capabilities, schedule: Schedule) -> dict[str, dict[str, str]]:
     """The hosts' capabilities, less those that this schedule does not use: no server has to be set up for them."""
     needed = {KINDS[fault.kind].needs for fault in schedule.faults}
     unused = "no fault of this run needs it"

@@ -24,9 +24,9 @@ from typing import Any
 
 from onethrone.harness import ConnectionRefused
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.systems.base import StateReport, SupportsStatus, System, status_of
-from onethrone.harness.workloads.base import SocketLike
+from onethrone.harness.systems.interface import StateReport, SupportsStatus, System, status_of
 from onethrone.harness.workloads.connections import disconnect
+from onethrone.harness.workloads.interface import SocketLike
 
 LOG = logging.getLogger(__name__)
 

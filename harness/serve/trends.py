@@ -58,7 +58,7 @@ class _Summary(msgspec.Struct):
 _decoder = msgspec.json.Decoder(_Summary)
 
 
-class Execution(NamedTuple):
+class CampaignExecution(NamedTuple):
     """One execution of a campaign.  `new` counts the failures that the previous one lacked; None for the first."""
 
     row: CatalogRow
@@ -95,7 +95,7 @@ class CampaignHistory(NamedTuple):
     """The executions of the campaigns with one name, the latest first."""
 
     name: str
-    executions: list[Execution]
+    executions: list[CampaignExecution]
     trends: list[Trend]
 
 
@@ -110,9 +110,9 @@ def campaigns(tree: Tree, rows: Iterable[CatalogRow]) -> list[CampaignHistory]:
     return sorted(histories, key=lambda campaign: -campaign.executions[0].row.when)[:CAMPAIGNS_MAX]
 
 
-def _executions(tree: Tree, rows: Sequence[CatalogRow]) -> list[Execution]:
+def _executions(tree: Tree, rows: Sequence[CatalogRow]) -> list[CampaignExecution]:
     """The executions whose summary can be read."""
-    executions: list[Execution] = []
+    executions: list[CampaignExecution] = []
     for row in rows:
         try:
             with tree.open(tree.find(f"{row.path}/summary.json")) as file:
@@ -121,11 +121,11 @@ def _executions(tree: Tree, rows: Sequence[CatalogRow]) -> list[Execution]:
             continue
         before = {msgspec.structs.astuple(group) for group in executions[-1].summary.groups} if executions else None
         now = {msgspec.structs.astuple(group) for group in summary.groups}
-        executions.append(Execution(row, summary, None if before is None else len(now - before)))
+        executions.append(CampaignExecution(row, summary, None if before is None else len(now - before)))
     return executions
 
 
-def _trends(executions: Sequence[Execution]) -> Iterable[Trend]:
+def _trends(executions: Sequence[CampaignExecution]) -> Iterable[Trend]:
     yield _trend(
         executions, "failures", "distinct failures", [len(execution.summary.groups) for execution in executions]
     )
@@ -136,7 +136,7 @@ def _trends(executions: Sequence[Execution]) -> Iterable[Trend]:
             yield _trend(executions, backend, f"ms without a leader {label}, median", medians)
 
 
-def _trend(executions: Sequence[Execution], kind: str, caption: str, numbers: Sequence[float | None]) -> Trend:
+def _trend(executions: Sequence[CampaignExecution], kind: str, caption: str, numbers: Sequence[float | None]) -> Trend:
     """A chart with a bar for each number that is not None."""
     highest, width = max(filter(None, numbers), default=1), 100 / max(len(executions), BARS_MIN)
     bars = [

@@ -48,7 +48,7 @@ class BugSearch(NamedTuple):
         return f"{seed} of {self.servers} servers, {plural(self.runs, 'run')}, {self.took_s:.2f} s"
 
 
-class CatalogueResult(NamedTuple):
+class BugSearchResults(NamedTuple):
     """The searches for all planted bugs."""
 
     searches: tuple[BugSearch, ...]
@@ -135,14 +135,14 @@ def find_all_bugs(
     log: Callable[[str], None],
     sizes: Sequence[int] = SIZES,
     guided: bool | None = None,
-) -> CatalogueResult:
+) -> BugSearchResults:
     """Search for every planted bug, on `jobs` processes. `guided` is as for `with_bug`."""
     with _workers(jobs) as executor:
         futures = [executor.submit(find_bug, with_bug(spec, name, guided), seeds, sizes) for name in bugs.names()]
         for future in signals.completed(futures):
             result = future.result()
             log(f"{result.bug}: " + (result.description if result.seed is not None else "not found"))
-        return CatalogueResult(tuple(future.result() for future in futures))
+        return BugSearchResults(tuple(future.result() for future in futures))
 
 
 def find_bug_in_worker(spec: SweepSpec, seeds: Iterable[int], sizes: Sequence[int]) -> BugSearch:

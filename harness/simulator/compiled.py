@@ -48,7 +48,7 @@ INCLUDED = (
     "node/agent/storage.py",
     "checker/cluster_state.py",
     "checker/parsing.py",
-    "checker/effects.py",
+    "checker/fault_effects.py",
     "checker/quorums.py",
     "checker/dispatch.py",
     "checker/fault_state.py",

@@ -9,7 +9,7 @@ The nearest passing run.  That is the same run without one fault, starting with 
 else the same schedule with another seed.  The comparison covers each server's roles, phases, votes, starts and stops.
 It ignores timing; otherwise the first difference would be a microsecond.
 
-Both answers go into the run's folder and report (`harness.results.explanation`).  They take about 150 runs.
+Both answers go into the run's folder and report (`harness.results.explanation_file`).  They take about 150 runs.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from onethrone.harness.common import signals
 from onethrone.harness.report import report_run
 from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.results.best_effort import warn, warn_on_error
-from onethrone.harness.results.explanation import PASSING, Explanation, FirstDifference, TurningPoint
+from onethrone.harness.results.explanation_file import PASSING, Explanation, FirstDifference, TurningPoint
 from onethrone.harness.simulator.branching import RunRecipe, continue_from
 from onethrone.harness.simulator.simulated_run import SimulatedRun
 from onethrone.harness.simulator.sweep import make_pool

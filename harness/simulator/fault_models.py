@@ -23,9 +23,9 @@ from onethrone.harness.simulator.clock import MS, NORMAL_RATE
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.topology import Path, SimulatedHost, SimulatedProcess
 from onethrone.harness.simulator.world import World
-from onethrone.nemesis.faults import Resolved
-from onethrone.nemesis.kinds.base import Params
+from onethrone.nemesis.faults import ResolvedFault
 from onethrone.nemesis.kinds.clock import JUMP, SKEW, STROBE
+from onethrone.nemesis.kinds.interface import Params
 from onethrone.node.agent.storage import Disk
 from onethrone.node.protocol.events import StepDown
 
@@ -49,11 +49,11 @@ class FaultModel:
         self.context = context
         self.world = context.world
 
-    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         """Start the fault on the host, and call `done` with the evidence once it is in effect."""
         raise NotImplementedError
 
-    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         """End the fault on the host, and call `done` with the evidence once it is undone."""
         raise NotImplementedError
 
@@ -64,7 +64,7 @@ class FaultModel:
 class Kill(FaultModel):
     """The server is killed, and started again."""
 
-    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         host.down[resolved.fault.id] = None
         process = host.process
         if process is None:
@@ -79,7 +79,7 @@ class Kill(FaultModel):
         else:
             self.world.kill(process)
 
-    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         world, random, parameters = self.world, self.context.random, self.context.parameters
         del host.down[resolved.fault.id]
         if host.down:
@@ -118,7 +118,7 @@ class GracefulStop(Kill):
 class ColdStart(GracefulStop):
     """The server is killed or stopped gracefully, as the fault says, and started again."""
 
-    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         self._graceful = resolved.fault.params.get("how") == "stop"
         super().inject(resolved, host, done)
 
@@ -132,14 +132,14 @@ class ColdStart(GracefulStop):
 class HostKill(Kill):
     """The host is cut off, and then loses its power: its server dies, and what was not synced is gone."""
 
-    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         self._isolate(host, +1)
         host.loses_power = True
         if host.process is None:
             host.cut_power(self.world.now)
         super().inject(resolved, host, done)
 
-    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         self._isolate(host, -1)
         host.loses_power = False
         super().undo(resolved, host, done)
@@ -156,12 +156,12 @@ class HostKill(Kill):
 class Pause(FaultModel):
     """The server executes nothing."""
 
-    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         host.paused[resolved.fault.id] = None
         self.world.pause(host)
         done({"states": ["T"]})
 
-    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         del host.paused[resolved.fault.id]
         self.world.resume(host)
         done({"states": ["T" if host.paused else "R"]})
@@ -170,11 +170,11 @@ class Pause(FaultModel):
 class FullDisk(FaultModel):
     """Every write fails, so the server exits at its next one. It is restarted when the fault ends."""
 
-    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         host.unwritable[resolved.fault.id] = "no space left"
         done({"free_bytes": 0})
 
-    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         del host.unwritable[resolved.fault.id]
         must_restart = host.process is None and not host.down and not host.unwritable
         if must_restart:
@@ -185,7 +185,7 @@ class FullDisk(FaultModel):
 class FailingDisk(FullDisk):
     """Like a full disk, but writes fail with an I/O error."""
 
-    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         host.unwritable[resolved.fault.id] = "I/O error"
         done({"write_error": "I/O error"})
 
@@ -193,11 +193,11 @@ class FailingDisk(FullDisk):
 class SlowDisk(FaultModel):
     """Each write takes longer, and the server waits for it."""
 
-    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         host.disk_delay += round(resolved.fault.params["delay_ms"] * MS)
         done({"write_ms": host.disk_delay / MS})
 
-    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         host.disk_delay -= round(resolved.fault.params["delay_ms"] * MS)
         done({"write_ms": host.disk_delay / MS})
 
@@ -210,12 +210,12 @@ class LyingDisk(Kill):
         self._real_disks: dict[str, dict[str, Disk]] = {}
         """By host and fault: what the disk really holds."""
 
-    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         disks = self._real_disks.setdefault(host.name, {})
         disks[resolved.fault.id] = next(iter(disks.values()), host.disk).copy()
         done({"write_kept": False})
 
-    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         host.down[resolved.fault.id] = None
         if host.process is not None:
             self.world.kill(host.process)
@@ -228,13 +228,13 @@ class LyingDisk(Kill):
 class StepDownRequest(FaultModel):
     """The server is asked to give up the lead."""
 
-    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         process = host.process
         if process is not None:
             self.world.notify(process, StepDown())
         done({"asked": process is not None})
 
-    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         done({})
 
 
@@ -249,26 +249,26 @@ class LinkFault(FaultModel):
         self._hit: dict[tuple[str, str], int] = {}
         """By fault and host: how many packets its paths had hit before."""
 
-    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         paths = self.paths(resolved, host)
         self._hit[resolved.fault.id, host.name] = sum(path.hit for path in paths)
         self.disturb_paths(resolved, host, paths)
         done({"links": len(paths)})
 
-    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         paths = self.paths(resolved, host)
         self.restore_paths(resolved, host, paths)
         hit = sum(path.hit for path in paths) - self._hit.pop((resolved.fault.id, host.name))
         done({"links": len(paths), "packets": hit})
 
-    def paths(self, resolved: Resolved, host: SimulatedHost) -> list[Path]:
+    def paths(self, resolved: ResolvedFault, host: SimulatedHost) -> list[Path]:
         return [self.world.network.paths[other, host.name] for other in resolved.grudge.get(host.name, [])]
 
-    def disturb_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def disturb_paths(self, resolved: ResolvedFault, host: SimulatedHost, paths: list[Path]) -> None:
         """Start the fault on these paths."""
         raise NotImplementedError
 
-    def restore_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def restore_paths(self, resolved: ResolvedFault, host: SimulatedHost, paths: list[Path]) -> None:
         """End the fault on these paths."""
         raise NotImplementedError
 
@@ -276,11 +276,11 @@ class LinkFault(FaultModel):
 class Partition(LinkFault):
     """The links drop everything."""
 
-    def disturb_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def disturb_paths(self, resolved: ResolvedFault, host: SimulatedHost, paths: list[Path]) -> None:
         for path in paths:
             path.blocked += 1
 
-    def restore_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def restore_paths(self, resolved: ResolvedFault, host: SimulatedHost, paths: list[Path]) -> None:
         for path in paths:
             path.blocked -= 1
 
@@ -288,11 +288,11 @@ class Partition(LinkFault):
 class HeldLinks(LinkFault):
     """The links hold everything back, and deliver it at once when the fault is over."""
 
-    def disturb_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def disturb_paths(self, resolved: ResolvedFault, host: SimulatedHost, paths: list[Path]) -> None:
         for path in paths:
             self.world.network.hold(path)
 
-    def restore_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def restore_paths(self, resolved: ResolvedFault, host: SimulatedHost, paths: list[Path]) -> None:
         for path in paths:
             self.world.network.release_held(path)
 
@@ -305,16 +305,16 @@ class FlappingLinks(LinkFault):
         self._cut: dict[tuple[str, str], bool] = {}
         """By fault and host: whether its links are cut now."""
 
-    def disturb_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def disturb_paths(self, resolved: ResolvedFault, host: SimulatedHost, paths: list[Path]) -> None:
         self._cut[resolved.fault.id, host.name] = False
         self._toggle(resolved, host)
 
-    def restore_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def restore_paths(self, resolved: ResolvedFault, host: SimulatedHost, paths: list[Path]) -> None:
         was_cut = self._cut.pop((resolved.fault.id, host.name))
         for path in paths:
             path.blocked -= was_cut
 
-    def _toggle(self, resolved: Resolved, host: SimulatedHost) -> None:
+    def _toggle(self, resolved: ResolvedFault, host: SimulatedHost) -> None:
         fault, world = resolved.fault, self.world
         key = (fault.id, host.name)
         if key not in self._cut:
@@ -335,12 +335,12 @@ class DegradedLinks(LinkFault):
         """Add this fault to the combined effect of the path's active faults."""
         raise NotImplementedError
 
-    def disturb_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def disturb_paths(self, resolved: ResolvedFault, host: SimulatedHost, paths: list[Path]) -> None:
         for path in paths:
             path.faults[resolved.fault.id] = (self.disturb, resolved.fault.params)
             path.combine_faults()
 
-    def restore_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def restore_paths(self, resolved: ResolvedFault, host: SimulatedHost, paths: list[Path]) -> None:
         for path in paths:
             del path.faults[resolved.fault.id]
             path.combine_faults()
@@ -365,7 +365,7 @@ class RateLimit(DegradedLinks):
 class SlowLinks(DegradedLinks):
     """Traffic above a rate is queued. When the fault ends, the queue is dropped and TCP retransmits."""
 
-    def restore_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def restore_paths(self, resolved: ResolvedFault, host: SimulatedHost, paths: list[Path]) -> None:
         super().restore_paths(resolved, host, paths)
         for path in paths:
             if not path.slow:
@@ -407,7 +407,7 @@ class PacketDuplication(DegradedLinks):
 class ClockFault(FaultModel):
     """The server's clock jumps, runs at another rate, strobes or freezes."""
 
-    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         world, clock, params = self.world, host.clock, resolved.fault.params
         host.clock_faults[resolved.fault.id] = dict(params)
         change = params["change"]
@@ -421,7 +421,7 @@ class ClockFault(FaultModel):
         world.clock_changed(host)
         done(self._evidence(host))
 
-    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         del host.clock_faults[resolved.fault.id]
         last = next(reversed(host.clock_faults), None)
         if last is None or host.clock_faults[last]["change"] == JUMP:
@@ -452,10 +452,10 @@ class ClockFault(FaultModel):
 class HostClockFault(FaultModel):
     """Changes the host's wall clock. That has no effect, because our server's timers do not use it."""
 
-    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         done({"harmless": True})
 
-    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         done({"harmless": True})
 
 

@@ -25,8 +25,8 @@ from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.topology import SimulatedHost
 from onethrone.harness.simulator.world import World
-from onethrone.harness.systems.base import EventLines
-from onethrone.nemesis.faults import Resolved, When
+from onethrone.harness.systems.interface import EventLines
+from onethrone.nemesis.faults import ResolvedFault, When
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import (
     START,
@@ -39,9 +39,9 @@ from onethrone.nemesis.scheduler import (
     StopAfter,
     TimelineEntry,
 )
-from onethrone.nemesis.targets import View
+from onethrone.nemesis.targets import ClusterView
 
-_NO_VIEW = View(())
+_NO_VIEW = ClusterView(())
 """Only the start of a fault needs a view, to choose its targets."""
 
 
@@ -86,12 +86,12 @@ class SimulatedNemesis:
         events: Mapping[str, EventLines],
     ) -> None:
         self._world = world
-        self._knobs = parameters
+        self._parameters = parameters
         self._record = record
         self._observer = observer
         self._on_phase = phase
         self._random = random.Random(f"nemesis {schedule.seed}")
-        self._conductor = NemesisScheduler(schedule)
+        self._scheduler = NemesisScheduler(schedule)
         for fault in schedule.faults:
             if fault.kind not in FAULT_MODELS:
                 raise UsageError(
@@ -109,12 +109,12 @@ class SimulatedNemesis:
 
     def begin(self) -> None:
         """Queue the schedule's timeline, starting now."""
-        for due in self._conductor.timeline():
+        for due in self._scheduler.timeline():
             self._world.at(self._world.now + round(due.at_s * SECOND), self._due, due)
 
     def _due(self, due: TimelineEntry) -> None:
-        view = self._observer.view(self._conductor.broken) if due.step == START else _NO_VIEW
-        self._apply(self._conductor.on_due(due, view))
+        view = self._observer.view(self._scheduler.broken) if due.step == START else _NO_VIEW
+        self._apply(self._scheduler.on_due(due, view))
         if due.phase:
             self._on_phase(due.phase)
 
@@ -131,8 +131,8 @@ class SimulatedNemesis:
             else:
                 raise AssertionError("a simulated host never fails to stop a fault")
 
-    def _stop_triggered(self, resolved: Resolved) -> None:
-        self._apply(self._conductor.on_timer(resolved.fault.id))
+    def _stop_triggered(self, resolved: ResolvedFault) -> None:
+        self._apply(self._scheduler.on_timer(resolved.fault.id))
 
     # ---- faults that wait for an event -------------------------------------------------------------------------------
 
@@ -171,8 +171,8 @@ class SimulatedNemesis:
             self._report_trigger(armed.arm, {host: HostAnswer(False, {}, error) for host in armed.arm.hosts})
 
     def _report_trigger(self, arm: Arm, answers: dict[str, HostAnswer]) -> None:
-        view = self._observer.view(self._conductor.broken)
-        self._apply(self._conductor.on_trigger(arm.fault.id, answers, view))
+        view = self._observer.view(self._scheduler.broken)
+        self._apply(self._scheduler.on_trigger(arm.fault.id, answers, view))
 
     # ---- requests to hosts -------------------------------------------------------------------------------------------
 
@@ -184,7 +184,7 @@ class SimulatedNemesis:
         if not hosts:
             self._answered(pending)
         for name in hosts:
-            latency = round(self._random.random() * self._knobs.fault_latency)
+            latency = round(self._random.random() * self._parameters.fault_latency)
             world.at(world.now + latency, self._arrive, pending, world.hosts[name])
 
     def _arrive(self, pending: _PendingDispatch, host: SimulatedHost) -> None:
@@ -203,4 +203,4 @@ class SimulatedNemesis:
     def _answered(self, pending: _PendingDispatch) -> None:
         in_order = {host: pending.answers[host] for host in pending.hosts}
         took_ms = (self._world.now - pending.at) / 1e6
-        self._apply(self._conductor.on_answers(pending.send.resolved.fault.id, in_order, took_ms))
+        self._apply(self._scheduler.on_answers(pending.send.resolved.fault.id, in_order, took_ms))

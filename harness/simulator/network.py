@@ -67,7 +67,7 @@ class Network:
             if a != b
         }
         self._shape = _shape(parameters.delay_tail, rng)
-        self._knobs = parameters
+        self._parameters = parameters
         self._noise = random.Random(f"weather {seed}")  # another label would change every seed's run
         self._links: dict[SimulatedLink, None] = {}
 
@@ -358,8 +358,8 @@ class Network:
     def start_noise(self, until: int) -> None:
         """Stall paths and reset connections at random, up to the given time."""
         for rate, action in (
-            (self._knobs.stalls, self.stall_random_path),
-            (self._knobs.resets, self.reset_random_link),
+            (self._parameters.stalls, self.stall_random_path),
+            (self._parameters.resets, self.reset_random_link),
         ):
             if rate:
                 self._schedule_noise(rate, action, until)
@@ -389,7 +389,7 @@ class Network:
             return
         link = self._noise.choice(list(self._links))
         ends = [link.dialer, link.acceptor]
-        if self._noise.random() < self._knobs.half_open:
+        if self._noise.random() < self._parameters.half_open:
             self.world.reached("half-open")
             ends = self._noise.choice(([link.dialer], [link.acceptor], []))
         self.kill(link, silently=True)

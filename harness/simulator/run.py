@@ -28,8 +28,8 @@ from onethrone.harness.simulator.nemesis import SimulatedNemesis
 from onethrone.harness.simulator.parameters import Branch, SimulationParameters, draw_parameters, paced
 from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun, SimulatorSettings
-from onethrone.harness.simulator.world import Overrun, World
-from onethrone.harness.systems.base import Ensemble, Node
+from onethrone.harness.simulator.world import TooManySteps, World
+from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.onethrone import EVENT_LINES, Onethrone
 from onethrone.nemesis import storm
 from onethrone.nemesis.schedule import Schedule
@@ -298,7 +298,7 @@ class _Simulation:
             world.at(world.random.randrange(1, 100_000_000), world.start, host)
         try:
             reason = self.run_schedule()
-        except Overrun as overrun:
+        except TooManySteps as overrun:
             reason = str(overrun)
         for host in world.hosts.values():
             if host.process is not None:

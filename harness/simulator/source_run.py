@@ -24,7 +24,7 @@ from onethrone.harness.results import run_op
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatorSettings
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.base import Ensemble, events_of
+from onethrone.harness.systems.interface import Ensemble, events_of
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.formatting import join_names

@@ -43,7 +43,7 @@ from onethrone.harness.common import signals
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.guided import search as guided
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
-from onethrone.harness.simulator.worker import ClusterExecutor, make_processes
+from onethrone.harness.simulator.worker import DaskExecutor, make_processes
 from onethrone.nemesis.schedule import Schedule
 
 BATCH = 8
@@ -304,7 +304,7 @@ class Sweep:
         except KeyboardInterrupt:
             tally.problems.append("it was interrupted")
             pool.abandon()
-        except ClusterGone as error:
+        except DaskClusterGone as error:
             tally.problems.append(f"the cluster is gone: {error}")
         finally:
             pool.close()
@@ -417,12 +417,12 @@ class Sweep:
 # ---- executors -------------------------------------------------------------------------------------------------------
 
 
-class ClusterGone(Exception):
+class DaskClusterGone(Exception):
     """The cluster cannot be reached, or has no worker: nothing more will come of it."""
 
 
 class Pool(NamedTuple):
-    """`check` raises ClusterGone when nothing can come back any more; `abandon` ends what is under way at once."""
+    """`check` raises DaskClusterGone when nothing can come back any more; `abandon` ends what is under way at once."""
 
     executor: Executor
     close: Callable[[], None]
@@ -431,13 +431,13 @@ class Pool(NamedTuple):
 
 
 def make_pool(jobs: int, scheduler: str = "") -> Pool:
-    """Processes of this machine, or the workers of a Dask cluster (ClusterGone: there is none there)."""
+    """Processes of this machine, or the workers of a Dask cluster (DaskClusterGone: there is none there)."""
     if not scheduler:
         executor = make_processes(jobs)
         return Pool(executor, lambda: executor.shutdown(wait=True, cancel_futures=True), lambda: None, _kill)
     client = connect(scheduler)
     # pure=False: two batches are two tasks, also where their arguments are the same.
-    return Pool(ClusterExecutor(client.get_executor(pure=False)), client.close, lambda: _check(client))
+    return Pool(DaskExecutor(client.get_executor(pure=False)), client.close, lambda: _check(client))
 
 
 def _kill() -> None:
@@ -447,7 +447,7 @@ def _kill() -> None:
 
 
 def workers_of(scheduler: str) -> int:
-    """How many tasks a Dask cluster runs at once.  Raises ClusterGone, and ImportError: Dask is not installed."""
+    """How many tasks a Dask cluster runs at once.  Raises DaskClusterGone, and ImportError: Dask is not installed."""
     client = connect(scheduler)
     try:
         return _check(client)
@@ -459,20 +459,20 @@ def _check(client: Any) -> int:
     try:
         threads = int(sum(client.nthreads().values()))
     except (OSError, RuntimeError, TimeoutError) as error:
-        raise ClusterGone(f"its scheduler does not answer: {error}") from None
+        raise DaskClusterGone(f"its scheduler does not answer: {error}") from None
     if not threads:
-        raise ClusterGone("it has no worker")
+        raise DaskClusterGone("it has no worker")
     return threads
 
 
 def connect(scheduler: str) -> Any:
-    """A Dask client.  Raises ClusterGone, and ImportError: Dask is not installed."""
+    """A Dask client.  Raises DaskClusterGone, and ImportError: Dask is not installed."""
     from distributed import Client
 
     try:
         return Client(scheduler, timeout=CONNECT_S)  # type: ignore[no-untyped-call]
     except (OSError, ValueError, TimeoutError) as error:
-        raise ClusterGone(str(error)) from None
+        raise DaskClusterGone(str(error)) from None
 
 
 # ---- figures ---------------------------------------------------------------------------------------------------------

@@ -94,7 +94,7 @@ class ChildDied(Exception):
     """The child of a Dask worker died during a task.  The next task gets a new one."""
 
 
-class ClusterExecutor(Executor):
+class DaskExecutor(Executor):
     """Wraps Dask's executor, so that each task runs in a worker process."""
 
     def __init__(self, dask_executor: Executor) -> None:

@@ -10,7 +10,7 @@ The model.  A `SimulatedProcess` receives events and steps the core, whose effec
 3.  A crash can be scheduled: after a given number of effects, or just before or after the next disk write.
 4.  A server exits if its core raises or its disk does not load (fail-stop), as in the agent.
 5.  Timers are set and fire by the server's own clock.
-6.  A step takes no time.  `Overrun` stops servers that multiply their messages without end.
+6.  A step takes no time.  `TooManySteps` stops servers that multiply their messages without end.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ STEPS_MAX = 10_000
 """Maximum steps per second and server, averaged over the ensemble. 17 is typical, and 300 in an election of 51."""
 
 
-class Overrun(Exception):
+class TooManySteps(Exception):
     """The servers take so many steps per simulated second that the run would never finish."""
 
 
@@ -257,7 +257,7 @@ class World(Topology):
         if self.now // SECOND != self.second:
             self.second, self.steps_before_second = self.now // SECOND, self.steps
         elif self.steps - self.steps_before_second > STEPS_MAX * len(self.hosts):
-            raise Overrun(f"servers took more than {STEPS_MAX} steps each in one second")
+            raise TooManySteps(f"servers took more than {STEPS_MAX} steps each in one second")
         try:
             effects = process.server.step(now, event)
         except Exception as error:  # noqa: BLE001 - as in the agent

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol, runtime_checkable
 
 from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
@@ -34,7 +34,7 @@ from onethrone.harness.systems.base import (
     events_of,
     status_of,
 )
-from onethrone.harness.workloads.base import Connect
+from onethrone.harness.workloads.interface import Connect
 from onethrone.nemesis.faults import KINDS
 
 LOG = "server.log"

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime
 
 from onethrone.harness import UsageError
-from onethrone.harness.systems.base import HostTime, ReportedError
+from onethrone.harness.systems.interface import HostTime, ReportedError
 
 PER_SIGNATURE_MAX = 1000
 """Maximum number of errors with the same signature that are reported for one server."""

@@ -26,7 +26,7 @@ import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
@@ -47,7 +47,7 @@ from onethrone.harness.systems.base import (
     reject_old_methods,
     status_of,
 )
-from onethrone.harness.workloads.base import Clients, Connect
+from onethrone.harness.workloads.interface import Clients, Connect
 
 _STRENGTH = ("always", "within", "reported")
 

@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.common import archive
-from onethrone.harness.systems.base import (
+from onethrone.harness.common import pyz
+from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
@@ -110,7 +110,7 @@ class Onethrone:
 
     def files(self, host: str) -> dict[str, bytes]:
         return {
-            ARCHIVE: archive.build("onethrone.node", compiled=True),
+            ARCHIVE: pyz.build("onethrone.node", compiled=True),
             "zoo.cfg": zoo_cfg(self._settings, self._ensemble, host, {"maxClientCnxns": "256"}),
             "data/myid": b"%d\n" % self._ensemble.nodes[host].sid,
         }

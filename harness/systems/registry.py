@@ -22,8 +22,8 @@ from pathlib import Path
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import origin
-from onethrone.harness.systems.base import Ensemble, System, reject_old_methods
+from onethrone.harness.common import provenance
+from onethrone.harness.systems.interface import Ensemble, System, reject_old_methods
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
 
 GROUP = "onethrone.systems"
@@ -77,9 +77,9 @@ class _WorkingDirectory:
     def find_spec(self, name: str, path: object, target: object = None) -> importlib.machinery.ModuleSpec | None:
         for folder, plug_ins in self._folders.items() if path is None else ():
             file = folder / f"{name}.py"
-            if origin.is_run(folder / name) and file.is_file():  # a package would shadow the file
+            if provenance.is_run(folder / name) and file.is_file():  # a package would shadow the file
                 return importlib.util.spec_from_file_location(name, file)
-            allowed = name in plug_ins or not (origin.is_run(folder) or origin.is_run(folder / name))
+            allowed = name in plug_ins or not (provenance.is_run(folder) or provenance.is_run(folder / name))
             if allowed and (spec := importlib.machinery.PathFinder.find_spec(name, [str(folder)])):
                 return spec
         return None

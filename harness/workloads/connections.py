@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 
-from onethrone.harness.workloads.base import OperationFailed, OutcomeUnknown, SocketLike
+from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown, SocketLike
 
 
 class ClientSession:

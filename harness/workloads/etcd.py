@@ -17,8 +17,8 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from onethrone.harness.workloads.base import Connect, OperationFailed, SocketLike
 from onethrone.harness.workloads.connections import ClientSession, describe_error, remaining_s
+from onethrone.harness.workloads.interface import Connect, OperationFailed, SocketLike
 
 PREFIX, AFTER = b"onethrone/", b"onethrone0"
 """The keys of all registers, and the first key after them."""

@@ -13,8 +13,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from onethrone.harness.workloads.base import Connect, OperationFailed
 from onethrone.harness.workloads.connections import ClientSession, describe_error
+from onethrone.harness.workloads.interface import Connect, OperationFailed
 
 RESPONSE_BYTES_MAX = 64 << 20
 

@@ -13,8 +13,8 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from onethrone.harness.workloads.base import Connect, OperationFailed, SocketLike
 from onethrone.harness.workloads.connections import ClientSession, describe_error, disconnect
+from onethrone.harness.workloads.interface import Connect, OperationFailed, SocketLike
 from onethrone.harness.workloads.nats_session import USER, NatsError, NatsSession, NoResponders
 
 NOT_FOUND = 10037

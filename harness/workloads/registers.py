@@ -3,7 +3,7 @@
 The model.  Each worker is a thread with one session on one server.  It either writes the next unused integer, or reads
 a value that some worker has tried to write.  Each operation is two ops in the history: `invoke` before the first byte
 is sent, and then `ok`, `fail` (it certainly did not happen) or `info` (unknown).  The system's plug-in decides how a
-value is written and read (`harness.workloads.base.Clients`).  The rules:
+value is written and read (`harness.workloads.interface.Clients`).  The rules:
 
 1.  A value is written by one request, once.  A write with an unknown outcome is never retried.
 2.  A process does one operation at a time, and one that finished with `info` may still be in progress.  So after an
@@ -33,7 +33,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from onethrone.checker.history import OpType, Writer
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
-from onethrone.harness.workloads.base import ClientError, Clients, OperationFailed, RegisterClient, SocketLike
+from onethrone.harness.workloads.interface import ClientError, Clients, OperationFailed, RegisterClient, SocketLike
 
 LOG = logging.getLogger("onethrone.workload")
 

@@ -33,8 +33,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 from types import TracebackType
 
-from onethrone.harness.workloads.base import ClientError, Connect, OperationFailed, OutcomeUnknown, SocketLike
 from onethrone.harness.workloads.connections import ClientSession, describe_error, disconnect
+from onethrone.harness.workloads.interface import ClientError, Connect, OperationFailed, OutcomeUnknown, SocketLike
 
 CREATE, EXISTS, GET_DATA, GET_CHILDREN, SYNC, PING, CLOSE_SESSION = 1, 3, 4, 8, 9, 11, -11
 

@@ -25,7 +25,7 @@ import time
 from collections.abc import Generator
 from typing import Any
 
-from onethrone.nemesis.injector import capabilities, faketime, net, queues, tcp_retries, wall_clock
+from onethrone.nemesis.injector import capabilities, faketime, net, packet_queues, tcp_retries, wall_clock
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
@@ -89,7 +89,7 @@ class NetAction(Action):
             if not all(isinstance(ms, (int, float)) and 10 <= ms <= 60_000 for ms in periods):
                 raise Refused("flap: cut_ms and whole_ms have to be from 10 to 60000")
         yield from ()
-        queues.check_routes([address for address in links if address in request.get("routed", ())])
+        packet_queues.check_routes([address for address in links if address in request.get("routed", ())])
         verified = set_net(self.host, fault_id, net.NetFault(self._with_queues(fault_id, links)))
         if fault_id in self.host.queues.faults:
             verified["queues"] = len(self.host.queues.faults[fault_id])
@@ -100,7 +100,7 @@ class NetAction(Action):
 
     def _with_queues(self, fault_id: str, links: dict[str, net.Link]) -> dict[str, net.Link]:
         """The links, where each one that needs a queue is replaced by the class of a new queue."""
-        slow = {address: link for address, link in links.items() if set(link) & set(queues.VERBS)}
+        slow = {address: link for address, link in links.items() if set(link) & set(packet_queues.VERBS)}
         if not slow:
             return links
         planned = self.host.queues.plan(slow)

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterable
 from typing import Any, Callable
 
-from onethrone.nemesis.injector import net, queues
+from onethrone.nemesis.injector import net, packet_queues
 from onethrone.nemesis.injector.attached import AttachedServer
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.mapped_disk import MappedDisk
@@ -34,7 +34,7 @@ class Host:
         self.later = later
         self._send_state = send_state
         self.rules = net.Rules(folder)
-        self.queues = queues.Queues()
+        self.queues = packet_queues.Queues()
         self.volume: Volume | None = None
         """The file system of the servers' data, where a run may fill it."""
         self.disk: MappedDisk | None = None
@@ -74,7 +74,7 @@ class Host:
         with contextlib.suppress(Refused):
             self.rules.heal()
         self.rules.close()
-        undone = [not self.rules.faults, *map(queues.delete_root, self.queues.devices())]
+        undone = [not self.rules.faults, *map(packet_queues.delete_root, self.queues.devices())]
         for server in self.servers.values():
             undone.append(server.release())
             for name in ("clock-" + server.name, "clock-%s.new" % server.name, ".nft.history"):

@@ -19,7 +19,7 @@ import shutil
 import time
 from typing import Any
 
-from onethrone.nemesis.injector import linux, net, queues
+from onethrone.nemesis.injector import linux, net, packet_queues
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
 from onethrone.nemesis.injector.watchdog import STATE, heal_folder
@@ -136,9 +136,9 @@ def _remove_tables() -> list[str]:
 
 
 def _remove_queues() -> list[str]:
-    devices = queues.our_devices()
+    devices = packet_queues.our_devices()
     for device in devices:
-        if not queues.delete_root(device):
+        if not packet_queues.delete_root(device):
             raise Refused("tc did not delete the queue on %s" % device)
     return ["queue on %s" % device for device in devices]
 

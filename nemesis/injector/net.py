@@ -32,7 +32,7 @@ import subprocess
 import time
 from typing import Any, NamedTuple
 
-from onethrone.nemesis.injector import TABLE, queues
+from onethrone.nemesis.injector import TABLE, packet_queues
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
 
@@ -395,8 +395,10 @@ def check_links(links: object) -> dict[str, Link]:
             literal = str(ipaddress.ip_address(address))
         except ValueError:
             raise Refused("links: %r is not an IP address" % address) from None
-        if not isinstance(link, dict) or not link or set(link) - {*LINK_VERBS, *queues.VERBS}:
-            raise Refused("links: %s: has to hold one or more of %s" % (address, ", ".join(LINK_VERBS + queues.VERBS)))
+        if not isinstance(link, dict) or not link or set(link) - {*LINK_VERBS, *packet_queues.VERBS}:
+            raise Refused(
+                "links: %s: has to hold one or more of %s" % (address, ", ".join(LINK_VERBS + packet_queues.VERBS))
+            )
         for verb in ("loss_percent", "bytes_per_s"):
             number = link.get(verb, 1)
             if isinstance(number, bool) or not isinstance(number, (int, float)) or not 0 < number <= 1e10:

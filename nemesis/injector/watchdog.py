@@ -29,7 +29,7 @@ import time
 import traceback
 from typing import Any
 
-from onethrone.nemesis.injector import attached, faketime, linux, mapped_disk, net, queues, wall_clock
+from onethrone.nemesis.injector import attached, faketime, linux, mapped_disk, net, packet_queues, wall_clock
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.volume import unmount
 
@@ -153,7 +153,7 @@ def heal(state: dict[str, Any], lease_s: float) -> list[str]:
     stuck = [
         "our queue still holds up packets (`tc qdisc del dev %s root` removes it)" % device
         for device in state.get("queues", [])
-        if not queues.delete_root(device)
+        if not packet_queues.delete_root(device)
     ]
     mapped_disk.repair(state.get("disk"))
     _heal_clocks(state.get("clocks", []))

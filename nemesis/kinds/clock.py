@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.base import Fault, FaultError, FaultTemplate, OnServers, Param, Params, log_uniform
+from onethrone.nemesis.kinds.interface import Fault, FaultError, FaultTemplate, OnServers, Param, Params, log_uniform
 
 JUMP, SKEW, STROBE, FREEZE = "jump", "skew", "strobe", "freeze"
 

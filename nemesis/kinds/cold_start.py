@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from onethrone.nemesis.kinds.base import Fault, FaultError, FaultTemplate, OnServers, Param, Params
+from onethrone.nemesis.kinds.interface import Fault, FaultError, FaultTemplate, OnServers, Param, Params
 
 TOGETHER, IN_TURN, ONE_LATE, STALE_VOTER = "together", "in-turn", "one-late", "stale-voter"
 

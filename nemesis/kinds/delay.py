@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.base import DELAY_MS, AtSender, FaultTemplate, Param, Params, log_uniform
+from onethrone.nemesis.kinds.interface import DELAY_MS, AtSender, FaultTemplate, Param, Params, log_uniform
 
 
 class Delay(AtSender):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from onethrone.nemesis.kinds.base import FaultTemplate, OnServers, Params
+from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers, Params
 
 
 class DiskLying(OnServers):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.base import FaultTemplate, OnServers, Param, Params
+from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers, Param, Params
 
 _DRAWN: dict[str, Params] = {"slow": {"delay_ms": 50}, "very slow": {"delay_ms": 500}}
 

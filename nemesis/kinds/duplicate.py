@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.base import PERCENT, AtSender, FaultTemplate, Params
+from onethrone.nemesis.kinds.interface import PERCENT, AtSender, FaultTemplate, Params
 
 
 class Duplicate(AtSender):

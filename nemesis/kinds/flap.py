@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from onethrone.nemesis.kinds.base import FaultTemplate, OnLinks, Param, Params, Request, log_uniform
+from onethrone.nemesis.kinds.interface import FaultTemplate, OnLinks, Param, Params, Request, log_uniform
 
 
 class Flap(OnLinks):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.base import POWER_COMMAND, FaultTemplate, OnServers
+from onethrone.nemesis.kinds.interface import POWER_COMMAND, FaultTemplate, OnServers
 
 
 class Freeze(OnServers):

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.nemesis.formatting import describe_links
-from onethrone.nemesis.kinds.base import AtSender, FaultTemplate
+from onethrone.nemesis.kinds.interface import AtSender, FaultTemplate
 
 
 class Hold(AtSender):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from onethrone.nemesis.kinds.base import Fault, FaultError, FaultTemplate, OnServers, Param, Params
+from onethrone.nemesis.kinds.interface import Fault, FaultError, FaultTemplate, OnServers, Param, Params
 
 JUMP, DRIFT = "jump", "drift"
 HOUR_MS = 3_600_000

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from onethrone.nemesis.kinds.base import PERCENT, FaultTemplate, OnLinks, Params
+from onethrone.nemesis.kinds.interface import PERCENT, FaultTemplate, OnLinks, Params
 
 
 class PacketLoss(OnLinks):

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.nemesis.formatting import describe_links
-from onethrone.nemesis.kinds.base import FaultTemplate, OnLinks, Params
+from onethrone.nemesis.kinds.interface import FaultTemplate, OnLinks, Params
 
 
 class Partition(OnLinks):

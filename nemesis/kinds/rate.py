@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from onethrone.nemesis.kinds.base import BYTES_PER_S, FaultTemplate, OnLinks, Params, log_uniform
+from onethrone.nemesis.kinds.interface import BYTES_PER_S, FaultTemplate, OnLinks, Params, log_uniform
 
 
 class Rate(OnLinks):

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from onethrone.nemesis.kinds.base import Fault, FaultError, FaultTemplate, OnServers
+from onethrone.nemesis.kinds.interface import Fault, FaultError, FaultTemplate, OnServers
 
 
 class RollingRestart(OnServers):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.base import BYTES_PER_S, AtSender, FaultTemplate, Params, log_uniform
+from onethrone.nemesis.kinds.interface import BYTES_PER_S, AtSender, FaultTemplate, Params, log_uniform
 
 
 class Slow(AtSender):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.base import FaultTemplate, OnServers
+from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
 
 
 class StepDown(OnServers):

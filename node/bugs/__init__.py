@@ -1,4 +1,4 @@
-"""The catalogue of planted bugs: real ones of election protocols, one file each.
+"""The catalog of planted bugs: real ones of election protocols, one file each.
 
     load("half-quorum")  ->  the class, to be used in place of `Server`
 
@@ -18,7 +18,7 @@ from onethrone.node.protocol.server import Server
 
 
 class PlantedBug(NamedTuple):
-    """A bug of the catalogue.  `description` is one sentence."""
+    """A bug of the catalog.  `description` is one sentence."""
 
     name: str
     server: Type[Server]
@@ -33,7 +33,7 @@ def names() -> List[str]:
 
 
 def info(name: str) -> PlantedBug:
-    """The bug `name`.  Raises KeyError for a name that is not in the catalogue."""
+    """The bug `name`.  Raises KeyError for a name that is not in the catalog."""
     if name not in names():
         raise KeyError("no bug is called %r; there are %s" % (name, ", ".join(names())))
     module = importlib.import_module("onethrone.node.bugs." + name.replace("-", "_"))
@@ -42,5 +42,5 @@ def info(name: str) -> PlantedBug:
 
 
 def load(name: str) -> Type[Server]:
-    """The server with the bug `name`.  Raises KeyError for a name that is not in the catalogue."""
+    """The server with the bug `name`.  Raises KeyError for a name that is not in the catalog."""
     return info(name).server

@@ -13,8 +13,8 @@ from pathlib import Path
 from statistics import NormalDist, geometric_mean, median
 from typing import NamedTuple
 
-from onethrone.harness.simulator import trials
-from onethrone.harness.simulator.trials import CENSORED_S, GUIDED, RANDOM, SearchTrial, format_median, times_s
+from onethrone.harness.simulator import search_trials
+from onethrone.harness.simulator.search_trials import CENSORED_S, GUIDED, RANDOM, SearchTrial, format_median, times_s
 from onethrone.node import bugs
 from tests.benchmarks.search_trials import ABLATED, ABLATION_TRIALS, ABLATIONS, EASY_TRIALS, HARD_TRIALS
 
@@ -106,7 +106,7 @@ def page(tried: Tried) -> str:
     return f"""\
 # Guided search against random seeds
 
-Made from `{trials.FILE}` by `python -m tests.benchmarks.search_results`; do not edit.
+Made from `{search_trials.FILE}` by `python -m tests.benchmarks.search_results`; do not edit.
 [Search](search.md#what-it-is-worth) says what the figures mean. `make search` runs the trials that are missing.
 
 A trial searches for one bug until it finds it, or for {CENSORED_S:.0f} s of one core.
@@ -172,6 +172,6 @@ def _x(seconds: float) -> float:
 
 
 if __name__ == "__main__":
-    everything = trials.read(ROOT / trials.FILE)
+    everything = search_trials.read(ROOT / search_trials.FILE)
     PAGE.write_text(page(everything), encoding="utf-8")
     PICTURE.write_text(picture(everything), encoding="utf-8")

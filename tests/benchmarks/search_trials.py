@@ -17,8 +17,8 @@ from functools import partial
 import msgspec
 
 from onethrone.harness.common import signals
-from onethrone.harness.simulator import compiled, trials
-from onethrone.harness.simulator.trials import CENSORED_S, FILE, GUIDED, RANDOM, SearchTrial
+from onethrone.harness.simulator import compiled, search_trials
+from onethrone.harness.simulator.search_trials import CENSORED_S, FILE, GUIDED, RANDOM, SearchTrial
 from onethrone.harness.simulator.worker import make_processes
 
 ABLATIONS = {"never going back": {"returns": 0.0}, "no new seeds": {"reseeds": 0.0}, "no rarity": {"rarity": 0.0}}
@@ -66,7 +66,7 @@ def carry_out(bug: str, arm: str, number: int) -> SearchTrial:
 
 def main(processes: int) -> None:
     FILE.touch()
-    done = {(one.bug, one.arm, one.number) for arm in trials.read(FILE).values() for one in arm}
+    done = {(one.bug, one.arm, one.number) for arm in search_trials.read(FILE).values() for one in arm}
     pool = make_processes(processes)
     try:
         futures = [pool.submit(carry_out, *trial) for trial in planned() if trial not in done]

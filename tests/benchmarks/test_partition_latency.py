@@ -13,7 +13,7 @@ import time
 import pytest
 
 from onethrone.nemesis.faults import Fault, resolve
-from onethrone.nemesis.targets import View
+from onethrone.nemesis.targets import ClusterView
 from tests.support.injectors import DEADLINE_S, ensemble
 
 ROUNDS = 60
@@ -24,7 +24,7 @@ SHAPES = ("halves", "majorities-ring", "isolate", "bridge")
 def test_a_partition_of_five_hosts_is_verified_within_50_ms_and_begins_within_10_ms() -> None:
     in_place_ms, apart_ms, undone_ms = [], [], []
     with ensemble(5) as hosts:
-        view = View(servers=tuple(hosts.lab.hosts), leader="n2")
+        view = ClusterView(servers=tuple(hosts.lab.hosts), leader="n2")
         for number in range(ROUNDS):
             fault = Fault(
                 id=f"f{number}", kind="partition", at_s=0, targets="leader", shape=SHAPES[number % len(SHAPES)]

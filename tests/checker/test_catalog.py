@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker import catalog
-from onethrone.checker.effects import ON_HOSTS
+from onethrone.checker.fault_effects import ON_HOSTS
 from onethrone.checker.inconclusive import RunFacts
 from onethrone.checker.summary import summarize
 from onethrone.checker.verdict import check

@@ -14,7 +14,7 @@ import pytest
 from onethrone import checker
 from onethrone.checker import parsing, schema
 from onethrone.checker.catalog import PROMISE_NAMES, RENAMED
-from onethrone.checker.effects import ON_HOSTS, ON_LINKS
+from onethrone.checker.fault_effects import ON_HOSTS, ON_LINKS
 from onethrone.checker.history import Op
 from onethrone.checker.verdict import check
 

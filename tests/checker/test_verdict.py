@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import onethrone.checker.cluster_state
-import onethrone.checker.effects
+import onethrone.checker.fault_effects
 import onethrone.checker.intervals
 import onethrone.checker.promises.convergence
 import onethrone.checker.promises.durability
@@ -250,8 +250,12 @@ RULES: dict[str, tuple[Any, str, Any]] = {
         "may_have_quorum",
         lambda *_: True,
     ),
-    "bad-deaf-leader-stays": (onethrone.checker.effects.Effects, "cut_links", lambda *_, **__: ([0] * 3, [0] * 3)),
-    "bad-leader-of-paused-followers-stays": (onethrone.checker.effects.Effects, "paused", lambda *_: 0),
+    "bad-deaf-leader-stays": (
+        onethrone.checker.fault_effects.Effects,
+        "cut_links",
+        lambda *_, **__: ([0] * 3, [0] * 3),
+    ),
+    "bad-leader-of-paused-followers-stays": (onethrone.checker.fault_effects.Effects, "paused", lambda *_: 0),
     "bad-accepted-epoch-forgotten-in-a-crash": (onethrone.checker.promises.epochs.Epochs, "_add_decrease", nothing),
     "bad-current-epoch-forgotten-in-a-crash": (onethrone.checker.promises.epochs.Epochs, "_add_decrease", nothing),
     "bad-epoch-on-the-disk-forgotten-in-a-restart": (

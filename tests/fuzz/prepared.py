@@ -168,7 +168,7 @@ def _stopping() -> Iterator[None]:
     import onethrone.harness.cli.campaign
     import onethrone.harness.cli.hosts
     import onethrone.harness.cli.simulate
-    import onethrone.harness.common.archive
+    import onethrone.harness.common.pyz
     import onethrone.harness.hosts.provision.registry
     import onethrone.harness.runs.run
     import onethrone.harness.serve.catalog
@@ -232,7 +232,7 @@ def _stopping() -> Iterator[None]:
             (onethrone.harness.campaign.controller.Controller, "run", unlocked),
             (onethrone.harness.serve.catalog, "RESCAN_S", 0),  # or pages show the files of an earlier case
             (onethrone.harness.serve.live, "LIVE_RUNS_MAX", 0),
-            (onethrone.harness.common.archive, "build", cache(onethrone.harness.common.archive.build)),
+            (onethrone.harness.common.pyz, "build", cache(onethrone.harness.common.pyz.build)),
             (onethrone.harness.campaign.host_check, "check", started),
             (onethrone.harness.cli.campaign, "_check_again", lambda plan, log: None),
             (onethrone.harness.hosts.provision.registry, "hosts_for", hosts),

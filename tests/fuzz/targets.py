@@ -248,7 +248,7 @@ def _run_command(box: Box) -> list[str]:
 
 
 def _campaign_text(box: Box) -> bytes:
-    from onethrone.harness.campaign.template import TEMPLATE
+    from onethrone.harness.campaign.plan_template import TEMPLATE
 
     rng = box.rng
     text = rng.choice([

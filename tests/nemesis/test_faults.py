@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis.faults import KINDS, Fault, FaultError, Resolved, catalogue, check, conflicts, resolve
-from onethrone.nemesis.targets import View
+from onethrone.nemesis.faults import KINDS, Fault, FaultError, ResolvedFault, catalog, check, conflicts, resolve
+from onethrone.nemesis.targets import ClusterView
 
-VIEW = View(servers=("n1", "n2", "n3"), leader="n2", previous_leaders=("n1",))
+VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2", previous_leaders=("n1",))
 ADDRESSES = {"n1": ["10.0.0.1"], "n2": ["10.0.0.2", "fd00::2"], "n3": ["10.0.0.3"]}
 
 
-def fault(kind: str, targets: str = "leader", shape: str = "", **params: Any) -> Resolved:
+def fault(kind: str, targets: str = "leader", shape: str = "", **params: Any) -> ResolvedFault:
     built = Fault(id="f1", kind=kind, at_s=1.0, for_s=2.0, targets=targets, shape=shape, params=params)
     check(built)
     return resolve(built, VIEW, seed=7)
@@ -155,7 +155,7 @@ def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_ask
 
 def test_the_page_on_faults_is_what_the_code_says() -> None:
     page = Path(__file__).parents[2] / "docs" / "faults.md"
-    assert page.read_text(encoding="utf-8") == catalogue(), "run: python -m onethrone.nemesis.faults > docs/faults.md"
+    assert page.read_text(encoding="utf-8") == catalog(), "run: python -m onethrone.nemesis.faults > docs/faults.md"
 
 
 def test_the_page_on_hosts_names_for_each_capability_the_faults_that_need_it() -> None:

@@ -13,7 +13,7 @@ from onethrone.nemesis.grudges import AIMED
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, within
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import START, STOP, Dispatch, HostAnswer, NemesisScheduler, RecordOp, TimelineEntry
-from onethrone.nemesis.targets import View, pick, rng_of
+from onethrone.nemesis.targets import ClusterView, pick, rng_of
 
 FIVE = ("n1", "n2", "n3", "n4", "n5")
 
@@ -27,7 +27,7 @@ def hit(limits: Limits, drawn: Schedule, leaders: list[str]) -> list[set[str]]:
     scheduler, in_force, seen = NemesisScheduler(drawn, limits), dict[str, set[str]](), []
     leader = itertools.cycle(leaders)
     for due in scheduler.timeline():
-        commands = scheduler.on_due(due, View(FIVE, leader=next(leader), broken=frozenset(scheduler.broken)))
+        commands = scheduler.on_due(due, ClusterView(FIVE, leader=next(leader), broken=frozenset(scheduler.broken)))
         for command in commands:
             if isinstance(command, Dispatch):
                 fault = command.resolved.fault.id
@@ -60,7 +60,7 @@ def test_without_limits_nothing_is_left_out() -> None:
 def test_a_fault_is_refused_when_it_turns_out_that_the_leader_is_a_host_that_is_protected() -> None:
     scheduler = NemesisScheduler(schedule(Fault("f1", "kill", 4.0, 2.0, "leader")), Limits(never=("n2",)))
     start = next(due for due in scheduler.timeline() if due.step == START)
-    invoke, fail = scheduler.on_due(start, View(FIVE, leader="n2"))
+    invoke, fail = scheduler.on_due(start, ClusterView(FIVE, leader="n2"))
     assert isinstance(fail, RecordOp)
     assert (fail.type, fail.error) == ("fail", "nobody to hit: leader (n2, which may never be hit)")
     assert isinstance(invoke, RecordOp)
@@ -71,8 +71,8 @@ def test_a_second_fault_is_refused_while_another_server_is_down() -> None:
     faults = (Fault("f1", "kill", 4.0, 20.0, "leader"), Fault("f2", "pause", 5.0, 2.0, "leader"))
     scheduler = NemesisScheduler(schedule(*faults), Limits(max_down=1))
     first, second = (due for due in scheduler.timeline() if due.step == START)
-    assert isinstance(scheduler.on_due(first, View(FIVE, leader="n1"))[1], Dispatch)
-    _, fail = scheduler.on_due(second, View(FIVE, leader="n2"))
+    assert isinstance(scheduler.on_due(first, ClusterView(FIVE, leader="n1"))[1], Dispatch)
+    _, fail = scheduler.on_due(second, ClusterView(FIVE, leader="n2"))
     assert isinstance(fail, RecordOp)
     assert fail.error == "n1 and n2 would be broken at the same time, and at most 1 server may be"
 
@@ -81,7 +81,9 @@ YES, NO = HostAnswer(True, {}), HostAnswer(False, {}, "it does not start")
 FIRST, SECOND = Fault("f1", "kill", 4.0, 2.0, "leader"), Fault("f2", "kill", 8.0, 2.0, "leader")
 
 
-def step(scheduler: NemesisScheduler, step_name: str, fault: Fault, view: View, answer: HostAnswer = YES) -> str | None:
+def step(
+    scheduler: NemesisScheduler, step_name: str, fault: Fault, view: ClusterView, answer: HostAnswer = YES
+) -> str | None:
     """Starts or stops the fault, with this answer from its hosts.  Returns why it was not sent."""
     last = scheduler.on_due(TimelineEntry(0.0, step_name, fault=fault), view)[-1]
     if isinstance(last, RecordOp):
@@ -91,8 +93,8 @@ def step(scheduler: NemesisScheduler, step_name: str, fault: Fault, view: View, 
     return None
 
 
-def led_by(leader: str | None, *absent: str) -> View:
-    return View(FIVE, leader=leader, absent=frozenset(absent if leader else FIVE))
+def led_by(leader: str | None, *absent: str) -> ClusterView:
+    return ClusterView(FIVE, leader=leader, absent=frozenset(absent if leader else FIVE))
 
 
 @pytest.mark.parametrize(("max_down", "refused"), [(1, True), (2, False), (None, False)])
@@ -171,7 +173,7 @@ def test_links_count_by_the_fewest_servers_that_have_a_part_in_them() -> None:
 
 
 def test_a_word_never_means_somebody_who_is_protected() -> None:
-    view = View(FIVE, leader="n2", elected="n2", protected=frozenset({"n2", "n3"}))
+    view = ClusterView(FIVE, leader="n2", elected="n2", protected=frozenset({"n2", "n3"}))
     for word in ("follower", "followers", "majority", "minority", "random", "all", "voter", "previous-leader"):
         hosts = pick(word, view, rng_of(1, word)).hosts
         assert hosts
@@ -189,5 +191,5 @@ def test_a_host_that_may_never_be_hit_gets_no_order_and_one_that_gets_none_is_no
     of_kind = KINDS[kind]
     params = {name: param.choices[0] if param.choices else param.low for name, param in of_kind.params.items()}
     fault = Fault("f1", kind, 1.0, 1.0, targets="leader", shape=shape, params=params)
-    resolved = resolve(fault, View(FIVE, leader="n2"), 7)
+    resolved = resolve(fault, ClusterView(FIVE, leader="n2"), 7)
     assert set(resolved.acting) == set(resolved.requests({host: (f"10.42.0.{host[1:]}",) for host in FIVE}))

@@ -25,9 +25,9 @@ from onethrone.nemesis.scheduler import (
     TimelineEntry,
 )
 from onethrone.nemesis.storm import draw
-from onethrone.nemesis.targets import View
+from onethrone.nemesis.targets import ClusterView
 
-VIEW = View(servers=("n1", "n2", "n3"), leader="n2")
+VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2")
 YES = HostAnswer(True, {"gone": True}, began=5)
 NO = HostAnswer(False, {}, "there is no server")
 NOBODY_KNOWS = HostAnswer(False, {}, "no answer within 20 s", unknown=True)
@@ -41,7 +41,7 @@ def scheduler_of(*faults: Fault) -> NemesisScheduler:
     return NemesisScheduler(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, faults))
 
 
-def due(scheduler: NemesisScheduler, step: str, fault_id: str, view: View = VIEW) -> Commands:
+def due(scheduler: NemesisScheduler, step: str, fault_id: str, view: ClusterView = VIEW) -> Commands:
     entry = next(d for d in scheduler.timeline() if d.step == step and d.fault and d.fault.id == fault_id)
     return scheduler.on_due(entry, view)
 
@@ -76,7 +76,7 @@ def test_a_fault_is_written_before_it_is_sent() -> None:
 
 
 def test_a_fault_that_hits_nobody_fails_and_is_not_sent() -> None:
-    held = View(servers=("n1", "n2"), broken=frozenset(("n1", "n2")))
+    held = ClusterView(servers=("n1", "n2"), broken=frozenset(("n1", "n2")))
     scheduler = scheduler_of(KILL)
     commands = due(scheduler, "start", "f1", held)
     assert summary(commands) == ["invoke start", "fail start"]
@@ -271,7 +271,11 @@ def test_whatever_hosts_answer_and_whenever_each_invoke_has_one_end_and_nothing_
 
     timeline = scheduler.timeline()
     for entry in timeline[: data.draw(st.integers(0, len(timeline)))]:
-        take(scheduler.on_due(entry, View(servers=("n1", "n2", "n3"), leader="n1", broken=frozenset(scheduler.broken))))
+        take(
+            scheduler.on_due(
+                entry, ClusterView(servers=("n1", "n2", "n3"), leader="n1", broken=frozenset(scheduler.broken))
+            )
+        )
         for _ in range(data.draw(st.integers(0, len(under_way)))):
             answer_one()
     take(scheduler.undo_all())

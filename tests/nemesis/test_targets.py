@@ -9,13 +9,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.nemesis.targets import TARGETS, Targets, View, pick, rng_of
+from onethrone.nemesis.targets import TARGETS, ClusterView, Targets, pick, rng_of
 
 FIVE = ("n1", "n2", "n3", "n4", "n5")
-VIEW = View(servers=FIVE, leader="n3", elected="n4", previous_leaders=("n2", "n1"))
+VIEW = ClusterView(servers=FIVE, leader="n3", elected="n4", previous_leaders=("n2", "n1"))
 
 
-def chosen(word: str, view: View = VIEW, seed: int = 1) -> Targets:
+def chosen(word: str, view: ClusterView = VIEW, seed: int = 1) -> Targets:
     return pick(word, view, rng_of(seed, "f1"))
 
 
@@ -26,21 +26,21 @@ def test_the_leader_the_one_just_elected_and_the_previous_leader_are_whom_the_vi
 
 
 def test_a_leader_who_leads_again_is_not_his_own_predecessor() -> None:
-    view = View(servers=FIVE, leader="n2", previous_leaders=("n2", "n5"))
+    view = ClusterView(servers=FIVE, leader="n2", previous_leaders=("n2", "n5"))
     assert chosen("previous-leader", view).hosts == ("n5",)
 
 
 def test_a_word_that_fits_nobody_falls_back_and_says_so() -> None:
-    hosts, reason = chosen("leader", View(servers=FIVE))
+    hosts, reason = chosen("leader", ClusterView(servers=FIVE))
     assert len(hosts) == 1
     assert reason == "leader (nobody leads: a random one)"
-    assert chosen("leader", View(servers=FIVE, elected="n4")) == Targets(
+    assert chosen("leader", ClusterView(servers=FIVE, elected="n4")) == Targets(
         ("n4",), "leader (nobody is established: the one just elected)"
     )
 
 
 def test_the_oldest_is_the_one_that_was_started_or_stopped_the_longest_ago() -> None:
-    view = View(servers=("n1", "n2", "n3"), by_age=("n3", "n1", "n2"), broken=frozenset({"n3"}))
+    view = ClusterView(servers=("n1", "n2", "n3"), by_age=("n3", "n1", "n2"), broken=frozenset({"n3"}))
     assert pick("oldest", view, rng_of(7, "f1")).hosts == ("n1",)
 
 
@@ -60,14 +60,14 @@ def test_majorities_are_smallest_ones_with_or_without_the_leader_and_a_minority_
 
 
 def test_an_observer_counts_for_no_majority() -> None:
-    view = View(servers=FIVE, leader="n3", observers=frozenset({"n1", "n5"}))
+    view = ClusterView(servers=FIVE, leader="n3", observers=frozenset({"n1", "n5"}))
     for seed in range(20):
         assert set(chosen("majority", view, seed).hosts) <= {"n2", "n3", "n4"}
         assert len(chosen("majority", view, seed).hosts) == 2
 
 
 def test_one_that_runs_is_preferred_to_one_that_is_down() -> None:
-    view = View(servers=FIVE, down=frozenset({"n1", "n2", "n3", "n4"}))
+    view = ClusterView(servers=FIVE, down=frozenset({"n1", "n2", "n3", "n4"}))
     assert chosen("random", view).hosts == ("n5",)
 
 
@@ -81,7 +81,7 @@ def test_one_that_runs_is_preferred_to_one_that_is_down() -> None:
 def test_no_word_ever_chooses_a_server_that_is_permanently_broken(
     word: str, seed: int, broken: set[str], down: set[str], leader: str | None
 ) -> None:
-    view = View(servers=FIVE, leader=leader, down=frozenset(down), broken=frozenset(broken))
+    view = ClusterView(servers=FIVE, leader=leader, down=frozenset(down), broken=frozenset(broken))
     hosts, _ = pick(word, view, rng_of(seed, "f2"))
     assert not set(hosts) & broken
     assert list(hosts) == sorted(set(hosts), key=FIVE.index)

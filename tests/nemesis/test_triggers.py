@@ -17,9 +17,9 @@ from onethrone.nemesis.injector.triggers import Triggers
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.scheduler import Arm, Commands, Dispatch, HostAnswer, NemesisScheduler, RecordOp, StopAfter
 from onethrone.nemesis.storm import draw
-from onethrone.nemesis.targets import View
+from onethrone.nemesis.targets import ClusterView
 
-VIEW = View(servers=("n1", "n2", "n3"), leader="n2")
+VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2")
 ELECTED = When("elected", within_s=2.0)
 KILL = Fault("f1", "kill", 1.0, 1.5, "reporter", when=ELECTED)
 CUT = Fault("f1", "partition", 1.0, 1.5, "reporter", "isolate", when=ELECTED)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.workloads.base import OperationFailed, OutcomeUnknown
+from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from onethrone.node.agent.agent import Agent, EventsFile
 from onethrone.node.agent.journal import Journal, JournalStep, Start, digest, read, replay

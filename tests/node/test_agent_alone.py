@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
-from onethrone.harness.common.archive import build
-from onethrone.harness.workloads.base import OperationFailed, OutcomeUnknown
+from onethrone.harness.common.pyz import build
+from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient, four_letter_word
 from onethrone.nemesis.injector import capabilities, linux
 from tests.support.addresses import network

@@ -85,7 +85,7 @@ def test_storms_find_each_planted_bug(bug: str, promises: set[str]) -> None:
     pytest.fail(f"{bug} was not found in 60 storms")
 
 
-def test_the_catalogue_names_its_bugs_and_nothing_else() -> None:
+def test_the_catalog_names_its_bugs_and_nothing_else() -> None:
     assert {"forgets-epoch", "half-quorum", "never-steps-down"} <= set(names())
     for name in names():
         assert issubclass(load(name), Server)

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from onethrone.harness.workloads.base import OutcomeUnknown
+from onethrone.harness.workloads.interface import OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from tests.support.ensembles import SETTINGS, Servers
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import pytest
 
-from onethrone.harness.simulator.sweep import ClusterGone, workers_of
+from onethrone.harness.simulator.sweep import DaskClusterGone, workers_of
 from tests.support.paths import ROOT
 
 DEADLINE_S = 120.0
@@ -60,5 +60,5 @@ def _until(condition: Callable[[], bool]) -> None:
 def _threads(address: str) -> int:
     try:
         return workers_of(address)
-    except ClusterGone:
+    except DaskClusterGone:
         return 0

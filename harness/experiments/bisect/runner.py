@@ -21,7 +21,7 @@ from onethrone.harness.experiments.bisect.bisection import FILE, Bisection, Rele
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.settings import with_settings
-from onethrone.harness.report.document import Document
+from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.runs.run import execute
 from onethrone.harness.systems import registry
@@ -96,7 +96,7 @@ class BisectRunner:
             )
 
 
-_PAGE = Document("onethrone.harness.experiments.bisect", "page.html", "page.css")
+_PAGE = StandalonePage("onethrone.harness.experiments.bisect", "page.html", "page.css")
 
 
 def render(bisection: Bisection) -> str:

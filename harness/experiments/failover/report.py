@@ -16,7 +16,7 @@ from onethrone.harness.experiments.failover.metrics import (
     sample,
 )
 from onethrone.harness.experiments.failover.rounds import Outcome
-from onethrone.harness.report.document import Document
+from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.grudges import SHAPES
 
@@ -135,7 +135,7 @@ def _aligned(rows: Sequence[Sequence[str]]) -> list[str]:
 LOW_MS = 10.0
 """The left edge of the pictures, whose scale is logarithmic.  Shorter times stand there."""
 
-_PAGE = Document("onethrone.harness.experiments.failover", "page.html", "page.css", ms=duration, change=change)
+_PAGE = StandalonePage("onethrone.harness.experiments.failover", "page.html", "page.css", ms=duration, change=change)
 
 
 def render(failover: Failover) -> str:

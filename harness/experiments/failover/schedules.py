@@ -19,7 +19,7 @@ import msgspec
 from onethrone.harness import UsageError
 from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.plan.schema import MAX_WORKERS, Plan, WorkloadPlan, ensemble_of, host_names, system_of
-from onethrone.harness.runs.scheduling import over_limits, run_op_value
+from onethrone.harness.runs.run_schedule import over_limits, run_op_value
 from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.nemesis.grudges import SHAPES
 from onethrone.nemesis.schedule import Schedule

@@ -26,7 +26,7 @@ from types import TracebackType
 
 from onethrone.harness import HostError
 from onethrone.harness.hosts.power_command import watchdog
-from onethrone.harness.hosts.provision.base import PowerCommand
+from onethrone.harness.hosts.provision.interface import PowerCommand
 
 LOG = logging.getLogger("onethrone.power_command")
 

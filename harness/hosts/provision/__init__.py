@@ -1,1 +1,1 @@
-"""The seam between the harness and whoever makes hosts: `base` says what a provisioner is, `registry` finds one."""
+"""The seam between the harness and whoever makes hosts: `interface` says what a provisioner is, `registry` finds one."""

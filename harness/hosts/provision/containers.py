@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from onethrone.harness.hosts.provision import container_host
-from onethrone.harness.hosts.provision.base import HostSpec, MissingTool
 from onethrone.harness.hosts.provision.images import TOOL, Recipe
+from onethrone.harness.hosts.provision.interface import HostSpec, MissingTool
 from onethrone.harness.hosts.provision.lab import TOOLS, LabProvisioner
 from onethrone.harness.hosts.provision.linux import PATH
 

@@ -30,7 +30,7 @@ from pathlib import Path
 
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import user_dirs
-from onethrone.harness.hosts.provision.base import MissingTool, refuse_missing
+from onethrone.harness.hosts.provision.interface import MissingTool, refuse_missing
 from onethrone.harness.hosts.provision.linux import PATH, as_root
 
 RELEASES = ("bookworm", "trixie")

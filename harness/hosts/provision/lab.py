@@ -31,7 +31,7 @@ from typing import IO, Any
 import onethrone
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.hosts.provision import container_host, lab_files, power, supervisor
-from onethrone.harness.hosts.provision.base import (
+from onethrone.harness.hosts.provision.interface import (
     HOSTS_MAX,
     Hosts,
     HostSpec,

@@ -23,7 +23,7 @@ QMP_DEADLINE_S = 20.0
 STOP_DEADLINE_S = 10.0
 
 
-class Monitor:
+class QemuMonitor:
     """The monitor of one virtual machine."""
 
     def __init__(self, path: Path) -> None:
@@ -50,7 +50,7 @@ class Monitor:
         raise OSError("qemu has ended")
 
 
-def control_vm(monitor: Monitor, verb: str) -> str:
+def control_vm(monitor: QemuMonitor, verb: str) -> str:
     """Applies the verb to a virtual machine.  Returns its status."""
     if verb in ("freeze", "power-off"):
         monitor.execute("stop")
@@ -115,7 +115,7 @@ def main(directory: Path, verb: str, host: str) -> str:
     facts = json.loads((directory / "lab.json").read_text())
     own = directory / "hosts" / host
     if facts.get("scheme") == "vms":
-        return control_vm(Monitor(own / "qmp"), verb)
+        return control_vm(QemuMonitor(own / "qmp"), verb)
     return control_processes(facts["hosts"][host], own / "stopped.json", verb)
 
 

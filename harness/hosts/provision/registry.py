@@ -21,7 +21,7 @@ from importlib.metadata import EntryPoint, entry_points
 from pathlib import Path
 
 from onethrone.harness import UsageError, describe_unexpected
-from onethrone.harness.hosts.provision.base import Hosts, HostSpec, Provisioner, SupportsBuild, refuse_missing
+from onethrone.harness.hosts.provision.interface import Hosts, HostSpec, Provisioner, SupportsBuild, refuse_missing
 
 GROUP = "onethrone.hosts"
 

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from onethrone.harness import UsageError
-from onethrone.harness.hosts.provision.base import Hosts, HostSpec, MissingTool, RunningHosts
+from onethrone.harness.hosts.provision.interface import Hosts, HostSpec, MissingTool, RunningHosts
 
 
 class SshConfigProvisioner:

@@ -6,9 +6,9 @@ this machine's kernel lacks the module.  Without KVM they are slow.
 
 from __future__ import annotations
 
-from onethrone.harness.hosts.provision.base import MissingTool
 from onethrone.harness.hosts.provision.containers import ContainersProvisioner
 from onethrone.harness.hosts.provision.images import TOOL, Recipe
+from onethrone.harness.hosts.provision.interface import MissingTool
 from onethrone.harness.hosts.provision.lab import TOOLS
 
 

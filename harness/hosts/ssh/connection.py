@@ -57,7 +57,7 @@ class Deadline:
 
 
 class ControlMaster(Protocol):
-    """OpenSSH's master process (`openssh.Master`), which a connection ends when it is closed."""
+    """OpenSSH's master process (`openssh.MasterProcess`), which a connection ends when it is closed."""
 
     def end(self) -> None: ...
 

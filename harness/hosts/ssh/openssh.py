@@ -82,7 +82,7 @@ _MESSAGE_BYTES_MAX = 1 << 20
 
 
 @dataclass
-class Master:
+class MasterProcess:
     """An `ssh` that holds one connection, and all that goes with it."""
 
     process: subprocess.Popen[bytes]
@@ -142,7 +142,7 @@ def connect(name: str, ssh_config: Path | None, deadline: Deadline, *, accept_ne
         raise
 
 
-def _start(name: str, ssh_config: Path | None, options: Mapping[str, str]) -> Master:
+def _start(name: str, ssh_config: Path | None, options: Mapping[str, str]) -> MasterProcess:
     parent = tempfile.gettempdir()
     directory = Path(
         tempfile.mkdtemp(prefix="onethrone-ssh-", dir=parent if len(parent) <= _DIRECTORY_LENGTH_MAX else "/tmp")
@@ -164,10 +164,12 @@ def _start(name: str, ssh_config: Path | None, options: Mapping[str, str]) -> Ma
     except BaseException:
         shutil.rmtree(directory, ignore_errors=True)
         raise
-    return Master(process, directory)
+    return MasterProcess(process, directory)
 
 
-def _attach(master: Master, name: str, destination: str, ssh_config: Path | None, deadline: Deadline) -> Transport:
+def _attach(
+    master: MasterProcess, name: str, destination: str, ssh_config: Path | None, deadline: Deadline
+) -> Transport:
     """Wait until the master has logged in, which is when it makes its socket, and begin to talk through that."""
     sock = socket.socket(socket.AF_UNIX)
     try:

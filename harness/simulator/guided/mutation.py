@@ -29,7 +29,7 @@ from onethrone.harness.simulator.clock import MS, SECOND
 from onethrone.harness.simulator.guided.trace import EVENTS, Feature, Instant, Trace
 from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters
 from onethrone.nemesis.faults import KINDS, Fault, When, default_kinds
-from onethrone.nemesis.kinds.base import log_uniform
+from onethrone.nemesis.kinds.interface import log_uniform
 from onethrone.nemesis.schedule import SEED_MAX, Schedule
 from onethrone.nemesis.targets import REPORTER
 

@@ -9,7 +9,7 @@ The rules:
     of the usual length, so that a correct server can converge.  That run counts, unless it hides a violation.
 3.  A run in which no fault happened, because no event came, shows nothing and is left out.
 4.  The first runs, and every fifth after them, are ordinary seeds with their long storms.  Some bugs need many faults
-    or many writes more than precision: short runs alone missed five of the catalogue within 8 s.
+    or many writes more than precision: short runs alone missed five of the catalog within 8 s.
 5.  A search ends after `RUNS` runs.  The next seed begins with an empty corpus, so no dead end lasts, and seeds can
     run on different machines.
 """

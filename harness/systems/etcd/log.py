@@ -37,7 +37,7 @@ from datetime import datetime
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     HostTime,
     ProcessStarted,
     Role,

@@ -18,7 +18,8 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.etcd.log import LOG, EtcdLog
+from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
@@ -30,9 +31,8 @@ from onethrone.harness.systems.base import (
     ServerPort,
     StateReport,
 )
-from onethrone.harness.systems.etcd.log import LOG, EtcdLog
-from onethrone.harness.workloads.base import Connect
 from onethrone.harness.workloads.etcd import EtcdClients, EtcdRegisters
+from onethrone.harness.workloads.interface import Connect
 
 TOKEN = "onethrone"
 """The cluster token, from which etcd derives the ids of its members."""

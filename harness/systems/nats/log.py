@@ -34,7 +34,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     GrantedEpoch,
     GroupCreated,
     HostTime,

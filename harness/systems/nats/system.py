@@ -36,7 +36,7 @@ from msgspec import Meta
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems import pypi
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
@@ -53,7 +53,7 @@ from onethrone.harness.systems.base import (
 from onethrone.harness.systems.nats import on_host, release, tap, vote_files
 from onethrone.harness.systems.nats.log import LOG, META, NatsLog
 from onethrone.harness.workloads import nats_session
-from onethrone.harness.workloads.base import Connect
+from onethrone.harness.workloads.interface import Connect
 from onethrone.harness.workloads.nats import NatsClients
 from onethrone.harness.workloads.nats_session import SYSTEM_USER, USER, NatsSession
 

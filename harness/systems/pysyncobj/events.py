@@ -15,7 +15,7 @@ from typing import Literal
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     GrantedEpoch,
     HostTime,
     ProcessStarted,

@@ -7,7 +7,7 @@ from functools import cache
 from pathlib import Path
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import archive
+from onethrone.harness.common import pyz
 from onethrone.harness.systems import pypi
 
 PROJECT = "pysyncobj"
@@ -45,4 +45,4 @@ def server(version: str) -> bytes:
         raise UsageError(f"{release.path} cannot be read: {error}; remove it, and try again") from None
     if f"{PROJECT}/__init__.py" not in files:
         raise UsageError(f"{release.path} does not hold the library {PROJECT}")
-    return archive.pack(files)
+    return pyz.pack(files)

@@ -21,7 +21,7 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.harness.systems import pypi
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,

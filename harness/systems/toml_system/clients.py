@@ -7,8 +7,8 @@ import re
 from collections.abc import Collection
 
 from onethrone.harness.systems.toml_system.commands_on_host import READ_ALL_MAX
-from onethrone.harness.workloads.base import Connect, OperationFailed, SocketLike
 from onethrone.harness.workloads.connections import ClientSession, describe_error
+from onethrone.harness.workloads.interface import Connect, OperationFailed, SocketLike
 
 _NUMBERS = re.compile(r"\d{1,18}")
 _RESPONSE_BYTES_MAX = 6 * READ_ALL_MAX

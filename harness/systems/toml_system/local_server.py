@@ -17,11 +17,11 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from onethrone.harness.systems.base import Ensemble, Node
+from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.toml_system.log import LOG
 from onethrone.harness.systems.toml_system.schema import SystemFile
 from onethrone.harness.systems.toml_system.system import COMMANDS, TomlSystem
-from onethrone.harness.workloads.base import ClientError
+from onethrone.harness.workloads.interface import ClientError
 
 HOST = "n1"
 STOP_S = 10.0

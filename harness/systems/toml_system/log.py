@@ -22,7 +22,7 @@ from typing import Annotated, TypedDict
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     GrantedEpoch,
     HostTime,
     ProcessStarted,

@@ -38,9 +38,9 @@ import tomli_w
 from msgspec import Meta
 
 from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
-from onethrone.harness.common import durations, origin, toml
+from onethrone.harness.common import durations, provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
-from onethrone.harness.systems.base import BOOT_BOUND_S, Port
+from onethrone.harness.systems.interface import BOOT_BOUND_S, Port
 from onethrone.harness.systems.toml_system import patterns
 
 Texts = tuple[str, ...]
@@ -131,7 +131,7 @@ def read(path: Path) -> SystemFile:
     original = toml.read(path, noun="system")
     document = toml.upgrade(original, SystemFile)
     problems: list[Problem] = []
-    if document != original and not origin.in_run(path):
+    if document != original and not provenance.in_run(path):
         _decode(original, problems)
         toml.refuse(path, problems)
     system = _decode(document, problems)

@@ -12,7 +12,7 @@ import msgspec
 from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.harness import UsageError
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
-from onethrone.harness.systems.base import Command, Ensemble, Profile, PromiseClaim, ServerPort, System
+from onethrone.harness.systems.interface import Command, Ensemble, Profile, PromiseClaim, ServerPort, System
 from onethrone.harness.systems.toml_system import commands_on_host
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser

@@ -65,7 +65,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from onethrone.checker.quorums import Quorum
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     Ensemble,
     GrantedEpoch,
     HostTime,

@@ -8,7 +8,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from onethrone.harness.systems.base import Ensemble, Port, PromiseClaim, ServerPort
+from onethrone.harness.systems.interface import Ensemble, Port, PromiseClaim, ServerPort
 from onethrone.node.properties import escaped
 
 PROTOCOL = "ZooKeeper's"

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 import time
 
-from onethrone.harness.systems.base import HostTime, Role, StateReport
-from onethrone.harness.workloads.base import SocketLike
+from onethrone.harness.systems.interface import HostTime, Role, StateReport
+from onethrone.harness.workloads.interface import SocketLike
 
 WORD = "srvr"
 RESPONSE_BYTES_MAX = 64 << 10

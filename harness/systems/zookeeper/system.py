@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
@@ -29,7 +29,7 @@ from onethrone.harness.systems.zookeeper.release import (
     release,
 )
 from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
-from onethrone.harness.workloads.base import Connect
+from onethrone.harness.workloads.interface import Connect
 from onethrone.harness.workloads.zookeeper import ZooKeeperClients
 
 BOOT_BOUND_S = 60.0

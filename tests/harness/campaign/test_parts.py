@@ -22,7 +22,7 @@ from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import coverage, deadlines, follow_up, host_run, journal, metrics, outcome, totals
 from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.child import Child, alive, stop_orphans
+from onethrone.harness.campaign.child import ChildProcess, alive, stop_orphans
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.journal import HOSTS, SIMULATOR, CampaignJournal, Job
@@ -292,7 +292,7 @@ def test_a_passing_run_is_made_small_and_can_still_be_judged(tmp_path: Path) -> 
 
 
 def test_a_child_that_hangs_is_asked_to_end_and_then_forced(tmp_path: Path) -> None:
-    child = Child(["command", "serve", "--port", "0", "--results", str(tmp_path)], tmp_path, end_s=0.3)
+    child = ChildProcess(["command", "serve", "--port", "0", "--results", str(tmp_path)], tmp_path, end_s=0.3)
     os.kill(child.pid, signal.SIGSTOP)
     os.waitpid(child.pid, os.WUNTRACED)  # from now on SIGTERM cannot reach it
     child.allow(0.2, "a nap")
@@ -309,7 +309,9 @@ def test_a_campaign_that_is_resumed_ends_its_own_workers_and_no_others(tmp_path:
     workers = []
     for folder in folders:
         (folder / "runs").mkdir(parents=True)
-        workers.append(Child(["command", "serve", "--port", "0", "--results", str(folder / "runs")], folder, end_s=0))
+        workers.append(
+            ChildProcess(["command", "serve", "--port", "0", "--results", str(folder / "runs")], folder, end_s=0)
+        )
     try:
         until(lambda: all(alive(folder) for folder in folders), "both have their command lines")
         assert stop_orphans(folders[0], end_s=0) == 1
@@ -362,7 +364,9 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
     controller = Controller(tmp_path, plan, 60.0, lambda _: None)
     worker = controller.workers[0]
-    worker.child = child = Child(["command", "serve", "--port", "0", "--results", str(tmp_path)], tmp_path, end_s=600)
+    worker.child = child = ChildProcess(
+        ["command", "serve", "--port", "0", "--results", str(tmp_path)], tmp_path, end_s=600
+    )
     os.kill(child.pid, signal.SIGSTOP)
     os.waitpid(child.pid, os.WUNTRACED)  # from now on it outlives SIGTERM
     try:
@@ -443,7 +447,7 @@ def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_fault_set_a
     kills = plan.CampaignPlan(name="night", fault_sets={"kills": ("kill",)})
     job = Job("s00001", "simulate", SIMULATOR, "plain", 3, "kills", 68, system="onethrone")
     outcome = batch._Batch(kills, job, tmp_path, tmp_path, {}).next(68)
-    total = metrics.CampaignMetrics(Totals(), metrics.Aggregate(), [])
+    total = metrics.CampaignMetrics(Totals(), metrics.OutcomeSum(), [])
     total.aggregate.coverage[SIMULATOR].add(outcome.coverage)
     row = report.build(tmp_path, kills, total)["slowest"][0]
     folder = tmp_path / "slowest" / "68"

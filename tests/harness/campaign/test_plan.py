@@ -11,8 +11,8 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.journal import SIMULATOR
 from onethrone.harness.campaign.plan import CampaignPlan, hosts_of, load, run_lengths_s, run_plan, seconds_of
+from onethrone.harness.campaign.plan_template import TEMPLATE
 from onethrone.harness.campaign.rotation import combinations, nth_combination
-from onethrone.harness.campaign.template import TEMPLATE
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import system_of, time_limit_s
 from tests.support.paths import ROOT

@@ -76,14 +76,14 @@ def test_many_seeds_that_are_interrupted_before_the_first_batch_end_at_once_and_
 def test_the_search_for_all_bugs_ends_at_once_when_it_is_interrupted(tmp_path: Path) -> None:
     hold = """if True:
         import sys
-        import onethrone.harness.simulator.bug_search as catalogue
+        import onethrone.harness.simulator.bug_search as bug_search
         from onethrone.harness.common import signals
         completed = signals.completed
         def hold(futures):  # the only worker is at a bug that it does not find
             print("waiting", file=sys.stderr, flush=True)
             yield from completed(futures)
         signals.completed = hold
-        catalogue.bugs.names = lambda: ["stale-promises-counted"]
+        bug_search.bugs.names = lambda: ["stale-promises-counted"]
         from onethrone.harness.cli import main
         main()
     """

@@ -19,7 +19,7 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan, ensemble_of, system_of
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs import run as runs
-from onethrone.harness.runs import scheduling
+from onethrone.harness.runs import run_schedule
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.checker.story import good
@@ -116,10 +116,10 @@ def test_the_shortest_time_that_the_help_names_is_enough_and_a_second_less_is_no
     assert isinstance(option, click.Option)
     least_s = float(re.findall(r"(\S+) s with the default", option.help or "")[0])
     plan = Plan(hosts=HostsPlan(simulated=5), time=TimePlan(limit_s=least_s))
-    assert scheduling.draw(plan, system_of(plan), {"nft"}).schedule.duration_s == least_s
+    assert run_schedule.draw(plan, system_of(plan), {"nft"}).schedule.duration_s == least_s
     short = plan.replace(time=TimePlan(limit_s=least_s - 1))
     with pytest.raises(UsageError, match="too short"):
-        scheduling.draw(short, system_of(short), {"nft"})
+        run_schedule.draw(short, system_of(short), {"nft"})
 
 
 # ---- the plan of a schedule ------------------------------------------------------------------------------------------
@@ -209,16 +209,16 @@ def test_a_given_schedule_of_kinds_that_spoil_each_other_is_refused_until_one_is
     nemesis = NemesisPlan(schedule=str(tmp_path / "schedule.json"))
     plan = Plan(hosts=HostsPlan(make="vms:3"), nemesis=nemesis)
     with pytest.raises(UsageError, match="power-cut and disk-full cannot be in one run"):
-        scheduling.load_schedule(plan)
+        run_schedule.load_schedule(plan)
     one = plan.replace(nemesis=NemesisPlan(schedule=nemesis.schedule, kinds=("power-cut",)))
-    assert scheduling.load_schedule(one)[1] == "f2 disk-full"
+    assert run_schedule.load_schedule(one)[1] == "f2 disk-full"
 
 
 def test_kinds_that_are_asked_for_and_that_a_host_cannot_do_are_refused_with_its_reason() -> None:
     plan = Plan(hosts=HostsPlan(make="vms:3"), nemesis=NemesisPlan(kinds=("kill", "host-clock")))
     able = {"n1": {"host-clock": ""}, "n2": {"host-clock": "chronyd would set its clock"}}
     with pytest.raises(UsageError, match=r"^n2 cannot do host-clock: chronyd would set") as refused:
-        scheduling.choose(plan, system_of(plan), ensemble_of(plan), able, None)
+        run_schedule.choose(plan, system_of(plan), ensemble_of(plan), able, None)
     assert "n1" not in str(refused.value)
 
 
@@ -236,12 +236,12 @@ def test_permission_to_set_clocks_is_for_the_hosts_of_its_plan_alone(
 def test_kinds_limit_a_given_schedule_too(tmp_path: Path) -> None:
     run = folder_of(tmp_path / "run")
     plan = Plan(nemesis=NemesisPlan(schedule=str(run / "schedule.json"), kinds=("kill", "loss")))
-    schedule, left_out = scheduling.load_schedule(plan)
+    schedule, left_out = run_schedule.load_schedule(plan)
     assert schedule is not None
     assert [fault.id for fault in schedule.faults] == ["f1"]
     assert left_out == "f2 pause"
     with pytest.raises(UsageError, match="none of its faults is of the kind loss") as refused:
-        scheduling.load_schedule(plan.replace(nemesis=NemesisPlan(schedule=plan.nemesis.schedule, kinds=("loss",))))
+        run_schedule.load_schedule(plan.replace(nemesis=NemesisPlan(schedule=plan.nemesis.schedule, kinds=("loss",))))
     assert "It has: kill, pause." in str(refused.value)
 
 
@@ -284,7 +284,7 @@ def test_a_schedule_that_hosts_cannot_do_is_refused_a_line_a_kind_with_the_kinds
     capabilities = {name: {"netem": "no netem here"} for name in names}
     schedule = Schedule(9, 3, 44.0, 2.0, 14.0, 22.0, faults)
     with pytest.raises(UsageError) as refused:
-        scheduling.choose(plan, system_of(plan), ensemble_of(plan), capabilities, schedule)
+        run_schedule.choose(plan, system_of(plan), ensemble_of(plan), capabilities, schedule)
     assert str(refused.value).splitlines() == [
         "schedule: n1, n2, n3 cannot do delay (f2): no netem here",
         "schedule: n1, n2, n3 cannot do corrupt (f3): no netem here",

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import archive
+from onethrone.harness.common import pyz
 from onethrone.harness.hosts.injector_client import ARCHIVE
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
@@ -65,7 +65,7 @@ def test_a_folder_whose_state_was_lost_with_the_power_can_be_removed(lab: Lab, h
 
 def test_a_folder_goes_when_its_injector_and_watchdog_were_killed_and_not_before(lab: Lab, host: Remote) -> None:
     injector = f"{RUNS}/killed/injector"
-    host.put(archive.build("onethrone.nemesis.injector"), f"{injector}/{ARCHIVE}")
+    host.put(pyz.build("onethrone.nemesis.injector"), f"{injector}/{ARCHIVE}")
     host.run(f"python3 {injector}/{ARCHIVE} serve --dir {injector} --lease 600")
     live = cleaned(lab, code=254)["n1"]
     assert live == {**NOTHING, "live": {"killed": "its injector is running"}}
@@ -79,7 +79,7 @@ def test_a_folder_goes_when_its_injector_and_watchdog_were_killed_and_not_before
 
 def test_a_run_that_is_at_work_ends_by_force_and_its_faults_with_it(lab: Lab, host: Remote) -> None:
     injector = f"{RUNS}/alive/injector"
-    host.put(archive.build("onethrone.nemesis.injector"), f"{injector}/{ARCHIVE}")
+    host.put(pyz.build("onethrone.nemesis.injector"), f"{injector}/{ARCHIVE}")
     host.run(f"python3 {injector}/{ARCHIVE} serve --dir {injector} --lease 600")
     host.run("nft add table inet onethrone")  # which no state knows of
     assert cleaned(lab, "--force")["n1"] == {**NOTHING, "gone": {"alive": "", "table inet onethrone": ""}}

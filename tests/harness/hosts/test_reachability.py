@@ -7,7 +7,7 @@ from pathlib import Path
 
 from onethrone.harness.hosts import reachability
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.harness.systems.base import ServerPort
+from onethrone.harness.systems.interface import ServerPort
 
 
 def test_a_config_that_vanished_is_a_problem_of_its_hosts_and_ends_no_run(tmp_path: Path) -> None:

@@ -13,14 +13,14 @@ from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts import reachability
-from onethrone.harness.hosts.provision.base import Hosts
+from onethrone.harness.hosts.provision.interface import Hosts
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs.cluster import Cluster, open_cluster
-from onethrone.harness.systems.base import ServerPort
+from onethrone.harness.systems.interface import ServerPort
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from tests.support import sudoers
 from tests.support.paths import ROOT

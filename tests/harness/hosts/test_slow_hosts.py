@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import describe_unexpected
-from onethrone.harness.common.archive import build
+from onethrone.harness.common.pyz import build
 from onethrone.harness.hosts.injectors import Injectors
+from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.provision.lab import Lab
-from onethrone.harness.hosts.root import SharedFolder
 from onethrone.harness.hosts.ssh.remote import QUICK_S, SLOWNESS_MAX, Remote
 from onethrone.harness.runs.cluster import connected
 from onethrone.nemesis.injector.actions import STEP_DOWN_S

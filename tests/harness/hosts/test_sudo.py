@@ -10,8 +10,8 @@ import pytest
 
 from onethrone.harness import HostError
 from onethrone.harness.hosts.check import HostReport, check_hosts
+from onethrone.harness.hosts.privileges import SUDO, SharedFolder
 from onethrone.harness.hosts.provision.lab import Lab
-from onethrone.harness.hosts.root import SUDO, SharedFolder
 from onethrone.harness.hosts.ssh.remote import Remote
 from tests.support import sudoers
 from tests.support.lab_runs import onethrone

@@ -6,7 +6,7 @@ import pytest
 
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import BoundsPlan, NemesisPlan, Plan, TimePlan, ensemble_of, system_of
-from onethrone.harness.runs import scheduling
+from onethrone.harness.runs import run_schedule
 from onethrone.harness.simulator.parameters import draw_parameters
 from onethrone.harness.simulator.run import schedule_for_seed
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
@@ -32,15 +32,15 @@ def cut_s(schedule: Schedule) -> float:
 )
 def test_a_run_on_hosts_cuts_the_leader_off_for_longer_than_both_bounds(plan: Plan) -> None:
     system = system_of(plan)
-    bounds = scheduling.run_op_value(plan, system, ensemble_of(plan))["bounds"]
+    bounds = run_schedule.run_op_value(plan, system, ensemble_of(plan))["bounds"]
     for seed in range(10):
-        schedule = scheduling.draw(plan.replace(seed=seed), system, {"nft"}).schedule
+        schedule = run_schedule.draw(plan.replace(seed=seed), system, {"nft"}).schedule
         assert cut_s(schedule) > max(bounds["convergence_s"], bounds["stepping_down_s"])
 
 
 def test_where_a_spared_host_rules_the_cut_out_the_leader_is_taken_out_in_another_way() -> None:
     plans = [PLAN.replace(seed=seed, nemesis=NemesisPlan(never=("n3",))) for seed in range(10)]
-    schedules = [scheduling.draw(plan, system_of(plan), {"nft"}).schedule for plan in plans]
+    schedules = [run_schedule.draw(plan, system_of(plan), {"nft"}).schedule for plan in plans]
     assert any(fault.for_s is None for schedule in schedules for fault in schedule.faults)
 
 
@@ -54,6 +54,6 @@ def test_a_simulated_seed_cuts_the_leader_off_unless_the_user_left_partitions_ou
 
 def test_a_long_run_whose_storm_cut_the_leader_off_may_end_with_another_fault() -> None:
     plans = [PLAN.replace(seed=seed, time=TimePlan(limit_s=200.0)) for seed in range(30)]
-    schedules = [scheduling.draw(plan, system_of(plan), {"nft"}).schedule for plan in plans]
+    schedules = [run_schedule.draw(plan, system_of(plan), {"nft"}).schedule for plan in plans]
     assert all(cut_s(schedule) > 9 for schedule in schedules)
     assert {fault.kind for one in schedules for fault in one.faults if fault.for_s is None} > {"partition"}

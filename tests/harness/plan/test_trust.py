@@ -25,7 +25,7 @@ from onethrone.harness.campaign import journal
 from onethrone.harness.campaign import plan as campaigns
 from onethrone.harness.campaign.totals import read_totals
 from onethrone.harness.cli.commands import main
-from onethrone.harness.common import origin
+from onethrone.harness.common import provenance
 from onethrone.harness.common.toml import hints_of
 from onethrone.harness.experiments.bisect.bisection import Bisection, Release
 from onethrone.harness.experiments.bisect.versions import Installer
@@ -34,8 +34,8 @@ from onethrone.harness.explore import search
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import HostsPlan, Plan
-from onethrone.harness.results import archive as packed
 from onethrone.harness.results import folder as folders
+from onethrone.harness.results import packed_run as packed
 from onethrone.harness.shrink import test_template
 from onethrone.harness.shrink.case_file import SavedCase
 from onethrone.harness.simulator.parameters import SimulationParameters
@@ -362,7 +362,7 @@ def test_a_forged_exploration_is_unpickled_only_with_trust(onethrone: Command) -
             return exec, (PYTHON,)
 
     body = pickle.dumps(Bomb())
-    Path("sent").write_bytes(search._header() + hashlib.sha256(body).digest() + bytes(origin.SEAL_BYTES) + body)
+    Path("sent").write_bytes(search._header() + hashlib.sha256(body).digest() + bytes(provenance.SEAL_BYTES) + body)
     code, output = onethrone("explore", "--resume", "sent", "--jobs", "1")
     assert (code, "add --trust" in output, ran()) == (254, True, False), output
     onethrone("explore", "--resume", "sent", "--jobs", "1", "--trust")
@@ -375,12 +375,12 @@ CHILDREN = """
 import os, sys
 sys.path[:] = filter(None, sys.path)  # as for the installed command; children would inherit a -P
 from pathlib import Path
-from onethrone.harness.campaign.child import Child
+from onethrone.harness.campaign.child import ChildProcess
 from onethrone.harness.hosts.power_command import watchdog
 from onethrone.harness.simulator.worker import make_processes
 from onethrone.harness.systems import pypi, registry
 
-child = Child(["command", "--help"], Path("."), 1.0)
+child = ChildProcess(["command", "--help"], Path("."), 1.0)
 assert child._process.wait() == 0, Path("log").read_text()
 guard = watchdog.start(["true"], 1.0)
 guard.communicate()

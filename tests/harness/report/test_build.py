@@ -19,7 +19,7 @@ from onethrone.checker.promises.convergence import bound_ns
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import EnsembleSettings, RunOp
 from onethrone.checker.verdict import Verdict, check
-from onethrone.harness.replay.messages import Exchange, Refusal
+from onethrone.harness.replay.messages import Exchange, RefusedDial
 from onethrone.harness.report import history_lines, messages
 from onethrone.harness.report.build import ROWS_MAX, build
 from onethrone.harness.report.clients import ClientRows
@@ -288,7 +288,7 @@ def test_what_did_not_get_through_has_elections_first_and_no_more_rows_than_it_s
 ) -> None:
     traffic = Exchange(["n1", "n2"], descriptions=[("PING", "PING", "PING"), ("vote", "vote for server 1", "vote 1")])
     traffic.rows = [(n * S, n * S + MS if n % 2 else -1, 0, 1, n % 10 == 0, "election", 1, 1) for n in range(100)]
-    traffic.refusals = [Refusal(n * S, "n2", "n1", "quorum", "Connection refused") for n in (5, 20, 30, 99)]
+    traffic.refusals = [RefusedDial(n * S, "n2", "n1", "quorum", "Connection refused") for n in (5, 20, 30, 99)]
     lost = messages.undelivered(traffic, (10 * S, 40 * S))
     assert (lost["sent"], lost["lost"], lost["refused"], lost["more"]) == (31, 16, 2, 0)
     losses = [(row["kind"], row["from"], row["to"], row["count"]) for row in lost["rows"]]

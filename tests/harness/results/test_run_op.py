@@ -13,7 +13,7 @@ from onethrone.checker.schema import RunOp
 from onethrone.harness import UsageError
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems import mixed
-from onethrone.harness.systems.base import Ensemble, Node, Profile, PromiseClaim
+from onethrone.harness.systems.interface import Ensemble, Node, Profile, PromiseClaim
 from onethrone.harness.systems.onethrone import Onethrone
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.systems.zookeeper.system import ZooKeeper

@@ -9,8 +9,8 @@ import pytest
 
 from onethrone.harness.systems import attached, registry
 from onethrone.harness.systems.attached import RunningServer
-from onethrone.harness.systems.base import Ensemble as Servers
-from onethrone.harness.systems.base import Node
+from onethrone.harness.systems.interface import Ensemble as Servers
+from onethrone.harness.systems.interface import Node
 from tests.support.injectors import DIRECTORY, RUNNING, Ensemble, ensemble, wait_for
 
 pytestmark = pytest.mark.lab

@@ -25,7 +25,7 @@ from onethrone.harness.hosts.power_command.client import (
     status,
 )
 from onethrone.harness.hosts.provision import registry
-from onethrone.harness.hosts.provision.base import Hosts, PowerCommand
+from onethrone.harness.hosts.provision.interface import Hosts, PowerCommand
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.runs import power_faults
 from onethrone.harness.runs.cluster import Cluster
@@ -94,7 +94,7 @@ def test_what_a_controller_leaves_frozen_goes_on_when_it_is_killed_or_silent(hos
     assert hosts.power_command is not None
     program = (
         "import sys, time; from onethrone.harness.hosts.power_command.client import *\n"
-        "from onethrone.harness.hosts.provision.base import *\n"
+        "from onethrone.harness.hosts.provision.interface import *\n"
         "PowerController(PowerCommand(tuple(sys.argv[1:])), 3).do(FREEZE, 'n2')\n"
         "print('frozen', flush=True); time.sleep(600)"
     )

@@ -18,7 +18,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.status_poller import StatusPoller
 from onethrone.harness.systems import mixed
-from onethrone.harness.systems.base import Ensemble, Node
+from onethrone.harness.systems.interface import Ensemble, Node
 
 HOSTS = ("n1", "n2", "n3")
 DEADLINE_S = 60

@@ -23,7 +23,7 @@ from onethrone.harness.campaign import follow_up
 from onethrone.harness.campaign.journal import SIMULATOR, Job
 from onethrone.harness.cli.commands import main
 from onethrone.harness.report.narrative import story
-from onethrone.harness.results import explanation
+from onethrone.harness.results import explanation_file
 from onethrone.harness.shrink import NotReproduced, ShrinkResult, case_file, shrink
 from onethrone.harness.shrink.predicate import FailurePredicate
 from onethrone.harness.shrink.search import Case
@@ -102,7 +102,7 @@ def test_the_smallest_case_is_explained_and_a_campaign_passes_that_on(shrunk: Sh
     with (tmp_path / "out").open("wb") as out:
         result = subprocess.run([*ONETHRONE, *argv], stdout=out, stderr=subprocess.PIPE, check=False)
     assert result.returncode == 0, result.stderr
-    outcome = explanation.read(tmp_path / "small")
+    outcome = explanation_file.read(tmp_path / "small")
     assert outcome is not None
     assert outcome.difference is not None
     assert outcome.difference.passing.startswith("without f")

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.simulator import compiled
-from onethrone.harness.simulator.worker import ChildDied, ClusterExecutor
+from onethrone.harness.simulator.worker import ChildDied, DaskExecutor
 from onethrone.node import protocol
 from tests.support.deadlines import wait_until
 
@@ -129,7 +129,7 @@ WORKER_THREAD = ThreadPoolExecutor(1)
 
 
 def act_as_dask_worker() -> None:
-    executor = ClusterExecutor(WORKER_THREAD)
+    executor = DaskExecutor(WORKER_THREAD)
     first_child = executor.submit(os.getpid).result()
     assert executor.submit(os.getpid).result() == first_child != os.getpid()
     assert isinstance(executor.submit(os._exit, 1).exception(), ChildDied)

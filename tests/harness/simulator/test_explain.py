@@ -11,7 +11,7 @@ import pytest
 
 from onethrone.checker.history import Op
 from onethrone.harness import HarnessError
-from onethrone.harness.results import explanation
+from onethrone.harness.results import explanation_file
 from onethrone.harness.simulator import explain
 from onethrone.harness.simulator.branching import RunRecipe, continue_from
 from onethrone.harness.simulator.clock import SECOND
@@ -89,8 +89,8 @@ def test_a_failure_is_called_inevitable_only_where_no_later_continuation_escaped
     failing: tuple[int, ...], first: str, last: str
 ) -> None:
     points = tuple((second * SECOND, count) for second, count in enumerate(failing, 1))
-    turned = explanation.TurningPoint("votes", 10, points, failing[0], failing[1], 2 * SECOND, 7, "n3 starts")
-    lines = explanation.Explanation(turned, None).describe()
+    turned = explanation_file.TurningPoint("votes", 10, points, failing[0], failing[1], 2 * SECOND, 7, "n3 starts")
+    lines = explanation_file.Explanation(turned, None).describe()
     assert lines[0] == first
     assert last in lines[-1]
 
@@ -164,9 +164,9 @@ def test_the_difference_that_came_first_is_reported_and_may_be_silence() -> None
 
 
 def test_a_damaged_explanation_is_as_good_as_none(tmp_path: Path) -> None:
-    assert explanation.read(tmp_path) is None
-    (tmp_path / explanation.FILE_NAME).write_text(json.dumps({"turning_point": 3}))
-    assert explanation.read(tmp_path) is None
+    assert explanation_file.read(tmp_path) is None
+    (tmp_path / explanation_file.FILE_NAME).write_text(json.dumps({"turning_point": 3}))
+    assert explanation_file.read(tmp_path) is None
 
 
 def test_a_run_of_too_many_steps_is_not_repeated_and_says_so(

@@ -10,7 +10,7 @@ import pytest
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.base import Ensemble, EventLines, events_of
+from onethrone.harness.systems.interface import Ensemble, EventLines, events_of
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.support.paths import ROOT

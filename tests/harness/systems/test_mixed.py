@@ -19,7 +19,7 @@ from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan, system_name, system_of
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems import mixed, registry
-from onethrone.harness.systems.base import Ensemble, Node, Profile, PromiseClaim, ServerPort, events_of
+from onethrone.harness.systems.interface import Ensemble, Node, Profile, PromiseClaim, ServerPort, events_of
 from onethrone.harness.systems.onethrone import Onethrone
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.systems.zookeeper.system import ZooKeeper

@@ -15,7 +15,7 @@ from onethrone.harness.plan import checks
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan, system_name, system_of
 from onethrone.harness.systems import notation
-from onethrone.harness.systems.base import SupportsLiveStoredState, SupportsPrepare
+from onethrone.harness.systems.interface import SupportsLiveStoredState, SupportsPrepare
 from onethrone.harness.systems.nats import release
 from onethrone.harness.systems.notation import SystemSpec
 

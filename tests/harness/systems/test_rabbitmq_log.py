@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     GrantedEpoch,
     GroupCreated,
     ProcessStarted,

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.runs import scheduling
+from onethrone.harness.runs import run_schedule
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     Ensemble,
     HostTime,
     Node,
@@ -151,11 +151,11 @@ def test_so_is_a_lifecycle_in_a_class_of_its_own() -> None:
             return Disks()
 
     with pytest.raises(UsageError, match=r"Disks: disk\(\) was renamed to state_files\(\)"):
-        scheduling.usable_capabilities({}, WithDisks(Claimant.Settings(), THREE))
+        run_schedule.usable_capabilities({}, WithDisks(Claimant.Settings(), THREE))
 
 
 def test_a_plug_in_with_imports_of_0_2_learns_what_to_import(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "old_imports.py").write_text("from harness.systems.base import Said\n")
+    (tmp_path / "old_imports.py").write_text("from harness.systems.interface import Said\n")
     monkeypatch.syspath_prepend(tmp_path)
     with pytest.raises(UsageError, match=r"plug-ins import onethrone\.systems"):
         registry.load("old_imports:Mine")

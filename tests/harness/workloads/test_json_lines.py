@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from onethrone.harness.workloads.base import OperationFailed, OutcomeUnknown
+from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.json_lines import JsonLinesClients, JsonLinesRegisters
 
 

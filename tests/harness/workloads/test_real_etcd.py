@@ -10,10 +10,10 @@ from functools import partial
 
 import pytest
 
-from onethrone.harness.systems.base import SupportsStepDown
 from onethrone.harness.systems.etcd.system import EtcdSettings
-from onethrone.harness.workloads.base import OutcomeUnknown
+from onethrone.harness.systems.interface import SupportsStepDown
 from onethrone.harness.workloads.etcd import EtcdClients, EtcdRegisters
+from onethrone.harness.workloads.interface import OutcomeUnknown
 from tests.support.ensembles import Servers
 
 pytestmark = pytest.mark.system

@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from onethrone.harness.workloads.base import OperationFailed, OutcomeUnknown
+from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import NO_NODE, NODE_EXISTS
 from tests.support.ensembles import Servers
 

@@ -11,7 +11,7 @@ import pytest
 
 from onethrone.checker.history import Writer, read
 from onethrone.harness import UsageError
-from onethrone.harness.workloads.base import Connect
+from onethrone.harness.workloads.interface import Connect
 from onethrone.harness.workloads.registers import Workload
 
 

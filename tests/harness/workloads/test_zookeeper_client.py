@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from onethrone.harness.workloads.base import ClientError, OperationFailed, OutcomeUnknown
+from onethrone.harness.workloads.interface import ClientError, OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import NO_NODE, WATCH_XID, ZooKeeperClient, four_letter_word
 
 Pair = tuple[socket.socket, socket.socket]

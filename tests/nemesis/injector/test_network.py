@@ -9,7 +9,7 @@ from itertools import groupby, pairwise
 import pytest
 
 from onethrone.nemesis.faults import Fault, resolve
-from onethrone.nemesis.targets import View
+from onethrone.nemesis.targets import ClusterView
 from tests.support.documented_fault import registered_kind
 from tests.support.injectors import DEADLINE_S, RUNNING, Ensemble, Packets, ensemble, wait_for
 
@@ -55,7 +55,7 @@ def test_a_one_way_cut_drops_what_comes_from_one_host_and_nothing_else(three: En
 
 def test_a_partition_of_the_ensemble_is_applied_and_undone_by_its_requests(three: Ensemble, packets: Packets) -> None:
     fault = Fault(id="f1", kind="partition", at_s=0, for_s=1, targets="leader", shape="isolate")
-    resolved = resolve(fault, View(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
+    resolved = resolve(fault, ClusterView(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
     answers = three.injectors.send_all(resolved.requests(three.addresses), DEADLINE_S)
     assert all(answer.ok for answer in answers.values())
     pairs = [(a, b) for a in three.lab.hosts for b in three.lab.hosts if a != b]
@@ -69,7 +69,7 @@ def test_the_kind_that_the_page_on_faults_writes_is_applied_by_hosts(three: Ense
     with registered_kind() as kind:
         params = {"percent": 40, "bytes_per_s": 1e6}
         fault = Fault(id="f1", kind=kind, at_s=0, for_s=1, targets="leader", shape="deaf", params=params)
-        resolved = resolve(fault, View(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
+        resolved = resolve(fault, ClusterView(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
         answers = three.injectors.send_all(resolved.requests(three.addresses), DEADLINE_S)
         assert {host: answer.ok for host, answer in answers.items()} == {"n2": True}
         arrived = len(packets.received("n1", "n2", 1000, gap_s=0))
@@ -161,7 +161,7 @@ def test_an_address_without_a_route_needs_no_queue(three: Ensemble, link: dict[s
 def test_a_fault_of_links_is_refused_if_one_peer_has_no_route(three: Ensemble, kind: str) -> None:
     params = {"bytes_per_s": 1000} if kind == "slow" else {"percent": 50}
     fault = Fault("f1", kind, 0.0, 1.0, targets="leader", shape="mute", params=params)
-    resolved = resolve(fault, View(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
+    resolved = resolve(fault, ClusterView(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
     request = resolved.requests(three.addresses | {"n3": ("10.66.0.11",)})["n2"]
     assert three.refused("n2", **request) == "there is no route to 10.66.0.11"
     assert three.table("n2") == ""

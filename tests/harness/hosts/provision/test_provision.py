@@ -18,7 +18,7 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.provision import images, registry
-from onethrone.harness.hosts.provision.base import HOSTS_MAX, HostSpec
+from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.hosts import HostsPlan, host_spec, names_of, on_hosts
 from onethrone.harness.plan.schema import Plan

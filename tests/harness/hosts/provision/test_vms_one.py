@@ -16,10 +16,10 @@ from onethrone.harness.hosts.injector_client import ARCHIVE, Injector
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.leftovers import clean
 from onethrone.harness.hosts.power_command.client import PowerController, status
+from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.provision import registry
-from onethrone.harness.hosts.provision.base import Hosts
+from onethrone.harness.hosts.provision.interface import Hosts
 from onethrone.harness.hosts.reboots import await_boot, boot_id
-from onethrone.harness.hosts.root import SharedFolder
 from onethrone.harness.hosts.ssh.remote import Remote
 from tests.harness.hosts.provision.machines import leftovers
 from tests.support.lab_runs import until

@@ -22,7 +22,7 @@ from onethrone.checker.history import Op, read
 from onethrone.checker.verdict import check
 from onethrone.harness.hosts.host_clock import DRIFT
 from onethrone.harness.hosts.provision import registry
-from onethrone.harness.hosts.provision.base import Hosts
+from onethrone.harness.hosts.provision.interface import Hosts
 from onethrone.harness.hosts.ssh.remote import Remote
 from tests.harness.hosts.provision.machines import leftovers
 from tests.support.lab_runs import latest_run, onethrone

@@ -7,7 +7,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.etcd.log import EtcdLog
+from onethrone.harness.systems.etcd.system import Etcd, EtcdSettings
+from onethrone.harness.systems.interface import (
     Ensemble,
     Node,
     ProcessStarted,
@@ -16,8 +18,6 @@ from onethrone.harness.systems.base import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.etcd.log import EtcdLog
-from onethrone.harness.systems.etcd.system import Etcd, EtcdSettings
 
 N1, N2 = "be19309e40994e9a", "8b54340dcad5306"
 

@@ -16,7 +16,7 @@ import pytest
 from onethrone.checker.reported_errors import describe_count
 from onethrone.harness import UsageError
 from onethrone.harness.systems import pypi, registry
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     Ensemble,
     GrantedEpoch,
     GroupCreated,

@@ -19,7 +19,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.systems import pypi
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     GrantedEpoch,
     ProcessStarted,
     ReportedError,

@@ -22,7 +22,7 @@ import pytest
 from onethrone.harness.systems.toml_system import commands_on_host
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
-from onethrone.harness.workloads.base import OperationFailed, OutcomeUnknown
+from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from tests.support.addresses import network
 from tests.support.pythons import PYTHONS
 

@@ -12,12 +12,12 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.cli import main, system_option
-from onethrone.harness.plan import document
+from onethrone.harness.plan import toml_document
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     Ensemble,
     LogParser,
     Node,
@@ -29,8 +29,8 @@ from onethrone.harness.systems.base import (
     UnreadableLine,
 )
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
-from onethrone.harness.systems.toml_system.explain import LogExplainer
 from onethrone.harness.systems.toml_system.local_server import run_local_server
+from onethrone.harness.systems.toml_system.log_check import LogCheck
 from onethrone.harness.systems.toml_system.patterns import Pattern
 from onethrone.harness.systems.toml_system.schema import read
 from tests.support.addresses import network
@@ -352,7 +352,7 @@ leads = 'lead term (?P<epoch>\\d+)'
 """
     )
     system, log, parse = run_local_server(read(tmp_path / "thing.toml"), 2.0, f"{network()}.1")
-    assert [line.meaning for line in LogExplainer(system, "n1").explain(log)] == ["leads epoch 3"]
+    assert [line.meaning for line in LogCheck(system, "n1").explain(log)] == ["leads epoch 3"]
     assert parse[:2] == ["[clients] write: wrote 1", "[clients] read: found 1"]
     assert parse[2].startswith("[clients] read_all: failed: ls: ")
 
@@ -390,7 +390,7 @@ def test_a_plan_takes_the_file_along(tmp_path: Path) -> None:
 def test_the_plan_of_a_campaign_names_the_file_relative_to_itself(tmp_path: Path) -> None:
     (tmp_path / "thing.toml").write_text(THING)
     (tmp_path / "night.toml").write_text('[[targets]]\nname = "a"\nsystem = "thing.toml"\n')
-    (target,) = document.read(tmp_path / "night.toml", Plan)["targets"]
+    (target,) = toml_document.read(tmp_path / "night.toml", Plan)["targets"]
     assert target["system"] == str(tmp_path / "thing.toml")
 
 

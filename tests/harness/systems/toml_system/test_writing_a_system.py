@@ -18,7 +18,7 @@ from onethrone.harness.plan.file import load
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.base import Ensemble, Node, StateReport
+from onethrone.harness.systems.interface import Ensemble, Node, StateReport
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.system]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.harness.systems.base import Ensemble, Node, ServerReport, StateReport
+from onethrone.harness.systems.interface import Ensemble, Node, ServerReport, StateReport
 from onethrone.harness.systems.zookeeper.log import ZooKeeperLog
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 

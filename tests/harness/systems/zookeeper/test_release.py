@@ -12,7 +12,7 @@ from onethrone.harness.cli import system_option
 from onethrone.harness.cli.run import run
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan
-from onethrone.harness.systems.base import Ensemble, Node
+from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.zookeeper.release import DEBIAN, ReleaseSettings
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.systems.zookeeper.system import ZooKeeper

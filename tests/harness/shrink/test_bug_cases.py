@@ -1,6 +1,6 @@
 """The bug history: every planted bug breaks its promise on its smallest known case, and the correct server none.
 
-The cases are `tests/bugs/*.json`; `python -m onethrone.harness.shrink.catalogue --save NAME` finds one again.
+The cases are `tests/bugs/*.json`; `python -m onethrone.harness.shrink.bug_cases --save NAME` finds one again.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from onethrone.checker.inconclusive import NO_FAULT
 from onethrone.harness import UsageError
 from onethrone.harness.cli.commands import main
 from onethrone.harness.shrink import case_file
-from onethrone.harness.shrink.catalogue import page
-from onethrone.harness.simulator import trials
-from onethrone.harness.simulator.bug_search import CatalogueResult, find_bug
+from onethrone.harness.shrink.bug_cases import page
+from onethrone.harness.simulator import search_trials
+from onethrone.harness.simulator.bug_search import BugSearchResults, find_bug
 from onethrone.harness.simulator.sweep import SweepSpec
 from onethrone.node import bugs
 from tests.support.paths import ROOT, TESTS
@@ -54,16 +54,16 @@ def test_every_bug_has_a_saved_case() -> None:
     assert len(KEPT) >= 30
 
 
-def test_the_catalogue_holds_safety_and_liveness_and_an_origin_for_each() -> None:
-    catalogue = [bugs.info(name) for name in bugs.names()]
-    assert len(catalogue) >= 30
-    assert all(bug.origin and bug.description.endswith(".") for bug in catalogue)
-    promises = {bug.promise for bug in catalogue}
+def test_the_catalog_holds_safety_and_liveness_and_an_origin_for_each() -> None:
+    planted = [bugs.info(name) for name in bugs.names()]
+    assert len(planted) >= 30
+    assert all(bug.origin and bug.description.endswith(".") for bug in planted)
+    promises = {bug.promise for bug in planted}
     assert promises == {*catalog.SAFETY, *catalog.LIVENESS}
 
 
 def test_the_page_of_bugs_is_what_the_code_makes() -> None:
-    assert (DOCS / "bugs.md").read_text(encoding="utf-8") == page(HERE, DOCS.parent / trials.FILE)
+    assert (DOCS / "bugs.md").read_text(encoding="utf-8") == page(HERE, DOCS.parent / search_trials.FILE)
 
 
 def test_a_case_is_the_same_after_it_was_written_and_read() -> None:
@@ -88,8 +88,8 @@ def test_simulate_looks_for_a_bug_until_it_is_found_and_saves_the_run(
 def test_a_bug_that_is_not_found_leaves_the_search_unknown() -> None:
     search = find_bug(SweepSpec(bug="forgets-epoch"), range(100), budget_s=0)
     assert (search.seed, search.runs) == (None, 0)
-    assert CatalogueResult((search,)).valid == "unknown"
-    assert "NOT FOUND" in CatalogueResult((search,)).summary
+    assert BugSearchResults((search,)).valid == "unknown"
+    assert "NOT FOUND" in BugSearchResults((search,)).summary
 
 
 @pytest.mark.parametrize(

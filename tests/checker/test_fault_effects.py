@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-import onethrone.checker.effects
+import onethrone.checker.fault_effects
 from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.effects import ON_HOSTS, ON_LINKS, Effect, Effects, InvalidEffect
+from onethrone.checker.fault_effects import ON_HOSTS, ON_LINKS, Effect, Effects, InvalidEffect
 from onethrone.checker.schema import EnsembleSettings, RunOp, ServerEntry
 
 HOSTS = ["n1", "n2", "n3"]
@@ -90,4 +90,4 @@ def test_effects_that_are_malformed_are_refused(effect: dict[str, Any], expected
 
 
 def test_the_example_of_the_module_is_true() -> None:
-    assert doctest.testmod(onethrone.checker.effects).failed == 0
+    assert doctest.testmod(onethrone.checker.fault_effects).failed == 0

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     ProcessStarted,
     ReportedError,
     ServerReport,
@@ -23,7 +23,7 @@ from onethrone.harness.systems.toml_system.system import TomlSystem
 
 
 @dataclass(frozen=True)
-class ExplainedLine:
+class CheckedLine:
     """A line of the log in which the parser found something."""
 
     number: int
@@ -32,7 +32,7 @@ class ExplainedLine:
     leads: bool
 
 
-class LogExplainer:
+class LogCheck:
     """Explains the log of one server."""
 
     def __init__(self, system: System, host: str, hosts: Iterable[str] = ()) -> None:
@@ -41,7 +41,7 @@ class LogExplainer:
         self._parser = system.log_parser(host)
         self._hosts = {system.identity(name): name for name in (host, *hosts)}
 
-    def explain(self, text: str) -> Iterator[ExplainedLine]:
+    def explain(self, text: str) -> Iterator[CheckedLine]:
         """Explain every line in which the parser finds something."""
         lines = text.split("\n")
         polls = isinstance(self._system, TomlSystem) and self._system.polls
@@ -60,10 +60,10 @@ class LogExplainer:
         for key, patterns in self._parser.patterns.items() if isinstance(self._parser, PatternLogParser) else ():
             yield from ((key, pattern.text) for pattern in patterns if not pattern.matches)
 
-    def _explain(self, number: int, text: str, reports: list[ServerReport]) -> ExplainedLine:
+    def _explain(self, number: int, text: str, reports: list[ServerReport]) -> CheckedLine:
         meaning = ", ".join(filter(None, map(self._describe, reports)))
         leads = any(isinstance(report, StateReport) and bool(report.established) for report in reports)
-        return ExplainedLine(number, text, meaning, leads)
+        return CheckedLine(number, text, meaning, leads)
 
     def _describe(self, report: ServerReport) -> str:
         if isinstance(report, ReportedError):

@@ -36,7 +36,7 @@ from typing import Annotated, Any, Literal, Protocol, runtime_checkable
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.workloads.base import Clients, Connect
+from onethrone.harness.workloads.interface import Clients, Connect
 
 Role = Literal["LOOKING", "FOLLOWING", "LEADING", "OBSERVING"]
 """A server's role, under ZooKeeper's names.  `LOOKING` means that it has no leader, like a candidate in Raft."""

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.cli.commands import main
-from onethrone.harness.results import archive as packed
+from onethrone.harness.results import packed_run as packed
 from tests.support.paths import HISTORIES
 
 HISTORY = HISTORIES / "bad-deaf-leader-stays.jsonl"

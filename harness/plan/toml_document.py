@@ -16,7 +16,7 @@ import msgspec
 import tomli_w
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import origin, toml
+from onethrone.harness.common import provenance, toml
 from onethrone.harness.common.toml import Document, Problem, Table
 from onethrone.harness.systems import notation, registry
 
@@ -33,7 +33,7 @@ def read(path: Path, kind: type[msgspec.Struct], remedy: str = "", *, saved: boo
     A plan that we `saved`, or that lies in a run's folder, may be an earlier version's, and is upgraded.
     """
     document = toml.read(path, remedy)
-    if saved or origin.in_run(path):
+    if saved or provenance.in_run(path):
         _upgrade_lab(document, simulated=os.path.exists(path.parent / "simulated.json"))
         document = toml.upgrade(document, kind)
         for table in system_tables(document):

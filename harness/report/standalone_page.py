@@ -20,7 +20,7 @@ from markupsafe import Markup
 from onethrone.checker.plural import plural
 
 
-class Document:
+class StandalonePage:
     """A template of a package, with the styles that follow `report.css`, and the filters that it uses."""
 
     def __init__(self, package: str, template: str, *styles: str, **filters: Callable[..., Any]) -> None:

@@ -20,7 +20,7 @@ CLUSTER_CHANGES: Final = "cluster"
 class Promise(Protocol):
     """Checks one promise over one history, as a Jepsen checker does.
 
-    Every promise is a `ReportPromise`, except for `durability`, which reads the ops of clients.
+    Every promise is a `SortedOpsPromise`, except for `durability`, which reads the ops of clients.
     """
 
     name: str
@@ -30,7 +30,7 @@ class Promise(Protocol):
         """Returns the result.  Call it once, after the last op."""
 
 
-class ReportPromise(Promise, Protocol):
+class SortedOpsPromise(Promise, Protocol):
     """A promise about the ops of servers, nemesis and controller, which it receives sorted by time.
 
     It may read the `ClusterState`, which has already been updated with the op.
@@ -45,6 +45,6 @@ class ReportPromise(Promise, Protocol):
         """Processes the next op, whose value is parsed."""
 
 
-def is_report_promise(promise: Promise) -> TypeGuard[ReportPromise]:
-    """Whether the promise is a `ReportPromise`.  `isinstance` on the protocol would cost 0.5 ms a history."""
+def is_sorted_ops_promise(promise: Promise) -> TypeGuard[SortedOpsPromise]:
+    """Whether the promise is a `SortedOpsPromise`.  `isinstance` on the protocol would cost 0.5 ms a history."""
     return hasattr(promise, "op_types")

@@ -16,7 +16,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.plan import generator
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, time_limit_s
 from onethrone.harness.results.run_op import run_value
-from onethrone.harness.systems.base import (
+from onethrone.harness.systems.interface import (
     Ensemble,
     SupportsDataDir,
     SupportsStepDown,
