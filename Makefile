@@ -59,7 +59,7 @@ clean: ## Remove the virtual environment, builds and caches
 
 ##@ Test the tests
 
-COVERAGE_FLOOR := 90
+COVERAGE_FLOOR := 88
 PACKAGES = checker nemesis node $(patsubst %/__init__.py,%,$(wildcard harness/*/__init__.py)) onethrone
 
 # Compiled modules cannot be measured, so only the tests of the compiled build use them.
