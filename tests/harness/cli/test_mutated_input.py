@@ -100,7 +100,7 @@ def test_a_key_with_a_choice_of_words_is_refused_with_the_choices(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "plan.toml"
-    file.write_text("[hosts]\nlab = 3\nssh = 'telnet'\n")
+    file.write_text("[hosts]\nmake = 'lab:3'\nssh = 'telnet'\n")
     assert "needs 'paramiko' or 'openssh'" in refused(capsys, "run", "--plan", file)
 
 

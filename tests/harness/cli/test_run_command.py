@@ -253,7 +253,6 @@ def test_kinds_limit_a_given_schedule_too(tmp_path: Path) -> None:
     [
         ("--hosts", "lab:99999999999"),
         ("--plan", "[hosts]\nmake = 'lab:99999999999'"),
-        ("--plan", "[hosts]\nlab = 99999999999"),
     ],
 )
 def test_more_hosts_than_there_can_be_are_refused_without_taking_memory(

@@ -102,7 +102,7 @@ def run_with(bug: str, schedule: str, folder: Path) -> Path:
     Clients are slow: an epoch in which nothing is written leaves no trace in a log, so it is easily forgotten.
     """
     plan = folder / "plan.toml"
-    plan.write_text("[hosts]\nlab = 5\n[workload]\nworkers = 1\nrate_per_s = 0.1\n")
+    plan.write_text("[hosts]\nmake = 'lab:5'\n[workload]\nworkers = 1\nrate_per_s = 0.1\n")
     finished = onethrone(
         "run", "--plan", plan, "--schedule", SCHEDULES / schedule, "--bug", bug, "--results", folder, "--json"
     )

@@ -363,7 +363,7 @@ def test_a_run_of_another_system_is_refused_with_the_command_that_fits(
     plan: str, system: str, name: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     SHORT.save(tmp_path / "schedule.json")
-    (tmp_path / "plan.toml").write_text(f"{plan}\n[hosts]\nlab = 3\n")
+    (tmp_path / "plan.toml").write_text(f"{plan}\n[hosts]\nmake = 'lab:3'\n")
     assert simulate("--schedule", tmp_path / name, "--seeds", "0:2", "--results", tmp_path / "results") == 254
     output = capsys.readouterr().err
     assert f"{system}, and the simulator runs only" in output
