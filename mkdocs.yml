@@ -39,7 +39,7 @@ markdown_extensions:
       slugify: !!python/object/apply:pymdownx.slugs.slugify { kwds: { case: lower } } # the same anchors as on GitHub
 
 nav:
-  - index.md
+  - Home: index.md
   - Tutorial: [tutorial.md]
   - How-to guides:
       - running.md
