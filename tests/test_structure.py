@@ -73,7 +73,7 @@ def test_outside_the_seams_nothing_depends_on_the_name_of_a_system_or_a_kind_of_
         if not relative_path(file).startswith(SEAMS)
         for line in keyed_by(tree_of(file), names)
     ]
-    assert [offender.partition(":")[0] for offender in offenders] == OLD_NAMES
+    assert [offender.partition(":")[0] for offender in offenders] == sorted(OLD_NAMES)
 
 
 @pytest.mark.parametrize(

@@ -31,6 +31,7 @@ from onethrone.harness.plan.file import save
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.run import execute
 from onethrone.harness.runs.run_schedule import over_limits
+from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.run import NotReproduced
 from onethrone.harness.shrink.search import BudgetSpent, Case, Search, Seeds
 from onethrone.harness.simulator.parameters import SimulationParameters
@@ -182,9 +183,9 @@ def shrink_on_hosts(
             f"{faults} did not break {promise} {often} in {runs}",
             remedy="To continue, give the same --out with more --tries, more --runs or a larger --budget.",
         )
-    search = Search(case, fails, servers_min=schedule.servers, slow=True)
+    search = Search(case, fails, servers_min=schedule.servers)
     try:
-        search.run()
+        search.run(passes.choose(slow=True))
     except KeyboardInterrupt:
         log("interrupted: the smallest case so far is saved")
         search.interrupted = True

@@ -1,26 +1,22 @@
-"""The passes that shrink a case, the simplifications of a schedule that they try, and the size that they reduce.
+"""The passes that shrink a case, and the simplifications of a schedule that they try.
 
 A pass offers candidates to the `Search`, which accepts the first one that is smaller and still fails.  Each
-simplification returns a valid schedule (`nemesis.schedule`), or None if there is none.  Kinds are ranked by
-`Kind.simplicity`.  Shapes and targets are ranked by the lists below; those that are not listed come last.
+simplification returns a valid schedule (`nemesis.schedule`), or None if there is none.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import pairwise
-from typing import TYPE_CHECKING
 
 import msgspec
 
+from onethrone.harness.shrink.search import SIMPLE_SHAPES, SIMPLE_TARGETS, Search, non_default, rank
 from onethrone.harness.simulator.parameters import SimulationParameters
-from onethrone.nemesis.faults import KINDS, Fault, When
+from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.targets import REPORTER
-
-if TYPE_CHECKING:
-    from onethrone.harness.shrink.search import Search
 
 FAULT_MIN_S = 0.05
 CALM_S = 1.0
@@ -30,67 +26,8 @@ BISECTIONS_MAX = 6
 NEAR_S, NEAR = 0.05, 0.15
 """Bisection stops within this many seconds, or this share, of a time that is known to be too short."""
 
-SIMPLE_SHAPES = ("", "isolate", "split", "halves", "deaf", "mute", "link", "one-way")
-SIMPLE_TARGETS = (
-    REPORTER,
-    "leader",
-    "follower",
-    "random",
-    "previous-leader",
-    "elected",
-    "followers",
-    "all",
-    "minority",
-)
-
 Steps = Iterator[tuple[Schedule | None, str]]
 """Simpler schedules, the simplest first, each with a description of the change."""
-
-
-def size(schedule: Schedule, parameters: int) -> tuple[int, ...]:
-    """The sort key of a case with this many non-default simulation `parameters`. See `harness.shrink.search`."""
-    faults = schedule.faults
-    return (
-        len(faults),
-        schedule.servers,
-        parameters,
-        sum(KINDS[fault.kind].simplicity for fault in faults),
-        sum(_rank(fault.shape, SIMPLE_SHAPES) for fault in faults),
-        sum(_trigger(fault.when) for fault in faults),
-        sum(_rank(fault.targets, SIMPLE_TARGETS) for fault in faults),
-        sum(fault.for_s is None for fault in faults),
-        sum(len(fault.params) for fault in faults),
-        sum(_ms(fault.latest_s - fault.at_s + (fault.for_s or 0)) for fault in faults),
-        _ms(schedule.duration_s),
-        sum(_ms(phase_s) for phase_s, _ in schedule.phases()) + sum(_ms(fault.at_s) for fault in faults),
-        sum(_digits(number) for number in _numbers(schedule)),
-    )
-
-
-def _rank(word: str, simple: Sequence[str]) -> int:
-    return simple.index(word) if word in simple else len(simple)
-
-
-def _trigger(when: When | None) -> int:
-    """The complexity of a trigger."""
-    return 0 if when is None else when.nth + bool(when.server) + bool(when.after_ms)
-
-
-def _ms(seconds: float) -> int:
-    """Times of a schedule are whole milliseconds."""
-    return round(seconds * 1000)
-
-
-def _numbers(schedule: Schedule) -> Iterator[float]:
-    for fault in schedule.faults:
-        yield fault.at_s
-        yield fault.for_s or 0
-        yield from (value for value in fault.params.values() if isinstance(value, int | float))
-
-
-def _digits(number: float) -> int:
-    """The number of significant digits."""
-    return len(f"{number:f}".replace(".", "").strip("0"))
 
 
 def fault_by_id(schedule: Schedule, id_: str) -> Fault:
@@ -110,17 +47,16 @@ def _with_fault(schedule: Schedule, old: Fault, **fields: object) -> Schedule | 
     return replaced(schedule, faults=tuple(new if fault is old else fault for fault in schedule.faults))
 
 
-def non_default(parameters: SimulationParameters) -> list[str]:
-    """The names of the simulation parameters that differ from their defaults."""
-    defaults = SimulationParameters()
-    return [name for name in parameters.__struct_fields__ if getattr(parameters, name) != getattr(defaults, name)]
-
-
 # ---- the passes ------------------------------------------------------------------------------------------------------
 
 
-def choose(*, shorten_recovery: bool, slow: bool) -> list[Callable[[Search], None]]:
-    """The passes of a search, in order. The arguments are those of `Search`."""
+def choose(*, shorten_recovery: bool = False, slow: bool = False) -> list[Callable[[Search], None]]:
+    """The passes for `Search.run`, in order.
+
+    Args:
+        shorten_recovery: Whether the recovery phases may be shortened, too.
+        slow: Whether each evaluation takes minutes. If so, only faults are removed and simplified.
+    """
     if slow:
         return [_fewer_faults, _simpler_faults, _plainer_params]
     first = [_fewer_faults, _fewer_servers, _default_parameters, _simpler_faults, _plainer_params, _shorter_run]
@@ -300,7 +236,7 @@ def kinds(schedule: Schedule, id_: str) -> Steps:
 
 def shapes(schedule: Schedule, id_: str) -> Steps:
     old = fault_by_id(schedule, id_)
-    for shape in SIMPLE_SHAPES[1 : _rank(old.shape, SIMPLE_SHAPES)] if old.shape else ():
+    for shape in SIMPLE_SHAPES[1 : rank(old.shape, SIMPLE_SHAPES)] if old.shape else ():
         yield _with_fault(schedule, old, shape=shape), f"{id_} has the shape {shape}"
         if not old.targets:
             yield _with_fault(schedule, old, shape=shape, targets="leader"), f"{id_} has the shape {shape}"
@@ -308,7 +244,7 @@ def shapes(schedule: Schedule, id_: str) -> Steps:
 
 def targets(schedule: Schedule, id_: str) -> Steps:
     old = fault_by_id(schedule, id_)
-    for word in SIMPLE_TARGETS[old.when is None : _rank(old.targets, SIMPLE_TARGETS)] if old.targets else ():
+    for word in SIMPLE_TARGETS[old.when is None : rank(old.targets, SIMPLE_TARGETS)] if old.targets else ():
         yield _with_fault(schedule, old, targets=word), f"{id_} is aimed at {word!r}"
 
 

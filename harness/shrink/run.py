@@ -22,7 +22,7 @@ from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.report import report_run
 from onethrone.harness.report.narrative import story
 from onethrone.harness.results.best_effort import warn_on_error
-from onethrone.harness.shrink import test_template
+from onethrone.harness.shrink import passes, test_template
 from onethrone.harness.shrink.case_file import SavedCase
 from onethrone.harness.shrink.predicate import FailurePredicate
 from onethrone.harness.shrink.search import SERVERS_MIN, BudgetSpent, Case, Search
@@ -288,17 +288,17 @@ def _run_search(
     with contextlib.suppress(BudgetSpent):  # without guesses the search still knows its case, which is the best so far
         suspects = predicate.suspects(case, case.seeds[0])
     predicate.on_run = lambda: update(f"{size(search.best)}: nothing smaller yet")
+    shorten_recovery = predicate.baseline is True
     search = Search(
         case,
         predicate,
-        shorten_recovery=predicate.baseline is True,
         servers_min=case.schedule.servers if predicate.settings.groups else SERVERS_MIN,  # groups name their servers
         suspects=suspects,
         prefetch=predicate.prefetch,
         improved=lambda best, how: log(f"{size(best)}: {how}"),
     )
     try:
-        search.run()
+        search.run(passes.choose(shorten_recovery=shorten_recovery))
     except KeyboardInterrupt:
         log("interrupted: saving the best case so far")
         search.interrupted = True

@@ -24,24 +24,38 @@ bisection for numbers.
 
 Example: a schedule of 18 faults fails whenever f4 and f11 overlap.
 
-    >>> best = Search(case, lambda case: case.seeds if overlap(case.schedule, "f4", "f11") else ()).run()
+    >>> search = Search(case, lambda case: case.seeds if overlap(case.schedule, "f4", "f11") else ())
+    >>> best = search.run(passes.choose())
     >>> [fault.id for fault in best.faults]
     ['f4', 'f11']
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple, Protocol
 
 import msgspec
 
-from onethrone.harness.shrink import passes
 from onethrone.harness.simulator.parameters import SimulationParameters
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import KINDS, Fault, When
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.targets import REPORTER
 
 SERVERS_MIN = 3
+
+SIMPLE_SHAPES = ("", "isolate", "split", "halves", "deaf", "mute", "link", "one-way")
+SIMPLE_TARGETS = (
+    REPORTER,
+    "leader",
+    "follower",
+    "random",
+    "previous-leader",
+    "elected",
+    "followers",
+    "all",
+    "minority",
+)
 
 Size = tuple[int, ...]
 Seeds = tuple[int, ...]
@@ -89,8 +103,6 @@ class Search:
         case: Case,
         fails: Fails,
         *,
-        shorten_recovery: bool = False,
-        slow: bool = False,
         servers_min: int = SERVERS_MIN,
         suspects: Sequence[frozenset[str]] = (),
         prefetch: Callable[[Sequence[Case]], None] = lambda cases: None,
@@ -101,8 +113,6 @@ class Search:
         Args:
             case: A case that fails.
             fails: The predicate.
-            shorten_recovery: Whether the recovery phases may be shortened, too.
-            slow: Whether each evaluation takes minutes. If so, only faults are removed and simplified.
             servers_min: The smallest ensemble to try.
             suspects: Sets of fault ids to try first.
             prefetch: Receives the cases that may be evaluated next, in order.
@@ -121,14 +131,13 @@ class Search:
         self._prefetch = prefetch
         self._improved = improved
         self._answers: dict[bytes, Seeds] = {case.key(): case.seeds}
-        self._passes = passes.choose(shorten_recovery=shorten_recovery, slow=slow)
 
-    def run(self) -> Case:
+    def run(self, passes: Sequence[Callable[[Search], None]]) -> Case:
         """Shrink until no pass makes progress or the budget is spent, and return the best case."""
         try:
             while not self.complete:
                 before = size(self.best)
-                for pass_ in self._passes:
+                for pass_ in passes:
                     pass_(self)
                 self.complete = size(self.best) == before
         except BudgetSpent:
@@ -169,4 +178,52 @@ class Search:
 
 def size(case: Case) -> Size:
     """How large a case is; the module's docstring names the parts."""
-    return passes.size(case.schedule, len(passes.non_default(case.parameters)))
+    schedule, faults = case.schedule, case.faults
+    return (
+        len(faults),
+        schedule.servers,
+        len(non_default(case.parameters)),
+        sum(KINDS[fault.kind].simplicity for fault in faults),
+        sum(rank(fault.shape, SIMPLE_SHAPES) for fault in faults),
+        sum(_trigger(fault.when) for fault in faults),
+        sum(rank(fault.targets, SIMPLE_TARGETS) for fault in faults),
+        sum(fault.for_s is None for fault in faults),
+        sum(len(fault.params) for fault in faults),
+        sum(_ms(fault.latest_s - fault.at_s + (fault.for_s or 0)) for fault in faults),
+        _ms(schedule.duration_s),
+        sum(_ms(phase_s) for phase_s, _ in schedule.phases()) + sum(_ms(fault.at_s) for fault in faults),
+        sum(_digits(number) for number in _numbers(schedule)),
+    )
+
+
+def rank(word: str, simple: Sequence[str]) -> int:
+    """The position of a shape or a target among the `simple` ones; all others come last."""
+    return simple.index(word) if word in simple else len(simple)
+
+
+def _trigger(when: When | None) -> int:
+    """The complexity of a trigger."""
+    return 0 if when is None else when.nth + bool(when.server) + bool(when.after_ms)
+
+
+def _ms(seconds: float) -> int:
+    """Times of a schedule are whole milliseconds."""
+    return round(seconds * 1000)
+
+
+def _numbers(schedule: Schedule) -> Iterator[float]:
+    for fault in schedule.faults:
+        yield fault.at_s
+        yield fault.for_s or 0
+        yield from (value for value in fault.params.values() if isinstance(value, int | float))
+
+
+def _digits(number: float) -> int:
+    """The number of significant digits."""
+    return len(f"{number:f}".replace(".", "").strip("0"))
+
+
+def non_default(parameters: SimulationParameters) -> list[str]:
+    """The names of the simulation parameters that differ from their defaults."""
+    defaults = SimulationParameters()
+    return [name for name in parameters.__struct_fields__ if getattr(parameters, name) != getattr(defaults, name)]

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.search import BudgetSpent, Case, Search, Seeds, size
 from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters
 from onethrone.nemesis import storm
@@ -32,8 +33,8 @@ def stormy(seed: int = 7) -> Case:
 
 def search(case: Case, fails: Callable[[Case], bool], *, shorten_recovery: bool = False) -> Search:
     """Ended, by itself."""
-    built = Search(case, lambda case: case.seeds if fails(case) else (), shorten_recovery=shorten_recovery)
-    built.run()
+    built = Search(case, lambda case: case.seeds if fails(case) else ())
+    built.run(passes.choose(shorten_recovery=shorten_recovery))
     assert built.complete
     return built
 
@@ -125,9 +126,8 @@ def test_it_ends_whatever_the_predicate_says_and_asks_once_for_each_valid_case(s
         stormy(),
         lambda case: case.seeds if fails(case) else (),
         improved=lambda best, how: sizes.append(size(best)),
-        shorten_recovery=True,
     )
-    built.run()
+    built.run(passes.choose(shorten_recovery=True))
     assert built.complete
     assert len(set(evaluated)) == len(evaluated) == built.evaluations
     assert sizes == sorted(set(sizes), reverse=True)
@@ -146,7 +146,7 @@ def test_a_spent_budget_leaves_the_best_so_far(budget: int) -> None:
         return case.seeds if needed_ids <= set(ids(case)) else ()
 
     built = Search(case_of(18), fails)
-    best = built.run()
+    best = built.run(passes.choose())
     assert best is built.best
     assert runs == budget
     assert not built.complete
@@ -172,13 +172,13 @@ def test_what_may_be_asked_next_is_foreseen_in_its_order() -> None:
     def prefetch(cases: Sequence[Case]) -> None:
         prefetched[:] = [case.key() for case in cases]
 
-    Search(case_of(18), fails, prefetch=prefetch).run()
+    Search(case_of(18), fails, prefetch=prefetch).run(passes.choose())
     assert evaluated
 
 
 def test_the_seeds_that_fail_are_kept_with_the_case() -> None:
     built = Search(case_of(4), lambda case: (3, 7) if case.faults else ())
-    assert built.run().seeds == (3, 7)
+    assert built.run(passes.choose()).seeds == (3, 7)
     assert msgspec.structs.replace(built.best, seeds=(1,)).key() == built.best.key()
 
 

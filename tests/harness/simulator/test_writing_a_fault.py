@@ -12,6 +12,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.faults import style
 from onethrone.harness.report.narrative import story
+from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.search import Case, Search
 from onethrone.harness.simulator.fault_models import FAULT_MODELS
 from onethrone.harness.simulator.parameters import SimulationParameters
@@ -74,7 +75,7 @@ def test_a_whole_run_with_it_keeps_its_promises_and_its_report_names_it(kind: st
 
 def search(case: Case, fails: Callable[[Case], bool]) -> Case:
     shrinking = Search(case, lambda case: case.seeds if fails(case) else ())
-    shrinking.run()
+    shrinking.run(passes.choose())
     return shrinking.best
 
 
