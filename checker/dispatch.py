@@ -12,7 +12,8 @@ dispatched in batches of `BATCH_OPS`, which takes about 25 MB.  With batches of 
 tenth longer on a busy machine.  No verdict depends on the batch size.
 
 Most server reports are states, and few of those matter to any one promise.  So each promise declares which it needs
-(`SortedOpsPromise.state_filter`).  The referee (docs/referee.md) sees every state, and checks that this changes no result.
+(`SortedOpsPromise.state_filter`).  The referee (docs/referee.md) sees every state, and checks that this changes no
+result.
 """
 
 from __future__ import annotations

@@ -53,11 +53,11 @@ def describe_count(count: int, signature: str) -> str:
     >>> [describe_count(n, "digest mismatch") for n in (1, 2)], describe_count(2, "Exception in Learner.sync")
     (['1 digest mismatch', '2 digest mismatches'], '2 Exceptions in Learner.sync')
     >>> describe_count(2, "DataTree: this is odd")
-    '2 times "DataTree: this is odd"'
+    '2 occurrences of "DataTree: this is odd"'
     """
     noun = _NOUN.match(signature)
     if noun is None or ":" in signature:
-        return f'{plural(count, "time")} "{signature}"'
+        return f'{plural(count, "occurrence")} of "{signature}"'
     ending = "es" if noun[0].endswith(("s", "x", "ch", "sh")) else "s"
     return plural(count, signature, f"{noun[0]}{ending}{signature[noun.end() :]}")
 

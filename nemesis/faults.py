@@ -4,7 +4,7 @@ The model.  A `Fault` is a line of a schedule.  It names a kind of the registry 
 (`nemesis.targets`), for faults of the network a shape (`nemesis.grudges`), when it starts, how long it lasts, and the
 kind's own parameters.  It holds no host names: `resolve` makes a `ResolvedFault` of it when it is due.
 
-A `ResolvedFault` fault says exactly which servers and links it touches.  It goes into the history before anything is sent.
+A `ResolvedFault` says exactly which servers and links it touches.  It goes into the history before anything is sent.
 The injectors execute its `requests`, the simulator applies the same fault (`harness.simulator.fault_models`),
 and its `effects` tell a checker, without knowledge of the kind, what the fault takes from whom:
 

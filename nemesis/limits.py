@@ -13,8 +13,9 @@ The rules:
 2.  A server is *broken* while a fault takes anything from it: it is down, paused, or cut off, its clock is skewed, its
     disk is full, its links are poor.  Of links, the fewest servers count that have a part in all of them, or a few
     more: the count is greedy.
-3.  A server that does not serve counts as well (`ClusterView.absent`): one that has not rejoined after a fault, and one that
-    failed by itself.  During an election that a fault in force has caused, those that served until then do not count.
+3.  A server that does not serve counts as well (`ClusterView.absent`): one that has not rejoined after a fault, and
+    one that failed by itself.  During an election that an active fault has caused, those that served until then do
+    not count.
 4.  Limits from several sources combine to the stricter of each.
 
 Example: two servers may not be broken at once, and n1 is paused already:

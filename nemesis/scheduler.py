@@ -21,7 +21,7 @@ simulated world, and both write the same history.  The rules:
 5.  At one instant, first come the stops, then the phase, then the starts.
 6.  A stop that a host did not confirm is sent again, up to `UNDO_TRIES` times in all.  Otherwise its servers would be
     in doubt for the rest of the run.
-7.  Servers under a permanent fault count as broken (`ClusterView.broken`) from its start to its stop, and are not hit again.
+7.  Servers under a permanent fault count as broken (`ClusterView.broken`) until it stops, and are not hit again.
 8.  A fault that would exceed the limits (`nemesis.limits`) is not sent.  Its servers were not known any earlier.
 9.  While a stop has failed (`undo_failures`), no fault starts.  After the last try, that holds for the rest of the run.
 

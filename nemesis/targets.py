@@ -1,7 +1,7 @@
 """Which servers a fault hits: targets such as "leader", resolved to servers when the fault starts.
 
 The model.  A schedule is drawn before anybody knows who will lead, so a fault names its targets symbolically.  When the
-fault is due, the controller supplies what it knows of the ensemble (a `ClusterView`), and the target becomes host names.  They
+fault is due, the controller supplies what it knows (a `ClusterView`), and the target becomes host names.  They
 go into the history before anything is sent to a host.
 
 The rules:
@@ -11,7 +11,7 @@ The rules:
 2.  A target that matches nobody (nobody leads just now) falls back, and says so in the reason: a fault is never
     silently aimed at somebody else.
 3.  Servers that are to stay broken until full recovery (`ClusterView.broken`) are never chosen again.
-4.  Servers that may never be hit (`ClusterView.protected`) are never chosen.  A target that means one of them hits nobody.
+4.  Protected servers (`ClusterView.protected`) are never chosen.  A target that means one of them hits nobody.
 
 Example: n3 leads, and n1 led before it:
 

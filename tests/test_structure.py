@@ -17,7 +17,7 @@ PRODUCT = ("node", "nemesis", "checker", "harness")
 SEAMS = ("harness/systems/", "harness/hosts/provision/")
 """Only here may a system or a kind of host be asked for by its name."""
 
-OLD_NAMES = ["harness/cli/commands.py", "harness/plan/toml_document.py", "harness/plan/hosts.py"]
+OLD_NAMES = ["harness/cli/commands.py", "harness/plan/hosts.py", "harness/plan/toml_document.py"]
 """Each names `lab` once, as a command or a key that 0.3 has replaced."""
 
 

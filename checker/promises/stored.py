@@ -98,7 +98,7 @@ class StoredState:
                     "vote-not-stored",
                     vote.epoch,
                     op,
-                    f"that it granted {describe_vote(vote, run)}",
+                    describe_vote(vote, run),
                     at,
                     describe_vote(disk.granted, run),
                 )

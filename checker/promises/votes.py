@@ -47,8 +47,10 @@ def _is_later(report: Op, other: Op) -> bool:
 
 
 def describe_vote(vote: Granted, run: RunOp) -> str:
-    """Describes a vote for a message: "epoch 5 to n3"."""
-    return f"epoch {vote.epoch} to {vote.to if isinstance(vote.to, str) else run.host(vote.to)}"
+    """Describes a vote for a message: "a vote for n3 in epoch 5", or "no vote in epoch 5"."""
+    if isinstance(vote.to, str):
+        return f"no vote in epoch {vote.epoch}"
+    return f"a vote for {run.host(vote.to)} in epoch {vote.epoch}"
 
 
 class Votes:
@@ -95,7 +97,7 @@ class Votes:
         before, vote = first.value.granted, op.value.granted
         where = ["on its disk, " if type(report.value) is Stored else "" for report in (first, op)]
         message = (
-            f"{host} granted {describe_vote(before, run)} ({where[0]}op {at}), "
+            f"{host} recorded {describe_vote(before, run)} ({where[0]}op {at}), "
             f"and then {describe_vote(vote, run)} ({where[1]}op {op.index})"
         )
         code = "double-vote" if _granted_twice(before, vote) else "vote-forgotten"

@@ -49,7 +49,7 @@ RUNS, RUNS_MAX = 3, 1000
     help="Install each version with this shell command, which contains {version} and prints the version's settings "
     "as KEY=VALUE lines. Default: fetch releases from PyPI.",
 )
-@click.option("--runs", type=click.IntRange(1, RUNS_MAX), help="Number of runs per release.  [default: 3]")
+@click.option("--runs", type=click.IntRange(1, RUNS_MAX), help="Number of runs per release. Default: 3.")
 @click.option(
     "--promise", metavar="NAME", help="The promise that a bad release breaks. Default: the first that RUN broke."
 )
@@ -59,7 +59,7 @@ RUNS, RUNS_MAX = 3, 1000
     help="The system under test. Default: the one in RUN's plan.",
     shell_complete=system_option.complete,
 )
-@click.option("--hosts", metavar="lab:N|A,B,C", help="Make N throwaway hosts (lab:N), or use existing hosts.")
+@click.option("--hosts", metavar="lab:N|A,B,C", help="Create N throwaway hosts (lab:N), or use existing hosts.")
 @OWN_HOSTS
 @TRUST
 @MAX_DOWN

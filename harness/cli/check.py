@@ -101,7 +101,7 @@ def _violations(result: Result) -> list[str]:
         lines.append(f"      ops {ops}; servers {servers or 'none'}")
         faults = [
             f"{fault['fault']} {fault['f']}{' on ' + ', '.join(fault['hosts']) if fault['hosts'] else ''}"
-            f"{'' if fault['surely'] else ' (perhaps)'}"
+            f"{'' if fault['surely'] else ' (possibly)'}"
             for fault in violation.faults
         ]
         lines.append(f"      faults in force: {'; '.join(faults) or 'none'}")

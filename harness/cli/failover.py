@@ -56,9 +56,9 @@ _GIVEN = click.core.ParameterSource.COMMANDLINE
     default="kill,pause,isolate,one-way",
     help="Hit the leader with these kinds of fault, or shapes of partition.",
 )
-@click.option("--rounds", type=click.IntRange(1, ROUNDS_MAX), help="Repeat each fault this many times.  [default: 20]")
+@click.option("--rounds", type=click.IntRange(1, ROUNDS_MAX), help="Repeat each fault this many times. Default: 20.")
 @click.option(
-    "--hosts", metavar="lab:N|A,B,C", default="lab:3", help="Make N throwaway hosts (lab:N), or use existing hosts."
+    "--hosts", metavar="lab:N|A,B,C", default="lab:3", help="Create N throwaway hosts (lab:N), or use existing hosts."
 )
 @SSH_CONFIG
 @SSH

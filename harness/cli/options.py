@@ -45,7 +45,7 @@ OWN_HOSTS = click.option(
     "--yes-i-own-these-hosts",
     "own_hosts",
     is_flag=True,
-    help="Allow faults on hosts that Onethrone did not make. You confirm that you have the owner's permission.",
+    help="Allow faults on hosts that Onethrone did not create. You confirm that you have the owner's permission.",
 )
 
 TRUST = click.option(
@@ -63,7 +63,7 @@ MAX_DOWN = click.option(
     metavar="N",
     type=click.IntRange(1, 99),
     help="Start no fault that would leave more than N servers down. A server is down until it has rejoined. If the "
-    "plan has a limit too, the lower one holds. Default: no limit.",
+    "plan has a limit too, the lower one applies. Default: no limit.",
 )
 
 NEVER = click.option(

@@ -24,8 +24,8 @@ NAME = "preflight"
 
 
 @click.command()
-@click.option("--plan", "plan_path", type=click.Path(path_type=Path), help="Take hosts and system from this plan.")
-@click.option("--hosts", metavar="lab:N|A,B,C", help="Make N throwaway hosts (lab:N), or use existing hosts.")
+@click.option("--plan", "plan_path", type=click.Path(path_type=Path), help="Use the hosts and the system of this plan.")
+@click.option("--hosts", metavar="lab:N|A,B,C", help="Create N throwaway hosts (lab:N), or use existing hosts.")
 @SSH_CONFIG
 @SSH
 @OWN_HOSTS
@@ -48,7 +48,7 @@ NAME = "preflight"
 @click.option(
     "--cold-start/--no-cold-start",
     default=None,
-    help="Also kill all servers at once. Default: only on hosts that Onethrone makes.",
+    help="Also kill all servers at once. Default: only on hosts that Onethrone creates.",
 )
 @RESULTS
 @click.option("--json", "as_json", is_flag=True, help="Print preflight.json and its folder, not a table.")

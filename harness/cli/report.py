@@ -29,7 +29,7 @@ FORMATS = ("html", "md", *EXPORT_FORMATS)
 
 @click.command()
 @click.argument("path", type=RunPath(or_campaign=True))
-@click.option("--to", "form", type=click.Choice(FORMATS), default="html", help="The format. Default: html.")
+@click.option("--to", "form", type=click.Choice(FORMATS), default="html", help="The output format.")
 @click.option(
     "--out",
     type=click.Path(path_type=Path, dir_okay=False),

@@ -46,7 +46,7 @@ from onethrone.nemesis.schedule import SEED_MAX
     "--plan",
     "plan_path",
     type=click.Path(path_type=Path),
-    help="Run this plan. The options below override it; limits combine.",
+    help="Run this plan. The options below override it, but --max-down and --never can only tighten its limits.",
 )
 @click.option("--hosts", metavar="lab:N|containers:N|A,B,C", help="Create N throwaway hosts, or use existing hosts.")
 @SSH_CONFIG

@@ -16,7 +16,7 @@ from onethrone.harness.common import signals
 @click.command()
 @RESULTS
 @click.option(
-    "--host", metavar="ADDRESS", default="127.0.0.1", help="The address to listen on. 0.0.0.0 admits every machine."
+    "--host", metavar="ADDRESS", default="127.0.0.1", help="The address to listen on. 0.0.0.0: all interfaces."
 )
 @click.option("--port", type=click.IntRange(0, 65535), default=8470, help="The port to listen on. 0: any free port.")
 def serve(results: Path, host: str, port: int) -> None:

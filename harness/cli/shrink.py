@@ -76,7 +76,7 @@ class _Options:
     metavar="NAME",
     default="",
     show_default=False,
-    help="The promise to keep broken. Default: the first one that was violated.",
+    help="The promise that the smaller run must still break. Default: the first one that was broken.",
 )
 @click.option("--bug", metavar="NAME|none", help="The planted bug. Default: the run's.")
 @click.option("--budget", metavar="10m", type=Duration(), default="10m", help="Search for at most this long.")

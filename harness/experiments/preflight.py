@@ -56,7 +56,7 @@ FAULTS = {
         Fault(COLD_START, "cold-start", 0, targets="all", params={"start": "together", "how": "kill"}),
     ),
 }
-"""By the fault's id: what it does, in words, and the fault without its times."""
+"""By the fault's id: its description, and the fault without its times."""
 
 Held = Literal["yes", "no", "unknown", "not tested", "not promised"]
 

@@ -1,4 +1,4 @@
-"""The faults of a run in the report: in words, as rows of a table, and as data for the timeline."""
+"""The faults of a run in the report: as text, as rows of a table, and as data for the timeline."""
 
 from __future__ import annotations
 

@@ -72,7 +72,7 @@ def _violation_facts(violation: Violation | None) -> list[tuple[str, str]]:
         ("Promise", PROMISES.get(violation.promise, "")),
         ("When", f"{violation.time / 1e9:.3f} s after the run began"),
         ("Servers", join_names(violation.servers)),
-        *([("Faults then", "; ".join(faults))] if faults else []),
+        *([("Faults in force", "; ".join(faults))] if faults else []),
     ]
 
 

@@ -1,6 +1,6 @@
 """What happened in a run, in one paragraph: who led, which faults were injected, and how the promise broke.
 
-    n3 leads epoch 1; n3 is cut off from n1 and n2; n2 leads epoch 2; and stepping-down is broken: ...
+    n3 leads epoch 1; n3 is cut off from n1 and n2; n2 leads epoch 2; and the promise stepping-down is broken: ...
 
 The paragraph follows the run's timeline up to the first violation of the promise.  In a run with many groups, it names
 only the leaders of the group that broke the promise.
@@ -45,7 +45,7 @@ def story(ops: Iterable[Op], verdict: Verdict, promise: str) -> str:
     if len(clauses) > CLAUSES_MAX:
         clauses[CLAUSES_MAX // 2 : -CLAUSES_MAX // 2] = [f"({plural(len(clauses) - CLAUSES_MAX, 'more event')})"]
     if violation is not None:
-        clauses.append(f"and {promise} is broken: {violation.message}")
+        clauses.append(f"and the promise {promise} is broken: {violation.message}")
     return "; ".join(clauses) + "." if clauses else "Nothing happened."
 
 
@@ -63,7 +63,7 @@ def _clause(event: Event, op: Op, group: str | None) -> str:
 
 
 def describe_op(op: Op) -> str:
-    """One op of a server, the nemesis or the controller, in words."""
+    """One op of a server, the nemesis or the controller, as text."""
     value = as_dict(op.value)
     if op.process == "nemesis":
         if op.type == "ok" and value.get("step") != "arm":

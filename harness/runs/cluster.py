@@ -19,8 +19,7 @@ from pathlib import Path
 from onethrone.harness import UnusableHosts
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.hosts import clock_permission, reachability
-from onethrone.harness.hosts import privileges as root
+from onethrone.harness.hosts import clock_permission, privileges, reachability
 from onethrone.harness.hosts.check import HostReport, check_hosts
 from onethrone.harness.hosts.power_command import client
 from onethrone.harness.hosts.provision import registry
@@ -106,8 +105,8 @@ def connected(
         for remote in remotes.values():
             stack.enter_context(remote)
         signals.thread_map(Remote.measure, remotes.values(), CONNECTING_AT_ONCE)
-        privileges = signals.thread_map(root.privilege_of, remotes.values(), CONNECTING_AT_ONCE)
-        yield remotes, dict(zip(names, privileges, strict=True))
+        prefixes = signals.thread_map(privileges.privilege_of, remotes.values(), CONNECTING_AT_ONCE)
+        yield remotes, dict(zip(names, prefixes, strict=True))
 
 
 def _reach(

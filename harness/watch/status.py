@@ -52,7 +52,7 @@ PHASES = {
 
 
 class LogEntry(NamedTuple):
-    """An event in words.  `kind` is "leader", "fault", "server", "phase" or "run"."""
+    """An event as text.  `kind` is "leader", "fault", "server", "phase" or "run"."""
 
     time: int
     kind: str

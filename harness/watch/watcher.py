@@ -82,7 +82,7 @@ class LiveChecker:
 
     @property
     def summary(self) -> str:
-        """The result so far, in words."""
+        """The result so far, as text."""
         violations, suspected = self.violations, self.suspected
         if self.error:
             text = f"it cannot be judged while it goes on: {self.error}"

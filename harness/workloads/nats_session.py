@@ -62,7 +62,7 @@ class NatsSession:
             if recipient != inbox:  # a late response to an earlier request
                 continue
             if head.startswith(b"NATS/1.0 503"):
-                raise NoResponders(f"nobody answers {subject}")
+                raise NoResponders(f"no responders for {subject}")
             return message
 
     def request_json(self, subject: str, body: dict[str, Any], deadline_s: float) -> dict[str, Any]:

@@ -17,8 +17,8 @@ _PARAM_OF_CHANGE = {JUMP: "offset_ms", SKEW: "rate", STROBE: "period_ms", FREEZE
 class ServerClockFault(OnServers):
     name = "clock"
     doc = (
-        "The server's own clock, wall and monotonic, jumps ahead, runs at another rate, strobes (stops and "
-        "leaps, in turn) or freezes; the host's clock is not touched."
+        "The server's wall and monotonic clocks jump ahead, drift, freeze, or strobe (alternately stop and jump). The "
+        "host's clock is not touched."
     )
     needs = "faketime"
     params = {

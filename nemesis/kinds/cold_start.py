@@ -22,10 +22,10 @@ class ColdStart(OnServers):
 
     name = "cold-start"
     doc = (
-        "All targets are down at the same time, killed or stopped. They start together; or in turn: the leader, the "
-        "followers, and one follower last; or one starts late: it was down before the others, which elect and write "
-        "without it, so its disk is stale; or that stale server votes, too: the new leader is killed just before it "
-        "starts."
+        "All targets are killed or stopped, and are down at the same time. They restart in one of four ways. "
+        "Together. In turn: the leader first, then the followers. One late: a server that went down earlier, and so "
+        "has a stale disk, starts last. Stale voter: the same, but the new leader is killed just before the stale "
+        "server starts."
     )
     params = {
         "start": Param("how they start", choices=(TOGETHER, IN_TURN, ONE_LATE, STALE_VOTER)),

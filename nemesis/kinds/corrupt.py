@@ -9,7 +9,7 @@ from onethrone.nemesis.kinds.interface import PERCENT, AtSender, FaultTemplate, 
 
 class Corrupt(AtSender):
     name = "corrupt"
-    doc = "A random share of the packets has a bit flipped."
+    doc = "A random fraction of the packets has a bit flipped."
     needs = "netem"
     params = {"percent": PERCENT}
     others = (FaultTemplate(name, "random", "isolate"),)

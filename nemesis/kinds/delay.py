@@ -9,7 +9,7 @@ from onethrone.nemesis.kinds.interface import DELAY_MS, AtSender, FaultTemplate,
 
 class Delay(AtSender):
     name = "delay"
-    doc = "Packets of the links come late, by the delay and up to the jitter more or less."
+    doc = "Packets on the links arrive late, by the delay plus or minus the jitter."
     needs = "netem"
     params = {"delay_ms": DELAY_MS, "jitter_ms": Param("how much the delay varies", 0, 60_000, optional=True)}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))

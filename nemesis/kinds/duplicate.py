@@ -9,7 +9,7 @@ from onethrone.nemesis.kinds.interface import PERCENT, AtSender, FaultTemplate, 
 
 class Duplicate(AtSender):
     name = "duplicate"
-    doc = "A random share of the packets comes twice."
+    doc = "A random fraction of the packets is delivered twice."
     needs = "dup"
     params = {"percent": PERCENT}
     others = (FaultTemplate(name, "", "shatter"),)

@@ -10,7 +10,10 @@ from onethrone.nemesis.kinds.interface import FaultTemplate, OnLinks, Param, Par
 
 class Flap(OnLinks):
     name = "flap"
-    doc = "A partition that comes and goes on the host's own timer; a checker trusts its links in neither state."
+    doc = (
+        "A partition that comes and goes on the host's own timer. The checker counts its links as unreliable "
+        "throughout."
+    )
     params = {
         "cut_ms": Param("how long the links are cut each time", 10, 60_000),
         "whole_ms": Param("how long they work in between", 10, 60_000),

@@ -11,7 +11,7 @@ from onethrone.nemesis.kinds.interface import AtSender, FaultTemplate
 
 class Hold(AtSender):
     name = "hold"
-    doc = "Packets wait at their sender, and all arrive at once when the fault is over: a switch that stalls."
+    doc = "Packets wait at their sender, and all arrive at once when the fault ends, as if a switch had stalled."
     needs = "frames"
     others = (
         FaultTemplate(name, "", "shatter"),

@@ -7,7 +7,10 @@ from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
 
 class HostKill(OnServers):
     name = "host-kill"
-    doc = "The host dies: its packets vanish without a reset, then its server is killed; started again at the end."
+    doc = (
+        "The host dies: its packets vanish without a TCP reset, and its server is killed. The server restarts when "
+        "the fault ends."
+    )
     needs = "nft"
     effect = "down"
     deposing = (FaultTemplate(name, "leader", rank=3),)

@@ -10,7 +10,7 @@ from onethrone.nemesis.kinds.interface import PERCENT, FaultTemplate, OnLinks, P
 
 class PacketLoss(OnLinks):
     name = "loss"
-    doc = "A random share of the packets of the links vanishes."
+    doc = "A random fraction of the packets on the links is dropped."
     params = {"percent": PERCENT}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 7

@@ -11,7 +11,7 @@ from onethrone.nemesis.kinds.interface import FaultTemplate, OnLinks, Params
 
 class Partition(OnLinks):
     name = "partition"
-    doc = "Packets between servers are dropped; the shape says on which links."
+    doc = "Packets between servers are dropped. The partition's shape determines on which links."
     effect = "drops"
     deposing = (
         FaultTemplate(name, "leader", "isolate", rank=5),

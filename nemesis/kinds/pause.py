@@ -8,7 +8,8 @@ from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
 class Pause(OnServers):
     name = "pause"
     doc = (
-        "The server is stopped where it is (SIGSTOP), or, if it is down, as soon as it starts; it continues at the end."
+        "The server is suspended (SIGSTOP), and resumes when the fault ends. A server that is down is suspended as "
+        "soon as it starts."
     )
     effect = "paused"
     deposing = (FaultTemplate(name, "leader", rank=4),)

@@ -9,7 +9,7 @@ from onethrone.nemesis.kinds.interface import DELAY_MS, PERCENT, AtSender, Fault
 
 class Reorder(AtSender):
     name = "reorder"
-    doc = "A random share of the packets overtakes the others, which are delayed."
+    doc = "A random fraction of the packets overtakes the others, which are delayed."
     needs = "netem"
     params = {"percent": PERCENT, "delay_ms": DELAY_MS}
     others = (FaultTemplate(name, "", "shatter"),)

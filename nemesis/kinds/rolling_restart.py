@@ -14,8 +14,8 @@ class RollingRestart(OnServers):
 
     name = "rolling-restart"
     doc = (
-        "As many restarts as there are servers, in equal turns: a server is stopped gracefully (SIGTERM), and started "
-        "again in the middle of its turn. The target `oldest` is each server once."
+        "Servers are stopped gracefully (SIGTERM) and restarted one at a time, at equal intervals. There are as many "
+        "restarts as servers; with the target `oldest`, each server restarts once."
     )
     effect = "down"
     deposing = (FaultTemplate(name, "oldest", low=0.8, rank=10), FaultTemplate(name, "leader", low=0.8, rank=10))

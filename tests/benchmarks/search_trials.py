@@ -42,7 +42,7 @@ def planned() -> Iterator[tuple[str, str, int]]:
             yield from ((bug, arm, number) for bug in easy for arm in (RANDOM, GUIDED))
 
 
-def carry_out(bug: str, arm: str, number: int) -> SearchTrial:
+def run_trial(bug: str, arm: str, number: int) -> SearchTrial:
     import networkx  # noqa: F401 - the first partition would import it, on the time of some trial
 
     from onethrone.harness.simulator import coverage_points
@@ -69,7 +69,7 @@ def main(processes: int) -> None:
     done = {(one.bug, one.arm, one.number) for arm in search_trials.read(FILE).values() for one in arm}
     pool = make_processes(processes)
     try:
-        futures = [pool.submit(carry_out, *trial) for trial in planned() if trial not in done]
+        futures = [pool.submit(run_trial, *trial) for trial in planned() if trial not in done]
         for count, future in enumerate(signals.completed(futures), 1):
             with FILE.open("ab") as file:
                 file.write(msgspec.json.encode(future.result()) + b"\n")

@@ -34,7 +34,7 @@ NOBODY_KNOWS = HostAnswer(False, {}, "no answer within 20 s", unknown=True)
 
 KILL = Fault(id="f1", kind="kill", at_s=1.0, for_s=2.0, targets="leader")
 KILL_TWO = Fault(id="f1", kind="kill", at_s=1.0, for_s=2.0, targets="followers")
-FOR_GOOD = Fault(id="f1", kind="pause", at_s=1.0, targets="leader")
+PERMANENT = Fault(id="f1", kind="pause", at_s=1.0, targets="leader")
 
 
 def scheduler_of(*faults: Fault) -> NemesisScheduler:
@@ -164,8 +164,8 @@ def test_a_stop_that_never_shows_is_given_up() -> None:
     assert scheduler.undo_all() == []
 
 
-def test_what_a_fault_for_good_holds_is_broken_from_its_start_to_the_end_of_its_stop() -> None:
-    scheduler = scheduler_of(FOR_GOOD)
+def test_what_a_permanent_fault_holds_is_broken_from_its_start_to_the_end_of_its_stop() -> None:
+    scheduler = scheduler_of(PERMANENT)
     assert scheduler.broken == []
     due(scheduler, "start", "f1")
     assert scheduler.broken == ["n2"]
@@ -182,8 +182,8 @@ def test_a_passing_fault_breaks_nobody() -> None:
     assert scheduler.broken == []
 
 
-def test_a_fault_for_good_that_failed_holds_its_servers_until_its_stop() -> None:
-    scheduler = scheduler_of(FOR_GOOD)
+def test_a_permanent_fault_that_failed_holds_its_servers_until_its_stop() -> None:
+    scheduler = scheduler_of(PERMANENT)
     due(scheduler, "start", "f1")
     answered(scheduler, {"n2": NO})
     assert scheduler.broken == ["n2"]

@@ -1,1 +1,1 @@
-"""The seam between the harness and whoever makes hosts: `interface` says what a provisioner is, `registry` finds one."""
+"""Provisioners create the hosts of a run: `interface` says what a provisioner is, and `registry` finds one."""

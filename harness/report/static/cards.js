@@ -1,4 +1,4 @@
-/* Cards: what is under the pointer, in words; as a tooltip, or pinned below the timeline. */
+/* Cards: what is under the pointer, as text; as a tooltip, or pinned below the timeline. */
 import { canvas, size } from './canvas.js';
 import { possibly } from './connectivity.js';
 import { byId, element, opLink } from './elements.js';

@@ -38,7 +38,7 @@ const describeRole = ({ role, established, epoch, leader }) => {
   return `${role === OBSERVING ? 'observes' : 'follows'} ${nameOf(leader)}${inEpoch ? `,${inEpoch}` : ''}`;
 };
 
-/* What a lane's server is at `t`, in words; the first says what it does. */
+/* What a lane's server is at `t`, as text; the first says what it does. */
 export const describeState = (lane, t, cluster) => {
   const state = stateOf(lane, t);
   const faults = [];

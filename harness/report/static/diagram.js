@@ -235,7 +235,7 @@ const drawLabel = ({ t, x, text, isLeft, name, row }, scale) =>
   svgElement(
     'text',
     {
-      class: `words ${name}`,
+      class: `caption ${name}`,
       x,
       y: scale.at(t) - 3.5 - row * LINE,
       'text-anchor': isLeft ? 'end' : 'start',

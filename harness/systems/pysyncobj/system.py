@@ -91,7 +91,7 @@ class PySyncObj:
                     "convergence",
                     "within",
                     5 * timeout_s + settings.connection_retry_s + 1,
-                    "the longest silence, 4 rounds as long, the time between two tries to connect, and 1 s",
+                    "5 * raft_max_timeout_s + connection_retry_s + 1 s",
                 ),
                 PromiseClaim("stepping-down", "within", settings.leader_fallback_s + 1, "leader_fallback_s + 1 s"),
                 PromiseClaim("evidence", "reported", why="the library does not name the voters of a leader"),

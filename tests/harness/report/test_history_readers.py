@@ -50,7 +50,7 @@ def two_groups(tmp_path: Path) -> Path:
 
 def test_a_story_names_the_leaders_of_the_group_that_broke_the_promise(two_groups: Path) -> None:
     narrative = story(read(two_groups), check(two_groups), "unique-leader")
-    assert narrative.startswith("n2 leads epoch 1; n3 leads epoch 1; and unique-leader is broken")
+    assert narrative.startswith("n2 leads epoch 1; n3 leads epoch 1; and the promise unique-leader is broken")
 
 
 def test_a_campaign_takes_no_leader_of_one_group_for_that_of_another(two_groups: Path) -> None:

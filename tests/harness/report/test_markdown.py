@@ -31,7 +31,7 @@ def test_a_violation_says_what_when_who_why_and_how_to_see_it_again(
     assert output.startswith("## stepping-down broken: n3 led epoch 1 without a quorum for 1.93 s")
     assert "| When | 3.720 s after the run began |" in output
     assert "| Servers | n3 |" in output
-    assert "| Faults then | partition of n3 |" in output
+    assert "| Faults in force | partition of n3 |" in output
     assert "| Started | 2026-12-21 07:36:20 UTC |" in output
     assert "**What happened:** n3 leads epoch 1;" in output
     assert "| Judged by | Onethrone " in output

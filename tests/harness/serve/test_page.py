@@ -119,7 +119,7 @@ def test_filter_and_search_narrow_the_table_as_one_types(visit: Visit) -> None:
     expect(page.locator("main")).to_contain_text("Nothing matches")
     page.get_by_label("verdict").select_option("")
     expect(page.locator("#count")).to_contain_text("1 of 5")
-    expect(page.locator("#runs td.words")).to_contain_text("epoch 2 has two established leaders")
+    expect(page.locator("#runs td.prose")).to_contain_text("epoch 2 has two established leaders")
     assert "q=two" in page.url
 
 

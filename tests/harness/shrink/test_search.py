@@ -95,8 +95,8 @@ def test_kinds_shapes_targets_and_params_become_simple() -> None:
 
 
 def test_a_permanent_fault_gets_an_end_if_that_fails_too() -> None:
-    for_good = Fault("f1", "kill", 35.5, None, "leader")
-    case = Case(Schedule(7, 5, 60.0, 3.0, 36.0, 48.0, (for_good,)), (7,), HARSH)
+    permanent = Fault("f1", "kill", 35.5, None, "leader")
+    case = Case(Schedule(7, 5, 60.0, 3.0, 36.0, 48.0, (permanent,)), (7,), HARSH)
     assert search(case, lambda case: len(case.faults) == 1).best.faults[0].for_s is not None
     shrunk = search(case, lambda case: [fault.for_s for fault in case.faults] == [None])
     assert shrunk.best.faults[0].for_s is None

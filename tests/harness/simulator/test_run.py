@@ -184,15 +184,15 @@ def test_a_run_ends_with_majority_recovery_and_then_full_recovery() -> None:
     run = simulate(2)
     phases = {op.value["phase"]: op.time for op in run.ops if op.f == "phase"}
     assert list(phases) == ["calm", "storm", "majority", "everyone", "end"]
-    for_good = [fault.id for fault in run.schedule.faults if fault.for_s is None]
-    assert for_good
+    permanent = [fault.id for fault in run.schedule.faults if fault.for_s is None]
+    assert permanent
     endings = {
         op.value["fault"]: op.time
         for op in run.ops
         if op.process == "nemesis" and op.type == "invoke" and op.value["step"] == "stop"
     }
-    assert all(endings[fault] >= phases["everyone"] for fault in for_good if fault in endings)
-    assert all(at <= phases["majority"] + 5e9 for fault, at in endings.items() if fault not in for_good)
+    assert all(endings[fault] >= phases["everyone"] for fault in permanent if fault in endings)
+    assert all(at <= phases["majority"] + 5e9 for fault, at in endings.items() if fault not in permanent)
     last = {op.process: op.value for op in run.ops if op.f == "state" and op.time < phases["end"]}
     assert {state["phase"] for state in last.values()} == {"broadcast"}
     assert run.verdict.results
