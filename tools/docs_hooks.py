@@ -6,14 +6,17 @@ of each such file, at its path in the repository, and the links are changed to m
 
 from __future__ import annotations
 
+import inspect
 import re
 from pathlib import Path
 
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files, InclusionLevel
+from mkdocs.structure.pages import Page
 
 ROOT = Path(__file__).parents[1]
 LINK = re.compile(r"\]\(([\w./-]+)")
+EXAMPLES = re.compile(r"<p>((?:onethrone|source) .*?)</p>", re.DOTALL)
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
@@ -34,3 +37,10 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 def on_page_markdown(markdown: str, **_: object) -> str:
     """On the site, docs/ and the top of the repository are one folder."""
     return re.sub(r"\]\((\.\./|docs/)", "](", markdown)
+
+
+def on_page_content(html: str, page: Page, **_: object) -> str:
+    """Show the examples in a command's help as code; mkdocs-click would run their lines together."""
+    if page.file.src_uri != "commands.md":
+        return html
+    return EXAMPLES.sub(lambda match: f"<pre><code>{inspect.cleandoc(match[1])}</code></pre>", html)
