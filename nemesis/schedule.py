@@ -169,6 +169,7 @@ def parse(text: bytes | str, where: str = "schedule") -> Schedule:
             f"{where}: schema: {document['schema']!r} is not known; this program reads schemas 1 and {SCHEMA}"
         )
     faults = [_fault(record, index, where) for index, record in enumerate(document["faults"])]
+    _check_keys(document, Schedule, where)
     try:
         schedule = msgspec.convert({**document, "faults": ()}, Schedule)
     except msgspec.ValidationError as error:
@@ -186,6 +187,8 @@ _LONE_SURROGATE = "a text in it has half of a character, such as \\ud800 alone"
 def _fault(record: object, index: int, where: str) -> Fault:
     name = record.get("id") if isinstance(record, dict) else None
     location = f"{where}: faults[{index}]" + (f" ({name})" if name else "")
+    if isinstance(record, dict):
+        _check_keys(record, Fault, location)
     try:
         fault = msgspec.convert(record, Fault)
         check(fault)
@@ -196,6 +199,16 @@ def _fault(record: object, index: int, where: str) -> Fault:
     except FaultError as error:
         raise ScheduleError(f"{location}: {error.field}: {error}") from None
     return fault
+
+
+def _check_keys(record: Mapping[str, object], struct: type[msgspec.Struct], where: str) -> None:
+    """Explain the usual mistakes in a schedule that was written by hand better than msgspec would."""
+    keys = struct.__struct_encode_fields__
+    for key, value in record.items():
+        if key not in keys:
+            raise ScheduleError(f"{where}: there is no key {key!r}; there are: {', '.join(keys)}")
+        if key.endswith("_s") and isinstance(value, str):
+            raise ScheduleError(f"{where}: {key}: needs a number of seconds, without quotes or a unit, not {value!r}")
 
 
 def _check(schedule: Schedule, where: str) -> None:
