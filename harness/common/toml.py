@@ -320,10 +320,15 @@ def line_of(text: str, key_path: KeyPath) -> int | None:
 
     >>> line_of('seed = 1\\n[time]\\nlimit_s = -3\\n', ("time", "limit_s"))
     3
+    >>> line_of('seed = 1\\ntime.limit_s = -3\\n', ("time",))
+    2
     """
     lines: dict[KeyPath, int] = {}
     for path, line in _key_lines(text):
         lines.setdefault(path, line)
+    for path, line in list(lines.items()):  # `poll.command = ...` opens the table `poll` without a header
+        for length in range(1, len(path)):
+            lines.setdefault(path[:length], line)
     while key_path:
         if key_path in lines:
             return lines[key_path]
