@@ -45,15 +45,17 @@ class LogCheck:
         """Explain every line in which the parser finds something."""
         lines = text.split("\n")
         polls = isinstance(self._system, TomlSystem) and self._system.polls
-        if polls and isinstance(self._parser, PatternLogParser) and not any(PREFIX in line for line in lines):
-            report = self._parser.match(text, from_poll=True)
+        poll_parser = self._parser if polls and isinstance(self._parser, PatternLogParser) else None
+        if poll_parser is not None and not any(PREFIX in line for line in lines):
+            report = poll_parser.match(text, from_poll=True)
             if report is not None:
                 yield self._explain(1, text.strip(), [report])
             return
         for number, line in enumerate(lines, 1):
             reports = list(self._parser.parse(line))
             if any(not isinstance(report, ProcessStarted) for report in reports):
-                yield self._explain(number, line.strip(), reports)
+                output = "" if poll_parser is None else " ".join(poll_parser.unwrap(line).split())
+                yield self._explain(number, f"poll: {output}" if output else line.strip(), reports)
 
     def unmatched(self) -> Iterator[tuple[str, str]]:
         """The keys and the texts of the patterns that never matched."""

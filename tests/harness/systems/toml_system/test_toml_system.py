@@ -357,6 +357,11 @@ leads = 'lead term (?P<epoch>\\d+)'
     assert parse[2].startswith("[clients] read_all: failed: ls: ")
 
 
+def test_the_check_shows_the_output_of_a_poll_as_the_command_printed_it(tmp_path: Path) -> None:
+    (line,) = LogCheck(load_system(tmp_path, POLLED), "n2").explain(answer(LEADER + "\n"))
+    assert (line.meaning, line.text) == ("leads epoch 5", f"poll: {LEADER}")
+
+
 def test_a_server_that_does_not_start_is_reported_with_its_exit_code(tmp_path: Path) -> None:
     (tmp_path / "thing.toml").write_text('start = "no-such-thing"\npatterns.leads = "x"\n')
     _, log, (parse,) = run_local_server(read(tmp_path / "thing.toml"), 30.0)
