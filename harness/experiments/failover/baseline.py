@@ -35,8 +35,6 @@ from onethrone.harness.systems import notation
 ALPHA = 0.01
 EXACT_MAX = 60
 """Maximum number of values in both samples together for an exact p-value."""
-PERMUTATIONS_MAX = 5000
-"""Maximum number of permutations to enumerate for samples with ties."""
 
 Sample = Sequence[float] | Mapping[float, int]
 """The values, or how often each occurs."""
@@ -127,13 +125,27 @@ def rank_test(new: Sample, old: Sample) -> float:
     if len(both) == 2:  # such as failed rounds: with two values, it is Fisher's exact test
         table = [[counts[value] for value in sorted(both, reverse=True)] for counts in (after, before)]
         return float(stats.fisher_exact(table, alternative="greater").pvalue)
-    # scipy's "exact" distribution ignores ties.
-    ties = len(both) < both.total()
-    enumerable = ties and min(after.total(), before.total()) > 1  # the permutation test needs two values in each
-    enumerable = enumerable and math.comb(both.total(), after.total()) <= PERMUTATIONS_MAX
-    method = stats.PermutationMethod(n_resamples=PERMUTATIONS_MAX) if enumerable else "exact"
-    test = stats.mannwhitneyu([*after.elements()], [*before.elements()], alternative="greater", method=method)
+    if len(both) < both.total():
+        return _rank_test_with_ties([*after.elements()], [*before.elements()])
+    test = stats.mannwhitneyu([*after.elements()], [*before.elements()], alternative="greater", method="exact")
     return float(test.pvalue)
+
+
+def _rank_test_with_ties(new: list[float], old: list[float]) -> float:
+    """The share of all choices of `len(new)` ranks whose sum is at least that of `new`.
+
+    scipy's exact method ignores ties, which can make the p-value a hundred times too large, and its permutation test
+    would have to enumerate up to 1e17 choices.
+    """
+    from scipy import stats
+
+    ranks = [round(2 * rank) for rank in stats.rankdata([*new, *old])]  # doubled, as tied values share a mean rank
+    sums_by_size = [Counter({0: 1}), *(Counter[int]() for _ in new)]
+    for rank in sorted(ranks):
+        for size in range(len(new), 0, -1):
+            sums_by_size[size].update({total + rank: count for total, count in sums_by_size[size - 1].items()})
+    observed, sums = sum(ranks[: len(new)]), sums_by_size[-1]
+    return sum(count for total, count in sums.items() if total >= observed) / sums.total()
 
 
 def _asymptotic_rank_test(new: Counter[float], both: Counter[float]) -> float:
