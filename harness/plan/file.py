@@ -93,7 +93,7 @@ def independent(unreadable: Iterable[Problem], others: Iterable[Problem]) -> Ite
 
 def _may_follow_from(key_path: KeyPath, key: KeyPath) -> bool:
     """Whether a problem at this key path may come from this key alone."""
-    if key_path and key_path[0].startswith("settings ") and key_path[:1] == key[:1]:
+    if key_path and key_path[0].startswith(f"{toml_document.TARGETS} ") and key_path[:1] == key[:1]:
         key_path, key = key_path[1:], key[1:]
     if key_path == key:
         return True

@@ -56,6 +56,13 @@ def test_a_key_that_belongs_into_a_table_of_a_target_is_refused_with_the_table(t
     assert "processes: there is no such key; it belongs in simulator = { processes = ... }" in message
 
 
+def test_a_misspelled_system_of_a_target_is_the_only_error_about_its_bug(tmp_path: Path) -> None:
+    with pytest.raises(UsageError) as caught:
+        load(write(tmp_path, "[[targets]]\nsystem = 'tests.toys.claimant:Claimnt'\nensemble = {bug = 'its-own'}\n"))
+    assert "Claimnt" in str(caught.value)
+    assert "its-own" not in str(caught.value)
+
+
 def test_a_target_may_be_of_any_system_with_its_own_targets(tmp_path: Path) -> None:
     name = "tests.toys.claimant:Claimant"
     target = f"[[targets]]\non = ['hosts']\nfault_sets = ['crashes']\n[targets.system.'{name}']\nvotes = 2\n"
