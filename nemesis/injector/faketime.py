@@ -188,7 +188,7 @@ class FakeClock:
 def heal_file(state: dict[str, Any]) -> None:
     """For the watchdog: let the clock run on ordinarily."""
     now = time.time_ns()
-    lead = Skew(*state["skew"]).lead_at(now)
+    lead = Skew(*state["skew" if "skew" in state else "bend"]).lead_at(now)  # "bend" is what 0.2 wrote
     base_lead = state["level"] if state["mode"] == "wall" else max(state["level"], lead)
     replace_file(state["path"], Skew(now, base_lead, 1.0).text(state["start"] or 0))
 
