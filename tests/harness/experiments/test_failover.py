@@ -191,7 +191,9 @@ def test_ties_are_counted_as_every_choice_of_ranks_counts_them() -> None:
 def test_many_ties_do_not_hide_that_some_rounds_lose_their_leader_now() -> None:
     """A round that keeps its leader has a duration of 0. All 10 others of 60 rounds are among the later 30."""
     after, before = [0.0] * 20 + [900.0 + n for n in range(10)], [0.0] * 30
-    assert judge(after, before, 0.005) == (pytest.approx(math.comb(30, 10) / math.comb(60, 10)), "worse")
+    p_value, change = judge(after, before, 0.005)
+    assert p_value == pytest.approx(math.comb(30, 10) / math.comb(60, 10))
+    assert change == "worse"
 
 
 def test_large_samples_have_the_result_of_scipys_own_test() -> None:
