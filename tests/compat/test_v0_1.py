@@ -183,7 +183,7 @@ def test_a_run_on_hosts_of_0_1_is_simulated_with_its_schedule_and_plan(results: 
 
 
 @pytest.mark.slow
-def test_a_schedule_of_0_1_with_every_kind_target_and_shape_is_carried_out(results: Path, tmp_path: Path) -> None:
+def test_a_schedule_of_0_1_with_every_kind_target_and_shape_runs(results: Path, tmp_path: Path) -> None:
     words = ("simulate", "--schedule", V0_1 / "every-kind.json", "--seed", "5", "--results", tmp_path, "--json")
     again = read(Path(json.loads(onethrone(*words, code=0))["run"]) / "results.json")
     assert again["counts"] == read(one(results, "every-kind/2*/results.json"))["counts"]

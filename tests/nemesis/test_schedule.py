@@ -79,7 +79,7 @@ def test_each_burst_deposes_the_leader_for_longer_than_it_takes_to_notice() -> N
 
 
 @pytest.mark.parametrize("servers", [3, 5])
-def test_the_leader_is_cut_off_for_all_of_act_one_where_partitions_are_allowed(servers: int) -> None:
+def test_the_leader_is_cut_off_for_all_of_majority_recovery_where_partitions_are_allowed(servers: int) -> None:
     for seed in range(50):
         for kinds, allowed in (((), True), (("kill", "pause"), False)):
             first = next(fault for fault in draw(seed, servers, kinds=kinds).faults if fault.for_s is None)
@@ -220,7 +220,7 @@ def test_a_wrong_file_is_named_with_what_is_wrong(text: str, says: str) -> None:
     assert str(raised.value).startswith(says)
 
 
-def test_a_file_of_release_0_1_is_read_with_the_new_names_of_its_acts() -> None:
+def test_a_file_of_release_0_1_is_read_with_the_new_names_of_its_phases() -> None:
     drawn = draw(11, 5)
     old = json.loads(drawn.to_json()) | {"schema": 1}
     old["core_at_s"], old["all_at_s"] = old.pop("majority_at_s"), old.pop("everyone_at_s")

@@ -78,7 +78,7 @@ def test_newleader_carries_the_configuration_and_uptodate_no_zxid() -> None:
     assert sent[UPTODATE] == QuorumPacket(UPTODATE, -1, None)
 
 
-def test_what_a_learner_has_logged_and_nobody_committed_is_taken_back_and_proposed_again() -> None:
+def test_what_a_learner_has_logged_and_nobody_committed_is_truncated_and_proposed_again() -> None:
     """Section 5.5: it is beyond our last committed one, though not beyond our history."""
     probe, _ = serving()
     create(probe, 1)

@@ -113,7 +113,7 @@ def test_ours_with_the_smallest_sid_follows_and_leads_when_its_history_is_longer
     ],
     ids=["ours-leads", "zookeeper-leads"],
 )
-def test_what_only_a_dead_leader_had_logged_is_taken_back(
+def test_what_only_a_dead_leader_had_logged_is_truncated(
     tmp_path: Path, systems_by_host: dict[str, str], sync: str
 ) -> None:
     def is_logged() -> bool:

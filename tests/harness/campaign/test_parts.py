@@ -224,7 +224,7 @@ def test_a_run_that_is_counted_twice_is_an_error_that_names_the_line(tmp_path: P
         ("\xff", "this line is not an entry"),
     ],
 )
-def test_a_damaged_journal_is_refused_in_words_with_the_line_and_what_to_do(
+def test_a_damaged_journal_is_refused_clearly_with_the_line_and_what_to_do(
     tmp_path: Path, line: str, reason: str
 ) -> None:
     state = CampaignJournal(tmp_path)

@@ -131,9 +131,7 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("[retention]\nfailing_seeds = 0", "failing_seeds: from 1"),
     ],
 )
-def test_a_campaign_that_cannot_be_carried_out_is_refused_with_the_reason(
-    tmp_path: Path, text: str, reason: str
-) -> None:
+def test_a_campaign_that_cannot_run_is_refused_with_the_reason(tmp_path: Path, text: str, reason: str) -> None:
     with pytest.raises(UsageError, match=r"night\.toml") as caught:
         load(write(tmp_path, text))
     assert reason in str(caught.value)

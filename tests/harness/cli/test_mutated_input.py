@@ -61,7 +61,7 @@ def run(saved_run: Path, tmp_path: Path) -> Path:
     ],
     ids=lambda argv: argv[0],
 )
-def test_what_a_decoder_raises_is_said_in_words(
+def test_what_a_decoder_raises_becomes_a_clear_error(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], argv: tuple[str, ...], text: bytes
 ) -> None:
     file = tmp_path / "file"

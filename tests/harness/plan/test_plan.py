@@ -238,7 +238,7 @@ class Unusual(msgspec.Struct):
     limits: dict[str, float | None] = {}
 
 
-def test_a_wrong_value_of_a_type_that_only_a_plug_in_has_is_refused_in_words() -> None:
+def test_a_wrong_value_of_a_type_that_only_a_plug_in_has_is_refused_clearly() -> None:
     problems: list[Problem] = []
     document: dict[str, Any] = {"limit": "x", "mode": "c", "modes": ["c"], "limits": {"n1": "x"}}
     assert toml.decode(document, Unusual, problems) == Unusual()

@@ -175,7 +175,7 @@ def test_with_trust_the_plug_in_is_imported_but_consent_stays_behind(onethrone: 
         {"system": "zookeeper/tick_ms=200,n3=onethrone", "ensemble": {"bug": "half-quorum"}},
     ],
 )
-def test_a_foreign_run_of_an_installed_system_on_throw_away_hosts_needs_no_trust(plan: dict[str, Any]) -> None:
+def test_a_foreign_run_of_an_installed_system_on_throwaway_hosts_needs_no_trust(plan: dict[str, Any]) -> None:
     path = run_with(**plan) / "plan.toml"
     path.write_text(load(path).to_toml())  # with every key, as a run leaves it
     assert load(path).hosts.make

@@ -338,8 +338,9 @@ def test_nothing_is_wider_than_the_window(open_report: Open, width: int) -> None
 
 def test_a_link_to_a_row_leads_there_though_the_row_is_laid_down_after_the_timeline(open_report: Open) -> None:
     page = open_report(a_minute(), VALID)
-    page.goto(f"{page.url}#fault-f3")
-    page.reload()  # what the address names is not there when the page is parsed
+    link = f"{page.url}#fault-f3"
+    page.goto("about:blank")  # a reload would restore whatever position a smooth scroll had reached by then
+    page.goto(link)  # what the address names is not there when the page is parsed
     expect(page.locator("#fault-f3:target")).to_be_in_viewport()
 
 

@@ -33,7 +33,7 @@ from onethrone.harness.results.recorder import Recorder
         ([("started", {}), ("stopped", {"how": "exit", "code": 254})], "n1 does not run (exit 254)"),
     ],
 )
-def test_what_a_server_is_by_its_last_report_is_told_in_words(
+def test_what_a_server_is_by_its_last_report_is_described(
     reports: list[tuple[str, dict[str, Any]]], expected: str, tmp_path: Path
 ) -> None:
     record = Recorder(tmp_path / "history.jsonl")

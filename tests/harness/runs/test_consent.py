@@ -51,7 +51,7 @@ def test_a_campaign_allows_all_of_its_ensembles() -> None:
     consent.check(hosts_of(plan, "d,e,f"))
 
 
-def test_a_campaign_names_the_strangers_of_all_its_ensembles_at_once() -> None:
+def test_a_campaign_names_the_forbidden_hosts_of_all_its_ensembles_at_once() -> None:
     plan = CampaignPlan(hosts=HostsSection(ensembles=("a,b,c", "c,d,e"), allowed=("a",)))
     with pytest.raises(UsageError) as refused:
         host_check.check(plan, lambda text: None)

@@ -168,7 +168,7 @@ HOSTILE: dict[str, Callable[[], bytes]] = {
 
 
 @pytest.mark.parametrize("what", HOSTILE)
-def test_a_line_that_cannot_be_used_is_an_op_the_next_lines_are_heard_and_the_verdict_is_unknown(
+def test_a_line_that_cannot_be_used_is_an_op_the_next_lines_are_recorded_and_the_verdict_is_unknown(
     what: str, hosts: LocalHosts
 ) -> None:
     hosts.write("n1", leads(1, 1))
@@ -185,7 +185,9 @@ def test_a_line_that_cannot_be_used_is_an_op_the_next_lines_are_heard_and_the_ve
 
 
 @pytest.mark.parametrize("what", HOSTILE)
-def test_a_violation_that_is_heard_after_a_line_that_cannot_be_used_is_still_one(what: str, hosts: LocalHosts) -> None:
+def test_a_violation_that_is_recorded_after_a_line_that_cannot_be_used_is_still_one(
+    what: str, hosts: LocalHosts
+) -> None:
     hosts.write("n1", leads(1, 1))
     hosts.write("n2", HOSTILE[what](), leads(2, 1))
     verdict = hosts.end()
@@ -211,7 +213,7 @@ def test_a_last_line_that_was_cut_is_an_op_and_counts_as_sent(hosts: LocalHosts)
     assert verdict.valid == "unknown"
 
 
-def test_a_line_that_is_written_in_pieces_is_heard_whole(hosts: LocalHosts) -> None:
+def test_a_line_that_is_written_in_pieces_is_recorded_whole(hosts: LocalHosts) -> None:
     line = follows(2, 1, 1)
     for part in (line[:1], line[1:60], line[60:]):
         assert hosts.ops("state") == []
@@ -343,7 +345,7 @@ def test_what_a_dead_server_left_on_its_disk_is_in_the_history(hosts: LocalHosts
     assert [op.f for op in read(hosts.folder / "history.jsonl") if op.process == "n2"] == ["stopped", "stored"]
 
 
-def test_a_host_that_was_starved_before_it_was_first_heard_is_starved_from_then_on(hosts: LocalHosts) -> None:
+def test_a_host_that_was_starved_before_it_was_first_contacted_is_starved_from_then_on(hosts: LocalHosts) -> None:
     """The injector measures from its own start on.  No server was there before the controller was first heard."""
     clock = hosts.injector("n2").clock
     assert clock.first is not None

@@ -145,7 +145,7 @@ def write(run: Run, host: str, script: str, *arguments: object) -> None:
     )  # fmt: skip
 
 
-def test_lines_that_cannot_be_read_are_ops_and_what_comes_after_them_is_heard(run: Run) -> None:
+def test_lines_that_cannot_be_read_are_ops_and_what_comes_after_them_is_recorded(run: Run) -> None:
     write(run, "n2", HOSTILE)
     until(lambda: sum(op.f == "unreadable" for op in run.ops()) == 6, "every line is an op")
     received = sum(op.process == "n2" for op in run.ops())

@@ -143,7 +143,7 @@ def test_the_observer_knows_while_a_fault_is_in_force(tmp_path: Path) -> None:
     assert (seen, monitor.faults_in_force) == ([True, True], False)
 
 
-def test_the_cut_of_act_one_waits_for_a_leader_to_hit(tmp_path: Path) -> None:
+def test_the_cut_of_majority_recovery_waits_for_a_leader_to_hit(tmp_path: Path) -> None:
     cut = Fault("f1", "partition", 0.0, targets="leader", shape="isolate")
     schedule = Schedule(1, 3, duration_s=60, calm_s=0.0, majority_at_s=0.0, everyone_at_s=60, faults=(cut,))
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)

@@ -119,7 +119,7 @@ def test_a_command_that_refuses_or_says_nonsense_is_a_reason_in_its_own_words(tm
         power.do(FREEZE, "n1")
 
 
-def test_a_host_that_runs_already_was_given_back_though_the_command_refuses_to_start_it_twice(tmp_path: Path) -> None:
+def test_a_host_that_runs_already_was_restored_though_the_command_refuses_to_start_it_twice(tmp_path: Path) -> None:
     """As `virsh start` does: what had to follow the first call may have failed, and all of it is tried again."""
     script, state = tmp_path / "virsh", tmp_path / "state"
     script.write_text(

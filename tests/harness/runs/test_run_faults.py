@@ -13,7 +13,7 @@ from tests.support.paths import SCHEDULES
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 
-def test_restarts_full_disks_and_a_leader_that_is_asked_to_go_are_carried_out_and_break_nothing(tmp_path: Path) -> None:
+def test_restarts_full_disks_and_a_leader_that_is_asked_to_go_are_applied_and_break_nothing(tmp_path: Path) -> None:
     schedule = SCHEDULES / "whole-ensemble.json"
     result = onethrone("run", "--hosts", "lab:3", "--schedule", schedule, "--results", tmp_path)
     assert result.returncode in (0, 2), result.stdout + result.stderr  # acts as short as these need not prove anything

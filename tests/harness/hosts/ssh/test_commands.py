@@ -87,7 +87,7 @@ def test_a_flood_on_both_streams_arrives_whole(remote: Remote) -> None:
     assert (len(done.stdout), len(done.stderr), done.status) == (2 * size, 2 * size, 0)
 
 
-def test_a_resident_command_may_flood_stderr_between_its_lines(remote: Remote) -> None:
+def test_a_long_running_command_may_flood_stderr_between_its_lines(remote: Remote) -> None:
     process = remote.spawn(
         "head -c 6000000 /dev/zero >&2; echo one; head -c 6000000 /dev/zero >&2; echo oops >&2; echo two"
     )
@@ -137,7 +137,7 @@ def test_a_failed_command_tells_host_command_status_and_output(remote: Remote) -
     assert remote.run("exit 7", check=False).status == 7
 
 
-def test_a_resident_command_is_talked_to_in_lines(remote: Remote) -> None:
+def test_a_long_running_command_is_talked_to_in_lines(remote: Remote) -> None:
     process = remote.spawn("while read line; do echo \"<$line>\"; done; echo end; printf 'no newline'; exit 3")
     for number in range(50):
         process.send_line(b"%d" % number)
