@@ -32,3 +32,9 @@ def zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
         servers.start()
         servers.wait_until_all_serve()
         yield servers
+
+
+@pytest.fixture
+def unmeasured_children(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep coverage.py out of child processes that cannot write files: it would fail as they exit."""
+    monkeypatch.delenv("COVERAGE_PROCESS_CONFIG", raising=False)

@@ -17,6 +17,7 @@ from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import Result
 from onethrone.checker.summary import label
 from onethrone.checker.verdict import Verdict, check
+from onethrone.harness import UsageError
 from onethrone.harness.cli.options import RunPath
 from onethrone.harness.common import exit_codes
 from onethrone.harness.results import verdict_file
@@ -43,9 +44,10 @@ def command(path: Path, as_json: bool) -> None:
     try:
         verdict = check(path)
     except HistoryError as error:
-        click.echo(f"onethrone: {error}", err=True)
+        message = str(UsageError(str(error)))  # shortens a path of any length
+        click.echo(f"onethrone: {message}", err=True)
         if as_json:
-            click.echo(json.dumps({"error": str(error)}))
+            click.echo(json.dumps({"error": message}))
         sys.exit(exit_codes.WRONG_INPUT)
     text = verdict_file.text(verdict) if as_json else f"{verdict.summary}\n"
     with warn_on_error(f"{path}: the verdict's details cannot be shown"):

@@ -19,7 +19,7 @@ def test_a_plan_of_0_1_runs_on_hosts_and_means_what_it_meant(tmp_path: Path) -> 
     shutil.copy(V0_1 / "schedule.json", tmp_path)
     results = tmp_path / "results"
     # Its second act lasts a second.  On a busy machine nobody may be seen to lead in it, which is no verdict.
-    command = ("run", "--plan", tmp_path / "plan.toml", "--results", results, "--json")
+    command = ("run", "--plan", tmp_path / "plan.toml", "--trust", "--results", results, "--json")
     said = json.loads(onethrone(*command, code=0, or_code=2))
     run = Path(said["run"])
     assert run.parent == results / "old-plan"

@@ -220,6 +220,7 @@ def test_a_server_that_cannot_write_ends_with_10_at_once_whatever_it_cannot_writ
         assert "File too large" in files["log"].read_text()
 
 
+@pytest.mark.usefixtures("unmeasured_children")
 def test_a_log_that_fills_up_while_the_server_serves_ends_it_with_10(one: One) -> None:
     """From a callback of a connection: asyncio would drop the connection, and let the server go on."""
     log = one.folder / "log"

@@ -19,7 +19,7 @@ from tests.fuzz.prepared import prepared
 from tests.fuzz.saved import MEASURED, SUM
 from tests.support.paths import ROOT
 
-DEEP = 5000 * "["
+DEEP = 500_000 * "["
 COMPARE, JOURNAL = "compare night night", "night/campaign.jsonl"
 FAILOVER, BISECT = "failover --resume failover", "bisect --resume bisect"
 HISTORY = f"failover/{MEASURED}/history.jsonl"

@@ -202,6 +202,7 @@ def _until(condition: object) -> None:
 # ---- what does not work ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.usefixtures("unmeasured_children")
 def test_without_room_one_seed_fails_with_a_reason_and_a_campaign_still_reports_what_it_counted(tmp_path: Path) -> None:
     def without_room(*argv: str) -> subprocess.CompletedProcess[str]:
         onethrone = [sys.executable, "-c", WITHOUT_ROOM + "from onethrone.harness.cli import main; main()"]
