@@ -69,7 +69,7 @@ coverage: host-packages test-packages compiled image ## Line coverage of both ti
 	@status=0; \
 	ONETHRONE_COMPILED=no $(MAKE) pytest PYTEST='$(PYTEST)' MARKERS='not (compiler or $(ON_REQUEST))' || status=1; \
 	$(PYTEST) -m 'compiler and not ($(ON_REQUEST))' || status=1; \
-	$(BIN)/coverage combine --quiet && $(MAKE) coverage-report && exit $$status
+	$(BIN)/coverage combine --quiet && rm -f build/coverage/data.* && $(MAKE) coverage-report && exit $$status
 
 coverage-report:
 	@$(BIN)/coverage html --quiet --directory build/coverage/html
