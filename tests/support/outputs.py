@@ -50,4 +50,4 @@ def assert_pages_show(folder: Path, word: str, sentence: str, served: str) -> No
     with serving(folder.parent.parent) as server:
         table = get(server, "/").body
     assert texts('<td class="verdict">.*?</td>', table) == [word]
-    assert served in texts('<td class="words">.*?</td>', table)[0]
+    assert served in texts('<td class="prose">.*?</td>', table)[0]
