@@ -78,4 +78,6 @@ export const insertDeferred = async (pause) => {
   // A link to what has only now come to be is followed again.
   if (location.hash.length > 1 && !document.querySelector(':target')) location.replace(location.hash);
   openTarget();
+  // A smooth scroll fixes its destination as it starts, and sections that are laid out on the way move the target.
+  document.querySelector(':target')?.scrollIntoView({ behavior: 'instant' });
 };
