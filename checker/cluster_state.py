@@ -90,11 +90,12 @@ class ServerStates:
             return "down"
         if state is None:
             return "in an unknown state"
-        text = str(state.role)
+        words = self.run.words
+        text = words.role(state.role)
         if state.role in ("FOLLOWING", "OBSERVING") and state.leader is not None:
             text += f" {self.run.host(state.leader)}"
         if state.epoch is not None:
-            text += f" in epoch {state.epoch}"
+            text += f" in {words.epoch} {state.epoch}"
         return text + (f" ({state.phase})" if state.phase and state.phase not in ("broadcast", "election") else "")
 
 

@@ -12,6 +12,7 @@ import msgspec
 
 from onethrone.checker.fault_effects import Effects
 from onethrone.checker.quorums import Quorum
+from onethrone.checker.vocabulary import RAFT, ZAB, Vocabulary
 
 SCHEMA = 1
 """The version of the history format."""
@@ -97,7 +98,14 @@ class RunOp(msgspec.Struct, dict=True):
     """False if a server may change its state without a report.  Liveness violations are then cross-checked."""
     reports_from: str | None = None
     """The patterns or the log layout that the reports come from, for messages."""
+    vocabulary: Vocabulary | None = None
+    """None stands for ZooKeeper's, and in histories before version 0.3 also for Raft's.  Use `words`."""
     schema: int = SCHEMA
+
+    @property
+    def words(self) -> Vocabulary:
+        """The system's own words.  A system that states none, and has no ticks, is taken for Raft."""
+        return self.vocabulary or (ZAB if self.settings.tick_ms or not self.system else RAFT)
 
     @property
     def boot_ns(self) -> int:

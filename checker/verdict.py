@@ -25,6 +25,7 @@ from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import Reason, Result, Valid, Violation, seconds
 from onethrone.checker.schema import InvalidValue, RunOp
 from onethrone.checker.summary import LongestTimes
+from onethrone.checker.vocabulary import ZAB, Vocabulary
 
 
 class Verdict(msgspec.Struct, omit_defaults=True):
@@ -52,6 +53,8 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     headline: str = ""
     details: str = ""
     """The summary in two parts, as `checker.summary.Summary` has them; both empty if it has only one."""
+    words: Vocabulary = msgspec.field(default=ZAB, name="vocabulary")
+    """The system's own words, for sentences about this verdict."""
 
     @property
     def reasons(self) -> list[str]:
@@ -224,4 +227,5 @@ def build_verdict(dispatcher: Dispatcher, history: History, second_pass: Iterabl
         group_results.group_verdicts(by_group),
         headline=sentences.headline,
         details=sentences.details,
+        words=run.words,
     )

@@ -103,7 +103,8 @@ class Epochs:
             last.current, last.current_op = current, stored.index
 
     def _add_decrease(self, op: Op, host: Process, kind: str, highest: int, at: int, epoch: int) -> None:
-        message = f"{host}'s {kind} epoch fell from {highest} (op {at}) to {epoch} (op {op.index})"
+        noun = self.cluster.run.words.durable_epoch(kind)
+        message = f"{host}'s {noun} fell from {highest} (op {at}) to {epoch} (op {op.index})"
         self.violations.add(
             "epoch-decreased",
             message,

@@ -190,7 +190,8 @@ class SteppingDown:
             for wait in loss.waits(self.cluster, self.bound_ns):
                 if wait.overdue_at is not None:
                     message = (
-                        f"{loss.host} led epoch {loss.epoch} without a quorum for {seconds(wait.until - wait.since)} s "
+                        f"{loss.host} led {self.cluster.run.words.epoch} {loss.epoch} without a quorum "
+                        f"for {seconds(wait.until - wait.since)} s "
                         f"({wait.describe_bound(self.bound_ns)}; from op {loss.op})"
                     )
                     ops, span = [loss.state_op, loss.op, *loss.until_ops], (wait.since, wait.until)

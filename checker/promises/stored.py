@@ -71,7 +71,7 @@ class StoredState:
             last.granted = op
 
     def _compare(self, op: Op, disk: Stored, last: _LastReports) -> None:
-        comparable = False
+        comparable, words = False, self.cluster.run.words
         if last.accepted is not None and disk.accepted_epoch is not None:
             comparable = True
             if disk.accepted_epoch < (epoch := last.accepted.value.accepted_epoch):
@@ -79,7 +79,7 @@ class StoredState:
                     "epoch-not-stored",
                     epoch,
                     op,
-                    f"accepted epoch {epoch}",
+                    f"{words.durable_epoch('accepted')} {epoch}",
                     last.accepted.index,
                     str(disk.accepted_epoch),
                 )
@@ -87,7 +87,12 @@ class StoredState:
             comparable = True
             if disk.current_epoch < (epoch := last.current.value.current_epoch):
                 self._add_violation(
-                    "epoch-not-stored", epoch, op, f"current epoch {epoch}", last.current.index, str(disk.current_epoch)
+                    "epoch-not-stored",
+                    epoch,
+                    op,
+                    f"{words.durable_epoch('current')} {epoch}",
+                    last.current.index,
+                    str(disk.current_epoch),
                 )
         if last.granted is not None and disk.granted is not None:
             comparable = True

@@ -54,12 +54,14 @@ class UniqueLeader:
         first = self.owners.setdefault(epoch, (host, op.index))
         if first[1] == op.index:
             return
+        words = self.cluster.run.words
         if first[0] != host:
-            message = (
-                f"epoch {epoch} has two established leaders: {first[0]} (op {first[1]}) and {host} (op {op.index})"
-            )
+            leaders = f"{first[0]} (op {first[1]}) and {host} (op {op.index})"
+            message = f"{words.epoch} {epoch} has two established {words.leaders}: {leaders}"
         else:
-            message = f"{host} was established in epoch {epoch} twice: at op {first[1]}, and again at op {op.index}"
+            message = (
+                f"{host} was established in {words.epoch} {epoch} twice: at op {first[1]}, and again at op {op.index}"
+            )
         code, servers = "two-leaders" if first[0] != host else "epoch-reused", [str(first[0]), str(host)]
         self.violations.add(
             code, message, [first[1], op.index], servers, self.cluster.active_faults(), op.time, epoch=epoch

@@ -49,8 +49,8 @@ def _is_later(report: Op, other: Op) -> bool:
 def describe_vote(vote: Granted, run: RunOp) -> str:
     """Describes a vote for a message: "a vote for n3 in epoch 5", or "no vote in epoch 5"."""
     if isinstance(vote.to, str):
-        return f"no vote in epoch {vote.epoch}"
-    return f"a vote for {run.host(vote.to)} in epoch {vote.epoch}"
+        return f"no vote in {run.words.epoch} {vote.epoch}"
+    return f"a vote for {run.host(vote.to)} in {run.words.epoch} {vote.epoch}"
 
 
 class Votes:

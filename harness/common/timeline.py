@@ -41,6 +41,7 @@ import msgspec
 
 from onethrone.checker.history import Op, OpType, ordered
 from onethrone.checker.schema import End, FaultOp, GroupOp, Phase, Role, RunOp, ServerPhase, State, Stopped
+from onethrone.checker.vocabulary import ZAB, Vocabulary
 
 PHASE_NAMES = {"calm": "warm-up", "majority": "majority recovery", "everyone": "full recovery"}
 """What people read in place of a phase's name in the history."""
@@ -252,6 +253,11 @@ class Timeline:
         for op in ordered(ops):
             timeline.feed(op)
         return timeline
+
+    @property
+    def words(self) -> Vocabulary:
+        """The system's own words."""
+        return self.run.words if self.run else ZAB
 
     def state_at(self, host: str, time: int) -> Transition | None:
         """The last transition of a server up to `time`; None before its first."""

@@ -13,11 +13,15 @@ import shlex
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from statistics import median
-from typing import Any
+from typing import Any, get_args
+
+import msgspec
 
 from onethrone.checker.history import FILE_NAMES, Op, ordered, read
 from onethrone.checker.results import Violation
+from onethrone.checker.schema import Role
 from onethrone.checker.verdict import Verdict
+from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common import files
 from onethrone.harness.common.timeline import Timeline, shared_epochs
 from onethrone.harness.report.causes import Cause, find_cause
@@ -137,6 +141,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
             rows[-1]["undelivered"] = undelivered(messages.exchange, span_of(violation), cause.servers)
     return {
         "run": facts,
+        "words": timeline.words,
         "verdict": headline(verdict),
         "violated": by_promise(rows, verdict),
         "violation_count": len(violations),
@@ -310,6 +315,11 @@ def _notes(run: _Run, lanes: Lanes, verdict: Verdict) -> list[str]:
 # ---- what the script draws -----------------------------------------------------------------------------------------
 
 
+def _words(words: Vocabulary) -> Row:
+    roles = {role: words.role(role) for role in get_args(Role)}
+    return msgspec.structs.asdict(words) | {"zab": words.zab, "roles": roles}
+
+
 def _data(run: _Run, lanes: Lanes, outages: Sequence[tuple[int, int]], violations: Sequence[Violation]) -> Row:
     """Times are whole microseconds, and a host is the number of its lane."""
     timeline = run.timeline
@@ -317,6 +327,7 @@ def _data(run: _Run, lanes: Lanes, outages: Sequence[tuple[int, int]], violation
     leaderships = timeline.leaderships_of(timeline.group)
     return {
         "end": timeline.now // US,
+        "words": _words(timeline.words),
         "hosts": list(run.hosts.values()),
         "texts": lanes.texts.texts,
         "evidence": lanes.evidence.texts,

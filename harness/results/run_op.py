@@ -9,9 +9,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import msgspec
+
 from onethrone.checker.history import HistoryError, read
+from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness import UsageError
-from onethrone.harness.systems.interface import Ensemble, System
+from onethrone.harness.systems.interface import Ensemble, Profile, System
 
 SCHEMA = 1
 
@@ -69,9 +72,22 @@ def run_value(
         "bounds": {bound: claim.bound_s for bound, claim in bounded.items()} | timing | overrides,
         "complete_reports": profile.complete_reports,
         **({"reports_from": profile.reports_from} if profile.reports_from else {}),
+        **({} if profile.words == ZAB else {"vocabulary": _vocabulary(profile)}),
         "unjudged": list(reported),
         "why": {claim.promise: claim.formula for bound, claim in bounded.items() if bound not in overrides} | reported,
     }
+
+
+def _vocabulary(profile: Profile) -> dict[str, str]:
+    words = msgspec.structs.asdict(profile.words)
+    try:
+        msgspec.convert(words, Vocabulary)
+    except msgspec.ValidationError:
+        raise UsageError(
+            f"{profile.name} has words that a report cannot use: {', '.join(map(repr, words.values()))}",
+            remedy="Give each `..._word` of its Profile as a few plain words, without punctuation.",
+        ) from None
+    return words
 
 
 class SystemUnderTest(NamedTuple):

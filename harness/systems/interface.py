@@ -35,6 +35,7 @@ from typing import Annotated, Any, Literal, Protocol, runtime_checkable
 
 import msgspec
 
+from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
 from onethrone.harness.workloads.interface import Clients, Connect
 
@@ -439,6 +440,10 @@ class Profile:
             is not evidence.
         reports_from: What the user should check when reports are missing or contradicted, as a noun phrase such as
             "the level of the log".
+        leader_word: What the system calls a leader, such as "primary".
+        follower_word: What it calls a follower, such as "secondary".
+        looking_word: Its name for the state without a leader, to follow "is".  Default: "looking for a leader".
+        group_word: What it calls a group that has a leader of its own, such as "stream".
     """
 
     name: str
@@ -463,6 +468,16 @@ class Profile:
     detection_s: float | None = None
     complete_reports: bool = False
     reports_from: str = ""
+    leader_word: str = "leader"
+    follower_word: str = "follower"
+    looking_word: str = ""
+    group_word: str = "group"
+
+    @property
+    def words(self) -> Vocabulary:
+        """The system's own words, as the history records them."""
+        looking = self.looking_word or f"looking for a {self.leader_word}"
+        return Vocabulary(self.epoch_word, self.leader_word, self.follower_word, looking, self.group_word)
 
 
 # ---- how a server runs -----------------------------------------------------------------------------------------------

@@ -116,6 +116,10 @@ class MixedSystem:
             detection_s=min(profile.detection_s or profile.detect_s for profile in profiles),
             complete_reports=all(profile.complete_reports for profile in profiles),
             reports_from=" and ".join(dict.fromkeys(filter(None, (profile.reports_from for profile in profiles)))),
+            leader_word=first.leader_word,
+            follower_word=first.follower_word,
+            looking_word=first.looking_word,
+            group_word=first.group_word,
             systems={host: _title(system.profile()) for host, system in self._systems.items()},
         )
 

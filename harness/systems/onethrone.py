@@ -81,6 +81,7 @@ class Onethrone:
             protocol=PROTOCOL,
             detection_s=self._settings.detection_s,
             complete_reports=True,
+            looking_word="LOOKING",
         )
 
     def identity(self, host: str) -> str:

@@ -38,6 +38,7 @@ import tomli_w
 from msgspec import Meta
 
 from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
+from onethrone.checker.vocabulary import Word
 from onethrone.harness.common import durations, provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
 from onethrone.harness.systems.interface import BOOT_BOUND_S, Port
@@ -104,7 +105,9 @@ class SystemFile(msgspec.Struct, frozen=True):
     name: str = ""
     """Defaults to the name of the file."""
     id: str = "{host}"
-    epoch_word: str = "epoch"
+    epoch_word: Word = "epoch"
+    leader_word: Word = "leader"
+    follower_word: Word = "follower"
     user: str = "nobody"
     """The user that runs all commands."""
     ports: tuple[Port, ...] = ()

@@ -83,6 +83,8 @@ class TomlSystem:
             tuple(self._claim(promise) for promise in PROMISE_NAMES if promise not in MEASURED_ONLY),
             detect_s=file.detect_s,
             epoch_word=file.epoch_word,
+            leader_word=file.leader_word,
+            follower_word=file.follower_word,
             ports=tuple(ports),
             boot_bound_s=file.boot_s,
             reports_from=f"{'the command under [poll] and ' if self.polls else ''}the patterns under [patterns]",

@@ -96,6 +96,7 @@ class ZooKeeper:
             ports=self._settings.ports,
             title=f"ZooKeeper {self._version.get('version', DEBIAN_VERSION)}",
             protocol=PROTOCOL,
+            looking_word="LOOKING",
             boot_bound_s=BOOT_BOUND_S,
             detection_s=self._settings.detection_s,
             reports_from="the layout and the level of ZooKeeper's log",

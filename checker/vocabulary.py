@@ -1,0 +1,65 @@
+"""A system's own words, for the sentences that people read.
+
+Histories use ZooKeeper's names for every system: epoch, LOOKING, FOLLOWING, LEADING.  The `run` op says what the system
+itself calls these things (docs/history.md, "run"), and sentences use that.
+
+>>> words = Vocabulary(epoch="term", leader="primary", follower="secondary", looking="looking for a primary")
+>>> f"n1 is {words.role('LEADING')} in {words.epoch} 4, and n2 is {words.role('LOOKING')}"
+'n1 is primary in term 4, and n2 is looking for a primary'
+"""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import msgspec
+
+Word = Annotated[str, msgspec.Meta(pattern=r"^\w[\w -]{0,59}\Z")]
+"""A word or a short phrase, without markup or control characters."""
+
+
+class Vocabulary(msgspec.Struct, frozen=True):
+    """What a system calls the parts of an election.  The defaults are ZooKeeper's.
+
+    Attributes:
+        epoch: The number that grows with each election, such as "term".
+        leader: The server that wins it, such as "primary".
+        follower: A server that follows the winner, such as "secondary".
+        looking: The state of a server that has no leader.  It follows "is".
+        group: In a system with many leaders, what each of them leads, such as "stream".
+    """
+
+    epoch: Word = "epoch"
+    leader: Word = "leader"
+    follower: Word = "follower"
+    looking: Word = "LOOKING"
+    group: Word = "group"
+
+    @property
+    def zab(self) -> bool:
+        """Whether the system has ZooKeeper's states, and with them its phases, zxids and two epochs."""
+        return self.looking == "LOOKING"
+
+    @property
+    def leaders(self) -> str:
+        """The plural of `leader`."""
+        return f"{self.leader[:-1]}ies" if self.leader.endswith("ry") else f"{self.leader}s"
+
+    def durable_epoch(self, kind: str) -> str:
+        """The words for the "accepted" or the "current" epoch.  Raft has only one, its term."""
+        return f"{kind} {self.epoch}" if self.zab else self.epoch
+
+    def role(self, name: str | None) -> str:
+        """The words for a role of the history, such as "LEADING".  They follow "is"; other names stay as they are."""
+        if self.zab:
+            return str(name)
+        return {
+            "LOOKING": self.looking,
+            "LEADING": "leading" if self.leader == "leader" else self.leader,
+            "FOLLOWING": "following" if self.follower == "follower" else self.follower,
+            "OBSERVING": "observing",
+        }.get(str(name), str(name))
+
+
+ZAB = Vocabulary()
+RAFT = Vocabulary(epoch="term", looking="looking for a leader")
