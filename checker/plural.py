@@ -1,6 +1,8 @@
-"""Counts with the right plural, for messages."""
+"""Counts with the right plural, and lists, for messages."""
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 
 def plural(count: int, one: str, many: str = "") -> str:
@@ -15,3 +17,14 @@ def plural(count: int, one: str, many: str = "") -> str:
     ('1 run', '2 runs', '0 lost batches')
     """
     return f"{count} {one if count == 1 else many or f'{one}s'}"
+
+
+def join_with_and(parts: Sequence[str], last_comma: bool = False) -> str:
+    """Joins words or clauses.  `last_comma` puts a comma before the "and" of three or more.
+
+    >>> join_with_and(["n1", "n2", "n3"])
+    'n1, n2 and n3'
+    """
+    if len(parts) < 2:
+        return "".join(parts)
+    return f"{', '.join(parts[:-1])}{',' if last_comma and len(parts) > 2 else ''} and {parts[-1]}"

@@ -46,6 +46,8 @@ class Violation(msgspec.Struct, omit_defaults=True):
     """None in a run without groups, and for a promise of the whole run."""
     numbers: dict[str, int | float] = {}
     """The numbers in the message by name, such as `epoch`, `lost` or `duration_s`."""
+    leader: str | None = None
+    """Which of `servers` leads, for `leader-behind`, and for a `no-leader` in which others do not follow it."""
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -119,6 +121,7 @@ class Violations:
         faults: list[dict[str, Any]],
         time: int,
         span: tuple[int, int] | tuple[None, None] = (None, None),
+        leader: str | None = None,
         **numbers: int | float | None,
     ) -> None:
         """Records a violation.
@@ -131,6 +134,7 @@ class Violations:
             faults: The faults that may have been active, from `ClusterState.active_faults`.
             time: When the promise broke, in nanoseconds of the run.
             span: For a liveness promise, the start and end of the wait, in nanoseconds of the run.
+            leader: See `Violation.leader`.
             **numbers: The numbers in the message.  Those that are None are left out.
 
         Raises:
@@ -139,7 +143,7 @@ class Violations:
         self.count += 1
         if len(self.listed) < VIOLATIONS_MAX:
             violation = Violation(self.promise, message, sorted(set(ops)), sorted(set(servers)), faults, time, *span)
-            violation.code, violation.severity = code, CODES[code].severity
+            violation.code, violation.severity, violation.leader = code, CODES[code].severity, leader
             violation.numbers = {name: number for name, number in numbers.items() if number is not None}
             self.listed.append(violation)
 

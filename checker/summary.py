@@ -8,13 +8,18 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.catalog import LIVENESS, MEASURED_ONLY, PROMISE_NAMES
+from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.checker.cluster_state import ClusterState
+from onethrone.checker.damage import damage_of, worst_first
 from onethrone.checker.history import History
 from onethrone.checker.inconclusive import RunFacts
-from onethrone.checker.plural import plural
+from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Reason, Result, Valid, seconds
 from onethrone.checker.schema import UNSORTED_REPORTS, Bound
+from onethrone.checker.vocabulary import ZAB, Vocabulary
+
+HEADLINE_WORDS_MAX = 16
+"""Maximum number of words in a headline that has more than one sentence."""
 
 STAT_LABELS = {
     "unique-leader": {"established": "leaderships"},
@@ -89,11 +94,16 @@ class Summary(NamedTuple):
     text: str
     headline: str
     details: str
-    """What follows the headline, except for an invalid run's first violation, which pages describe themselves."""
+    """What follows the headline, except for an invalid run's violations, which pages describe themselves."""
 
 
 def summarize(
-    valid: Valid, results: Mapping[str, Result], unjudged: Sequence[str], reasons: Sequence[Reason], facts: RunFacts
+    valid: Valid,
+    results: Mapping[str, Result],
+    unjudged: Sequence[str],
+    reasons: Sequence[Reason],
+    facts: RunFacts,
+    words: Vocabulary = ZAB,
 ) -> Summary:
     """Puts the verdict into sentences.
 
@@ -103,10 +113,11 @@ def summarize(
         unjudged: The promises that the system does not claim, or does not report enough data for.
         reasons: Why the verdict is unknown; not empty if it is.
         facts: The run's faults.
+        words: The system's own words.
     """
     unclaimed = _broken_unclaimed(results)
     if valid is False:
-        head = _summarize_invalid([result for result in results.values() if result.judged and result.valid is False])
+        head = _summarize_invalid(list(results.values()), words)
     elif valid == "unknown":
         more = f" (and {plural(len(reasons) - 1, 'more reason')})" if len(reasons) > 1 else ""
         head = _one_part(f"Unknown: {reasons[0].message}{more}.")
@@ -117,7 +128,7 @@ def summarize(
     untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
     parts = [LongestTimes.of(results["convergence"]).sentence, untested and f"Not tested: {untested}."]
     if unclaimed:
-        broken = f"{_join_with_and([result.name for result in unclaimed])} broke (not claimed by the system)"
+        broken = f"{join_with_and([result.name for result in unclaimed])} broke (not claimed by the system)"
         first = f"{unclaimed[0].violations[0].message}."
         if valid is True:
             parts.insert(0, head.text)
@@ -140,7 +151,7 @@ def _one_part(sentence: str) -> Summary:
 def _summarize_valid(label: str, held: Sequence[str], unjudged: Sequence[str], facts: RunFacts) -> Summary:
     faults = plural(sum(facts.verified.values()), "verified fault")
     under = f"under {faults} of {plural(len(facts.verified), 'kind')}{_unjudged(unjudged)}."
-    text = f"{label}: {_join_with_and(held) or 'no claimed promise was broken'}, {under}"
+    text = f"{label}: {join_with_and(held, last_comma=True) or 'no claimed promise was broken'}, {under}"
     if len(held) < 3:
         return _one_part(text)
     return Summary(text, f"{label}: {held[0]}", f"{', and '.join(held[1:]).capitalize()}, {under}")
@@ -170,27 +181,19 @@ def _describe_held(results: Mapping[str, Result]) -> list[str]:
     return phrases
 
 
-def _join_with_and(parts: Sequence[str]) -> str:
-    if len(parts) < 2:
-        return "".join(parts)
-    return f"{', '.join(parts[:-1])}{',' if len(parts) > 2 else ''} and {parts[-1]}"
-
-
 def _unjudged(unjudged: Sequence[str]) -> str:
     names = [name for name in PROMISE_NAMES if name in unjudged and name not in MEASURED_ONLY]
     return f" (not judged: {', '.join(names)})" if names else ""
 
 
-def _summarize_invalid(broken: Sequence[Result]) -> Summary:
-    """Names the broken promises, and the first safety violation, or else the first violation."""
-    names = ", ".join(
-        result.name + (f" ({result.violation_count} times)" if result.violation_count > 1 else "") for result in broken
-    )
-    worst = [result for result in broken if result.name not in LIVENESS] or broken
-    first = min((v for result in worst for v in result.violations), key=lambda v: v.time)
-    which = f"{first.promise} first" if len(broken) > 1 else "first"
-    headline = f"Invalid: {names} broken"
-    return Summary(f"{headline}; {which} at {seconds(first.time)} s: {first.message}.", headline, "")
+def _summarize_invalid(results: Sequence[Result], words: Vocabulary) -> Summary:
+    """The damage, the names of the broken promises, and the worst violation.  The headline is the worst damage."""
+    damage, violations = [damage.text for damage in damage_of(results, words)], worst_first(results)
+    in_headline = 2 if len(" ".join(damage[:2]).split()) < HEADLINE_WORDS_MAX else 1
+    promises = ", ".join(dict.fromkeys(violation.promise for violation in violations))
+    worst = f"{'The worst violation, at' if len(violations) > 1 else 'At'} {seconds(violations[0].time)} s"
+    text = f"Invalid: {' '.join(damage)} Broken: {promises}. {worst}: {violations[0].message}."
+    return Summary(text, f"Invalid: {' '.join(damage[:in_headline])}", "")
 
 
 def notes(history: History, cluster: ClusterState, unknown_f: Mapping[str, int]) -> list[str]:

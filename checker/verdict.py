@@ -15,6 +15,7 @@ import msgspec
 
 from onethrone.checker import group_results, inconclusive, summary
 from onethrone.checker.cross_check import SuspectedViolation, cross_check
+from onethrone.checker.damage import Damage, damage_of, worst_first
 from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.fast_decoder import FastDecoder
 from onethrone.checker.group_results import combine
@@ -84,6 +85,16 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         )
 
     @property
+    def worst_first(self) -> list[Violation]:
+        """The same violations, worst first.  Reports number them in this order, from 1."""
+        return worst_first(self.results)
+
+    @property
+    def damage(self) -> list[Damage]:
+        """A short sentence for each type of violation, worst first; none unless the run is invalid."""
+        return damage_of(self.results, self.words)
+
+    @property
     def broken(self) -> list[str]:
         """The judged promises that were broken."""
         return [result.name for result in self.results if result.judged and result.valid is False]
@@ -93,7 +104,8 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         fields: dict[str, Any] = msgspec.to_builtins(self)
         results = zip(fields.pop("results"), self.results, strict=True)
         by_name = {plain.pop("name"): plain | {"reasons": result.reasons} for plain, result in results}
-        return fields | {"reasons": self.reasons, "results": by_name}
+        damage = [damage._asdict() for damage in self.damage]
+        return fields | ({"damage": damage} if damage else {}) | {"reasons": self.reasons, "results": by_name}
 
     def to_json(self) -> str:
         """Returns the text of `results.json`."""
@@ -201,7 +213,7 @@ def build_verdict(dispatcher: Dispatcher, history: History, second_pass: Iterabl
     valid = combine(result.valid for result in judged)
     if valid is True and reasons:
         valid = "unknown"
-    sentences = summary.summarize(valid, results, run.unjudged, reasons, facts)
+    sentences = summary.summarize(valid, results, run.unjudged, reasons, facts, run.words)
     sentences = summary.append_sentences(sentences, dispatcher.reported_errors.summary())
     return Verdict(
         valid,

@@ -125,6 +125,8 @@ class LeaderlessPeriod(SuspectedViolation):
         """What ended it, for the message."""
         self.description = ""
         """What the members were doing, for the message."""
+        self.leader: str | None = None
+        """The member that led when the bound expired, if exactly one did."""
         self.intervals: dict[str, list[RoleInterval]] = {}
         """The reported roles of each member; only in a run that is cross-checked."""
 
@@ -336,10 +338,9 @@ class Convergence:
             return
         members = sorted(window.majority, key=cluster.run.sid)
         servers, suspect.faults = self._snapshot(window)
-        suspect.ending, suspect.description = (
-            ending if until == now else ENDED,
-            _describe_members(servers, members, suspect.faults),
-        )
+        suspect.ending, suspect.description = ending if until == now else ENDED, _describe_members(servers, members)
+        leaders = [host for host in servers.leading if host in members]
+        suspect.leader = leaders[0] if len(leaders) == 1 else None
         suspect.ops = [window.leaderless_op, *(servers.state_ops[h] for h in members if h in servers.state_ops)]
         suspect.ops += [] if op_index is None else [op_index]
         if cluster.run.complete_reports is False:
@@ -371,7 +372,15 @@ class Convergence:
                     if ending == RECOVERED:
                         numbers["recovered_s"] = seconds(wait.until)
                     violations.add(
-                        "no-leader", message, suspect.ops, members, suspect.faults, wait.overdue_at, span, **numbers
+                        "no-leader",
+                        message,
+                        suspect.ops,
+                        members,
+                        suspect.faults,
+                        wait.overdue_at,
+                        span,
+                        suspect.leader,
+                        **numbers,
                     )
         violations.count += self.overflow if violations.listed else 0
         return violations
@@ -437,19 +446,12 @@ def _list_hosts(hosts: frozenset[str]) -> str:
     return ", ".join(sorted(hosts))
 
 
-def _describe_members(servers: ServerStates, members: list[str], faults: list[dict[str, Any]]) -> str:
-    """Describes the members when the bound expired, and the faults on any outside leader that they followed."""
+def _describe_members(servers: ServerStates, members: list[str]) -> str:
+    """Describes the members when the bound expired."""
     leaders = [host for host in servers.leading if host in members]
     if len(leaders) == 1:
         non_followers = [host for host in members if host != leaders[0] and not servers.follows(host, leaders[0])]
         states = servers.describe(non_followers)
         return f"{servers.describe(leaders)}, but {', '.join(non_followers)} did not follow it ({states})"
     head = "none of them leads" if not leaders else f"{len(leaders)} of them lead"
-    followed = dict.fromkeys(servers.leader_of(host) for host in members)
-    outside = [
-        f"{host} is affected by {fault['f']} {fault['fault']}"
-        for host in followed
-        for fault in faults
-        if host not in members and host in fault["hosts"] and fault["surely"]
-    ]
-    return "; ".join([f"{head}: {servers.describe(members)}", *outside])
+    return f"{head}: {servers.describe(members)}"

@@ -142,9 +142,11 @@ class ValueTable:
 class IncompleteRead:
     """A final read, and the values that it lacks."""
 
-    def __init__(self, op: Op, missing: int, sample: list[int]) -> None:
+    def __init__(self, op: Op, missing: int, only_read: int, sample: list[int]) -> None:
         self.op = op
         self.missing = missing
+        self.only_read = only_read
+        """How many of the missing values were never acknowledged."""
         self.sample = sample
 
 
@@ -337,16 +339,17 @@ class Durability:
 
     def _check_final_read(self, op: Op, ranges: Ranges, concurrent: set[int]) -> None:
         """`concurrent` are the values that were committed after the read was invoked, which it may lack."""
-        missing = 0
+        missing = only_read = 0
         sample: list[int] = []
         for value in self.values.committed_outside(ranges):
             if value not in concurrent:
                 missing += 1
+                only_read += self.values[value] != ACKNOWLEDGED
                 if len(sample) < LISTED_MAX:
                     sample.append(value)
         self.final_reads.add(str(op.server))
         if missing and len(self.incomplete_reads) < LISTED_MAX:
-            self.incomplete_reads.append(IncompleteRead(op, missing, sample))
+            self.incomplete_reads.append(IncompleteRead(op, missing, only_read, sample))
 
     def _aborted(self, op: Op, values: list[int]) -> None:
         """A read returned values whose create failed; `op` is that read, or the answer to the create after it."""
@@ -406,6 +409,7 @@ class Durability:
                 self.cluster.active_faults(),
                 read.op.time,
                 lost=read.missing,
+                only_read=read.only_read or None,
                 acknowledged=self.acknowledged,
             )
         for op, count, sample in self.phantoms:

@@ -76,7 +76,9 @@ class LeaderHistory:
                 host, by_itself = str(op.process), report.value.established
                 ops = [report.index] if by_itself else [report.index, leadership.established.index]
                 servers = [host, *better] if by_itself else [host]
-                self.violations.add("leader-behind", message, ops, servers, faults, report.time, epoch=leadership.epoch)
+                self.violations.add(
+                    "leader-behind", message, ops, servers, faults, report.time, leader=host, epoch=leadership.epoch
+                )
             leadership.worse.clear()
 
     def _compare(self, op: Op, proof: LeaderEvidence, leadership: _ComparedLeadership) -> None:

@@ -197,7 +197,7 @@ class SteppingDown:
                     ops, span = [loss.state_op, loss.op, *loss.until_ops], (wait.since, wait.until)
                     numbers = {"epoch": loss.epoch, **wait.numbers(self.bound_ns)}
                     violations.add(
-                        "stale-leader", message, ops, [loss.host], loss.faults, wait.overdue_at, span, **numbers
+                        "stale-leader", message, ops, [loss.host], loss.faults, wait.overdue_at, span, None, **numbers
                     )
         violations.count += self.overflow if violations.listed else 0
         return violations

@@ -49,7 +49,6 @@ from onethrone.harness.report.violations import (
     by_promise,
     headline,
     promise_row,
-    ranked_violations,
     span_of,
     steps_to,
     violation_data,
@@ -123,7 +122,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
     Raises:
         HistoryError: The history cannot be read.
     """
-    violations = ranked_violations(verdict)
+    violations = verdict.worst_first
     preferred = [group, *(violation.group for violation in violations)]
     groups = ranked_groups(verdict, next((name for name in preferred if name is not None), None))
     proof_indexes = list(dict.fromkeys(index for violation in violations for index in violation.ops))
@@ -143,6 +142,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         "run": facts,
         "words": timeline.words,
         "verdict": headline(verdict),
+        "damage": [damage._replace(text=visible(damage.text)) for damage in verdict.damage],
         "violated": by_promise(rows, verdict),
         "violation_count": len(violations),
         "story": _story(run.folder),

@@ -20,7 +20,7 @@ from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.report.formatting import as_dict, visible
 from onethrone.harness.report.narrative import story
 from onethrone.harness.report.page import start_time
-from onethrone.harness.report.violations import PROMISES, ranked_violations
+from onethrone.harness.report.violations import PROMISES
 from onethrone.harness.results import packed_run, version
 from onethrone.nemesis.formatting import join_names
 
@@ -32,7 +32,7 @@ LINE_MAX = 1000
 
 def run_markdown(path: Path, verdict: Verdict) -> str:
     """The Markdown of a run's folder, or of a bare history.  Raises HistoryError."""
-    violation = next(iter(ranked_violations(verdict)), None)
+    violation = next(iter(verdict.worst_first), None)
     run, proofs = _quoted(path, violation.ops if violation else ())
     parts = [
         f"## {text(violation.promise)} broken: {text(violation.message)}"

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from onethrone.checker.catalog import rank
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Result, Violation
 from onethrone.checker.summary import STAT_LABELS
@@ -33,19 +32,6 @@ PROMISES = {
     "partial-connectivity": "Only measured: how long a majority with some of its links cut went without a leader.",
 }
 
-MEANINGS = {
-    "unique-leader": "two leaders in one epoch",
-    "epochs": "a server's epochs out of order",
-    "votes": "a vote cast twice or forgotten",
-    "stored": "an epoch or a vote missing from disk",
-    "leader-history": "a leader with an outdated log",
-    "durability": "lost or phantom writes",
-    "evidence": "a leader without a quorum",
-    "convergence": "a healthy majority without a common leader",
-    "stepping-down": "a leader that outlasted its quorum",
-}
-"""What a violation of each promise means, for the headline."""
-
 _SPANS = {
     "convergence": ("no common leader", "{servers} are a healthy majority without a common leader from here on"),
     "stepping-down": ("a leader without a quorum", "{servers} leads without a quorum from here on"),
@@ -64,11 +50,6 @@ class Step(NamedTuple):
     fault: str | None = None
     """The id of the fault that it is about."""
     highlighted: bool = False
-
-
-def ranked_violations(verdict: Verdict) -> list[Violation]:
-    """The violations of the judged promises: safety first, then by time.  The report numbers them in this order."""
-    return sorted(verdict.violations, key=lambda violation: (rank(violation.promise), violation.time))
 
 
 def span_of(violation: Violation) -> tuple[int, int]:
@@ -162,7 +143,7 @@ def by_promise(rows: Sequence[dict[str, Any]], verdict: Verdict) -> list[dict[st
         {
             "promise": name,
             "statement": PROMISES.get(name, ""),
-            "meaning": MEANINGS.get(name, ""),
+            "meaning": "",
             "count": counts.get(name, 0),
             "violations": [row for row in rows if row["promise"] == name],
         }

@@ -29,7 +29,8 @@ def test_the_exit_code_is_the_verdict(name: str, code: int) -> None:
 def test_a_violation_is_printed_with_its_ops_servers_and_faults() -> None:
     result = CliRunner().invoke(command, [str(HISTORIES / "bad-leader-without-quorum-stays.jsonl")])
     lines = result.stdout.splitlines()
-    assert lines[0].startswith("Invalid: stepping-down broken; first at 3.72 s: n3 led epoch 1 without a quorum")
+    assert lines[0].startswith("Invalid: n3 stayed leader for ")
+    assert "Broken: stepping-down. At 3.72 s: n3 led epoch 1 without a quorum" in lines[0]
     assert any(line.split()[:2] == ["stepping-down", "INVALID"] for line in lines)
     assert any(line.split()[:2] == ["epochs", "valid"] for line in lines)
     assert "faults in force: f1 partition on n3" in result.stdout

@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from onethrone.checker.catalog import LIVENESS, SAFETY
+from onethrone.checker.catalog import CODES
+from onethrone.checker.damage import SENTENCES
 from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
 from onethrone.harness.common.timeline import InjectedFault, Timeline
@@ -13,13 +14,12 @@ from onethrone.harness.report.build import build
 from onethrone.harness.report.causes import find_cause
 from onethrone.harness.report.faults import cut_off
 from onethrone.harness.report.formatting import timestamp
-from onethrone.harness.report.violations import MEANINGS
 from onethrone.harness.simulator.run import simulate
 from tests.checker.story import Story, cut
 
 
 def test_every_promise_has_a_plain_meaning() -> None:
-    assert tuple(MEANINGS) == SAFETY + LIVENESS
+    assert SENTENCES.keys() == CODES.keys()
 
 
 def test_the_one_server_that_does_not_follow_is_named_with_its_reason() -> None:

@@ -137,7 +137,7 @@ def test_the_keyboard_alone_finds_a_run_and_opens_its_report(visit: Visit) -> No
     page.keyboard.press("j")
     page.keyboard.press("Enter")
     page.wait_for_url("**/report.html")
-    expect(page.locator("#verdict")).to_contain_text("unique-leader broken")
+    expect(page.locator("#verdict")).to_contain_text("Two leaders in epoch")
     page.go_back()
     page.keyboard.press("Escape")
     expect(page.locator("#count")).to_contain_text("5 runs")
@@ -155,7 +155,7 @@ def test_a_report_runs_its_own_script_in_a_sandbox_without_our_origin(visit: Vis
 
 def test_a_folder_shows_the_verdict_and_leads_to_report_and_files(visit: Visit) -> None:
     page = visit("/r/nightly/20261127T190000Z/")
-    expect(page.locator("h1")).to_contain_text("unique-leader broken")
+    expect(page.locator("h1")).to_contain_text("Two leaders in epoch")
     page.get_by_role("link", name="history.jsonl").click()
     page.wait_for_url("**/history.jsonl")
     assert page.evaluate("document.contentType") == "text/plain"
@@ -200,7 +200,7 @@ def test_a_run_that_continues_is_shown_as_it_grows_and_its_end_too(visit: Visit,
     with history.open("a") as file:
         file.write(lines[-1])
     (folder / "results.json").write_text(check(folder).to_json())
-    expect(page.locator("#verdict")).to_contain_text("Invalid: unique-leader broken")
+    expect(page.locator("#verdict")).to_contain_text("Two leaders in epoch")
     page.goto(page.url.split("/live")[0])
     expect(page.locator("#runs tbody tr").first).to_contain_text("invalid")
 

@@ -1,0 +1,133 @@
+"""The damage of a run in plain words: one short sentence for each type of violation, worst first.
+
+The sentences are made from the fields of the violations, in the system's own words.  Wrong data is worst, then two
+leaders, then the broken rules that make those possible, then missed bounds.  Of two violations of one type, the one
+that lost more or lasted longer is worse, and otherwise the earlier one.
+
+>>> two = Violation("unique-leader", "", [], ["n1", "n2"], [], 16, code="two-leaders", numbers={"epoch": 1})
+>>> lost = Violation("durability", "", [], ["n1"], [], 63, code="lost-write", numbers={"lost": 35, "acknowledged": 164})
+>>> results = [Result("unique-leader", False, [two]), Result("durability", False, [lost])]
+>>> [damage.text for damage in damage_of(results, Vocabulary(epoch="term"))]
+['Lost 35 of 164 acknowledged writes.', 'Two leaders in term 1.']
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import groupby
+from typing import NamedTuple
+
+from onethrone.checker.catalog import CODES, rank
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.results import Result, Violation
+from onethrone.checker.vocabulary import Vocabulary
+
+NAMED_MAX = 3
+"""Maximum number of servers, or of epochs, that a sentence names.  Above that, it counts them."""
+
+SENTENCES = {
+    "lost-write": "Lost {writes}",
+    "aborted-read": "Clients read {values} whose write had failed",
+    "garbage-read": "Clients read {values} that nobody wrote",
+    "two-leaders": "Two {leaders}{in_epochs}",
+    "epoch-reused": "{servers} became {leader} twice{in_epochs}",
+    "double-vote": "{servers} voted twice{in_epochs}",
+    "leader-behind": "{behind} became {leader} with an outdated log",
+    "no-quorum": "{servers} became {leader} without a quorum",
+    "epoch-decreased": "{servers} went back to an earlier {epoch}",
+    "vote-forgotten": "{servers} forgot a vote",
+    "epoch-not-stored": "{servers} went down without the latest {epoch} on disk",
+    "vote-not-stored": "{servers} went down without the latest vote on disk",
+    "epoch-not-accepted": "{servers} entered a new {epoch} without accepting it",
+    "no-evidence": "{servers} became {leader} without showing a quorum",
+    "no-leader": "No {common}{leader} for {duration} with a healthy majority",
+    "stale-leader": "{worst} stayed {leader} for {duration} without a quorum",
+}
+"""The sentence for each code of `checker.catalog.CODES`, worst first."""
+
+_ORDER = {code: position for position, code in enumerate(SENTENCES)}
+
+
+class Damage(NamedTuple):
+    """The violations of one type, in one sentence."""
+
+    text: str
+    """With its period."""
+    code: str
+    """A key of `checker.catalog.CODES`."""
+    violation: int
+    """The number of the worst of them, counting from 1 in the order of `worst_first`."""
+
+
+def worst_first(results: Iterable[Result]) -> list[Violation]:
+    """Returns the listed violations of the judged promises, worst first."""
+
+    def badness(violation: Violation) -> tuple[int, int, float, int]:
+        extent = violation.numbers.get("lost") or violation.numbers.get("duration_s", 0)
+        return rank(violation.promise), _ORDER.get(violation.code, len(_ORDER)), -extent, violation.time
+
+    return sorted((v for r in results if r.judged and r.valid is False for v in r.violations), key=badness)
+
+
+def damage_of(results: Sequence[Result], words: Vocabulary) -> list[Damage]:
+    """Returns a sentence for each type of violation among the judged promises, worst first; none if all held."""
+    by_name = {result.name: result for result in results}
+    damage, number = [], 1
+    for code, same in groupby(worst_first(results), key=lambda violation: violation.code):
+        violations = list(same)
+        damage.append(Damage(_sentence(violations, by_name[violations[0].promise], words), code, number))
+        number += len(violations)
+    return damage
+
+
+def _sentence(violations: Sequence[Violation], result: Result, words: Vocabulary) -> str:
+    """The violations have one code, and the worst is first."""
+    worst = violations[0]
+    if worst.code not in CODES:  # from a version without codes, or a later one
+        return f"The promise {worst.promise} was broken."
+    groups = {violation.group for violation in violations if violation.group is not None}
+    epochs = sorted({int(v.numbers["epoch"]) for v in violations if "epoch" in v.numbers and len(groups) < 2})
+    duration_s = worst.numbers.get("duration_s", 0)
+    text = SENTENCES[worst.code].format(
+        epoch=words.epoch,
+        leader=words.leader,
+        worst=_servers(worst.servers),
+        servers=_servers(server for violation in violations for server in violation.servers),
+        leaders=words.leaders,
+        behind=_servers(violation.leader or "" for violation in violations),
+        in_epochs=_in_epochs(epochs, words),
+        writes=_lost_writes(violations, result),
+        values=plural(int(sum(violation.numbers.get("values", 1) for violation in violations)), "value"),
+        common="common " if worst.leader else "",
+        duration=f"{duration_s:,.0f} s" if duration_s >= 10 else f"{duration_s:.1f} s",
+    )
+    if worst.since is not None and len(violations) > 1:
+        return f"{text} (the longest of {result.violation_count:,} times)."
+    if len(groups) > 1:
+        return f"{text} in {'at least ' if result.more_violations else ''}{plural(len(groups), words.group)}."
+    return f"{text} ({words.group} {worst.group})." if groups else f"{text}."
+
+
+def _servers(names: Iterable[str]) -> str:
+    servers = sorted(set(names) - {""})
+    return plural(len(servers), "server") if len(servers) > NAMED_MAX else join_with_and(servers) or "A server"
+
+
+def _in_epochs(epochs: Sequence[int], words: Vocabulary) -> str:
+    if len(epochs) > NAMED_MAX:
+        return f" in each of {plural(len(epochs), words.epoch)}"
+    return f" in {words.epoch}{'s' * (len(epochs) > 1)} {join_with_and(list(map(str, epochs)))}" if epochs else ""
+
+
+def _lost_writes(violations: Sequence[Violation], result: Result) -> str:
+    """What the worst final read lacks, and where, unless every server that was read lacks something."""
+    numbers = violations[0].numbers
+    only_read = int(numbers.get("only_read", 0))
+    acknowledged = int(numbers.get("lost", 0)) - only_read
+    writes = f"{acknowledged:,} of {plural(int(numbers.get('acknowledged', 0)), 'acknowledged write')}"
+    if only_read:
+        seen = f"{plural(only_read, 'write')} that clients had read"
+        writes = f"{writes} and {seen}" if acknowledged else seen
+    lacking = {server for violation in violations for server in violation.servers}
+    everywhere = lacking.issuperset(result.stats.get("servers_read_at_the_end", ()))
+    return writes if everywhere else f"{writes} on {_servers(violations[0].servers)}"
