@@ -51,6 +51,7 @@ from onethrone.checker.schema import (
     SORTED_TYPES,
     End,
     Granted,
+    GroupLabel,
     GroupOp,
     InvalidValue,
     Phase,
@@ -107,6 +108,8 @@ class Dispatcher:
         """By their voters, so that groups with the same members share memo tables."""
         self._shared_ops: list[Op] = []
         """The ops that concern all groups, to replay for a group that is created later."""
+        self.labels: dict[str, str] = {}
+        """What people call some of the groups."""
         self.written_group: str | None = None
         """The group that clients write to: the last one created before the first phase."""
         self.phase: str | None = None
@@ -194,6 +197,8 @@ class Dispatcher:
             self._start_run(op.value)
         elif type(op.value) is GroupOp:
             self._add_group(op.value.group, op.time)
+        elif type(op.value) is GroupLabel:
+            self.labels[op.value.group] = op.value.label
         else:
             if type(op.value) is Phase:
                 self.phase = op.value.phase

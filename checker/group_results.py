@@ -5,7 +5,7 @@ A promise is broken if it is broken in any group, and holds if it holds in all t
 
     >>> one = Result("epochs", True, stats={"reports": 3})
     >>> two = Result("epochs", "unknown", [], 0, [Reason("x", "none")])
-    >>> both = merge("epochs", {"a": one, "b": two})
+    >>> both = merge("epochs", {"a": one, "b": two}, {})
     >>> both.valid, both.reasons, both.stats
     ('unknown', ['none (group b)'], {'reports': 3})
 """
@@ -32,7 +32,7 @@ def combine(verdicts: Iterable[Valid]) -> Valid:
     return "unknown" if "unknown" in outcomes else True
 
 
-class GroupVerdict(msgspec.Struct):
+class GroupVerdict(msgspec.Struct, omit_defaults=True):
     """The verdict on one group, in brief."""
 
     valid: Valid
@@ -43,9 +43,13 @@ class GroupVerdict(msgspec.Struct):
     """The longest wait that was judged."""
     longest_leaderless_s: float
     """The longest real time without a leader."""
+    label: str = ""
+    """What people call it, such as "stream orders", if its own name says little."""
 
 
-def group_verdicts(by_group: Mapping[str | None, Mapping[str, Result]]) -> dict[str, GroupVerdict]:
+def group_verdicts(
+    by_group: Mapping[str | None, Mapping[str, Result]], labels: Mapping[str, str]
+) -> dict[str, GroupVerdict]:
     """Returns the verdict of each named group.  `by_group` maps group -> promise -> result."""
     return {
         group: GroupVerdict(
@@ -54,17 +58,19 @@ def group_verdicts(by_group: Mapping[str | None, Mapping[str, Result]]) -> dict[
             results["unique-leader"].stats["epochs"],
             results["convergence"].stats["longest_without_leader_s"],
             results["convergence"].stats["longest_leaderless_s"],
+            labels.get(group, ""),
         )
         for group, results in by_group.items()
         if group is not None
     }
 
 
-def merge_all(by_group: Mapping[str | None, Mapping[str, Result]]) -> dict[str, Result]:
+def merge_all(by_group: Mapping[str | None, Mapping[str, Result]], labels: Mapping[str, str]) -> dict[str, Result]:
     """Returns the run's result for each promise.
 
     Args:
         by_group: Group -> promise -> result.  The key None has the promises that belong to no group.
+        labels: What people call some of the groups.
     """
     merged = {}
     for name in PROMISE_NAMES:
@@ -74,16 +80,18 @@ def merge_all(by_group: Mapping[str | None, Mapping[str, Result]]) -> dict[str, 
         if name in by_group[None]:
             merged[name] = by_group[None][name]
         else:
-            merged[name] = merge(name, results) if results else not_reported(name, "the run had no groups")
+            merged[name] = merge(name, results, labels) if results else not_reported(name, "the run had no groups")
     return merged
 
 
-def merge(promise: str, results: Mapping[str, Result]) -> Result:
+def merge(promise: str, results: Mapping[str, Result], labels: Mapping[str, str]) -> Result:
     """Merges one promise's `results`, by group.  Messages get the group's name."""
     judged = {group: result for group, result in results.items() if result.judged}
     judged = {group: result for group, result in judged.items() if result.decides} or judged
     violations = [
-        msgspec.structs.replace(violation, message=f"{violation.message} (group {group})", group=group)
+        msgspec.structs.replace(
+            violation, message=f"{violation.message} ({_list_groups([group], labels)})", group=group
+        )
         for group, result in results.items()
         for violation in result.violations
     ]
@@ -93,29 +101,32 @@ def merge(promise: str, results: Mapping[str, Result]) -> Result:
         combine(result.valid for result in (judged or results).values()),
         violations[:VIOLATIONS_MAX],
         sum(result.violation_count for result in results.values()) - len(violations[:VIOLATIONS_MAX]),
-        _merge_reasons(judged or results),
+        _merge_reasons(judged or results, labels),
         _merge_stats(result.stats for result in results.values()),
         bool(judged),
         any(result.tested for result in (judged or results).values()),
     )
 
 
-def _merge_reasons(results: Mapping[str, Result]) -> list[Reason]:
+def _merge_reasons(results: Mapping[str, Result], labels: Mapping[str, str]) -> list[Reason]:
     """Each reason once, with the groups that have it."""
     groups_by_reason: dict[Reason, list[str]] = {}
     for group, result in results.items():
         for reason in result.unknown:
             groups_by_reason.setdefault(reason, []).append(group)
     return [
-        msgspec.structs.replace(reason, message=f"{reason.message} ({_list_groups(groups)})", groups=tuple(groups))
+        msgspec.structs.replace(
+            reason, message=f"{reason.message} ({_list_groups(groups, labels)})", groups=tuple(groups)
+        )
         for reason, groups in groups_by_reason.items()
     ]
 
 
-def _list_groups(groups: list[str]) -> str:
+def _list_groups(groups: list[str], labels: Mapping[str, str]) -> str:
     more = len(groups) - NAMED_MAX
-    names = ", ".join(groups[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
-    return f"group{'s' if len(groups) > 1 else ''} {names}"
+    names = ", ".join(labels.get(group, group) for group in groups[:NAMED_MAX])
+    noun = "" if groups[0] in labels else "groups " if len(groups) > 1 else "group "
+    return noun + names + (f" and {more} more" if more > 0 else "")
 
 
 def _merge_stats(stats: Iterable[Mapping[str, Any]]) -> dict[str, Any]:

@@ -29,6 +29,7 @@ from onethrone.checker.schema import (
     UNSORTED_REPORTS,
     End,
     FaultOp,
+    GroupLabel,
     GroupOp,
     Healed,
     InvalidValue,
@@ -45,7 +46,13 @@ from onethrone.checker.schema import (
     Stored,
 )
 
-_CONTROLLER_OPS: dict[str, type[msgspec.Struct]] = {"run": RunOp, "phase": Phase, "group": GroupOp, "end": End}
+_CONTROLLER_OPS: dict[str, type[msgspec.Struct]] = {
+    "run": RunOp,
+    "phase": Phase,
+    "group": GroupOp,
+    "label": GroupLabel,
+    "end": End,
+}
 _SERVER_OPS: dict[str, type[msgspec.Struct]] = {
     "state": State,
     "started": Started,
@@ -138,6 +145,8 @@ def _check(op: Op, value: Any, run: RunOp | None) -> None:
         _compact_fault(value, op.f, run)
     elif kind is GroupOp:
         _add_group(value, run)
+    elif kind is GroupLabel:
+        _check_group(value.group, run)
     elif kind is State or kind is Started or kind is Stored:
         _check_server(op.process, value, run.ensemble[str(op.process)])
         if kind is not Started:

@@ -30,6 +30,9 @@ BOOT_S = 15.0
 DETECTION_S = 1.0
 """The default for `Bounds.detection_s`, if the run has no settings to derive it from."""
 
+LABEL_MAX = 300
+"""Maximum length of a group's label."""
+
 RESERVED_NAMES = ("controller", "nemesis")
 """Names of processes that are not hosts."""
 
@@ -188,6 +191,13 @@ class GroupOp(msgspec.Struct):
 
     group: str
     members: list[str]
+
+
+class GroupLabel(msgspec.Struct):
+    """The value of `label`: what people call a group whose own name says little, such as "stream orders"."""
+
+    group: str
+    label: Annotated[str, msgspec.Meta(min_length=1, max_length=LABEL_MAX)]
 
 
 class CastVote(msgspec.Struct, gc=False):

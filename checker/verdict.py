@@ -99,6 +99,10 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         """The judged promises that were broken."""
         return [result.name for result in self.results if result.judged and result.valid is False]
 
+    def group_name(self, group: str) -> str:
+        """What a sentence calls a group, such as "stream orders"."""
+        return (self.groups[group].label if group in self.groups else "") or f"{self.words.group} {group}"
+
     def to_dict(self) -> dict[str, Any]:
         """Returns the object that `results.json` holds."""
         fields: dict[str, Any] = msgspec.to_builtins(self)
@@ -203,7 +207,7 @@ def build_verdict(dispatcher: Dispatcher, history: History, second_pass: Iterabl
         _cross_check(dispatcher, second_pass)
     cluster.lines_missing = history.missing
     by_group, reasons = _finish_promises(dispatcher, run, history.missing)
-    results = by_group[None] if run.groups is None else group_results.merge_all(by_group)
+    results = by_group[None] if run.groups is None else group_results.merge_all(by_group, dispatcher.labels)
     judged = [result for result in results.values() if result.decides]
     systems = {host: server.system for host, server in run.ensemble.items() if server.system}
     for result in judged:
@@ -236,7 +240,7 @@ def build_verdict(dispatcher: Dispatcher, history: History, second_pass: Iterabl
             "unknown_f": dict(dispatcher.unknown_f),
         },
         dispatcher.reported_errors.errors,
-        group_results.group_verdicts(by_group),
+        group_results.group_verdicts(by_group, dispatcher.labels),
         headline=sentences.headline,
         details=sentences.details,
         words=run.words,

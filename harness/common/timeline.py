@@ -32,16 +32,20 @@ All times are nanoseconds of the run.
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any, Literal, NamedTuple, TypeVar
 
 import msgspec
 
 from onethrone.checker.history import Op, OpType, ordered
-from onethrone.checker.schema import End, FaultOp, GroupOp, Phase, Role, RunOp, ServerPhase, State, Stopped
+from onethrone.checker.schema import End, FaultOp, GroupLabel, GroupOp, Phase, Role, RunOp, ServerPhase, State, Stopped
 from onethrone.checker.vocabulary import ZAB, Vocabulary
+
+VERSIONS_MAX = 4
+_VERSION = re.compile(r"\w[\w.+~-]{0,39}")
 
 PHASE_NAMES = {"calm": "warm-up", "majority": "majority recovery", "everyone": "full recovery"}
 """What people read in place of a phase's name in the history."""
@@ -231,6 +235,8 @@ class Timeline:
         self.run: RunOp | None = None
         self.members: dict[str, list[str]] = {}
         """The hosts of each group."""
+        self.labels: dict[str, str] = {}
+        """What people call some of the groups."""
         self.transitions: dict[str, list[Transition]] = {}
         """By host, in the order of the ensemble; each list in the order of time."""
         self.leaderships: list[Leadership] = []
@@ -239,6 +245,8 @@ class Timeline:
         self.now = 0
         """The latest time of any op."""
         self.end: End | None = None
+        self._stated_version = ""
+        self._logged_versions: set[str] = set()
         self._window_ns = window_ns
         self._latest: dict[str, Transition] = {}
         """By host, in whichever group."""
@@ -258,6 +266,15 @@ class Timeline:
     def words(self) -> Vocabulary:
         """The system's own words."""
         return self.run.words if self.run else ZAB
+
+    @property
+    def version(self) -> str:
+        """The release under test, from the run's settings or else from its servers; empty if neither names one."""
+        return self._stated_version or "/".join(sorted(self._logged_versions))
+
+    def group_name(self, group: str) -> str:
+        """What a sentence calls a group, such as "stream orders"."""
+        return self.labels.get(group) or f"{self.words.group} {group}"
 
     def state_at(self, host: str, time: int) -> Transition | None:
         """The last transition of a server up to `time`; None before its first."""
@@ -296,11 +313,15 @@ class Timeline:
     def _feed_controller(self, op: Op, fields: dict[str, Any]) -> list[Event]:
         if op.f == "run" and self.run is None:
             self.run = _typed(fields, RunOp)
+            self._stated_version = _version(fields["settings"])
             self.members |= self.run.groups or {}
             self.transitions = {host: [] for host in self.run.ensemble} | self.transitions
         elif op.f == "group":
             group = _typed(fields, GroupOp)
             self.members[group.group] = group.members
+        elif op.f == "label":
+            label = _typed(fields, GroupLabel)
+            self.labels[label.group] = label.label
         elif op.f == "end":
             self.end = _typed(fields, End)
         elif op.f == "phase":
@@ -312,6 +333,8 @@ class Timeline:
     # ---- servers -------------------------------------------------------------------------------------------------
 
     def _feed_server(self, host: str, op: Op, fields: dict[str, Any]) -> list[Event]:
+        if "version" in fields and op.f in ("started", "state") and len(self._logged_versions) < VERSIONS_MAX:
+            self._logged_versions |= {_version(fields)} - {""}
         if op.f == "state":
             evidence = fields.get("evidence")
             return self._enter(_reported(host, op, fields), evidence if isinstance(evidence, dict) else {})
@@ -479,6 +502,11 @@ def _record_stop(fault: InjectedFault, op: Op, value: FaultOp) -> None:
         fault.stop_requested = op.time
     elif op.type == "ok":
         fault.stopped = op.time
+
+
+def _version(fields: Mapping[str, Any]) -> str:
+    version = fields.get("version")
+    return version if isinstance(version, str) and _VERSION.fullmatch(version) else ""
 
 
 def _strings(value: object) -> list[str]:

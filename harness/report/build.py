@@ -44,6 +44,7 @@ from onethrone.harness.report.groups import group_rows, ranked_groups
 from onethrone.harness.report.history_lines import CUT_SHORT, HistoryLines
 from onethrone.harness.report.lanes import Lanes
 from onethrone.harness.report.messages import read_messages, undelivered
+from onethrone.harness.report.next_steps import known_finding, next_steps
 from onethrone.harness.report.violations import (
     FORMULA_0_1,
     by_promise,
@@ -54,6 +55,7 @@ from onethrone.harness.report.violations import (
     violation_data,
     violation_row,
 )
+from onethrone.harness.results import folder as folders
 
 PROOFS_MAX = 120
 """Maximum number of ops that are quoted as proof.  A run may violate a promise in every second of an hour."""
@@ -140,6 +142,8 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
             rows[-1]["undelivered"] = undelivered(messages.exchange, span_of(violation), cause.servers)
     return {
         "run": facts,
+        "finding": known_finding(verdict, timeline),
+        "next_steps": next_steps(folders.resolve(history), verdict, timeline),
         "words": timeline.words,
         "verdict": headline(verdict),
         "damage": [damage._replace(text=visible(damage.text)) for damage in verdict.damage],

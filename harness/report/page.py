@@ -14,10 +14,11 @@ from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command as usual_command
+from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.build import build
 from onethrone.harness.report.bundle import bundle
 from onethrone.harness.report.columns import pack
-from onethrone.harness.report.formatting import as_dict, duration, format_value, thousands, timestamp
+from onethrone.harness.report.formatting import duration, format_value, thousands, timestamp
 from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.harness.results import version
 from onethrone.harness.results.best_effort import warn_on_error
@@ -83,17 +84,8 @@ def start_time(history: Path) -> str:
 
 def system_and_version(history: Path) -> str:
     """Such as "etcd 3.4.23".  The version is in the run's settings, or its servers log it.  Raises HistoryError."""
-    system, stated, logged = "", "", set()
-    for op in islice(read(history), STARTING_OPS):
-        value = as_dict(op.value)
-        if op.f == "run":
-            system, stated = (
-                format_value(value.get("system")),
-                format_value(as_dict(value.get("settings")).get("version")),
-            )
-        elif op.f == "started" and value.get("version"):
-            logged.add(format_value(value["version"])[:40])
-    return f"{system} {stated or '/'.join(sorted(logged))}".strip()
+    timeline = Timeline.of(islice(read(history), STARTING_OPS))
+    return f"{format_value(timeline.run.system) if timeline.run else ''} {timeline.version}".strip()
 
 
 def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None, started: str = "") -> str:

@@ -39,5 +39,5 @@ def of_group(ops: Iterable[Op], group: str, members: Collection[str]) -> Iterato
         elif op.f in ("state", "stored", "status") and isinstance(value, dict):
             if value.get("group") == group:
                 yield msgspec.structs.replace(op, value={**value, "group": None})
-        elif op.f != "group":
+        elif op.f not in ("group", "label"):
             yield op

@@ -24,7 +24,7 @@ from typing import Any
 
 from onethrone.checker.history.op import JSON_ERRORS, TIME_MAX, Op, decode, encode
 from onethrone.checker.parsing import parse_value
-from onethrone.checker.schema import InvalidValue, RunOp
+from onethrone.checker.schema import LABEL_MAX, InvalidValue, RunOp
 from onethrone.harness import HostError, describe_unexpected
 from onethrone.harness.hosts.host_clock import TimeUnknown
 from onethrone.harness.hosts.injector_client import STALLED, Injector, Line
@@ -161,13 +161,14 @@ class Intake:
         """Record the op `group`, if the group is new.  Returns why it cannot be recorded."""
         members = [host for host in self.sids if self._system.identity(host) in report.members]
         with self._adding_group:
-            if report.group in (self._run.groups or {}):
-                return ""
-            value = {"group": report.group, "members": members}
-            reason = self._validate(Op(0, 0, "controller", "info", "group", value))  # this adds the group to the run
-            if not reason:
+            if report.group not in (self._run.groups or {}):
+                value = {"group": report.group, "members": members}
+                if reason := self._validate(Op(0, 0, "controller", "info", "group", value)):  # adds it to the run
+                    return reason
                 self._monitor.add_group(report.group, members)
-            return reason
+            if report.label:
+                self._monitor.label_group(report.group, report.label[:LABEL_MAX])
+            return ""
 
     # ---- the injectors' events ---------------------------------------------------------------------------------------
 

@@ -80,6 +80,8 @@ LOG = logging.getLogger("onethrone.run")
 
 MAKE_ROOM = "Make room there, or keep results elsewhere with --results."
 
+WRITE_OUTCOMES = {"ok": "acknowledged", "fail": "failed", "info": "with an unknown outcome"}
+
 
 @dataclass(frozen=True)
 class RunOutcome:
@@ -535,7 +537,7 @@ class _Phases:
             unread = workload.read_all(self.plan.time.collect_s / 2)
             if unread:
                 self.progress.log(f"no final read of {', '.join(unread)}")
-        counts = ", ".join(f"{count} {outcome}" for outcome, count in workload.counts["create"].items())
+        counts = ", ".join(f"{count} {WRITE_OUTCOMES[outcome]}" for outcome, count in workload.counts["create"].items())
         self.progress.log(f"writes: {counts or 'none'}")
 
 

@@ -317,10 +317,12 @@ class GroupCreated:
     Attributes:
         group: The group's name.
         members: The `identity` of each server in the group.
+        label: What people call it, such as "stream orders", if its name says little.  A later report may add this.
     """
 
     group: str
     members: Sequence[str]
+    label: str = ""
 
 
 ServerReport = StateReport | ProcessStarted | ProcessStopped | ReportedError | UnreadableLine | GroupCreated

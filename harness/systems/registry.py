@@ -23,7 +23,7 @@ import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import provenance
-from onethrone.harness.systems.interface import Ensemble, System, reject_old_methods
+from onethrone.harness.systems.interface import Ensemble, System, Versioned, reject_old_methods
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
 
 GROUP = "onethrone.systems"
@@ -149,5 +149,13 @@ def is_simulated(name: str) -> bool:
     """
     try:
         return name in _entry_points() and create(name, None, Ensemble({})).profile().simulated
+    except UsageError:
+        return False
+
+
+def has_releases(name: str) -> bool:
+    """Whether `NAME@VERSION` and `bisect` can fetch this system's releases.  Only installed systems are loaded."""
+    try:
+        return name in _entry_points() and issubclass(load(name), Versioned)
     except UsageError:
         return False

@@ -73,8 +73,8 @@ def test_votes_are_counted_when_they_are_given(tmp_path: Path) -> None:
 
 def test_groups_that_report_nothing_count_only_if_none_reports_anything() -> None:
     silent = not_reported("votes", "no votes")
-    assert group_results.merge("votes", {"a": Result("votes", True), "b": silent}) == Result("votes", True)
-    assert group_results.merge("votes", {"b": silent}) == Result(
+    assert group_results.merge("votes", {"a": Result("votes", True), "b": silent}, {}) == Result("votes", True)
+    assert group_results.merge("votes", {"b": silent}, {}) == Result(
         "votes", "unknown", [], 0, [Reason("not-reported", "no votes (group b)", groups=("b",))], {}, False
     )
 

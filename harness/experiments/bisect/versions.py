@@ -28,7 +28,9 @@ _VERSION = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
 def select_releases(text: str, released: Sequence[str]) -> list[str]:
     """The releases that `text` names, in the order of `released`.  Raises UsageError."""
     first, dots, last = text.partition("..")
-    named = [first.strip(), last.strip()] if dots else [word.strip() for word in text.split(",")]
+    named = [word.strip() for word in text.split(",")]
+    if dots:
+        named = [first.strip() or released[0], last.strip() or released[-1]]
     for version in named:
         if version not in released:
             raise UsageError(f"there is no release {version!r}{did_you_mean(version, released)}")
@@ -36,6 +38,8 @@ def select_releases(text: str, released: Sequence[str]) -> list[str]:
         raise UsageError(f"{named[0]} is newer than {named[1]}: give the older release first")
     requested = released[released.index(named[0]) : released.index(named[1]) + 1] if dots else named
     selected = [version for version in released if version in requested]
+    if dots and not last.strip() and len(selected) < 2:
+        raise UsageError(f"{named[0]} is the newest release; to find the one that brought the bug, give ..{named[0]}")
     if len(selected) < 2:
         raise UsageError(f"{text!r} is one release; give two or more, as in 0.3.11,0.3.17")
     return selected

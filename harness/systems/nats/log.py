@@ -54,6 +54,7 @@ _LINE = re.compile(r"\[\d+\] (\d{4}/\d\d/\d\d \d\d:\d\d:\d\d\.\d{6}) \[([A-Z]{3}
 _LINE_START = re.compile(r"\[\d")
 _RAFT = re.compile(r"RAFT \[(\w+) - ([\w-]+)\] (.*)")
 _GROUP_CREATED = re.compile(r"JetStream cluster creating raft group:&\{Name:([\w-]+) Peers:\[([\w ]*)\]")
+_STREAM_STARTED = re.compile(r"Starting stream monitor for '.* > (.+)' \[([\w-]+)\]$")
 _REQUEST_SENT = re.compile(r"Sending out voteRequest \{term:(\d+) ")
 _REQUEST_RECEIVED = re.compile(r"Received a voteRequest &\{term:(\d+) .*candidate:(\w+) reply:(.+)\}$")
 _RESPONSE_SENT = re.compile(r'Sending a voteResponse &\{.* granted:(\w+).*\} -> "(.+)"$')
@@ -93,6 +94,7 @@ class NatsLog:
         self._at = HostTime(wall_ns=0)
         """When the last line was logged."""
         self._groups: dict[str, _Group] = {}
+        self._members: dict[str, list[str]] = {}
         self._errors = ErrorLimiter()
 
     def parse(self, line: str) -> Iterator[ServerReport]:
@@ -116,7 +118,10 @@ class NatsLog:
         if raft := _RAFT.match(text):
             yield from self._raft(*raft.groups())
         elif created := _GROUP_CREATED.match(text):
+            self._members[created[1]] = created[2].split()
             yield GroupCreated(created[1], created[2].split())
+        elif (stream := _STREAM_STARTED.match(text)) and stream[2] in self._members:
+            yield GroupCreated(stream[2], self._members[stream[2]], f"stream {stream[1]}")
         elif text == "Starting nats-server":
             self._groups.clear()
             yield ProcessStarted(self._at)
@@ -124,7 +129,7 @@ class NatsLog:
     def _raft(self, server: str, name: str, text: str) -> Iterator[ServerReport]:
         if text == "Started" or text.startswith("Started ("):  # newer releases add the size of the group
             if name == META:
-                yield GroupCreated(name, tuple(self._sids))
+                yield GroupCreated(name, tuple(self._sids), "the meta group")
             self._groups[name] = _Group()
             yield self._state(name, text)
             return

@@ -130,6 +130,7 @@ _SYNCHRONIZING = re.compile(
 )
 _QUORUM = re.compile(r"Have quorum of supporters, sids: \[(?P<sids>[\[\], \d]*)\]; .*zxid: (?P<zxid>0x[0-9a-f]+)")
 _CONNECTED = re.compile(r"Successfully connected to leader, using address: [^/]*/(?P<address>.+)")
+_VERSION = re.compile(r"Server environment:zookeeper\.version=(\d+\.\d+\.\d+)")
 _LOADED = re.compile(r"Snapshot loaded in \d+ ms, highest zxid is (?P<zxid>0x[0-9a-f]+)")
 _NO_FILE = re.compile(r"acceptedEpoch not found! Creating with a reasonable default of (?P<epoch>\d+)\.")
 _ROLES: dict[str, Role] = {
@@ -187,6 +188,8 @@ class ZooKeeperLog:
         self._own: list[int | None] = [None, None]
         self._reason = "the server started"
         self._exception_follows = False
+        self._version: dict[str, str] = {}
+        """The version that the server has logged, until a report has carried it."""
 
     def parse(self, line: str) -> Iterator[ServerReport]:
         """Implements `LogParser`."""
@@ -229,6 +232,10 @@ class ZooKeeperLog:
             yield StateReport(at, self._role, leader, self._epoch, self._established, serving, value, self._granted)
 
     # ---- one rule per class that logs ----------------------------------------------------------------------------
+
+    def _read_zookeeperserver(self, message: str, thread: str) -> None:
+        if logged := _VERSION.match(message):
+            self._version = {"version": logged[1]}
 
     def _read_zkdatabase(self, message: str, thread: str) -> None:
         if loaded := _LOADED.match(message):
@@ -418,7 +425,8 @@ class ZooKeeperLog:
         self._last_value = dict(value)
         evidence, self._evidence = self._evidence, {}
         reason, self._reason = self._reason, ""
-        return {**value, "last_zxid": self._last_zxid, "evidence": evidence, "reason": reason}
+        version, self._version = self._version, {}
+        return {**value, "last_zxid": self._last_zxid, "evidence": evidence, "reason": reason, **version}
 
 
 def unknown_layout(lines: Sequence[str]) -> str:

@@ -136,7 +136,7 @@ def test_groups_are_apart_and_forgotten_with_the_process_that_was_in_them() -> N
     other = raft("Started", "Switching to leader", group="_meta_")
     parsed = read(line(created), *WINS, *other, line("Starting nats-server", "INF"), *raft("Started"))
     assert parsed[0] == GroupCreated("S1", [N3, N1, N2])
-    assert GroupCreated("_meta_", (N1, N2, N3)) in parsed
+    assert GroupCreated("_meta_", (N1, N2, N3), "the meta group") in parsed
     of_meta = [report for report in parsed if isinstance(report, StateReport) and report.group == "_meta_"]
     assert [(item.role, item.epoch, item.established) for item in of_meta] == [
         ("LOOKING", None, False), ("LEADING", None, False),
@@ -149,7 +149,7 @@ def test_groups_are_apart_and_forgotten_with_the_process_that_was_in_them() -> N
 def test_a_group_that_starts_with_its_size_is_known() -> None:
     """As 2.12.8 says it, and 2.15.1."""
     (created, *_) = read(*raft("Started (cluster size 2, quorum 2)", group="_meta_"))
-    assert created == GroupCreated("_meta_", (N1, N2, N3))
+    assert created == GroupCreated("_meta_", (N1, N2, N3), "the meta group")
 
 
 def test_a_line_is_dated_within_a_microsecond() -> None:

@@ -1,0 +1,130 @@
+"""What to do after a run: the commands that a report offers, the most useful first.
+
+    invalid    shrink it, unless it is shrunk; run it again; try the release with the fix, or bisect; send it
+    unknown    run it again, for longer or on a quieter machine as its reason suggests
+    valid      try another seed
+
+Every command works as it stands.  None gives consent to touch hosts: the reader adds that.
+"""
+
+from __future__ import annotations
+
+import shlex
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.common import files
+from onethrone.harness.common.rerun import rerun_command
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.formatting import as_dict
+from onethrone.harness.systems import findings, registry
+from onethrone.nemesis.schedule import SEED_MAX
+
+_STARVED = {"starved", "clock-error", "slow-boot", "hindered"}
+_TOO_SHORT = {"not-tested", "no-recovery", "evidence-pending"}
+
+
+class NextStep(NamedTuple):
+    """A shell command, and what it is for."""
+
+    label: str
+    command: str
+
+
+class KnownFinding(NamedTuple):
+    """The entry of docs/findings.md that a run resembles."""
+
+    title: str
+    fixed_in: str
+    """The nearest release with the fix; empty if we know of none."""
+    url: str
+    """The project's own issue or fix; may be empty."""
+    page: str
+    """Its section, such as `docs/findings.md#nats-forgets-votes-within-a-term`."""
+    broke_promise: bool
+    """False if it shows only in the errors that the servers reported."""
+
+    @property
+    def sentence(self) -> str:
+        """The finding and its fix, for a reader."""
+        fix = f"Release {self.fixed_in} fixes it." if self.fixed_in else "We know of no fix."
+        subject = "This looks" if self.broke_promise else "The errors that the servers reported look"
+        return f'{subject} like a known bug: "{self.title}". {fix}'
+
+
+def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
+    """The finding that a run resembles, if any."""
+    finding = findings.match(verdict, timeline)
+    if finding is None:
+        return None
+    fixed_in = finding.fix_for(timeline.version)
+    return KnownFinding(finding.title, fixed_in, finding.url, finding.page, verdict.valid is False)
+
+
+def next_steps(path: Path, verdict: Verdict, timeline: Timeline, name: str = "") -> list[NextStep]:
+    """The commands for a run.
+
+    Args:
+        path: The run's folder, or a bare history.
+        verdict: Its verdict.
+        timeline: Its timeline.
+        name: What the commands call the folder, such as the name of its pack.  Default: its path.
+    """
+    folder = path if path.is_dir() else path.parent
+    simulated, name = (folder / "simulated.json").exists(), name or str(folder)
+    again = rerun_command(path, name)
+    if not simulated and not (folder / "schedule.json").exists():
+        return [NextStep("Check it again", again)]
+    if verdict.valid is False:
+        return list(_after_failure(folder, name, verdict, timeline, NextStep("Run it again", again)))
+    if not simulated and {reason.code for reason in verdict.unknown} & _STARVED:
+        return [NextStep("Run it again on a less busy machine", again)]
+    return [*([] if simulated else _with_other_faults(folder, verdict)), NextStep("Run it again", again)]
+
+
+def _with_other_faults(folder: Path, verdict: Verdict) -> Iterator[NextStep]:
+    plan, seed = folder / "plan.toml", verdict.run.get("seed")
+    if not _draws_faults(plan):
+        return
+    if verdict.valid is True:
+        other_seed = seed % SEED_MAX + 1 if isinstance(seed, int) else 1
+        yield _step("Try other faults", "run", "--plan", str(plan), "--seed", str(other_seed))
+    elif {reason.code for reason in verdict.unknown} & _TOO_SHORT:
+        limit_s = max(60, 2 * round(verdict.run.get("length_s", 0)))
+        yield _step("Run it for longer", "run", "--plan", str(plan), "--time-limit", str(limit_s))
+
+
+def _draws_faults(plan: Path) -> bool:
+    """Whether the plan leaves its faults to the seed."""
+    try:
+        return not as_dict(tomllib.loads(files.read(plan).decode()).get("nemesis")).get("schedule")
+    except (OSError, ValueError, RecursionError):
+        return False
+
+
+def _after_failure(
+    folder: Path, name: str, verdict: Verdict, timeline: Timeline, again: NextStep
+) -> Iterator[NextStep]:
+    system, version = verdict.run.get("system", ""), timeline.version
+    worst = ["--promise", verdict.worst_first[0].promise] if len(verdict.broken) > 1 else []
+    if verdict.counts.get("faults_verified") and not is_shrunk(folder):
+        yield _step("Find the fewest faults that break it", "shrink", name, *worst)
+    yield again
+    if version and registry.has_releases(system):
+        if (finding := known_finding(verdict, timeline)) and finding.fixed_in:
+            yield _step("Try the fix", "run", "--schedule", name, "--system", f"{system}@{finding.fixed_in}")
+        yield _step("Find the release that fixes it", "bisect", name, "--versions", f"{version}..")
+    yield _step("Write a bug report", "report", name, "--to", "md")
+    yield _step("Pack it for a colleague", "pack", name)
+
+
+def is_shrunk(folder: Path) -> bool:
+    """Whether `shrink` made this run: as a simulated case, or as a trial on hosts (`OUT/runs/NAME/TIME`)."""
+    return (folder / "story.txt").exists() or (folder / "../../../tried.jsonl").exists()
+
+
+def _step(label: str, *arguments: str) -> NextStep:
+    return NextStep(label, shlex.join(["onethrone", *arguments]))
