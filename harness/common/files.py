@@ -10,9 +10,11 @@ What we write in one piece is there as a whole or not at all (`write_atomically`
 from __future__ import annotations
 
 import errno
+import os
 import secrets
 from collections.abc import Iterator
 from pathlib import Path
+from typing import IO
 
 from onethrone.checker.history.reader import open_file as open_file  # noqa: PLC0414 - the one way to open a file
 
@@ -34,6 +36,13 @@ def read(path: Path, bytes_max: int = JSON_BYTES_MAX) -> bytes:
             if size > bytes_max:
                 raise OSError(errno.EFBIG, f"it is larger than {bytes_max >> 20} MB", str(path))
     return b"".join(parts)
+
+
+def open_below(folder: Path, name: str) -> IO[bytes]:
+    """Opens a regular file in a folder that may come from anybody, buffered.  Raises OSError, also for a link."""
+    if os.path.realpath(folder / name) != os.path.join(os.path.realpath(folder), name):
+        raise OSError(errno.ELOOP, "it is a link", str(folder / name))
+    return open_file(folder / name, buffering=-1)
 
 
 def walk(folder: Path) -> Iterator[Path]:

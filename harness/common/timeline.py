@@ -179,7 +179,11 @@ class InjectedFault(msgspec.Struct):
     @property
     def takes_down(self) -> list[str]:
         """The hosts whose servers it stops."""
-        return [host for effect in self.effects for host in _strings(effect.get("down"))]
+        return self.affected("down")
+
+    def affected(self, effect_name: str) -> list[str]:
+        """The hosts on which it has this effect, such as `clock`."""
+        return [host for effect in self.effects for host in _strings(effect.get(effect_name))]
 
 
 class LeadershipStart(NamedTuple):

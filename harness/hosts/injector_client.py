@@ -126,6 +126,8 @@ class Injector:
         self.slowness, self._deadlines = remote.slowness, DeadlineScale(remote.slowness, lease_s)
         self.clock = HostClock()
         self.wall_clock = WallClock()
+        self.lines_offset = 0
+        """The byte of their file at which the lines that are being delivered begin."""
         self.lines_window_ns = (0, 0)
         """When the lines that are being delivered had not appeared in their file yet, and when they had; by the host's
         monotonic clock, in nanoseconds."""
@@ -457,6 +459,7 @@ class Injector:
             raise HostError(self.host, f"{stream} leaps from {expected} to {push['offset']}")
         # On a new channel the host does not know it; but these lines come after those before them.
         self.lines_window_ns = (max(push.get("since", 0), self.lines_window_ns[0]), push["sent"])
+        self.lines_offset = push["offset"]
         self._deliver(stream, push["lines"])
         with self._lock:
             self._streams[stream] = (path, push["next"])

@@ -43,6 +43,7 @@ from onethrone.harness.report.formatting import (
 from onethrone.harness.report.groups import group_rows, ranked_groups
 from onethrone.harness.report.history_lines import CUT_SHORT, HistoryLines
 from onethrone.harness.report.lanes import Lanes
+from onethrone.harness.report.logs import ServerLogs
 from onethrone.harness.report.messages import read_messages, undelivered
 from onethrone.harness.report.next_steps import known_finding, next_steps
 from onethrone.harness.report.violations import (
@@ -80,10 +81,12 @@ class _Run:
         self.proofs: dict[int, Op] = {}
         self.clients = ClientRows()
         self.lines = HistoryLines(proof_indexes)
+        self.logs = ServerLogs()
         reader = read(history)
         self.timeline = Timeline(group)
         for op in ordered(self._collect(reader, proof_indexes)):
             self.timeline.feed(op)
+        self.logs.read(self.folder, self.timeline)
         self.reader_notes = reader.notes
         self.hosts = {host: self._host(host) for host in self.timeline.transitions}
 
@@ -92,6 +95,7 @@ class _Run:
         for op in ops:
             self.ops += 1
             self.lines.feed(op)
+            self.logs.feed(op)
             if op.index in proof_indexes:
                 self.proofs[op.index] = op
             if (op.process, op.f) == ("controller", "run"):

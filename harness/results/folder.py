@@ -1,6 +1,6 @@
 """A run's folder: `results/<name>/<UTC time>/`, and the links that lead to it.
 
-    plan.toml  schedule.json  history.jsonl  results.json  report.html  controller.log  <host>/...
+    plan.toml  schedule.json  history.jsonl  results.json  report.html  controller.log  log-index.jsonl  <host>/...
 
 `results/<name>/latest` leads to the newest folder of that name, and `results/current` to the one that is in progress.
 `results/latest` leads to the newest run or campaign, so `check` and `report` always accept it.  A link is replaced by

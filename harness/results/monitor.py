@@ -21,6 +21,7 @@ from onethrone.checker.intervals import may_follow
 from onethrone.checker.plural import plural
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.results.log_index import Batch
 from onethrone.harness.results.recorder import Recorder
 from onethrone.nemesis.targets import ClusterView
 
@@ -65,9 +66,12 @@ class ClusterMonitor:
 
     def report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None = None, error_ns: int = 0
-    ) -> None:
-        """A server's report, or its injector's about it; `host_time` None: it is dated by when it was read."""
-        self._recorder.append_report(
+    ) -> int | None:
+        """A server's report, or its injector's about it; `host_time` None: it is dated by when it was read.
+
+        Returns the index of its op, if it has one.
+        """
+        index = self._recorder.append_report(
             host, f, value, controller_ns=controller_ns, host_time=host_time, error_ns=error_ns
         )
         with self._lock:
@@ -82,6 +86,11 @@ class ClusterMonitor:
                 self._exits[host] = value if isinstance(value, dict) else {}
             if self._waiting:
                 self._changed.notify_all()
+        return index
+
+    def report_lines(self, batch: Batch) -> None:
+        """Record when lines of a log appeared, by our monotonic clock."""
+        self._recorder.append_lines(batch)
 
     def add_group(self, name: str, members: Sequence[str]) -> None:
         """Record a new group of these hosts."""

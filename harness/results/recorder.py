@@ -19,8 +19,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from onethrone.checker.history import Op, OpType, Writer
 from onethrone.harness import HarnessError
+from onethrone.harness.results import log_index
 
 LEVELS_MAX = 32
 """Maximum nesting of a value.  Decoders fail at a depth that depends on their caller's stack."""
@@ -69,13 +72,23 @@ class Recorder(Writer):
 
     def append_report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None, error_ns: int
-    ) -> None:
-        """Record a host's report.  `controller_ns` is its `host_time` on our monotonic clock, within `error_ns`."""
+    ) -> int | None:
+        """Record a host's report.  `controller_ns` is its `host_time` on our monotonic clock, within `error_ns`.
+
+        Returns the index of the op; None if the run has ended.
+        """
         error = None if host_time is None and not error_ns else error_ns
         with self._append_lock:
-            if not self._ended:
-                at = max(0, controller_ns - self.origin_ns)
-                self.append(host, "info", f, value, time=at, host_time=host_time, time_error=error)
+            if self._ended:
+                return None
+            at = max(0, controller_ns - self.origin_ns)
+            return self.append(host, "info", f, value, time=at, host_time=host_time, time_error=error).index
+
+    def append_lines(self, batch: log_index.Batch) -> None:
+        """Record when lines of a log appeared.  The times of `batch` are on our monotonic clock."""
+        since, until = (max(0, time_ns - self.origin_ns) for time_ns in (batch.since, batch.until))
+        with self._append_lock:
+            log_index.append(self.path.parent, msgspec.structs.replace(batch, since=since, until=until))
 
     def close(self) -> None:
         with contextlib.suppress(OSError):  # what could not be written has been reported

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import base64
 import bisect
+import contextlib
 import logging
 import threading
 import time
@@ -28,6 +29,7 @@ from onethrone.checker.schema import LABEL_MAX, InvalidValue, RunOp
 from onethrone.harness import HostError, describe_unexpected
 from onethrone.harness.hosts.host_clock import TimeUnknown
 from onethrone.harness.hosts.injector_client import STALLED, Injector, Line
+from onethrone.harness.results.log_index import Batch
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import LEVELS_MAX, nests_too_deep
 from onethrone.harness.systems.interface import (
@@ -92,6 +94,8 @@ class Intake:
         """What makes the run incomplete, such as a lost host or a fault that a host could not keep up."""
         self._adding_group = threading.Lock()
         self._unreadable = dict.fromkeys(injectors, 0)
+        self._new_ops: dict[str, list[int | None]] = {host: [] for host in injectors}
+        """The indexes of the ops that were recorded since the host's present line began."""
         self._order = {host: ReportOrder() for host in injectors}
 
     def fail(self, host: str, problem: str) -> None:
@@ -116,8 +120,10 @@ class Intake:
     # ---- the servers' lines ------------------------------------------------------------------------------------------
 
     def on_lines(self, host: str, lines: list[Line]) -> None:
-        """Record new lines of a server's log."""
-        for line in lines:
+        """Record new lines of a server's log, and for the report when they appeared and which ops came from them."""
+        sources: list[tuple[int, int]] = []
+        for position, line in enumerate(lines):
+            self._new_ops[host].clear()
             text, reason = (
                 (line, self._record_line(host, line)) if isinstance(line, str) else (line["line"], line["why"])
             )
@@ -126,6 +132,16 @@ class Intake:
                 if self._unreadable[host] <= UNREADABLE_MAX:
                     value = {"line": _truncate(text), "why": _truncate(reason)}
                     self._monitor.report(host, "unreadable", value, controller_ns=time.monotonic_ns())
+            sources += [(position, index) for index in self._new_ops[host] if index is not None]
+        injector, path = self._injectors[host], self.parsers[host].path
+        with contextlib.suppress(TimeUnknown):
+            since, until = (injector.clock.to_controller_time(host_ns)[0] for host_ns in self._window(host))
+            self._monitor.report_lines(Batch(host, path, injector.lines_offset, len(lines), since, until, sources))
+
+    def _window(self, host: str) -> tuple[int, int]:
+        """Between which times of its host the lines that are being delivered appeared."""
+        injector = self._injectors[host]
+        return max(injector.lines_window_ns[0], injector.clock.first or 0), injector.lines_window_ns[1]
 
     def _record_line(self, host: str, line: str) -> str:
         """Returns why a part of the line could not be recorded; "" if all of it was."""
@@ -248,7 +264,10 @@ class Intake:
         controller_ns, error_ns = self._order[host].insert(host_time, controller_ns, error_ns)
         reason = self._validate(Op(0, 0, host, "info", f, value, host_time, error_ns))
         if not reason:
-            self._monitor.report(host, f, value, controller_ns=controller_ns, host_time=host_time, error_ns=error_ns)
+            index = self._monitor.report(
+                host, f, value, controller_ns=controller_ns, host_time=host_time, error_ns=error_ns
+            )
+            self._new_ops[host].append(index)
         return reason
 
     def _host_time(self, host: str, at: HostTime) -> tuple[int, int]:
@@ -257,7 +276,7 @@ class Intake:
             return at.host_ns, at.error_ns
         injector = self._injectors[host]
         if host in self.skewed or at.wall_ns is None:
-            since, until = max(injector.lines_window_ns[0], injector.clock.first or 0), injector.lines_window_ns[1]
+            since, until = self._window(host)
             wall_ns, error_ns = (since + until) // 2, (until - since + 1) // 2 + at.error_ns
         else:
             wall_ns, error_ns = injector.wall_clock.to_host_time(at.wall_ns, at.error_ns)

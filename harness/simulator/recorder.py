@@ -24,9 +24,10 @@ class MemoryRecorder:
 
     def append_report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None, error_ns: int
-    ) -> None:
-        """What a host reported."""
+    ) -> int:
+        """What a host reported.  Returns the index of the op."""
         self.ops.append(Op(len(self.ops), controller_ns, host, "info", f, value, host_time, error_ns))
+        return len(self.ops) - 1
 
     def operation(self, process: int, kind: OpType, f: str, value: Any, server: str, error: str | None = None) -> None:
         """Record a client's op."""

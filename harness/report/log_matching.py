@@ -1,0 +1,173 @@
+"""Finds the line that each op came from, in a log for which the run recorded no index.
+
+Such a log is of an earlier version, of a simulated run, or a server's second log.
+
+The rules:
+
+1.  A server's ops and lines are in the same order.
+2.  Its timestamps differ from the ops' times by an offset.  That offset wins which puts the most ops on a line, and
+    above all on a line that has the op's own words.  It is chosen again when ops stop fitting, as after a clock fault.
+3.  Of several lines at the same time, the op gets the one that has most of its words.
+4.  In a log without timestamps, an op gets the next line that has its words.
+5.  An op that fits no line gets none.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import NamedTuple
+
+from onethrone.checker.history import Op
+from onethrone.harness.report.formatting import as_dict
+from onethrone.harness.report.log_file import NO_STAMP, LogFile
+
+SLACK_NS = 2_000_000
+"""How long a server may take from reading its clock for an op to reading it for the line."""
+VOTING_OPS = 12
+LOOKAHEAD_LINES = 3_000
+"""The number of ops that choose an offset, and the number of lines that they choose among."""
+SEARCHES_MAX = 60
+"""Maximum number of searches through LOOKAHEAD_LINES lines for one log."""
+CANDIDATES_MAX = 100
+"""Maximum number of lines with the right time whose words are compared."""
+
+_QUOTE = re.compile(r"[^\"'\\<>&:]{6,60}")
+"""A part of a reason that no log escapes."""
+_ROLE_WORDS = {"LEADING": b"lead", "FOLLOWING": b"follow", "LOOKING": b"looking", "OBSERVING": b"observ"}
+
+
+class ServerOp(NamedTuple):
+    """What is needed of an op to find its line."""
+
+    op: int
+    time: int
+    host_time: int | None
+    error_ns: int
+    quote: bytes
+    """The server's own words, in lower case; empty if the op has none."""
+    keywords: tuple[bytes, ...]
+    """Words that its line is likely to have."""
+    is_error: bool
+
+    @property
+    def clock(self) -> int:
+        """Its time on the clock that keeps the best step with the server's."""
+        return self.time if self.host_time is None else self.host_time
+
+    def likeness(self, line: bytes) -> int:
+        """How many of its words a line in lower case has.  The quote counts for more than all others."""
+        return 4 * bool(self.quote and self.quote in line) + sum(word in line for word in self.keywords)
+
+
+def server_op(op: Op) -> ServerOp | None:
+    """None if ops of this kind do not come from a log."""
+    value = as_dict(op.value)
+    if op.f not in ("state", "started", "complaint") or "count" in value:  # errors found on the disk are counted
+        return None
+    quote = _QUOTE.search(str(value.get("reason") or (value.get("signature") and value.get("line")) or "")[:500])
+    words = (_ROLE_WORDS.get(str(value.get("role")), b"start" if op.f == "started" else b""), value.get("phase"))
+    keywords = [word if isinstance(word, bytes) else _lower(word) for word in (*words, value.get("epoch")) if word]
+    text = _lower(quote[0].strip()) if quote else b""
+    return ServerOp(op.index, op.time, op.host_time, op.time_error or 0, text, tuple(keywords), op.f == "complaint")
+
+
+def _lower(value: object) -> bytes:
+    return str(value)[:60].encode(errors="replace").lower()
+
+
+class Matcher:
+    """Matches the ops of one server with the lines of one log."""
+
+    def __init__(self, file: LogFile, ops: Sequence[ServerOp]) -> None:
+        self._file = file
+        self._ops = [op for op in ops if op.host_time is not None] or ops
+        self._row = 0
+        """The line of the last match."""
+        self._scanned = 0
+        """The lines before this one are too early for the next op."""
+        self._searches = 0
+
+    def matches(self) -> list[tuple[ServerOp, int]]:
+        """The ops that have a line, each with its row.  Raises OSError."""
+        has_stamps = self._file.stamps.count(NO_STAMP) < len(self._file)
+        return list(self._by_time() if has_stamps else self._by_words())
+
+    def _by_time(self) -> Iterator[tuple[ServerOp, int]]:
+        offset, misses = None, 0
+        for position, op in enumerate(self._ops):
+            row = None if offset is None else self._line_at(op, offset)
+            # An op may have no line at all.  So search less often the longer it has been in vain.
+            if row is None and misses & (misses - 1) == 0 and (vote := self._vote(position, offset)) is not None:
+                offset, self._scanned = vote, self._row
+                row = self._line_at(op, offset)
+            misses = misses + 1 if row is None else 0
+            if row is not None:
+                self._row = row
+                yield op, row
+
+    def _tolerance_ns(self, op: ServerOp) -> int:
+        return op.error_ns + self._file.resolution_ns + SLACK_NS
+
+    def _line_at(self, op: ServerOp, offset: int) -> int | None:
+        stamps, stamp, tolerance_ns = self._file.stamps, op.clock + offset, self._tolerance_ns(op)
+        while self._scanned < len(stamps) and stamps[self._scanned] < stamp - tolerance_ns:
+            self._scanned += 1
+        first = max(self._row, self._scanned)
+        nearby = range(first, min(len(stamps), first + CANDIDATES_MAX))
+        rows = [row for row in nearby if stamps[row] <= stamp + tolerance_ns and stamps[row] >= stamp - tolerance_ns]
+        if len(rows) < 2:
+            return rows[0] if rows else None
+        lines = dict(zip(rows, self._file.read(rows), strict=True))
+
+        def rank(row: int) -> tuple[bool, bool, int, bool]:
+            likeness, is_on_time = op.likeness(lines[row].lower()), abs(stamps[row] - stamp) < self._file.resolution_ns
+            return likeness >= 4, is_on_time, likeness, row != self._row
+
+        return max(rows, key=rank)
+
+    def _lines_ahead(self) -> dict[int, bytes]:
+        """The next lines in lower case, by row; none once the searches are used up."""
+        self._searches += 1
+        rows = range(self._row, len(self._file) if self._searches <= SEARCHES_MAX else 0)[:LOOKAHEAD_LINES]
+        return {row: line.lower() for row, line in zip(rows, self._file.read(rows), strict=True)}
+
+    def _vote(self, position: int, current: int | None) -> int | None:
+        """The best offset that gives this op a line; None if the current one suits the next ops as well."""
+        stamps, voters = self._file.stamps, self._ops[position : position + VOTING_OPS]
+        lines = sorted((stamps[row], line) for row, line in self._lines_ahead().items() if stamps[row] != NO_STAMP)
+        likenesses = [[op.likeness(line) for _, line in lines] for op in voters]
+        times = [stamp for stamp, _ in lines]
+
+        def support(offset: int) -> float:
+            return sum(self._fit(op, offset, times, of_op) for op, of_op in zip(voters, likenesses, strict=True))
+
+        ranked = sorted(range(len(times)), key=likenesses[0].__getitem__, reverse=True)
+        offsets = [times[index] - voters[0].clock for index in ranked[:CANDIDATES_MAX]]
+        best = max(offsets, key=support, default=None)
+        # A single op fits some line under any offset, so that proves nothing unless the line quotes it.
+        needed = 4 if current is None else 4 + support(current)
+        return best if best is not None and support(best) > needed else None
+
+    def _fit(self, op: ServerOp, offset: int, times: Sequence[int], likenesses: Sequence[int]) -> float:
+        """How well the best of the lines at an op's time suits it; 0 if there is none."""
+        stamp, tolerance_ns = op.clock + offset, self._tolerance_ns(op)
+        nearby = range(bisect_left(times, stamp - tolerance_ns), bisect_left(times, stamp + tolerance_ns))
+        fits = (1 + likenesses[i] - abs(times[i] - stamp) / tolerance_ns for i in islice(nearby, CANDIDATES_MAX))
+        return max(fits, default=0.0)
+
+    def _by_words(self) -> Iterator[tuple[ServerOp, int]]:
+        lines: dict[int, bytes] = {}
+        start = 0
+        for op in self._ops:
+            if not lines or (len(lines) == LOOKAHEAD_LINES and start - self._row > LOOKAHEAD_LINES // 2):
+                self._row = start
+                lines = self._lines_ahead()
+            needed = 4 if op.quote else max(1, min(2, len(op.keywords)))
+            rows = range(start, self._row + len(lines))
+            row = next((row for row in rows if op.likeness(lines[row]) >= needed), None)
+            if row is not None:
+                start = row + 1
+                yield op, row

@@ -1,0 +1,56 @@
+"""`log-index.jsonl`: when each line of a server's log appeared, and which op came from it.
+
+A log's own timestamps may be skewed, coarse or absent.  So the run records what it saw, one line for each batch:
+
+    {"host":"n2","file":"server.log","offset":4096,"count":3,"since":5120000000,"until":5141000000,"ops":[[2,187]]}
+
+These 3 lines begin at byte 4096 of `n2/server.log`.  They appeared between 5.120 s and 5.141 s of the run, and op 187
+came from the last one.  Only the report reads this file.  No verdict depends on it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+
+from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.history.op import Time
+from onethrone.harness.common import files
+
+FILE_NAME = "log-index.jsonl"
+LINE_BYTES_MAX = 4 << 20
+
+_Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 60)]
+
+
+class Batch(msgspec.Struct, omit_defaults=True, gc=False):
+    """Lines that appeared in a log together.  Times are nanoseconds of the run."""
+
+    host: str
+    file: str
+    offset: _Count
+    count: _Count
+    since: Time
+    until: Time
+    ops: list[tuple[_Count, _Count]] = []
+    """The position of a line in the batch, from 0, and the index of an op that came from it."""
+
+
+def append(folder: Path, batch: Batch) -> None:
+    """Adds a batch to the index of a run.  If the disk is full, the history reports that."""
+    with contextlib.suppress(OSError), (folder / FILE_NAME).open("ab") as file:
+        file.write(msgspec.json.encode(batch) + b"\n")
+
+
+def read(folder: Path) -> Iterator[Batch]:
+    """The batches of a run, up to the first damaged one.  Runs of earlier versions have none."""
+    with contextlib.suppress(OSError, *JSON_ERRORS), files.open_below(folder, FILE_NAME) as file:
+        while line := file.readline(LINE_BYTES_MAX):
+            yield _decoder.decode(line)
+
+
+_decoder = msgspec.json.Decoder(Batch)
