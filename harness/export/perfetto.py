@@ -33,6 +33,7 @@ from typing import Any
 
 from onethrone.checker.history import Op, ordered
 from onethrone.checker.results import Violation
+from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.timeline import FaultStep, PhaseStart, Timeline, Transition
 from onethrone.harness.replay.messages import Message
 
@@ -176,7 +177,7 @@ class _Trace:
                 yield from _thread(SERVERS, tracks[state.group].tid, f"{state.host} in {state.group}")
             track = tracks[state.group]
         fields = op.value if op.process == state.host else {"reason": op.f}
-        yield from track.show(state.time, _slices(state), {"op": op.index, **(fields or {})})
+        yield from track.show(state.time, _slices(state, self._timeline.words), {"op": op.index, **(fields or {})})
 
     def _leave_groups(self, host: str, ns: int) -> Iterator[Event]:
         for track in self._groups.get(host, {}).values():
@@ -251,16 +252,16 @@ class _Trace:
         return event | {"dur": round(max(0, until - invocation.time) / 1000, 3)}
 
 
-def _slices(state: Transition) -> list[str]:
+def _slices(state: Transition, words: Vocabulary) -> list[str]:
     """The slices that a server is in after this transition."""
-    name: str = state.role
+    name = words.role(state.role)
     if not state.is_report:
         return [name]
     if state.role == "LEADING":
-        name += f" epoch {state.epoch}" if state.established else ", not established"
+        name += f" {words.epoch} {state.epoch}" if state.established else ", not established"
     elif state.role != "LOOKING" and state.leader is not None:
         name += f" server {state.leader}"
-    return [name, state.phase or "-"]
+    return [name, state.phase or "-"] if words.zab else [name]
 
 
 def _messages(messages: Iterable[Message], servers: Mapping[str, _Track]) -> Iterator[Event]:

@@ -25,6 +25,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from onethrone.checker.history import Op, ordered
+from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.timeline import Timeline, Transition
 from onethrone.harness.replay.messages import Message
 from onethrone.harness.report.formatting import visible
@@ -61,7 +62,9 @@ def shiviz(messages: Iterable[Message], ops: Iterable[Op], since_ns: int, until_
     timeline = Timeline(window_ns=0)
     for state in (change for op in ordered(ops) for change in timeline.feed(op) if isinstance(change, Transition)):
         if state.is_report and since_ns <= state.time <= until_ns:
-            changes.setdefault(state.host, []).append(_Event(0, _STATE, -1, state.time, _describe(state)))
+            changes.setdefault(state.host, []).append(
+                _Event(0, _STATE, -1, state.time, _describe(state, timeline.words))
+            )
     for host, of_host in changes.items():
         server = servers.setdefault(host, _Server())
         server.events = _merge(server.events, of_host)
@@ -145,6 +148,7 @@ def _line(host: str, clock: dict[str, int], event: _Event) -> str:
     return visible(f"{host} {{{counts}}} {event.time / 1e9:.6f}s {text}") + "\n"
 
 
-def _describe(state: Transition) -> str:
-    epoch = state.epoch is not None and f"epoch {state.epoch}"
-    return ", ".join(part for part in (state.role, state.phase, epoch, state.established and "established") if part)
+def _describe(state: Transition, words: Vocabulary) -> str:
+    epoch = state.epoch is not None and f"{words.epoch} {state.epoch}"
+    parts = (words.role(state.role), words.zab and state.phase, epoch, state.established and "established")
+    return ", ".join(part for part in parts if part)

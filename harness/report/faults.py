@@ -40,18 +40,27 @@ def cut_off(fault: InjectedFault) -> str:
 
 
 def fault_name(fault: InjectedFault) -> str:
-    """The kind of fault and its targets: `kill of n1`, `clock jump of n2`."""
-    return _kind(fault) + (f" of {join_names(fault.targets)}" if fault.targets else "")
+    """The kind of fault and its targets: `kill of n1`, `clock jump on n2`, `packet loss at n1 and n2`."""
+    effect = KINDS[fault.kind].effect if fault.kind in KINDS else ""
+    preposition = {"degraded": "at", "clock": "on", "disk": "on"}.get(effect, "of")
+    return fault_noun(fault) + (f" {preposition} {join_names(fault.targets)}" if fault.targets else "")
+
+
+def fault_noun(fault: InjectedFault) -> str:
+    """What a sentence calls the kind of fault: `kill`, `clock jump`, `packet loss`."""
+    if change := fault.parameters.get("change"):
+        return f"{fault.kind.replace('-', ' ')} {change}"
+    return (KINDS[fault.kind].noun if fault.kind in KINDS else "") or fault.kind
 
 
 def summarize_fault(fault: InjectedFault) -> str:
     """The name of the fault, or else `partition: n3 is cut off from n1 and n2`."""
-    return f"{fault.kind}: {cut_off(fault)}" if cut_off(fault) else fault_name(fault)
+    return f"{fault_noun(fault)}: {cut_off(fault)}" if cut_off(fault) else fault_name(fault)
 
 
 def describe_fault(fault: InjectedFault) -> str:
     """The fault in one line: `partition of n4 (shape: isolate, target: leader): n4 is cut off from n1 and n2`."""
-    name, is_cut = f"{_kind(fault)} {_aim(fault)}".strip(), style(fault) == "cut"
+    name, is_cut = fault_name(fault) + _choices(fault), style(fault) == "cut"
     verb = "receives nothing from" if is_cut else "has a degraded link from"
     links = [f"{host} {verb} {join_names(peers)}" for host, peers in fault.links.items() if peers]
     if cut_off(fault):
@@ -100,6 +109,7 @@ def fault_data(fault: InjectedFault, timeline: Timeline, lane_of: Mapping[str, i
     return {
         "id": visible(fault.id),
         "kind": visible(fault.kind),
+        "noun": visible(fault_noun(fault)),
         "style": style(fault),
         "parameters": _parameters(fault),
         "description": visible(describe_fault(fault)),
@@ -110,22 +120,24 @@ def fault_data(fault: InjectedFault, timeline: Timeline, lane_of: Mapping[str, i
     }
 
 
-def _kind(fault: InjectedFault) -> str:
-    return f"{fault.kind} {fault.parameters.get('change') or ''}".strip()
-
-
 def _aim(fault: InjectedFault) -> str:
-    """Targets, shape and trigger: `of n4 (shape: isolate, target: leader)`."""
+    """Targets, shape and trigger: `n4 (shape: isolate, target: leader)`."""
     if fault.outcome == "armed":
         return f'waits for "{fault.awaits}"'
+    return (", ".join(fault.targets) + _choices(fault)).strip()
+
+
+def _choices(fault: InjectedFault) -> str:
+    """Shape and trigger, to follow the fault's targets."""
     choices = [f"{name}: {value}" for name, value in (("shape", fault.shape), ("target", fault.aimed_at)) if value]
-    targets = f"of {join_names(fault.targets)}" if fault.targets else ""
-    aim = f"{targets} ({', '.join(choices)})".strip() if choices else targets
-    return f"{aim}, {describe_trigger(fault.trigger, fault.targets, fault.late_ms)}" if fault.trigger else aim
+    trigger = f", {describe_trigger(fault.trigger, fault.targets, fault.late_ms)}" if fault.trigger else ""
+    return (f" ({', '.join(choices)})" if choices else "") + trigger
 
 
 def _parameters(fault: InjectedFault) -> str:
-    return ", ".join(" ".join(format_field(*field)) for field in fault.parameters.items() if field[1] is not None)
+    stated = {name: value for name, value in fault.parameters.items() if value is not None}
+    stated.pop("runs_ordinarily", None)  # it is for the checker, and follows from `change`
+    return ", ".join(" ".join(format_field(*field)) for field in stated.items())
 
 
 def _evidence(by_host: Mapping[str, Any]) -> list[tuple[str, str]]:

@@ -222,7 +222,7 @@ def _head(status: RunStatus, now: int, columns: int) -> list[Part]:
     subject = (
         f"{status.system or status.name}" + (f" · bug {status.bug}" if status.bug else "") + f" · seed {status.seed}"
     )
-    subject += f" · group {status.group}" if status.group else ""
+    subject += f" · {status.group}" if status.group else ""
     gap = columns - 1 - _cells(heading) - _cells(subject)
     return [(heading, BOLD), (" " * gap + subject if gap >= 2 else "", DIM)]
 
@@ -243,11 +243,10 @@ def _server(status: RunStatus, server: ServerStatus, columns: int) -> list[Part]
     if columns >= 80 and (system := max(len(other.system) for other in status.servers.values())):
         line.append((f"{server.system:<{system}}  ", DIM))
     line.append((f"{role:<9}  ", style))
-    if columns >= 60:
+    if columns >= 60 and status.words.zab:
         line.append((f"{server.phase:<15}  ", DIM))
-    line.append(
-        (f"{f'epoch {server.epoch}' if server.epoch is not None else '':<9}  ", style if kind == "leading" else "")
-    )
+    epoch = "" if server.epoch is None else f"{status.words.epoch} {server.epoch}"
+    line.append((f"{epoch:<9}  ", style if kind == "leading" else ""))
     follows = status.name_of(server.leader) if kind in ("following", "observing") else ""
     line.append((f"{follows:<{name}}  ", ""))
     line.append((", ".join(f"{fault.id} {fault.kind}" for fault in status.hits(server.host)), RED))
@@ -278,7 +277,7 @@ def _clients(status: RunStatus) -> list[Part]:
 def _findings(watcher: HistoryWatcher, columns: int) -> list[list[Part]]:
     status, checker = watcher.status, watcher.checker
     violations = checker.violations
-    counts = f" · {plural(len(status.epochs), 'epoch')} · {plural(status.verified, 'fault')} verified"
+    counts = f" · {plural(len(status.epochs), status.words.epoch)} · {plural(status.verified, 'fault')} verified"
     if checker.error:
         return [[("so far   ", DIM), (checker.summary, YELLOW), (counts, "")]]
     if not violations and not checker.suspected:

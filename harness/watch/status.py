@@ -24,6 +24,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from onethrone.checker.history import Op
+from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.timeline import (
     Event,
     FaultStep,
@@ -133,7 +134,7 @@ class RunStatus:
 
     @property
     def group(self) -> str:
-        return self.timeline.group or ""
+        return self.timeline.group_name(self.timeline.group) if self.timeline.group else ""
 
     @property
     def phase(self) -> str:
@@ -149,6 +150,14 @@ class RunStatus:
         return (self.timeline.end.reason or "")[:TEXT_MAX] if self.timeline.end else ""
 
     @property
+    def words(self) -> Vocabulary:
+        return self.timeline.words
+
+    def role_name(self, role: str) -> str:
+        """A role in the system's own words, short enough for a column."""
+        return f"no {self.words.leader}" if role == "LOOKING" and not self.words.zab else self.words.role(role)
+
+    @property
     def servers(self) -> dict[str, ServerStatus]:
         servers = {}
         for host, entry in self.timeline.run.ensemble.items() if self.timeline.run else ():
@@ -156,8 +165,8 @@ class RunStatus:
             if (state := self.timeline.state_at(host, self.now)) is not None:
                 server = server._replace(
                     kind=state_kind(state),
-                    role=state.role,
-                    phase=state.phase or "",
+                    role=self.role_name(state.role),
+                    phase=(state.phase or "") if self.words.zab else "",
                     epoch=state.epoch,
                     leader=state.leader,
                 )
@@ -224,10 +233,12 @@ class RunStatus:
                 self._log(op, "server", f"{host} is down")
             case LeadershipStart(leadership) if leadership.group == self.timeline.group:
                 self.epochs.add(leadership.epoch)
-                self._log(op, "leader", f"{leadership.host} leads epoch {leadership.epoch}")
+                self._log(op, "leader", f"{leadership.host} leads {self.words.epoch} {leadership.epoch}")
             case LeadershipEnd(leadership, state) if leadership.group == self.timeline.group:
                 if state.is_report and not state.established:
-                    self._log(op, "leader", f"{leadership.host} stops leading: {state.reason or state.role}")
+                    self._log(
+                        op, "leader", f"{leadership.host} stops leading: {state.reason or self.role_name(state.role)}"
+                    )
             case FaultStep():
                 self._record_fault(op, event)
 

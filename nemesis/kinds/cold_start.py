@@ -21,6 +21,7 @@ class ColdStart(OnServers):
     """Its parts are overlapping stops: a server that two of them hold starts when the last one is over."""
 
     name = "cold-start"
+    noun = "cold start"
     doc = (
         "All targets are killed or stopped, and are down at the same time. They restart in one of four ways. "
         "Together. In turn: the leader first, then the followers. One late: a server that went down earlier, and so "

@@ -7,6 +7,7 @@ from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
 
 class DiskFailing(OnServers):
     name = "disk-failing"
+    noun = "failing disk"
     doc = (
         "The disk of the server's data takes no writes: each fails with an I/O error. It is a small disk of its own, "
         "never the host's. A server that ends because it cannot write is started again when the disk works."

@@ -7,6 +7,7 @@ from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
 
 class DiskFull(OnServers):
     name = "disk-full"
+    noun = "full disk"
     doc = (
         "The disk of the server's data is full: a small mount of its own, never the host's disk. A server that ends "
         "because it cannot write is started again when there is space."

@@ -9,6 +9,7 @@ from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers, Params
 
 class DiskLying(OnServers):
     name = "disk-lying"
+    noun = "lying disk"
     doc = (
         "The disk of the server's data acknowledges each write and sync, and drops it. At the end the server is "
         "killed, and started again with the data that it had before. No later violation is held against any server."

@@ -11,6 +11,7 @@ _DRAWN: dict[str, Params] = {"slow": {"delay_ms": 50}, "very slow": {"delay_ms":
 
 class DiskSlow(OnServers):
     name = "disk-slow"
+    noun = "slow disk"
     doc = (
         "The disk of the server's data is slow: each read and write takes longer. It is a small disk of its own, never "
         "the host's."

@@ -7,6 +7,7 @@ from onethrone.nemesis.kinds.interface import POWER_COMMAND, FaultTemplate, OnSe
 
 class Freeze(OnServers):
     name = "freeze"
+    noun = "host freeze"
     doc = "The whole host is suspended, like a migrating virtual machine. It resumes at the end, having lost time."
     needs = "freeze"
     effect = "paused"

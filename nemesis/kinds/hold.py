@@ -11,6 +11,7 @@ from onethrone.nemesis.kinds.interface import AtSender, FaultTemplate
 
 class Hold(AtSender):
     name = "hold"
+    noun = "network stall"
     doc = "Packets wait at their sender, and all arrive at once when the fault ends, as if a switch had stalled."
     needs = "frames"
     others = (

@@ -7,6 +7,7 @@ from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
 
 class HostKill(OnServers):
     name = "host-kill"
+    noun = "host crash"
     doc = (
         "The host dies: its packets vanish without a TCP reset, and its server is killed. The server restarts when "
         "the fault ends."

@@ -153,6 +153,8 @@ class Kind:
     name: ClassVar[str]
     doc: ClassVar[str]
     """One sentence: what goes wrong."""
+    noun: ClassVar[str] = ""
+    """What a sentence calls it, such as "packet loss", if its name would not do."""
     needs: ClassVar[str] = ""
     """The capability that each host (`nemesis.injector.capabilities`) or the system ("step-down") needs, if any."""
     shaped: ClassVar[bool] = False
@@ -327,6 +329,8 @@ class OnLinks(Kind):
     style = "poor"
     at_sender: ClassVar[bool] = False
     """Whether the kernel does it to what a host *sends* (queues: netem, tbf), so that the senders have to act."""
+    condition: ClassVar[str] = ""
+    """What its links are, such as "losing packets"."""
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Effects:
         return [{self.effect: grudge}]
@@ -370,7 +374,7 @@ class OnLinks(Kind):
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         links = describe_links(value.get("grudge") or {})
-        return f"{links} disturbed ({self.name})" if begins else f"{links} back to normal"
+        return f"{links} {self.condition or f'disturbed ({self.name})'}" if begins else f"{links} back to normal"
 
 
 class AtSender(OnLinks):

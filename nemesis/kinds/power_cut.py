@@ -7,6 +7,7 @@ from onethrone.nemesis.kinds.interface import POWER_COMMAND, FaultTemplate, OnSe
 
 class PowerCut(OnServers):
     name = "power-cut"
+    noun = "power cut"
     doc = "The host loses its power, and what was not synced is lost; at the end it boots, and its server is started."
     needs = "power"
     effect = "down"

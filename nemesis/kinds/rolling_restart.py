@@ -13,6 +13,7 @@ class RollingRestart(OnServers):
     """Its parts are as many restarts as there are servers, and each resolves its target when it starts."""
 
     name = "rolling-restart"
+    noun = "rolling restart"
     doc = (
         "Servers are stopped gracefully (SIGTERM) and restarted one at a time, at equal intervals. There are as many "
         "restarts as servers; with the target `oldest`, each server restarts once."

@@ -7,6 +7,7 @@ from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
 
 class Stop(OnServers):
     name = "stop"
+    noun = "graceful stop"
     doc = "The server is stopped gracefully (SIGTERM) and started again at the end."
     effect = "down"
     deposing = (FaultTemplate(name, "leader", rank=2),)
