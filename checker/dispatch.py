@@ -92,10 +92,14 @@ class Dispatcher:
     Args:
         horizon: The time after which missing reports prove nothing, in nanoseconds of the run
             (`inconclusive.find_horizon`).
+        promises: The promises to run.  `Durability` has to be one of them, and a verdict needs all.
     """
 
-    def __init__(self, horizon: int = FOREVER) -> None:
+    def __init__(
+        self, horizon: int = FOREVER, promises: Sequence[Callable[[ClusterState], Promise]] = PROMISES
+    ) -> None:
         self.horizon = horizon
+        self._promise_types = promises
         self.run: RunOp | None = None
         self._fast_parser: FastParser | None = None
         self.cluster: ClusterState | None = None
@@ -217,7 +221,7 @@ class Dispatcher:
     def _start_run(self, run: RunOp) -> None:
         self.run, self._fast_parser = run, FastParser(run)
         self.cluster = cluster = ClusterState(run, self.horizon)
-        promises = [promise(cluster) for promise in PROMISES]
+        promises = [promise(cluster) for promise in self._promise_types]
         self.durability = next(promise for promise in promises if isinstance(promise, Durability))
         self.by_group[None] = GroupDispatcher(cluster, promises if run.groups is None else [self.durability])
         for group in run.groups or ():
@@ -233,7 +237,7 @@ class Dispatcher:
         self._fast_parser.groups[group] = group
         cluster = ClusterState(self.run.for_group(group), self.horizon, created)
         cluster.voter_set = self._voter_sets.setdefault(cluster.voter_set.voters, cluster.voter_set)
-        promises = [promise(cluster) for promise in PROMISES if promise is not Durability]
+        promises = [promise(cluster) for promise in self._promise_types if promise is not Durability]
         dispatcher = self.by_group[group] = GroupDispatcher(cluster, promises)
         for op in self._shared_ops:
             cluster.feed(op)

@@ -129,6 +129,8 @@ class TimeAccount:
         self.longest_leaderless_ns = 0
         self.outages: list[tuple[int, int]] = []
         """The finished times without a leader, as (since, until) in ns of the run."""
+        self.stretch: WaitingStretch | None = None
+        """The stretch that is in progress."""
         self.stretches: list[WaitingStretch] = []
         """The finished stretches that were longer than the bound."""
         self.slow_boots: dict[str, int] = {}
@@ -138,7 +140,6 @@ class TimeAccount:
         self._opened_at: int | None = None
         self._is_open = False
         self._state_since = 0
-        self._stretch: WaitingStretch | None = None
         self._pending = False
         self._members: frozenset[str] | None = None
         """The majority that verified faults left when the clock last started."""
@@ -224,9 +225,9 @@ class TimeAccount:
             hosts = cluster.majority or cluster.health.verified_majority or frozenset(cluster.voters)
             if self._pending:
                 self._end_pending(now)
-            if self._stretch is None:
-                self._stretch = WaitingStretch(hosts, now)
-            stretch = self._stretch
+            if self.stretch is None:
+                self.stretch = WaitingStretch(hosts, now)
+            stretch = self.stretch
             if hosts is not stretch.hosts:
                 stretch.hosts |= hosts
             if cluster.health.crashed:
@@ -237,16 +238,16 @@ class TimeAccount:
         self.state, self._state_since = state, now
 
     def _end_pending(self, now: int) -> None:
-        if self._stretch is not None and len(self._stretch.pending) < SPANS_MAX:
-            self._stretch.pending.append(Excuse(self._state_since, now, False))
+        if self.stretch is not None and len(self.stretch.pending) < SPANS_MAX:
+            self.stretch.pending.append(Excuse(self._state_since, now, False))
         self._pending = False
 
     def _end_stretch(self, now: int) -> None:
-        stretch = self._stretch
+        stretch = self.stretch
         if stretch is not None:
             if self._pending:
                 self._end_pending(now)
-            self._stretch, stretch.until = None, now
+            self.stretch, stretch.until = None, now
             if now - stretch.since > self._bound_ns and len(self.stretches) <= SPANS_MAX:
                 self.stretches.append(stretch)
 

@@ -23,6 +23,7 @@ The rules:
 3.  Two faults may hold the same server or link.  It is released when the last of them is over.
 4.  Everything that depends on the kind is in the kind's own file (`nemesis.kinds`).
 5.  A fault may wait for an event instead of a time (`when`).  `nemesis.scheduler` says what happens then.
+6.  A fault may wait for the cluster before it starts (`after`) or stops (`until`).  See `nemesis.timeline`.
 
 Example: at 12.5 s, for 3 s, the leader of that moment is cut off:
 
@@ -54,7 +55,7 @@ from onethrone.nemesis.kinds.freeze import Freeze
 from onethrone.nemesis.kinds.hold import Hold
 from onethrone.nemesis.kinds.host_clock import HostClockFault
 from onethrone.nemesis.kinds.host_kill import HostKill
-from onethrone.nemesis.kinds.interface import Effects, Fault, FaultError, Kind, Param, Request, When
+from onethrone.nemesis.kinds.interface import CONVERGED, Effects, Fault, FaultError, Kind, Param, Request, When
 from onethrone.nemesis.kinds.kill import Kill
 from onethrone.nemesis.kinds.loss import PacketLoss
 from onethrone.nemesis.kinds.partition import Partition
@@ -69,6 +70,7 @@ from onethrone.nemesis.kinds.stop import Stop
 from onethrone.nemesis.targets import ClusterView
 
 __all__ = [
+    "CONVERGED",
     "KINDS",
     "Fault",
     "FaultError",
@@ -204,6 +206,21 @@ def check(fault: Fault) -> None:
     _check_params(fault, kind)
     if fault.when is not None and len(kind.parts(fault, 3)) > 1:
         raise FaultError("when", f"a {fault.kind} is several faults in a row, which cannot wait for one event")
+    _check_conditions(fault, kind)
+
+
+def _check_conditions(fault: Fault, kind: Kind) -> None:
+    for field, condition in (("after", fault.after), ("until", fault.until)):
+        if condition not in ("", CONVERGED):
+            raise FaultError(field, f"there is no condition {condition!r}; there is: {CONVERGED}")
+    if not fault.until:
+        return
+    if fault.for_s is None:
+        raise FaultError("until", "a fault that is held needs for_s, the least time that it lasts")
+    if fault.when is not None:
+        raise FaultError("until", "a fault that waits for an event (when) cannot be held")
+    if len(kind.parts(fault, 3)) > 1:
+        raise FaultError("until", f"a {fault.kind} is several faults in a row, which cannot be held")
 
 
 def _check_targets(fault: Fault, kind: Kind) -> None:

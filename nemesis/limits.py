@@ -115,8 +115,7 @@ def within(schedule: Schedule, limits: Limits, servers: Sequence[str]) -> tuple[
             refused[fault.id] = reason
         else:
             accepted += parts
-    faults = tuple(fault for fault in schedule.faults if fault.id not in refused)
-    return msgspec.structs.replace(schedule, faults=faults), refused
+    return schedule.only(fault for fault in schedule.faults if fault.id not in refused), refused
 
 
 def _resolve_part(part: Fault, schedule: Schedule, view: ClusterView) -> _LimitedPart:

@@ -14,6 +14,8 @@ The rules of every schedule:
 1.  A permanent fault is over at `everyone_at_s`; every other fault by `majority_at_s`.
 2.  Ids are unique.  Faults stand in the order of their starts.
 3.  A schedule holds symbolic targets, not host names: it fits any ensemble, on hosts or simulated.
+4.  A *condition* makes the run wait for the cluster, and delays everything after it (`nemesis.timeline`).  In a
+    schedule with conditions, all times are therefore minimums.
 
 A file is JSON, one fault a line:
 
@@ -22,6 +24,7 @@ A file is JSON, one fault a line:
       {"id": "f1", "kind": "kill", "at_s": 3.2, "for_s": 2.5, "targets": "leader"}
      ]}
 
+A schedule with conditions is written as schema 3, so that earlier releases refuse it by name.
 Files of schema 1 (release 0.1) are read too: there the two times are called `core_at_s` and `all_at_s`.
 
 How a storm is drawn is in `nemesis.storm`.
@@ -32,15 +35,15 @@ from __future__ import annotations
 import json
 import os
 import stat
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
-from onethrone.nemesis.faults import KINDS, Fault, FaultError, check
+from onethrone.nemesis.faults import CONVERGED, KINDS, Fault, FaultError, check
 
-SCHEMA = 2
+SCHEMA, SCHEMA_WITH_CONDITIONS = 2, 3
 _NAMES_OF_SCHEMA_1 = {"core_at_s": "majority_at_s", "all_at_s": "everyone_at_s"}
 
 BYTES_MAX = 16 << 20
@@ -81,6 +84,38 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     everyone_at_s: float
     faults: tuple[Fault, ...]
     schema: int = SCHEMA
+    until: str = ""
+    """With "converged", each recovery phase goes on until the cluster has answered, or the bound has passed."""
+    limit_s: float = 0.0
+    """The storm ends early, so that the schedule takes this long with all its waits.  0: every fault runs."""
+    waited_s: dict[str, float] = {}
+    """How long each wait took in the run that saved this schedule, by `TimelineEntry.wait`."""
+
+    @property
+    def conditional(self) -> bool:
+        """Whether anything in it waits for the cluster."""
+        return bool(self.until) or any(fault.after or fault.until for fault in self.faults)
+
+    @property
+    def expected_s(self) -> float:
+        """About how long it takes: its limit, or else its length with the waits that a run recorded."""
+        return self.limit_s or self.duration_s + sum(self.waited_s.values())
+
+    def only(self, faults: Iterable[Fault]) -> Schedule:
+        """The schedule with only these of its faults.  The wait before one that is left out passes to the next."""
+        ids = {fault.id for fault in faults}
+        kept: list[Fault] = []
+        waited_s, after, before_s = dict(self.waited_s), "", 0.0
+        for fault in self.faults:
+            after, before_s = after or fault.after, before_s + waited_s.pop(f"{fault.id}.start", 0.0)
+            if fault.id not in ids:
+                before_s += waited_s.pop(f"{fault.id}.stop", 0.0)
+                continue
+            kept.append(msgspec.structs.replace(fault, after=after))
+            if after and before_s:
+                waited_s[f"{fault.id}.start"] = round(before_s, 3)
+            after, before_s = "", 0.0
+        return msgspec.structs.replace(self, faults=tuple(kept), waited_s=waited_s)
 
     def end_s(self, fault: Fault) -> float:
         """When the fault is over; of one that waits for an event, the latest time."""
@@ -131,8 +166,12 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def to_json(self) -> str:
         """The file's text."""
         head = {name: getattr(self, name) for name in ("schema", *self.__struct_fields__[:6])}
+        if self.conditional:
+            head["schema"] = SCHEMA_WITH_CONDITIONS
+            head |= {name: getattr(self, name) for name in ("until", "limit_s") if getattr(self, name)}
+        waits = f',\n "waited_s": {json.dumps(self.waited_s)}' if self.conditional and self.waited_s else ""
         faults = ",\n".join(f"  {msgspec.json.encode(fault).decode()}" for fault in self.faults)
-        return f'{json.dumps(head)[:-1]},\n "faults": [\n{faults}\n ]}}\n'
+        return f'{json.dumps(head)[:-1]},\n "faults": [\n{faults}\n ]{waits}}}\n'
 
     def save(self, path: Path) -> None:
         path.write_text(self.to_json(), encoding="utf-8")
@@ -164,14 +203,12 @@ def parse(text: bytes | str, where: str = "schedule") -> Schedule:
         raise ScheduleError(f'{where}: a schedule is an object with a list of "faults"')
     if document.get("schema", 1) == 1:
         document = {_NAMES_OF_SCHEMA_1.get(name, name): value for name, value in document.items()} | {"schema": SCHEMA}
-    if document["schema"] != SCHEMA:
-        raise ScheduleError(
-            f"{where}: schema: {document['schema']!r} is not known; this program reads schemas 1 and {SCHEMA}"
-        )
+    if document["schema"] not in (SCHEMA, SCHEMA_WITH_CONDITIONS):
+        raise ScheduleError(f"{where}: schema: {document['schema']!r} is not known; this program reads schemas 1 to 3")
     faults = [_fault(record, index, where) for index, record in enumerate(document["faults"])]
     _check_keys(document, Schedule, where)
     try:
-        schedule = msgspec.convert({**document, "faults": ()}, Schedule)
+        schedule = msgspec.convert({**document, "faults": (), "schema": SCHEMA}, Schedule)
     except msgspec.ValidationError as error:
         raise ScheduleError(f"{where}: {error}") from None
     except UnicodeEncodeError:
@@ -217,6 +254,7 @@ def _check(schedule: Schedule, where: str) -> None:
     _check_range(schedule.duration_s, 0, DURATION_MAX_S, f"{where}: duration_s")
     if not 0 <= schedule.calm_s <= schedule.majority_at_s <= schedule.everyone_at_s <= schedule.duration_s:
         raise ScheduleError(f"{where}: 0 <= calm_s <= majority_at_s <= everyone_at_s <= duration_s does not hold")
+    _check_conditions(schedule, where)
     seen: set[str] = set()
     for fault in schedule.faults:
         if fault.id in seen:
@@ -230,6 +268,14 @@ def _check(schedule: Schedule, where: str) -> None:
                 f"{where}: fault {fault.id}: {field}: it lasts until {ends:g} s, but has to be over by {limit}, "
                 f"{getattr(schedule, limit):g} s"
             )
+
+
+def _check_conditions(schedule: Schedule, where: str) -> None:
+    if schedule.until not in ("", CONVERGED):
+        raise ScheduleError(f"{where}: until: there is no condition {schedule.until!r}; there is: {CONVERGED}")
+    _check_range(schedule.limit_s, 0, DURATION_MAX_S, f"{where}: limit_s")
+    for name, waited_s in schedule.waited_s.items():
+        _check_range(waited_s, 0, DURATION_MAX_S, f"{where}: waited_s: {name!r}")
 
 
 def _check_range(number: float, least: int, most: float, where: str) -> None:

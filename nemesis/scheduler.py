@@ -1,9 +1,10 @@
 """The nemesis scheduler: it turns a schedule and the answers of hosts into history ops and requests.
 
-The model.  A driver has hosts, real or simulated, and a clock.  It walks the scheduler's `timeline` and calls `on_due`
-at each entry's time.  The scheduler returns commands, in order: write an op to the history (`RecordOp`), `Dispatch` a
-fault's start or stop to all of its hosts, or call `on_timer` after a pause (`Retry`).  When all hosts have answered,
-the driver calls `on_answers`, and executes the commands that it returns.  So the start of a fault is recorded as
+The model.  A driver has hosts, real or simulated, and a clock.  It walks the timeline (`nemesis.timeline`) and calls
+`on_due` at each entry's time.  The scheduler returns commands, in order: write an op to the history (`RecordOp`),
+`Dispatch` a fault's start or stop to all of its hosts, or call `on_timer` after a pause (`Retry`).  When all hosts have
+answered, the driver calls `on_answers`, and executes the commands that it returns.  So the start of a fault is recorded
+as
 
     invoke     it is due, and was resolved to servers with what is known of the ensemble at that instant
     ok         every host has read back that it is in effect; what they read is the evidence
@@ -64,25 +65,17 @@ from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import REPORTER, ClusterView, pick, rng_of
+from onethrone.nemesis.timeline import START as START  # noqa: PLC0414 - the steps of a `Dispatch`
+from onethrone.nemesis.timeline import STOP as STOP  # noqa: PLC0414
+from onethrone.nemesis.timeline import TimelineEntry as TimelineEntry  # noqa: PLC0414
+from onethrone.nemesis.timeline import entries
 
 UNDO_TRIES, UNDO_AGAIN_S = 3, 2.0
 """Maximum number of times that a stop is sent, and seconds between them."""
 
-PHASE, ARM, START, STOP = "phase", "arm", "start", "stop"
-
-_ORDER = {STOP: 0, PHASE: 1, START: 2}
-
+ARM = "arm"
 
 OpType = Literal["invoke", "ok", "fail", "info"]
-
-
-class TimelineEntry(NamedTuple):
-    """An entry of the timeline: a phase begins, or a fault starts or stops, `at_s` seconds after the beginning."""
-
-    at_s: float
-    step: str
-    phase: str = ""
-    fault: Fault | None = None
 
 
 class HostAnswer(NamedTuple):
@@ -186,6 +179,8 @@ class _ActiveFault:
         self.stop_pending = False
         """Its hosts have not answered yet to its stop."""
         self.tries_left = UNDO_TRIES
+        self.held: dict[str, str] = {}
+        """Of one that was held: how that ended, as a field of its stop."""
         self.untouched: set[str] = set()
         """The hosts that refused its start, and so have nothing to undo."""
 
@@ -208,10 +203,8 @@ class NemesisScheduler:
         """The servers that counted against `max_down` when a fault began last, with those that it broke."""
 
     def timeline(self) -> list[TimelineEntry]:
-        """All phases, starts and stops, in the order in which they are due."""
-        entries = [TimelineEntry(at_s, PHASE, phase=name) for at_s, name in self._schedule.phases()]
-        entries += [TimelineEntry(step.at_s, step.step, fault=step.fault) for step in self._schedule.steps()]
-        return sorted(entries, key=lambda entry: (entry.at_s, _ORDER[entry.step]))
+        """All phases, starts and stops of a schedule without conditions, in the order in which they are due."""
+        return entries(self._schedule)
 
     @property
     def broken(self) -> list[str]:
@@ -248,6 +241,11 @@ class NemesisScheduler:
             return self._stop(entry.fault.id)
         view = self._with_protected(view)
         return self._start(entry.fault, view) if entry.fault.when is None else self._arm(entry.fault, view)
+
+    def on_waited(self, entry: TimelineEntry, outcome: str) -> None:
+        """Takes note of how a wait ended: "converged" or "bound".  The ops of a held fault's stop say so."""
+        if entry.holds and entry.fault is not None and entry.fault.id in self._active:
+            self._active[entry.fault.id].held = {"held": outcome}
 
     def on_answers(self, fault_id: str, answers: Mapping[str, HostAnswer], took_ms: float) -> Commands:
         """The commands after all hosts have answered the fault's last `Dispatch`, `took_ms` after it."""
@@ -409,13 +407,13 @@ class NemesisScheduler:
         active.stopping = active.stop_pending = True
         active.tries_left -= 1
         resolved = active.resolved
-        invoke = RecordOp("nemesis", "invoke", resolved.fault.kind, resolved.value(STOP), None, resolved)
+        invoke = RecordOp("nemesis", "invoke", resolved.fault.kind, resolved.value(STOP) | active.held, None, resolved)
         return [invoke, Dispatch(resolved, STOP)]
 
     def _on_stop_answers(self, active: _ActiveFault, answers: Mapping[str, HostAnswer]) -> Commands:
         resolved, error = active.resolved, _errors(answers)
         evidence = {host: answer.verified for host, answer in answers.items() if answer.ok}
-        value = resolved.value(STOP) | {"evidence": evidence}
+        value = resolved.value(STOP) | active.held | {"evidence": evidence}
         commands: Commands = [
             RecordOp("nemesis", "info" if error else "ok", resolved.fault.kind, value, error or None, resolved)
         ]

@@ -10,8 +10,6 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import msgspec
-
 from onethrone.harness import UsageError
 from onethrone.harness.plan import generator
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, time_limit_s
@@ -66,7 +64,7 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
             remedy=f"It has: {', '.join(_kinds_of(schedule))}.",
         )
     left_out = ", ".join(f"{fault.id} {fault.kind}" for fault in schedule.faults if fault.kind not in kinds)
-    schedule = msgspec.structs.replace(schedule, faults=faults)
+    schedule = schedule.only(faults)
     if together := conflicts(_kinds_of(schedule)):
         raise UsageError("\n".join(together), where=plan.nemesis.schedule, remedy="Leave one out with --kinds.")
     if refused := over_limits(plan, schedule):

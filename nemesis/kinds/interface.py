@@ -40,6 +40,9 @@ goes to the power command instead."""
 
 POWER_COMMAND = "power-command"
 
+CONVERGED = "converged"
+"""The condition that a fault or a recovery phase can wait for."""
+
 Effects = list[dict[str, Any]]
 
 LEAST_SIMPLE = 11
@@ -89,6 +92,8 @@ class Fault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
         shape: Which links it hits: a key of `nemesis.grudges.SHAPES`.  Empty for faults of servers.
         params: Values for the kind's `params`.
         when: The event that it waits for, if any.
+        after: "converged": it starts only when the cluster has converged and stayed so, or the bound has passed.
+        until: "converged": after `for_s`, it is held until the cluster has done so, or the bound has passed.
     """
 
     id: str
@@ -99,6 +104,8 @@ class Fault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
     shape: str = ""
     params: Params = msgspec.field(default_factory=dict)
     when: When | None = None
+    after: str = ""
+    until: str = ""
 
     @property
     def latest_s(self) -> float:

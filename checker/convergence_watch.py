@@ -1,0 +1,188 @@
+"""Decides during a run whether the cluster has answered the latest step of the nemesis.
+
+The model (docs/schedules.md, "Conditions").  The watch feeds the ops so far to the promises `convergence` and
+`stepping-down`, and reads their clocks.  It ends waits, and judges nothing: the verdict comes from the whole history.
+
+A wait goes on while the clock of a bound runs in any group: a healthy majority has not converged, a leader leads
+without a quorum, or a server boots.  Each clock runs to 4/3 of its bound, so that the promise can convict.  Excuses
+stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when every group has been stable:
+
+1.  for a third of `detect_s` since the last step, and since a server last took a role;
+2.  for 1.2 times `detect_s` instead, if a fault has just started and the leader is still the same: the failure detector
+    may be about to fire.  Likewise in full recovery, after which nobody is watching;
+3.  until a client's write was acknowledged under the new leader, or for `WRITE_WAIT_NS`;
+4.  in a recovery phase, until `convergence` has seen that recovery.
+
+A group without a healthy majority owes no leader, so it is stable, unless a quorum is connected in part and has none.
+Otherwise the wait ends as `BOUND`.  It always ends: at the latest after the bound for booting and four of convergence.
+
+Example: the leader is cut off, `detect_s` is 1.5 s, and the bound for stepping down is 4 s.
+
+    0.0 s cut    1.2 s new leader    1.3 s a write    1.4 s the old leader steps down    1.7 s  CONVERGED
+    0.0 s cut    1.2 s new leader    1.3 s a write    the old leader goes on             5.3 s  BOUND
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Iterable
+from typing import Final
+
+from onethrone.checker.dispatch import Dispatcher
+from onethrone.checker.excuses import waits
+from onethrone.checker.history import Op, Process
+from onethrone.checker.promises.convergence import RECOVERY_PHASES, Convergence, bound_ns
+from onethrone.checker.promises.durability import Durability
+from onethrone.checker.promises.stepping_down import SteppingDown
+from onethrone.checker.schema import InvalidValue
+from onethrone.checker.time_account import FAULTED, LED
+
+CONVERGED: Final = "converged"
+BOUND: Final = "bound"
+
+PAST_BOUND: Final = 4 / 3
+"""How long a clock runs, as a multiple of its bound.  The rest is for clock errors and late reports."""
+STABLE: Final = 1 / 3
+DETECTED: Final = 1.2
+"""The times of rules 1 and 2, as multiples of `detect_s`."""
+WRITE_WAIT_NS: Final = 2_500_000_000
+"""Longer than a client waits for a server that does not answer."""
+
+
+class ConvergenceWatch:
+    """`feed` it the ops of a run as they are recorded, from the op `run` on, and ask for the `outcome`.
+
+    Args:
+        detect_s: How long the system takes to notice that a peer is gone.
+        lag_s: How long an op is held back, so that earlier ones from other sources can still be sorted ahead of it.
+    """
+
+    def __init__(self, detect_s: float, lag_s: float = 0.0) -> None:
+        self._detect_ns = round(detect_s * 1e9)
+        self._lag_ns = round(lag_s * 1e9)
+        self._dispatcher = Dispatcher(promises=(Durability, Convergence, SteppingDown))
+        self._held_back: list[Op] = []
+        self._step_ns = 0
+        """The time of the last op of the nemesis."""
+        self._started_ns: int | None = None
+        """When the last fault began, unless a stop has followed."""
+        self._write_ns: int | None = None
+        """The time of the last acknowledged write; None in a run without clients."""
+        self._malformed = False
+
+    def feed(self, ops: Iterable[Op]) -> None:
+        """Takes the next ops of the history, with their values as they were recorded.  It does not change them."""
+        for op in ops:
+            if type(op.process) is int:
+                if op.f == "create":
+                    self._write_ns = op.time if op.type == "ok" else self._write_ns or 0
+                continue
+            if op.process == "nemesis":
+                self._step_ns = max(self._step_ns, op.time)
+                if op.type == "invoke":
+                    self._started_ns = op.time if op.value["step"] == "start" else None
+            if op.f != "stored":  # no promise about time reads it
+                self._held_back.append(copy.copy(op))
+
+    def catch_up(self, now_ns: int) -> None:
+        """Processes the ops that are older than the lag.  Call it now and then between waits, to free their memory."""
+        ready: list[Op] = []
+        later: list[Op] = []
+        blocked: set[Process] = set()
+        for op in self._held_back:
+            if op.time > now_ns - self._lag_ns:
+                blocked.add(op.process)
+            (later if op.process in blocked else ready).append(op)
+        self._held_back = later
+        if ready and not self._malformed:
+            try:
+                self._dispatcher.feed(ready)
+                self._dispatcher.drain()
+            except InvalidValue:  # the verdict will say what is wrong
+                self._malformed = True
+
+    def outcome(self, now_ns: int) -> str:
+        """Returns `CONVERGED` or `BOUND` if a wait is over at this time of the run; otherwise ""."""
+        self.catch_up(now_ns)
+        run = self._dispatcher.run
+        if run is None:
+            return ""
+        patience_ns, since_step_ns = round(PAST_BOUND * bound_ns(run)), now_ns - self._step_ns
+        if since_step_ns > (patience_ns if self._malformed else PAST_BOUND * run.boot_ns + 3 * patience_ns):
+            return BOUND
+        if self._malformed or any(op.process in ("nemesis", "controller") for op in self._held_back):
+            return ""
+        groups = self._groups()
+        if any(group.clock_runs(now_ns) for group in groups):
+            return ""
+        if all(self._stayed_stable(group, now_ns) for group in groups):
+            return BOUND if any(group.overdue() for group in groups) else CONVERGED
+        joined_ns = max((group.cluster.joined.time for group in groups if group.cluster.joined), default=0)
+        return BOUND if min(since_step_ns, now_ns - joined_ns) >= patience_ns else ""
+
+    def _groups(self) -> list[_Group]:
+        promises = self._dispatcher.promises
+        convergence = [promise for promise in promises if isinstance(promise, Convergence)]
+        stepping_down = [promise for promise in promises if isinstance(promise, SteppingDown)]
+        return [_Group(*pair) for pair in zip(convergence, stepping_down, strict=True)]
+
+    def _stayed_stable(self, group: _Group, now_ns: int) -> bool:
+        if not group.stable():
+            return False
+        cluster = group.cluster
+        elected_ns = group.last_role_ns(cluster.followers)
+        stable_ns = now_ns - max(self._step_ns, group.last_role_ns(cluster.voters))
+        unnoticed = self._started_ns is not None and elected_ns < self._started_ns
+        if stable_ns < self._detect_ns * (DETECTED if unnoticed or cluster.fault_state.phase == "everyone" else STABLE):
+            return False
+        unwritten = self._write_ns is not None and self._write_ns < elected_ns and cluster.has_leader()
+        return not unwritten or stable_ns >= WRITE_WAIT_NS
+
+
+class _Group:
+    """Reads the clocks of one group's promises.  A promise that the system does not claim has no clock."""
+
+    def __init__(self, convergence: Convergence, stepping_down: SteppingDown) -> None:
+        self.cluster = cluster = convergence.cluster
+        self._convergence = convergence
+        self._stepping_down = stepping_down
+        self._reports_followers = convergence.name not in cluster.run.unjudged
+        self._losses = [] if stepping_down.name in cluster.run.unjudged else list(stepping_down.open_losses.values())
+        booting = cluster.health.booting & cluster.servers & ~cluster.fault_state.unhealthy
+        self._booting = cluster.effects.hosts_in(booting if self._reports_followers else 0)
+
+    def clock_runs(self, now_ns: int) -> bool:
+        """Whether a host has yet to answer the nemesis, or the servers owe something and still have time for it."""
+        fault_state, stretch = self.cluster.fault_state, self._convergence.account.stretch
+        boot_ns = PAST_BOUND * self.cluster.run.boot_ns
+        clocks = [(loss.hosts, loss.since, self._stepping_down.bound_ns) for loss in self._losses]
+        if stretch is not None and self._reports_followers:
+            clocks.append((stretch.hosts, stretch.since, self._convergence.bound_ns))
+        return (
+            bool(fault_state.unanswered)
+            or any(now_ns - fault_state.released_at.get(host, 0) < boot_ns for host in self._booting)
+            or not all(self._ran_out(hosts, since, now_ns, limit_ns) for hosts, since, limit_ns in clocks)
+        )
+
+    def _ran_out(self, hosts: frozenset[str], since: int, now_ns: int, limit_ns: int) -> bool:
+        excuses = self.cluster.fault_state.starvation.excuses(hosts, since, now_ns, self.cluster.error_ns)
+        parts = waits(since, now_ns, excuses, round(PAST_BOUND * limit_ns))
+        return any(part.overdue_at is not None for part in parts)
+
+    def overdue(self) -> bool:
+        """Given that no clock runs: whether a leader has not stepped down, or a server has not booted."""
+        return bool(self._losses or self._booting)
+
+    def stable(self) -> bool:
+        """Whether the group has a leader now, or owes none."""
+        cluster, phase = self.cluster, self.cluster.fault_state.phase
+        if not self._reports_followers or cluster.health.partly_connected:
+            return cluster.has_leader()
+        if phase in RECOVERY_PHASES and phase not in self._convergence.recovered_phases:
+            return False
+        return self._convergence.account.state in (LED, FAULTED)
+
+    def last_role_ns(self, hosts: Iterable[str]) -> int:
+        """The last time at which one of these hosts began to lead, or to follow a leader."""
+        intervals = self.cluster.intervals.by_host
+        return max((intervals[host][-1].since for host in hosts if intervals[host]), default=0)

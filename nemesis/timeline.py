@@ -1,0 +1,222 @@
+"""The timeline of a schedule: what is due next, while conditions delay the rest.
+
+The model (docs/schedules.md, "Conditions").  A schedule has one clock.  A condition is a *wait*: the clock stops there
+until the cluster has answered, so everything later comes later by as much.  The driver decides when a wait is over
+(`checker.convergence_watch`), and tells the timeline how long it took.  There are four places for a wait:
+
+    f3.start     before a fault with `after` starts           majority     at the end of majority recovery
+    f3.stop      before a fault with `until` stops            everyone     at the end of full recovery
+
+The rules:
+
+1.  At one instant, first come the waits that prolong something, then the stops, the phase, the waits before starts,
+    and the starts.
+2.  A *round* lasts from one fault with `after` to the next.  In a schedule with `limit_s`, the storm ends before the
+    first round that would not leave time for the rest.  The first round always runs.
+3.  The waits that are still to come are expected to be as long as the four longest so far.  So a run exceeds its limit
+    only if the cluster is slower at the end than it ever was before.
+
+Example: a kill is held 1.5 s longer than its minimum, and the recovery phases move with it.
+
+    >>> kill = Fault(id="f1", kind="kill", at_s=1.0, for_s=0.5, targets="leader", until="converged")
+    >>> timeline = Timeline(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (kill,)))
+    >>> while timeline.next is not None:
+    ...     timeline.advance(1.5 if timeline.next.step == WAIT else 0.0)
+    >>> timeline.recorded().waited_s
+    {'f1.stop': 1.5}
+    >>> repeat = timed(timeline.recorded())
+    >>> repeat.faults[0].for_s, repeat.majority_at_s
+    (2.0, 6.5)
+"""
+
+from __future__ import annotations
+
+import heapq
+from bisect import bisect_right
+from itertools import accumulate
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
+
+PHASE, WAIT, START, STOP = "phase", "wait", "start", "stop"
+
+_PROLONG, _STOP, _PHASE, _BEFORE_START, _START = range(5)
+"""The order at one instant."""
+
+WAITS_TO_COME = 4
+"""The waits after a round has begun: its hold, the one after its heal, and those of the two recovery phases."""
+
+
+class TimelineEntry(NamedTuple):
+    """A phase begins, a fault starts or stops, or the run waits, `at_s` seconds after the beginning."""
+
+    at_s: float
+    step: str
+    phase: str = ""
+    fault: Fault | None = None
+    wait: str = ""
+    """Of a wait: its key in `Schedule.waited_s`."""
+
+    @property
+    def holds(self) -> bool:
+        """Whether it is the wait at the end of a held fault."""
+        return self.wait.endswith(f".{STOP}")
+
+    @property
+    def begins_round(self) -> bool:
+        """Whether it is the wait before a fault's start."""
+        return self.wait.endswith(f".{START}")
+
+
+def entries(schedule: Schedule) -> list[TimelineEntry]:
+    """All entries in the order in which they are due, at the times that they have if no wait takes any time."""
+    listed = [TimelineEntry(at_s, PHASE, phase=name) for at_s, name in schedule.phases()]
+    listed += [TimelineEntry(step.at_s, step.step, fault=step.fault) for step in schedule.steps()]
+    for fault in schedule.faults:
+        if fault.after:
+            listed.append(TimelineEntry(fault.at_s, WAIT, fault=fault, wait=f"{fault.id}.{START}"))
+        if fault.until:
+            listed.append(TimelineEntry(schedule.end_s(fault), WAIT, fault=fault, wait=f"{fault.id}.{STOP}"))
+    if schedule.until:
+        listed.append(TimelineEntry(schedule.everyone_at_s, WAIT, wait="majority"))
+        listed.append(TimelineEntry(schedule.duration_s, WAIT, wait="everyone"))
+    if not schedule.conditional:
+        return sorted(listed, key=lambda entry: (entry.at_s, _rank(entry)))
+    return sorted(listed, key=_position)
+
+
+def _rank(entry: TimelineEntry) -> int:
+    if entry.step == WAIT:
+        return _BEFORE_START if entry.begins_round else _PROLONG
+    return {STOP: _STOP, PHASE: _PHASE, START: _START}[entry.step]
+
+
+def _position(entry: TimelineEntry) -> tuple[float, int]:
+    """Rounded, or a stop at 0.1 + 0.2 s would come after a wait at 0.3 s, and its fault would last through the wait."""
+    return round(entry.at_s, 6), _rank(entry)
+
+
+class Timeline:
+    """Walks through a schedule once.  Read `next`, do what it says when it is due, and call `advance`."""
+
+    def __init__(self, schedule: Schedule) -> None:
+        self._schedule = schedule
+        self._entries = entries(schedule)
+        self._index = 0
+        self._delay_s = 0.0
+        self._waited_s: dict[str, float] = {}
+        self._rounds = 0
+
+    @property
+    def next(self) -> TimelineEntry | None:
+        """The next entry, delayed by the waits so far; None at the end."""
+        if self._index == len(self._entries):
+            return None
+        entry = self._entries[self._index]
+        return entry._replace(at_s=entry.at_s + self._delay_s)
+
+    def advance(self, waited_s: float = 0.0) -> None:
+        """Moves past `next`.  `waited_s` is how long it took, if it is a wait."""
+        entry = self._entries[self._index]
+        self._index += 1
+        if entry.step != WAIT:
+            return
+        self._waited_s[entry.wait] = round(waited_s, 3)
+        self._delay_s += self._waited_s[entry.wait]
+        if entry.begins_round and entry.fault is not None and entry.fault.for_s is not None:
+            if self._rounds and not self._has_time_for_round(entry.at_s):
+                self._end_storm(entry)
+            self._rounds += 1
+
+    def recorded(self) -> Schedule:
+        """The schedule as it ran: without the rounds that had no time, and with the length of each wait so far."""
+        if not self._schedule.conditional:
+            return self._schedule
+        limit_s = 0.0 if self.next is None else self._schedule.limit_s
+        return replace(self._schedule, limit_s=limit_s, waited_s=dict(self._waited_s))
+
+    def _has_time_for_round(self, at_s: float) -> bool:
+        schedule = self._schedule
+        if not schedule.limit_s:
+            return True
+        storm_end_s = _storm_end_s(schedule, at_s)
+        later = (self._entries[index] for index in range(self._index, len(self._entries)))
+        end_s = next((entry.at_s for entry in later if entry.begins_round), storm_end_s)
+        waits_s = sum(heapq.nlargest(WAITS_TO_COME, self._waited_s.values()))
+        return self._delay_s + end_s + schedule.duration_s - storm_end_s + waits_s <= schedule.limit_s
+
+    def _end_storm(self, wait: TimelineEntry) -> None:
+        """Leaves out the faults from this wait on.  Its time counts for the permanent fault that comes instead."""
+        done = {_identity(entry) for entry in self._entries[: self._index]}
+        self._schedule = _cut(self._schedule, wait.at_s)
+        self._entries = [entry for entry in entries(self._schedule) if _identity(entry) not in done]
+        self._index = 0
+        waited_s = self._waited_s.pop(wait.wait)
+        heir = next((entry for entry in self._entries if entry.begins_round), None)
+        if heir is not None:
+            self._entries.remove(heir)
+            self._waited_s[heir.wait] = waited_s
+
+
+def _identity(entry: TimelineEntry) -> tuple[str, str, str]:
+    return entry.step, entry.wait or entry.phase, entry.fault.id if entry.fault else ""
+
+
+def _storm_end_s(schedule: Schedule, after_s: float) -> float:
+    """When the storm's last round is over: at the first permanent fault after this time."""
+    permanent = [fault.at_s for fault in schedule.faults if fault.for_s is None and fault.at_s >= after_s]
+    return min([schedule.majority_at_s, *permanent])
+
+
+def _cut(schedule: Schedule, at_s: float) -> Schedule:
+    """The schedule with its storm ended at this time.  Permanent faults and the recovery phases move up."""
+    saved_s = _storm_end_s(schedule, at_s) - at_s
+    faults = []
+    for fault in schedule.faults:
+        if fault.for_s is None:
+            faults.append(replace(fault, at_s=round(fault.at_s - saved_s, 3)) if fault.at_s >= at_s else fault)
+        elif fault.latest_s < at_s:
+            faults.append(replace(fault, for_s=min(fault.for_s, round(at_s - fault.latest_s, 6))))
+    return replace(
+        schedule,
+        faults=tuple(faults),
+        majority_at_s=round(schedule.majority_at_s - saved_s, 3),
+        everyone_at_s=round(schedule.everyone_at_s - saved_s, 3),
+        duration_s=round(schedule.duration_s - saved_s, 3),
+    )
+
+
+def timed(schedule: Schedule) -> Schedule:
+    """The schedule with the times that a run took (`Schedule.waited_s`) in place of its faults' conditions.
+
+    The recovery phases keep theirs.  They last as long as they did, and longer if the cluster needs it: otherwise a
+    slower election would make the repeat unknown.
+    """
+    if not schedule.conditional:
+        return schedule
+    waits = [entry for entry in entries(schedule) if entry.step == WAIT]
+    positions = [_position(entry) for entry in waits]
+    delays_s = [0.0, *accumulate(schedule.waited_s.get(entry.wait, 0.0) for entry in waits)]
+
+    def delayed(at_s: float, rank: int) -> float:
+        return round(at_s + delays_s[bisect_right(positions, (round(at_s, 6), rank))], 6)
+
+    def fixed(fault: Fault) -> Fault:
+        at_s, for_s = delayed(fault.at_s, _START), fault.for_s
+        if for_s is not None and fault.when is None:
+            for_s = round(delayed(schedule.end_s(fault), _STOP) - at_s, 6)
+        return replace(fault, at_s=at_s, for_s=for_s, after="", until="")
+
+    return replace(
+        schedule,
+        faults=tuple(map(fixed, schedule.faults)),
+        calm_s=delayed(schedule.calm_s, _PHASE),
+        majority_at_s=delayed(schedule.majority_at_s, _PHASE),
+        everyone_at_s=delayed(schedule.everyone_at_s, _PHASE),
+        duration_s=delayed(schedule.duration_s, _PHASE),
+        limit_s=0.0,
+        waited_s={},
+    )
