@@ -17,6 +17,7 @@ from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.targets import REPORTER
+from onethrone.nemesis.timeline import timed
 
 FAULT_MIN_S = 0.05
 CALM_S = 1.0
@@ -35,9 +36,9 @@ def fault_by_id(schedule: Schedule, id_: str) -> Fault:
 
 
 def replaced(schedule: Schedule, **fields: object) -> Schedule | None:
-    """The schedule with other fields; None if the result is not valid."""
+    """The schedule with other fields, and without the waits that a run recorded; None if the result is not valid."""
     try:
-        return parse(msgspec.structs.replace(schedule, **fields).to_json())
+        return parse(msgspec.structs.replace(schedule, waited_s={}, **fields).to_json())
     except ScheduleError:
         return None
 
@@ -50,17 +51,38 @@ def _with_fault(schedule: Schedule, old: Fault, **fields: object) -> Schedule | 
 # ---- the passes ------------------------------------------------------------------------------------------------------
 
 
-def choose(*, shorten_recovery: bool = False, slow: bool = False) -> list[Callable[[Search], None]]:
+def choose(
+    *, shorten_recovery: bool = False, slow: bool = False, recovery_s: float = 0.0
+) -> list[Callable[[Search], None]]:
     """The passes for `Search.run`, in order.
 
     Args:
         shorten_recovery: Whether the recovery phases may be shortened, too.
         slow: Whether each evaluation takes minutes. If so, only faults are removed and simplified.
+        recovery_s: The length of a recovery phase in which a correct server is sure to converge.
     """
     if slow:
         return [_fewer_faults, _simpler_faults, _plainer_params]
     first = [_fewer_faults, _fewer_servers, _default_parameters, _simpler_faults, _plainer_params, _shorter_run]
-    return [*first, *([_shorter_recovery] if shorten_recovery else []), _shorter_faults, _rounder]
+    last = [*([_shorter_recovery] if shorten_recovery else []), _shorter_faults, _rounder]
+    return [partial(_fixed_times, recovery_s), *first, *last]
+
+
+def _fixed_times(recovery_s: float, search: Search) -> None:
+    """Replace conditions with the times that they took, so that the other passes change one thing at a time.
+
+    The recovery phases get their full length if the failure allows it: a smaller case may need longer to recover.
+    """
+    fixed = timed(search.best.schedule)
+    everyone_at_s = round(max(fixed.everyone_at_s, fixed.majority_at_s + recovery_s), 3)
+    duration_s = round(everyone_at_s + max(fixed.duration_s - fixed.everyone_at_s, recovery_s), 3)
+    search.try_each([
+        search.with_schedule(
+            replaced(fixed, until="", everyone_at_s=everyone_at_s, duration_s=duration_s), "fixed times"
+        ),
+        search.with_schedule(replaced(fixed, until=""), "fixed times"),
+        search.with_schedule(replaced(fixed), "fixed times for the faults"),
+    ])  # fmt: skip
 
 
 def _fewer_faults(search: Search) -> None:
@@ -68,7 +90,7 @@ def _fewer_faults(search: Search) -> None:
     guesses, search.suspects = search.suspects, ()
     search.try_each([
         search.with_schedule(
-            replaced(search.best.schedule, faults=tuple(f for f in search.best.faults if f.id in guess)),
+            replaced(search.best.schedule.only(fault for fault in search.best.faults if fault.id in guess)),
             f"with {', '.join(sorted(guess)) or 'no fault at all'}",
         )
         for guess in (frozenset(), *guesses)
@@ -81,7 +103,7 @@ def _fewer_faults(search: Search) -> None:
         bounds = [len(faults) * n // parts for n in range(parts + 1)]
         without = [
             search.with_schedule(
-                replaced(search.best.schedule, faults=faults[:begin] + faults[end:]),
+                replaced(search.best.schedule.only(faults[:begin] + faults[end:])),
                 "without " + ", ".join(fault.id for fault in faults[begin:end]),
             )
             for begin, end in reversed(list(pairwise(bounds)))

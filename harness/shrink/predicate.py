@@ -26,6 +26,7 @@ from onethrone.harness.shrink.search import BudgetSpent, Case, Seeds
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.worker import make_processes
+from onethrone.nemesis.schedule import Schedule
 
 SEEDS = 2
 """Number of seeds on which each case is tried."""
@@ -52,6 +53,8 @@ class CaseResult(NamedTuple):
     """Guesses for each broken promise: ids of faults that may be all that its first violation needs."""
     codes: tuple[str, ...]
     """The distinct codes of the violations, in time order."""
+    schedule: Schedule
+    """The schedule as it ran, with the length of each wait."""
 
 
 def run_case(run: CaseInputs) -> CaseResult:
@@ -73,6 +76,7 @@ def run_case(run: CaseInputs) -> CaseResult:
         vacuous,
         {name: _suspects(result, violation) for name, violation in first.items()},
         tuple(dict.fromkeys(violation.code for violation in result.verdict.violations)),
+        result.schedule,
     )
 
 
@@ -147,10 +151,6 @@ class FailurePredicate:
     def outcome(self, case: Case, seed: int) -> CaseResult:
         """The result of the case with this seed."""
         return self._run(case, seed, self.bug)
-
-    def suspects(self, case: Case, seed: int) -> tuple[frozenset[str], ...]:
-        """Guesses at the faults that matter."""
-        return self._run(case, seed, self.bug).suspects.get(self.promise, ())
 
     def verdict_without_bug(self, case: Case, seed: int) -> Valid:
         """The verdict on the correct server with this seed."""

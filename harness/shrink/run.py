@@ -19,6 +19,7 @@ import msgspec
 from onethrone.checker.catalog import CODES, current_names
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.plan.generator import recovery_phase_s
 from onethrone.harness.report import report_run
 from onethrone.harness.report.narrative import story
 from onethrone.harness.results.best_effort import warn_on_error
@@ -27,6 +28,7 @@ from onethrone.harness.shrink.case_file import SavedCase
 from onethrone.harness.shrink.predicate import FailurePredicate
 from onethrone.harness.shrink.search import SERVERS_MIN, BudgetSpent, Case, Search
 from onethrone.harness.simulator.parameters import draw_parameters
+from onethrone.harness.simulator.run import run_value
 from onethrone.harness.simulator.source_run import SourceRun, broken_promises, load_source_run
 from onethrone.node import bugs
 
@@ -286,7 +288,11 @@ def _run_search(
 
     suspects: tuple[frozenset[str], ...] = ()
     with contextlib.suppress(BudgetSpent):  # without guesses the search still knows its case, which is the best so far
-        suspects = predicate.suspects(case, case.seeds[0])
+        result = predicate.outcome(case, case.seeds[0])
+        suspects = result.suspects.get(predicate.promise, ())
+        case = msgspec.structs.replace(case, schedule=result.schedule)
+    servers = case.schedule.servers + predicate.settings.observers
+    recovery_s = recovery_phase_s(run_value(case.seeds[0], servers, predicate.bug, predicate.settings))
     predicate.on_run = lambda: update(f"{size(search.best)}: nothing smaller yet")
     shorten_recovery = predicate.baseline is True
     search = Search(
@@ -298,7 +304,7 @@ def _run_search(
         improved=lambda best, how: log(f"{size(best)}: {how}"),
     )
     try:
-        search.run(passes.choose(shorten_recovery=shorten_recovery))
+        search.run(passes.choose(shorten_recovery=shorten_recovery, recovery_s=recovery_s))
     except KeyboardInterrupt:
         log("interrupted: saving the best case so far")
         search.interrupted = True

@@ -4,7 +4,7 @@ The model.  A *case* is what a simulated run is a function of: a schedule, seeds
 A predicate says whether a case still fails, and on which seeds.  The search holds the smallest case that does, and
 offers the predicate smaller ones.  *Smaller* is one order (`size`), compared part by part:
 
-    faults, servers, non-default simulation parameters, kinds, shapes, triggers, targets, permanent faults,
+    faults, conditions, servers, non-default simulation parameters, kinds, shapes, triggers, targets, permanent faults,
     fault parameters, seconds of faults, seconds of the run, start times, digits
 
 The rules:
@@ -18,7 +18,7 @@ The rules:
 5.  The passes repeat until none of them changes anything.  When the predicate may make no more runs (`BudgetSpent`),
     what was found by then stays.
 
-The first pass is ddmin (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002), over the
+The main pass is ddmin (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002), over the
 complements alone, the last faults first: what came after the failure goes at once.  The others are greedy, with
 bisection for numbers.
 
@@ -181,6 +181,7 @@ def size(case: Case) -> Size:
     schedule, faults = case.schedule, case.faults
     return (
         len(faults),
+        bool(schedule.until) + sum(bool(fault.after) + bool(fault.until) for fault in faults),
         schedule.servers,
         len(non_default(case.parameters)),
         sum(KINDS[fault.kind].simplicity for fault in faults),

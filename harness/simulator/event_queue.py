@@ -47,8 +47,16 @@ class EventQueue:
         self._first: Event | None = None
 
     def add(self, event: Event) -> None:
+        self.add_as(event, self.reserve())
+
+    def reserve(self) -> int:
+        """Reserve a place among simultaneous events, for an event whose time is not known yet."""
         self.added += 1
-        event.number = self.added
+        return self.added
+
+    def add_as(self, event: Event, number: int) -> None:
+        """Add an event as if it had been added when `number` was reserved.  One event at a time may use a number."""
+        event.number = number
         self._first = event if self._first is None else _meld(self._first, event)
 
     def pop(self, until: int) -> Event | None:

@@ -34,6 +34,7 @@ from onethrone.harness.simulator.branching import RunRecipe, continue_from
 from onethrone.harness.simulator.simulated_run import SimulatedRun
 from onethrone.harness.simulator.sweep import make_pool
 from onethrone.nemesis.schedule import SEED_MAX, Schedule
+from onethrone.nemesis.timeline import timed
 
 STEPS_MAX = 100_000
 """Maximum number of steps of the protocol cores in a run that is explained.  Steps are the same on every machine.
@@ -97,7 +98,7 @@ def find_passing_run(
 ) -> tuple[RunRecipe, FirstDifference] | None:
     """Find the nearest run that keeps the violated promise, and its first difference from `ops`.
 
-    `recipe` must include its schedule. Returns None if no nearby run passes.
+    `recipe` must include its schedule as it ran. Returns None if no nearby run passes.
     """
     for other, description in _nearby_runs(recipe, ops, violation):
         passing = other.run()
@@ -113,6 +114,7 @@ def find_passing_run(
 def _nearby_runs(recipe: RunRecipe, ops: Sequence[Op], violation: Violation) -> Iterator[tuple[RunRecipe, str]]:
     schedule = recipe.schedule
     assert schedule is not None
+    schedule = timed(schedule)  # otherwise one fault less would move all later ones
     faults = schedule.faults_by_part()
     started = [faults[op.value["fault"]].id for op in ops if op.process == "nemesis" and op.time <= violation.time]
     for fault_id in list(dict.fromkeys(reversed(started)))[:FAULTS_MAX]:

@@ -3,6 +3,9 @@
 Each host applies its part of a fault shortly after the request (`SimulationParameters.fault_latency`), and answers when
 it is done.  `harness.simulator.fault_models` has the effect of each kind of fault.
 
+While the schedule waits for the cluster to converge, the history is consulted every `POLL_MS`.  That draws no random
+number and changes nothing in the world.  So the times that a run recorded lead to the same run as its conditions did.
+
 A fault with a trigger starts exactly `after_ms` after the step in which a server reported the event.  Only the first
 server to report it counts.
 """
@@ -16,10 +19,12 @@ from typing import Any
 
 import msgspec
 
+from onethrone.checker.convergence_watch import ConvergenceWatch
 from onethrone.harness import UsageError
 from onethrone.harness.plan.generator import check_events
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.simulator.clock import MS, SECOND
+from onethrone.harness.simulator.event_queue import Call
 from onethrone.harness.simulator.fault_models import FAULT_MODELS, Evidence, FaultContext
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recorder import MemoryRecorder
@@ -37,9 +42,12 @@ from onethrone.nemesis.scheduler import (
     NemesisScheduler,
     RecordOp,
     StopAfter,
-    TimelineEntry,
 )
 from onethrone.nemesis.targets import ClusterView
+from onethrone.nemesis.timeline import WAIT, Timeline, TimelineEntry
+
+POLL_MS = 50
+"""Simulated milliseconds between two checks of a condition."""
 
 _NO_VIEW = ClusterView(())
 """Only the start of a fault needs a view, to choose its targets."""
@@ -73,7 +81,7 @@ class _ArmedFault:
 
 
 class SimulatedNemesis:
-    """Runs one schedule. `begin` queues its timeline, and `phase` is called at the start of each phase."""
+    """Runs one schedule. `begin` starts its timeline, and `phase` is called at the start of each phase."""
 
     def __init__(
         self,
@@ -84,8 +92,18 @@ class SimulatedNemesis:
         observer: ClusterMonitor,
         phase: Callable[[str], None],
         events: Mapping[str, EventLines],
+        detect_s: float,
     ) -> None:
+        self.due: int | None = None
+        """When the schedule takes its next step, in nanoseconds of the world; None before it begins and after it."""
         self._world = world
+        self._schedule = schedule
+        self._timeline = Timeline(schedule)
+        self._watch = ConvergenceWatch(detect_s)
+        self._watched = 0
+        """Number of ops that the watch was fed."""
+        self._zero = 0
+        self._place = 0
         self._parameters = parameters
         self._record = record
         self._observer = observer
@@ -108,15 +126,41 @@ class SimulatedNemesis:
         self._random.seed(f"nemesis {seed}")
 
     def begin(self) -> None:
-        """Queue the schedule's timeline, starting now."""
-        for due in self._scheduler.timeline():
-            self._world.at(self._world.now + round(due.at_s * SECOND), self._due, due)
+        """Start the schedule's timeline now.  Its entries precede all simultaneous events that are queued later."""
+        self._zero, self._place = self._world.now, self._world.event_queue.reserve()
+        self._queue(0)
 
-    def _due(self, due: TimelineEntry) -> None:
-        view = self._observer.view(self._scheduler.broken) if due.step == START else _NO_VIEW
-        self._apply(self._scheduler.on_due(due, view))
-        if due.phase:
-            self._on_phase(due.phase)
+    def recorded(self) -> Schedule:
+        """The schedule as it ran; as it was given, if the run ended early."""
+        return self._timeline.recorded() if self._timeline.next is None else self._schedule
+
+    def _queue(self, waited_ms: int) -> None:
+        """Queue the timeline's next entry.  If that is a wait, it has lasted this long by then."""
+        entry = self._timeline.next
+        if entry is None:
+            self.due = None
+            return
+        self.due = due = self._zero + round(entry.at_s * SECOND) + waited_ms * MS
+        call = Call(due, self._poll, (entry, waited_ms)) if entry.step == WAIT else Call(due, self._step, (entry,))
+        self._world.event_queue.add_as(call, self._place)
+
+    def _step(self, entry: TimelineEntry) -> None:
+        view = self._observer.view(self._scheduler.broken) if entry.step == START else _NO_VIEW
+        self._apply(self._scheduler.on_due(entry, view))
+        if entry.phase:
+            self._on_phase(entry.phase)
+        self._timeline.advance()
+        self._queue(0)
+
+    def _poll(self, entry: TimelineEntry, waited_ms: int) -> None:
+        ops = self._record.ops
+        self._watch.feed(ops[self._watched :])
+        self._watched = len(ops)
+        outcome = self._watch.outcome(self._world.now)
+        if outcome:
+            self._scheduler.on_waited(entry, outcome)
+            self._timeline.advance(waited_ms / 1000)
+        self._queue(0 if outcome else waited_ms + POLL_MS)
 
     def _apply(self, todo: Commands) -> None:
         for action in todo:

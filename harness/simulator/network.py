@@ -355,23 +355,23 @@ class Network:
 
     # ---- background noise ------------------------------------------------------------------------------------------
 
-    def start_noise(self, until: int) -> None:
-        """Stall paths and reset connections at random, up to the given time."""
+    def start_noise(self) -> None:
+        """Stall paths and reset connections at random, until the storm is over."""
         for rate, action in (
             (self._parameters.stalls, self.stall_random_path),
             (self._parameters.resets, self.reset_random_link),
         ):
             if rate:
-                self._schedule_noise(rate, action, until)
+                self._schedule_noise(rate, action)
 
-    def _schedule_noise(self, rate: float, action: Any, until: int) -> None:
+    def _schedule_noise(self, rate: float, action: Any) -> None:
         at = self.world.now + max(1, round(self._noise.expovariate(rate) * SECOND))
-        if at < until:
-            self.world.at(at, self._make_noise, rate, action, until)
+        self.world.at(at, self._make_noise, rate, action)
 
-    def _make_noise(self, rate: float, action: Any, until: int) -> None:
-        action()
-        self._schedule_noise(rate, action, until)
+    def _make_noise(self, rate: float, action: Any) -> None:
+        if self.world.in_storm:
+            action()
+            self._schedule_noise(rate, action)
 
     def stall_random_path(self) -> None:
         path = self.paths[self._noise.choice(list(self.paths))]

@@ -117,7 +117,8 @@ def simulate(
         bug=bug,
         parameters=parameters,
         settings=settings,
-        schedule=schedule,
+        planned=schedule,
+        schedule=run.nemesis.recorded(),
         verdict=judge(record.ops, save_to),
         ops=record.ops,
         reached=world.coverage,
@@ -218,7 +219,6 @@ class _Simulation:
         settings: SimulatorSettings,
         server_class: type[Server],
     ) -> None:
-        self.schedule = schedule
         self.value = value
         parameters = paced(parameters, settings.tick_ms)
         ensemble = value["ensemble"]
@@ -247,13 +247,13 @@ class _Simulation:
         observers = [name for name, e in ensemble.items() if e["role"] == "observer"]
         self.observer = ClusterMonitor(self.record, ensemble, observers, _Quiet())  # type: ignore[arg-type]
         self.clients = SimulatedClients(self.world, self.record, parameters, seed)
+        detect_s = _system(len(ensemble), "", settings)[0].profile().detect_s
         self.nemesis = SimulatedNemesis(
-            self.world, schedule, parameters, self.record, self.observer, self.on_phase, EVENT_LINES
+            self.world, schedule, parameters, self.record, self.observer, self.on_phase, EVENT_LINES, detect_s
         )
         self.names = tuple(ensemble)
         self.waiting = True
         """Whether the run is still waiting for its first leader."""
-        self.over = False
         self.watch: Watch | None = None
 
     def branch(self, branches: Sequence[Branch], fork: Fork | None) -> None:
@@ -281,14 +281,12 @@ class _Simulation:
     def on_phase(self, name: str) -> None:
         world = self.world
         if name == "calm":
-            at_s = self.schedule.majority_at_s
-            world.network.start_noise(world.now + round(at_s * SECOND))
+            world.network.start_noise()
             self.clients.begin()
         elif name == "majority":
             world.in_storm = False
         elif name == "end":
             self.clients.stop()
-            self.over = True
 
     def execute(self) -> None:
         """Run from start to end, and record every op."""
@@ -315,6 +313,8 @@ class _Simulation:
             world.run(round(START_S * SECOND))
             return f"the ensemble did not elect a leader within {START_S:g} s of its start"
         self.nemesis.begin()
-        world.run(world.now + round(self.schedule.duration_s * SECOND) + 1)
+        while (due := self.nemesis.due) is not None:
+            world.run(due)
+        world.run(world.now + 1)
         self.clients.read_everything(world.now + round(READ_S * SECOND))
         return ""

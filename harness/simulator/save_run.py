@@ -42,6 +42,6 @@ def plan_of(run: SimulatedRun) -> Plan:
             weights={f"n{sid}": weight for sid, weight in settings.weights.items()},
             bug=run.bug,
         ),
-        time=TimePlan(limit_s=run.schedule.duration_s),
+        time=TimePlan(limit_s=round(run.schedule.expected_s, 3)),
         nemesis=NemesisPlan(schedule="schedule.json"),
     )

@@ -54,7 +54,10 @@ class SimulatedRun:
     servers: int
     bug: str
     parameters: SimulationParameters
+    planned: Schedule
+    """The schedule as it was given or drawn."""
     schedule: Schedule
+    """The schedule as it ran: without the faults that did not fit, and with the length of each wait."""
     verdict: Verdict
     settings: SimulatorSettings
     """The effective settings, including the observers that the seed chose."""

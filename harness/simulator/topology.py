@@ -258,6 +258,8 @@ class Topology:
         self.hosts = hosts
         self.at_address = {host.address: name for name, host in hosts.items()}
         self.pace = pace
+        self.in_storm = True
+        """Whether disks may hang, paths stall, and connections are reset."""
 
     def at(self, when: int, callback: Callable[..., None], *arguments: Any) -> None:
         """Schedule a call of `callback` with these arguments."""

@@ -83,8 +83,6 @@ class World(Topology):
         self.steps = 0
         self.second = self.steps_before_second = 0
         """The current second, and the number of steps at its start."""
-        self.in_storm = True
-        """Whether disks may hang."""
         self.random = random.Random(f"world {seed}")
         self.bug = ""
         self.code_version = ""

@@ -102,7 +102,7 @@ class Ensemble:
             seed, len(self.world.hosts), majority_at_s + 10, 0.5, majority_at_s, majority_at_s + 5, faults
         )
         SimulatedNemesis(
-            self.world, schedule, self.parameters, self.record, self.observer, lambda phase: None, {}
+            self.world, schedule, self.parameters, self.record, self.observer, lambda phase: None, {}, detect_s=1.5
         ).begin()
 
     def is_in_force(self, fault: str) -> bool:

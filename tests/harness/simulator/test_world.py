@@ -197,11 +197,11 @@ def test_a_dial_that_is_answered_by_a_server_that_dies_at_once_is_lost() -> None
 def test_background_noise_stalls_paths_and_resets_connections_and_ends_in_time() -> None:
     ensemble = Ensemble(parameters=SimulationParameters(stalls=3.0, resets=3.0, half_open=0.5))
     ensemble.settle()
-    ends = ensemble.world.now + 20 * SECOND
-    ensemble.world.network.start_noise(ends)
+    ensemble.world.network.start_noise()
     ensemble.run(19)
     assert any(path.disturbed for path in ensemble.world.network.paths.values()) or ensemble.world.coverage["half-open"]
     assert ensemble.world.coverage["half-open"] > 0
+    ensemble.world.in_storm = False
     ensemble.run(5)
     coverage, delivered_count = dict(ensemble.world.coverage), len(ensemble.delivered)
     assert not any(path.disturbed for path in ensemble.world.network.paths.values())

@@ -1,0 +1,95 @@
+"""Simulated faults and phases end on conditions, and a run can be repeated by those or by the times that they took."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from onethrone.harness.shrink import shrink
+from onethrone.harness.simulator.branching import RunRecipe, continue_from
+from onethrone.harness.simulator.clock import SECOND
+from onethrone.harness.simulator.explain import find_passing_run
+from onethrone.harness.simulator.parameters import SimulationParameters
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.simulated_run import SimulatedRun
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule, load
+from onethrone.nemesis.timeline import timed
+
+CUT = Fault("cut", "partition", 1.0, 0.1, "leader", "isolate", after="converged", until="converged")
+KILL = Fault("kill", "kill", 1.2, 0.1, "leader", after="converged", until="converged")
+SCHEDULE = Schedule(1, 3, 2.0, 0.5, 1.4, 1.7, (CUT, KILL), until="converged")
+RECIPE = RunRecipe(1, 3, SCHEDULE, parameters=SimulationParameters())
+
+
+def held(run: SimulatedRun) -> dict[str, str]:
+    """How the wait of each held fault ended."""
+    return {op.value["fault"]: op.value["held"] for op in run.ops if op.process == "nemesis" and "held" in op.value}
+
+
+def without_outcomes(history: bytes) -> bytes:
+    return history.replace(b',"held":"converged"', b"").replace(b',"held":"bound"', b"")
+
+
+def test_a_fault_is_held_until_the_cluster_has_answered_and_not_much_longer() -> None:
+    run = RECIPE.run()
+    assert run.valid is True
+    assert held(run) == {"cut": "converged", "kill": "converged"}
+    assert {result.name: result.status for result in run.verdict.results}["stepping-down"] == "valid"
+    waited_s = run.schedule.waited_s
+    assert waited_s["kill.stop"] < 1 < waited_s["cut.stop"] < 3  # a closed connection is noticed sooner than silence
+    assert run.seconds == pytest.approx(run.schedule.expected_s, abs=1)
+
+
+@pytest.mark.parametrize(
+    ("bug", "promise"), [("never-steps-down", "stepping-down"), ("leader-silence-ignored", "convergence")]
+)
+def test_a_fault_that_is_not_answered_is_held_until_the_bound_has_passed(bug: str, promise: str) -> None:
+    run = RECIPE._replace(bug=bug).run()
+    assert held(run)["cut"] == "bound"
+    assert promise in run.broken
+
+
+@pytest.mark.parametrize("bug", ["", "leader-silence-ignored"])
+@pytest.mark.parametrize("schedule", [SCHEDULE, None], ids=["written", "drawn"])
+@pytest.mark.parametrize("seed", [9, 11])
+def test_conditions_and_recorded_times_both_repeat_a_run(seed: int, schedule: Schedule | None, bug: str) -> None:
+    run = simulate(seed, servers=3, schedule=schedule, bug=bug)
+    by_conditions = simulate(seed, servers=3, schedule=run.schedule, bug=bug)
+    assert (by_conditions.history(), by_conditions.schedule) == (run.history(), run.schedule)
+    by_times = simulate(seed, servers=3, schedule=timed(run.schedule), bug=bug)
+    assert by_times.history() == without_outcomes(run.history())
+
+
+def test_background_noise_lasts_as_long_as_the_storm_with_its_waits() -> None:
+    noisy = RECIPE._replace(parameters=SimulationParameters(resets=1.5, half_open=1.0)).run()
+    fixed = msgspec.structs.replace(timed(noisy.schedule), until="")
+    assert noisy.reached["half-open"] == simulate(1, schedule=fixed, parameters=noisy.parameters).reached["half-open"]
+
+
+def test_a_run_can_branch_in_the_middle_of_a_wait() -> None:
+    run = RECIPE.run()
+    at = next(op.time for op in run.ops if op.f == "partition") + SECOND // 2
+    [forked] = continue_from(RECIPE, at, [5], SimulatedRun.history)
+    assert forked == RECIPE.branch(at, 5).run().history() != run.history()
+
+
+def test_the_nearest_passing_run_keeps_the_other_faults_where_they_were() -> None:
+    run = RECIPE._replace(bug="forgets-epoch").run()
+    recipe = RECIPE._replace(bug=run.bug, schedule=run.schedule)
+    nearest = find_passing_run(recipe, run.ops, run.verdict.violations[0])
+    assert nearest is not None
+    assert nearest[1].passing == "without kill (kill)"
+    assert nearest[1].op is not None
+    assert run.ops[nearest[1].op].f == "stopped"
+
+
+@pytest.mark.parametrize("bug", ["forgets-epoch", "never-steps-down"])
+def test_the_smallest_case_has_fixed_times(bug: str, tmp_path: Path) -> None:
+    RECIPE._replace(bug=bug).run(save_to=tmp_path)
+    assert load(tmp_path / "schedule.json").waited_s
+    smallest = load(shrink(tmp_path, tmp_path / "small", runs_max=20, log=lambda text: None).folder / "schedule.json")
+    assert not smallest.conditional
+    assert len(smallest.faults) == 1
