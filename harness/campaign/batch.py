@@ -29,7 +29,6 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.history import Op
 from onethrone.harness import describe_unexpected
 from onethrone.harness.campaign import coverage
 from onethrone.harness.campaign import outcome as outcomes
@@ -201,7 +200,7 @@ class _Batch:
         if not job.bug:
             outcome.longest = run.verdict.longest
             with warn_on_error(f"the coverage of seed {run.seed} cannot be counted"):
-                outcome.coverage = coverage_of(run.ops, job, run.seed)
+                outcome.coverage = coverage_of(run, job)
             if short:
                 outcome.coverage.elections, outcome.coverage.slowest = {}, []
 
@@ -231,10 +230,11 @@ def save_run(folder: Path) -> None:
         pickle.dump(error, sys.stdout.buffer)
 
 
-def coverage_of(ops: list[Op], job: Job, seed: int) -> coverage.Coverage:
+def coverage_of(run: SimulatedRun, job: Job) -> coverage.Coverage:
     """The coverage of one simulated run."""
-    covered = coverage.of([msgspec.structs.replace(op) for op in ops if op.process.__class__ is not int])
+    covered = coverage.of([msgspec.structs.replace(op) for op in run.ops if op.process.__class__ is not int])
+    drawn = coverage.checksum(run.planned)
     for election in covered.slowest:
-        election.run, election.seed = f"seed {seed}", seed
+        election.run, election.seed, election.drawn = f"seed {run.seed}", run.seed, drawn
         election.target, election.fault_set, election.servers = job.target, job.fault_set, job.servers
     return covered

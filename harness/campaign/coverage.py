@@ -28,6 +28,7 @@ Example: `read_history(path)` of a run in which the leader was killed once:
 from __future__ import annotations
 
 import math
+import zlib
 from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import Annotated, Any
@@ -43,6 +44,7 @@ from onethrone.harness.campaign.journal import Amount, Measure
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import TARGETS
 
 BINS_PER_DECADE = 20
@@ -84,6 +86,13 @@ class SlowElection(msgspec.Struct, array_like=True):
     servers: Amount = 0
     seed: int = 0
     """A simulated run leaves no folder, so the report repeats it from these fields."""
+    drawn: int = 0
+    """The checksum of the schedule that the seed drew.  A version that draws another cannot repeat the run."""
+
+
+def checksum(schedule: Schedule) -> int:
+    """The value of `SlowElection.drawn` for a run of this schedule."""
+    return zlib.crc32(schedule.to_json().encode())
 
 
 class Histogram(msgspec.Struct):

@@ -271,7 +271,7 @@ def _problem(problem: metrics.RunProblem) -> dict[str, Any]:
 
 
 def _rerun_command(campaign: Path, plan: CampaignPlan, election: coverage.SlowElection) -> str:
-    """The command that repeats a simulated run.  Saves the run's inputs in the campaign's folder."""
+    """The command that repeats a simulated run, or "" if none can.  Saves the run's inputs in the campaign's folder."""
     if election.fault_set not in plan.fault_sets or all(target.name != election.target for target in plan.targets):
         return ""
     from onethrone.harness.simulator.parameters import draw_parameters
@@ -285,6 +285,8 @@ def _rerun_command(campaign: Path, plan: CampaignPlan, election: coverage.SlowEl
         parameters = draw_parameters(election.seed, plan.fault_sets[election.fault_set])
         simulation = simulator_settings(plan, plan.target(election.target), election.servers)
         schedule, simulation = schedule_for_seed(election.seed, election.servers, simulation, parameters)
+        if coverage.checksum(schedule) != election.drawn:
+            return ""
         folder.mkdir(parents=True, exist_ok=True)
         files.write_atomically(folder / "schedule.json", schedule.to_json().encode())
         inputs = RunInputs(election.seed, election.servers, "", simulation, parameters)

@@ -7,6 +7,7 @@ import itertools
 import json
 import os
 import re
+import shutil
 import signal
 import time
 from collections.abc import Sequence
@@ -457,4 +458,8 @@ def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_fault_set_a
     run = simulate(
         68, servers=again.servers, schedule=again.schedule, settings=again.settings, parameters=again.parameters
     )
-    assert batch.coverage_of(run.ops, job, 68) == outcome.coverage
+    assert batch.coverage_of(run, job) == outcome.coverage
+    shutil.rmtree(folder)
+    for election in total.aggregate.coverage[SIMULATOR].slowest:
+        election.drawn = 0  # as in a campaign of version 0.2, whose seeds drew other faults
+    assert report.build(tmp_path, kills, total)["slowest"][0]["rerun"] == ""
