@@ -5,6 +5,7 @@
    thin; what never arrived ends half-way in a cross. */
 import { BAR, canvas, ctx, size } from './canvas.js';
 import { colors } from './colors.js';
+import { byId } from './elements.js';
 import { plural } from './formatting.js';
 import { arrival, arrived, isRoutine, isVote, messageLabel, messages, messagesIn } from './messages.js';
 import { run } from './run.js';
@@ -87,6 +88,7 @@ export const drawArrows = () => {
   if (!messages.sent.length) return '';
   const [arrows, note] = choose();
   shown = arrows;
+  byId('legend').classList.toggle('with-messages', arrows.length > 0);
   canvas.dataset.messages = arrows.length;
   ctx.save();
   ctx.beginPath();

@@ -1,10 +1,10 @@
 /* The axis above the lanes: times, the run's phases, and flags on the times of violations; below the phases, from when
    to when a promise about liveness was broken. */
-import { AXIS, PHASE, ctx, drawIfFits, size } from './canvas.js';
+import { AXIS, PHASE, ctx, drawLabel, size } from './canvas.js';
 import { colors } from './colors.js';
 import { duration, timestamp } from './formatting.js';
 import { run } from './run.js';
-import { view, xOf } from './view.js';
+import { selection, view, xOf } from './view.js';
 
 const STEPS_S = [
   1e-4, 2e-4, 5e-4, 1e-3, 2e-3, 5e-3, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900,
@@ -18,21 +18,9 @@ const drawPhase = (phase, i) => {
   if (b < size.gutter || a > size.width) return;
   const x0 = Math.max(a, size.gutter);
   const x1 = Math.min(b, size.width);
-  if (x1 - x0 > 2) {
-    ctx.fillStyle = i % 2 ? colors.line : colors.faint;
-    ctx.fillRect(x0, AXIS, x1 - x0, PHASE - 4);
-  }
-  const write = (text) => drawIfFits(text, x0 + 6, AXIS + 8.5, x1 - x0 - 8, colors.ink, true);
-  if (!write(phase.name)) write(phase.name.split(' ')[0]);
-  if (a < size.gutter) return;
-  ctx.strokeStyle = colors.dim;
-  ctx.lineWidth = 1;
-  ctx.setLineDash([2, 3]);
-  ctx.beginPath();
-  ctx.moveTo(Math.round(a) + 0.5, AXIS);
-  ctx.lineTo(Math.round(a) + 0.5, size.height);
-  ctx.stroke();
-  ctx.setLineDash([]);
+  ctx.fillStyle = colors.faint;
+  ctx.fillRect(x0, AXIS, Math.max(0, x1 - x0 - 2), phase.isOurs ? size.height : PHASE - 3);
+  drawLabel([phase.name], x0 + 5, AXIS + 8, x1 - x0 - 8, colors.dim);
 };
 
 export const drawAxis = () => {
@@ -43,7 +31,7 @@ export const drawAxis = () => {
   const flags = run.violations.filter(({ t }) => t >= view.from && t <= view.until).map(({ t }) => xOf(t));
   for (let t = Math.ceil(view.from / step) * step; t <= view.until; t += step) {
     const x = xOf(t);
-    ctx.fillStyle = colors.line;
+    ctx.fillStyle = colors.faint;
     ctx.fillRect(x, AXIS - 5, 1, size.height);
     ctx.fillStyle = colors.dim;
     const covered = flags.some((flag) => x > flag - 22 && x < flag + 58);
@@ -53,11 +41,12 @@ export const drawAxis = () => {
   run.phases.forEach(drawPhase);
 };
 
-export const drawFlag = (t, text, color) => {
+/* `length`: that of its pole. */
+export const drawFlag = (t, text, color, length = size.height) => {
   const x = xOf(t);
   if (x < size.gutter || x > size.width) return;
   ctx.fillStyle = color;
-  ctx.fillRect(x - 0.75, AXIS - 2, 1.5, size.height);
+  ctx.fillRect(x - 0.75, AXIS - 2, 1.5, length);
   ctx.font = `600 11px ${size.font}`;
   const width = ctx.measureText(text).width + 10;
   const left = Math.min(x - 1, size.width - width);
@@ -75,7 +64,7 @@ export const drawSpans = (top) => {
     if (x1 <= size.gutter || x0 >= size.width) continue;
     const y = top + v.row * SPAN;
     ctx.fillStyle = colors.bad;
-    ctx.globalAlpha = 0.06;
+    ctx.globalAlpha = 0.05;
     ctx.fillRect(x0, y + SPAN - 3, x1 - x0, size.height);
     ctx.globalAlpha = 1;
     ctx.fillStyle = colors['bad-faint'];
@@ -86,9 +75,7 @@ export const drawSpans = (top) => {
     const text = `✕ ${v.n} ${v.condition || v.promise}`;
     const room = x1 - x0 - 10;
     const y1 = y + SPAN / 2 - 1;
-    if (!drawIfFits(`${text}, ${duration(v.b - v.a)}`, x0 + 6, y1, room, colors.bad, true)) {
-      drawIfFits(`✕ ${v.n}`, x0 + 6, y1, room, colors.bad, true);
-    }
+    drawLabel([`${text} for ${duration(v.b - v.a)}`, text, `✕ ${v.n}`], x0 + 6, y1, room, colors.bad, true);
   }
 };
 
@@ -98,19 +85,18 @@ const numbersOf = (numbers) => {
   const [first] = sorted;
   const last = sorted[sorted.length - 1];
   if (sorted.length > 1 && last - first === sorted.length - 1) return `${first}–${last}`;
-  return sorted.length > 3 ? `${first}, …, ${last}` : sorted.join(', ');
+  return sorted.length > 2 ? `${first}, …` : sorted.join(', ');
 };
 
-/* Flags that would cover each other become one: ✕ 2–5. */
-const FLAG = 46;
+/* Flags that would cover each other become one: ✕ 2–5.  Only the violation that you visit has a line across. */
+const FLAG = 70;
 export const flagViolations = () => {
   let group = [];
   const drawGroup = () => {
     if (!group.length) return;
-    const [first, ...others] = group;
     ctx.fillStyle = colors.bad;
-    for (const v of others) ctx.fillRect(xOf(v.t) - 0.5, AXIS - 2, 1, size.height);
-    drawFlag(first.t, `✕ ${numbersOf(group.map(({ n }) => n))}`, colors.bad);
+    for (const v of group) ctx.fillRect(xOf(v.t) - 0.75, AXIS - 5, 1.5, v.n === selection.violation ? size.height : 10);
+    drawFlag(group[0].t, `✕ ${numbersOf(group.map(({ n }) => n))}`, colors.bad, 0);
   };
   for (const v of [...run.violations].sort((one, other) => one.t - other.t)) {
     const x = xOf(v.t);

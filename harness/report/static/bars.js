@@ -4,81 +4,84 @@
    that stay where they are while the view is panned.  A transition that is alone in its cell is a bar, from when to
    when it lasts.  Of several in one cell the one of the highest rank has the pixel (columns.js finds it in a few
    steps, however many they are): an established leader never vanishes, whatever stood around it.  What begins last
-   lasts on from there. */
-import { BAR, THIN, ctx, drawCrown, drawIfFits, size } from './canvas.js';
-import { ALPHAS, colors, epochColor, pixels } from './colors.js';
+   lasts on from there.  Transitions that change nothing that a bar shows make one bar. */
+import { BAR, ROOM_MIN, THIN, ctx, drawCrown, drawLabel, size } from './canvas.js';
+import { colors, pixels } from './colors.js';
 import { firstFrom, highest, lastAtMost } from './columns.js';
 import { claim, drawRow, flushPicture, picture } from './picture.js';
-import { BROADCAST, DOWN, FOLLOWING, LEADING, isEstablished, nameOf, phaseOf, roleOf, run } from './run.js';
+import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, PHASES, STARTING } from './run.js';
+import { hostOf, isEstablished, phaseOf, roleOf, run } from './run.js';
 import { view } from './view.js';
 
-/* What a state is drawn with: how high, and how strongly. */
-const HEIGHTS = [1.5, 2, 6, 12, 19, BAR];
-const heightOf = (role, phase) => (role < FOLLOWING ? role : Math.min(5, 2 + phase));
-const FAINT = 0;
-const ELECTED = 1;
-const FULL = 2;
-const strengthOf = (role, established) => (established || role < FOLLOWING ? FULL : role === LEADING ? ELECTED : FAINT);
-/* The picture has a row for each height, and below these a row of gold for leaders of each. */
-export const BAR_ROWS = 2 * HEIGHTS.length;
+/* The color says what a server is.  Its bar is lower while it starts, and while it joins a leader. */
+const HEIGHTS = [1.5, 6, 16, BAR];
+export const BAR_ROWS = HEIGHTS.length;
+const heightOf = (state) => {
+  const role = roleOf(state);
+  if (role <= STARTING) return role;
+  return role >= FOLLOWING && phaseOf(state) < BROADCAST ? 2 : 3;
+};
+const COLORS = ['dim', 'leaderless', 'leaderless', 'follower', 'elected', 'follower'];
+const colorOf = (state) => (isEstablished(state) ? 'leader' : COLORS[roleOf(state)]);
 
-const paintThin = ({ s, e, y }) => {
+const paintThin = ({ s, y }) => {
   const { claims, dots } = picture;
   const { width } = size;
   let rows = 0;
   for (let x = 0; x < width; x++) {
     const k = claims[x];
     if (k < 0) continue;
-    const role = roleOf(s[k]);
-    const established = isEstablished(s[k]);
-    const row = heightOf(role, phaseOf(s[k]));
+    const row = heightOf(s[k]);
     if (!rows) dots.fill(0);
-    const byEpoch = pixels.epochs[strengthOf(role, established)];
-    dots[row * width + x] = role < FOLLOWING ? pixels.plain[role] : byEpoch[e[k] < 0 ? 6 : e[k] % 6];
+    dots[row * width + x] = pixels[colorOf(s[k])];
     rows |= 1 << row;
-    if (!established) continue;
-    dots[(row + HEIGHTS.length) * width + x] = pixels.gold;
-    rows |= 1 << (row + HEIGHTS.length);
   }
   if (!rows) return;
   claims.fill(-1);
   flushPicture();
   ctx.imageSmoothingEnabled = false;
-  for (let row = 0; row < BAR_ROWS; row++) {
-    if (!((rows >> row) & 1)) continue;
-    const height = HEIGHTS[row % HEIGHTS.length];
-    drawRow(row, y + BAR - (row ? height : (BAR + height) / 2), row < HEIGHTS.length ? height : 3);
-  }
+  HEIGHTS.forEach((height, row) => {
+    if ((rows >> row) & 1) drawRow(row, y + (BAR - height) / 2, height);
+  });
 };
 
 const drawDown = (x, y, width) => {
+  const labeled = width > 44 ? 40 : 0;
   ctx.strokeStyle = colors.dim;
   ctx.lineWidth = 1.5;
   ctx.setLineDash([1.5, 3.5]);
   ctx.beginPath();
-  ctx.moveTo(x, y + BAR / 2);
+  ctx.moveTo(x + labeled, y + BAR / 2);
   ctx.lineTo(x + width, y + BAR / 2);
   ctx.stroke();
   ctx.setLineDash([]);
-  if (width <= 48) return;
-  ctx.fillStyle = colors.sheet;
-  ctx.fillRect(x + width / 2 - 20, y + 5, 40, 16);
-  ctx.textAlign = 'center';
-  drawIfFits('down', x + width / 2, y + 13, width, colors.dim);
-  ctx.textAlign = 'left';
+  drawLabel(['down'], x + 5, y + BAR / 2, labeled, colors.dim);
 };
 
-/* The gold of an established leader, its crown, and its epoch in as many words as fit. */
-const drawLeader = (x, top, y, width, epoch, phase) => {
-  ctx.fillStyle = colors.gold;
-  ctx.fillRect(x, top, width, 3);
-  if (width <= 17) return;
-  const light = colors['on-epoch'];
-  ctx.fillStyle = light;
-  drawCrown(x + 4, y + 11, 10);
-  if (phase < BROADCAST) return;
-  const write = (text) => drawIfFits(text, x + 19, y + 15.5, width - 23, light, true);
-  if (!write(`epoch ${epoch}`)) write(String(epoch));
+/* What a bar says, from the longest form to the shortest. */
+const labelsOf = (lane, k) => {
+  const { words } = run;
+  const role = roleOf(lane.s[k]);
+  const epoch = lane.e[k] < 0 ? '' : `${words.epoch} ${lane.e[k]}`;
+  const withEpoch = (text) => (epoch ? [`${text} · ${epoch}`] : []);
+  if (role === STARTING) return [];
+  if (role === LOOKING) return [...withEpoch(words.looking), words.looking, words.looking.split(' ')[0]];
+  const leader = hostOf(lane.l[k]);
+  const phase = words.zab && phaseOf(lane.s[k]) < BROADCAST ? ` (${PHASES[phaseOf(lane.s[k])]})` : '';
+  const follows = leader ? `${role === FOLLOWING ? 'follows' : 'observes'} ${leader.name}` : words.follower;
+  const text = isEstablished(lane.s[k]) ? words.leader : role === LEADING ? 'elected' : follows;
+  return [...withEpoch(text + phase), ...(epoch ? [epoch, String(lane.e[k])] : [text])];
+};
+const drawText = (lane, k, x, width) => {
+  const middle = lane.y + BAR / 2 + 0.5;
+  if (!isEstablished(lane.s[k])) {
+    drawLabel(labelsOf(lane, k), x + 5, middle, width - 8, colors.ink);
+    return;
+  }
+  const crown = width > 40 ? 15 : 0;
+  ctx.fillStyle = colors.sheet;
+  if (crown) drawCrown(x + 5, middle - 4.5, 11);
+  drawLabel(labelsOf(lane, k), x + 5 + crown, middle, width - 8 - crown, colors.sheet, true);
 };
 
 /* The bar of a lane's transition k, or as much of it as can be seen. */
@@ -91,28 +94,16 @@ const drawBar = (lane, k, left, right) => {
     claim(lane.ranks, k, x0, x1);
     return;
   }
-  const { y } = lane;
-  const epoch = lane.e[k];
-  const role = roleOf(lane.s[k]);
-  const phase = phaseOf(lane.s[k]);
-  const established = isEstablished(lane.s[k]);
-  if (role === DOWN) {
-    drawDown(x0, y, width);
+  const state = lane.s[k];
+  if (roleOf(state) === DOWN) {
+    drawDown(x0, lane.y, width);
     return;
   }
-  const height = HEIGHTS[heightOf(role, phase)];
-  const top = y + BAR - height;
-  ctx.fillStyle = role < FOLLOWING ? colors.looking : epochColor(epoch);
-  ctx.globalAlpha = ALPHAS[strengthOf(role, established)];
-  ctx.fillRect(x0, top, width, height);
-  ctx.globalAlpha = 1;
-  if (established) drawLeader(x0, top, y, width, epoch, phase);
-  else if (phase >= BROADCAST && width > 30) {
-    const text = epoch < 0 ? `follows ${nameOf(lane.l[k])}` : String(epoch);
-    drawIfFits(text, x0 + 5, y + 14, width - 8, colors.ink);
-  }
-  ctx.fillStyle = colors.sheet;
-  ctx.fillRect(x0 + width - 0.75, top, 0.75, height);
+  const height = HEIGHTS[heightOf(state)];
+  const isWrong = isEstablished(state) && run.sharedEpochs.has(lane.e[k]);
+  ctx.fillStyle = isWrong ? colors.bad : colors[colorOf(state)];
+  ctx.fillRect(x0, lane.y + (BAR - height) / 2, width - 1, height);
+  if (width >= ROOM_MIN + 8) drawText(lane, k, x0, width);
 };
 
 export const drawBars = (lane) => {
@@ -122,9 +113,9 @@ export const drawBars = (lane) => {
   const cell = 1 / extent;
   for (let k = Math.max(0, lastAtMost(t, from)); k < n && t[k] <= view.until;) {
     const number = Math.floor(t[k] / cell);
-    const next = firstFrom(t, k + 1, (number + 1) * cell);
+    const next = Math.max(lane.changes[k], firstFrom(t, k + 1, (number + 1) * cell));
     const x1 = size.gutter + ((next < n ? t[next] : run.end) - from) * extent;
-    if (next === k + 1) drawBar(lane, k, size.gutter + (t[k] - from) * extent, x1);
+    if (next === lane.changes[k]) drawBar(lane, k, size.gutter + (t[k] - from) * extent, x1);
     else if (x1 >= size.gutter) {
       const top = highest(lane, k, next);
       const x = Math.round(size.gutter + (number * cell - from) * extent);

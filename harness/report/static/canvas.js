@@ -11,22 +11,34 @@ export const size = { width: 0, height: 0, gutter: 0, scale: 1, font: '' };
 
 /* Heights: of the axis, the phases below it, a server's bar, a fault's strip, the gap between two lanes. */
 export const AXIS = 24;
-export const PHASE = 20;
-export const BAR = 26;
-export const STRIP = 13;
-export const GAP = 10;
+export const PHASE = 18;
+export const BAR = 24;
+export const STRIP = 16;
+export const GAP = 6;
 /* Bars of at most so many pixels are painted as a picture (picture.js). */
 export const THIN = 3;
 
-/* Writes `text` if they fit into `room`; returns whether they did. */
-export const ROOM_MIN = 12;
-export const drawIfFits = (text, x, y, room, color, bold) => {
-  if (room < ROOM_MIN) return false;
+/* The width of a label.  Measuring is slow, and most labels come again in the next frame. */
+const WIDTHS_MAX = 5000;
+const widths = new Map();
+export const widthOf = (text, bold) => {
+  const key = `${bold ? 'b' : 'r'}${text}`;
+  if (!widths.has(key)) {
+    if (widths.size >= WIDTHS_MAX) widths.clear();
+    ctx.font = `${bold ? '600 ' : ''}11px ${size.font}`;
+    widths.set(key, ctx.measureText(text).width);
+  }
+  return widths.get(key);
+};
+
+/* Writes the first of the texts that fits into `room`, if any does. */
+export const ROOM_MIN = 8;
+export const drawLabel = (texts, x, y, room, color, bold) => {
+  const text = room < ROOM_MIN ? undefined : texts.find((choice) => widthOf(choice, bold) <= room);
+  if (text === undefined) return;
   ctx.font = `${bold ? '600 ' : ''}11px ${size.font}`;
-  if (ctx.measureText(text).width > room) return false;
   ctx.fillStyle = color;
   ctx.fillText(text, x, y);
-  return true;
 };
 
 const CROWN = [

@@ -4,7 +4,7 @@ import { possibly } from './connectivity.js';
 import { byId, element, opLink } from './elements.js';
 import { duration, lookUp, orDash, timestamp, zxid } from './formatting.js';
 import { arrival, arrived, describeMessage, messages } from './messages.js';
-import { LOOKING, PHASES, ROLES, STARTING, isEstablished, phaseOf, roleOf, run } from './run.js';
+import { LOOKING, PHASES, STARTING, hostOf, isEstablished, nameOfRole, phaseOf, roleOf, run } from './run.js';
 
 const EVIDENCE_MAX = 260;
 const tip = byId('tip');
@@ -56,15 +56,13 @@ const leadershipCard = (r) => {
   const without = r.impaired.map(({ a, b, why }) => `${why.join(', ')} from ${timestamp(a)} to ${timestamp(b)}`);
   const impaired = without.slice(0, 5).join('; ');
   const rows = [...spanRows(r.a, r.b), ['also led by', hostNames(others)], ['impaired', impaired]];
-  return card(`Epoch ${r.e}: ${run.hosts[r.h].name} is the established leader`, rows);
+  return card(`${run.hosts[r.h].name} is the ${run.words.leader} of ${run.words.epoch} ${r.e}`, rows);
 };
-const faultCard = (f, lane) => {
+const faultCard = (f) => {
   const [requested, started, undoRequested, ended] = f.t;
-  const peers = f.from[lane.index];
   return card(`${f.kind} ${f.id}`, [
     ['fault', f.description],
     ['op', String(f.i)],
-    [`${lane.host.name} receives nothing from`, peers ? peers.join(' ') : ''],
     ['parameters', f.parameters],
     ['requested', timestamp(requested)],
     ['verified', started > requested ? `after ${duration(started - requested)}` : 'never'],
@@ -73,19 +71,22 @@ const faultCard = (f, lane) => {
     ['hosts', hostNames(f.hosts)],
   ]);
 };
+/* Histories pack the term and the index of a log entry as they pack a zxid. */
+const logEntry = (high, low) => (high < 0 ? '' : `${low}${high ? `, of ${run.words.epoch} ${high}` : ''}`);
 const stateCard = (lane, k, whole) => {
   const role = roleOf(lane.s[k]);
   const phase = PHASES[phaseOf(lane.s[k])];
   const until = k + 1 < lane.n ? lane.t[k + 1] : run.end;
-  const inPhase = role >= LOOKING && phase ? ` in ${phase}` : '';
+  const { words } = run;
+  const inPhase = words.zab && role >= LOOKING && phase ? ` in ${phase}` : '';
   const system = lane.host.system ? ` (${lane.host.system})` : '';
-  const established = isEstablished(lane.s[k]) ? ', established' : '';
-  const title = `${lane.host.name}${system}: ${ROLES[role]}${inPhase}${established}`;
+  const established = words.zab && isEstablished(lane.s[k]) ? ', established' : '';
+  const title = `${lane.host.name}${system}: ${nameOfRole(role)}${inPhase}${established}`;
   const { rest } = run;
   if (!rest) {
     const rows = [
       ['at', timestamp(lane.t[k], 1)],
-      ['epoch', orDash(lane.e[k])],
+      [words.epoch, orDash(lane.e[k])],
     ];
     return card(title, rows, 'The page is still reading the rest of its data.');
   }
@@ -98,11 +99,12 @@ const stateCard = (lane, k, whole) => {
     const evidence = lookUp(rest.evidence, lane.x[k]);
     const cut = !whole && evidence.length >= EVIDENCE_MAX;
     rows.push(
-      ['epoch', orDash(lane.e[k])],
+      [words.epoch, orDash(lane.e[k])],
       ['round', orDash(lane.r[k])],
-      ['leader id', orDash(lane.l[k])],
-      ['accepted, current epoch', `${orDash(lane.a[k])}, ${orDash(lane.c[k])}`],
-      ['last zxid', zxid(lane.zh[k], lane.zl[k])],
+      [words.leader, hostOf(lane.l[k])?.name ?? orDash(lane.l[k])],
+      ['accepted epoch', words.zab ? orDash(lane.a[k]) : ''],
+      ['current epoch', words.zab ? orDash(lane.c[k]) : ''],
+      words.zab ? ['last zxid', zxid(lane.zh[k], lane.zl[k])] : ['last log entry', logEntry(lane.zh[k], lane.zl[k])],
       ['vote', lookUp(rest.texts, lane.v[k])],
       ['evidence', cut ? `${evidence.slice(0, EVIDENCE_MAX)} …` : evidence],
     );
@@ -118,6 +120,7 @@ const cardOf = (hit, whole) => {
     const rows = a === null ? [['at', timestamp(t)]] : [...spanRows(a, b), bound];
     return card(`Violation ${n}: ${promise}`, rows, message);
   }
+  if (hit.line) return card(hit.line.text, [['at', timestamp(hit.line.t)]]);
   if (hit.message !== undefined) return messageCard(hit.message);
   if (hit.blocked) return blockedCard(hit.lane, hit.blocked);
   if (hit.phase)
@@ -125,9 +128,9 @@ const cardOf = (hit, whole) => {
       ['from', timestamp(hit.phase.t)],
       ['details', hit.phase.details],
     ]);
-  if (hit.gap) return card('No established leader', spanRows(...hit.gap));
+  if (hit.gap) return card(`No ${run.words.leader}`, spanRows(...hit.gap));
   if (hit.leadership) return leadershipCard(hit.leadership);
-  if (hit.fault) return faultCard(hit.fault, hit.lane);
+  if (hit.fault) return faultCard(hit.fault);
   return stateCard(hit.lane, hit.k, whole);
 };
 
@@ -145,7 +148,7 @@ export const showTip = (hit, x, y) => {
 
 const targetOf = ({ fault, violation }) => {
   if (fault && byId(`fault-${fault.id}`)) return [`fault-${fault.id}`, 'its row in the table'];
-  return violation ? [`violation-${violation.n}`, 'the violation above'] : null;
+  return violation ? [`violation-${violation.n}`, 'its details'] : null;
 };
 const opOf = ({ lane, k, fault }) => {
   if (k !== undefined) return run.rest ? lane.i[k] : null;

@@ -5,11 +5,12 @@
 import { canvas, size } from './canvas.js';
 import { hideTip, pin } from './cards.js';
 import { byId } from './elements.js';
+import { showGroup } from './groups.js';
 import { onKeys } from './keys.js';
 import { changeLane, changeLeadership, nextViolation, step } from './navigation.js';
 import { run } from './run.js';
 import { isShown, showWindow } from './spacetime.js';
-import { pan, schedule, selection, setView, view, xOf, zoom } from './view.js';
+import { pan, schedule, selection, setView, showFocus, view, xOf, zoom } from './view.js';
 
 const zoomIn = () => {
   const { chosen } = selection;
@@ -25,10 +26,16 @@ const right = () => pan(0.2);
 const next = () => changeLeadership(1);
 const previous = () => changeLeadership(-1);
 
-const buttons = { in: zoomIn, out: zoomOut, left, right, all: showAll, next, previous, violation: nextViolation };
+const showStory = () => {
+  showGroup(0);
+  selection.marker = null;
+  showFocus();
+};
+
+const buttons = { in: zoomIn, out: zoomOut, all: showAll, story: showStory, next, previous, violation: nextViolation };
 
 export const focusTimeline = () => {
-  byId('timeline').scrollIntoView();
+  byId('board').scrollIntoView({ block: 'nearest' });
   canvas.focus({ preventScroll: true });
 };
 
@@ -49,6 +56,7 @@ const anywhere = {
   '-': zoomOut,
   _: zoomOut,
   0: showAll,
+  s: showStory,
   ',': () => step(-1),
   '.': () => step(1),
   n: next,

@@ -1,7 +1,7 @@
 /* The state of the cluster at one instant: links, servers and the healthy majority.
 
    It is what the checker knows (report/connectivity.py): an effect is not in force, possibly, or surely. */
-import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, OBSERVING, PHASES, nameOf, run, stateOf } from './run.js';
+import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, OBSERVING, PHASES, hostOf, run, stateOf } from './run.js';
 
 export const possibly = (level) => (level === 1 ? ' (possibly)' : '');
 
@@ -31,11 +31,13 @@ export const clusterAt = (t) => {
 export const isDown = (lane, t, cluster) => cluster.runs[lane.index] === false || stateOf(lane, t).role === DOWN;
 
 const describeRole = ({ role, established, epoch, leader }) => {
-  const inEpoch = epoch >= 0 ? ` epoch ${epoch}` : '';
-  if (role === LEADING) return `${established ? 'leads' : 'is elected,'}${inEpoch}`;
-  if (role === LOOKING) return 'LOOKING';
+  const { words } = run;
+  const inEpoch = epoch >= 0 ? `, ${words.epoch} ${epoch}` : '';
+  if (role === LEADING) return `${established ? words.leader : 'elected'}${inEpoch}`;
+  if (role === LOOKING) return words.looking;
   if (role !== FOLLOWING && role !== OBSERVING) return 'starting';
-  return `${role === OBSERVING ? 'observes' : 'follows'} ${nameOf(leader)}${inEpoch ? `,${inEpoch}` : ''}`;
+  const host = hostOf(leader);
+  return `${host ? `${role === OBSERVING ? 'observes' : 'follows'} ${host.name}` : words.follower}${inEpoch}`;
 };
 
 /* What a lane's server is at `t`, as text; the first says what it does. */
@@ -51,8 +53,9 @@ export const describeState = (lane, t, cluster) => {
     if (level) faults.push(`${text}${possibly(level)}`);
   }
   if (isDown(lane, t, cluster)) return ['down', ...faults];
-  const inPhase = state.role >= FOLLOWING && state.phase < BROADCAST ? ` in ${PHASES[state.phase]}` : '';
-  return [describeRole(state) + inPhase, ...faults];
+  if (!lane.isMember) return [`not in this ${run.words.group}`, ...faults];
+  const isJoining = run.words.zab && state.role >= FOLLOWING && state.phase < BROADCAST;
+  return [describeRole(state) + (isJoining ? ` in ${PHASES[state.phase]}` : ''), ...faults];
 };
 
 /* The servers whose links to a lane's server are cut or degraded. */
@@ -65,5 +68,7 @@ export const describeLinks = (lane, cluster) => {
     if (drops) cut.push(other.host.name + possibly(drops));
     else if (cluster.has('degraded', lane.index, other.index)) poor.push(other.host.name);
   }
-  return [cut.join(' '), poor.length ? `degraded: ${poor.join(' ')}` : ''].filter(Boolean).join('; ');
+  return [cut.length && `cut off from ${cut.join(' ')}`, poor.length && `degraded link from ${poor.join(' ')}`]
+    .filter(Boolean)
+    .join('; ');
 };

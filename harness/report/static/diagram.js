@@ -1,7 +1,7 @@
 /* The space-time diagram: a line down the page for each server, an arrow for each message between them.
 
    Time goes down, and not to scale: an instant gets as many lines as its labels need so that none covers another,
-   and idle time is pressed together.  A server's line is wide while it leads, and colored by its epoch.  The
+   and idle time is pressed together.  A server's line is wide while it leads, and colored by its role.  The
    diagram is SVG, so that it prints. */
 import { ctx, size } from './canvas.js';
 import { lastAtMost } from './columns.js';
@@ -10,7 +10,7 @@ import { duration, lookUp, timestamp } from './formatting.js';
 import {
   arrival, arrived, describeMessage, isRoutine, isVote, messageLabel, messages, messagesIn,
 } from './messages.js';
-import { DOWN, FOLLOWING, LOOKING, ROLES, isEstablished, phaseOf, roleOf, run } from './run.js';
+import { DOWN, FOLLOWING, LOOKING, isEstablished, nameOfRole, phaseOf, roleOf, run } from './run.js';
 
 const ARROWS_MAX = 220;
 const STATES_MAX = 120;
@@ -52,7 +52,7 @@ const marksOf = (from, last) => {
       count++;
       marks.push({ t: lane.t[k], lane, k });
     }
-    for (const { fault } of lane.faults) {
+    for (const fault of lane.faults) {
       for (const [t, happens] of [
         [fault.t[1], 'begins'],
         [fault.t[3], 'ends'],
@@ -65,10 +65,10 @@ const marksOf = (from, last) => {
 };
 const describeState = (lane, k) => {
   const role = roleOf(lane.s[k]);
-  if (role < LOOKING) return ROLES[role];
+  if (role < LOOKING) return nameOfRole(role);
   const phase = ['election', 'discovery', 'sync'][phaseOf(lane.s[k])];
   const inPhase = role >= FOLLOWING && phase ? `, ${phase}` : '';
-  return `${ROLES[role]}${inPhase}${lane.e[k] >= 0 ? `, epoch ${lane.e[k]}` : ''}`;
+  return `${nameOfRole(role)}${inPhase}${lane.e[k] >= 0 ? `, ${run.words.epoch} ${lane.e[k]}` : ''}`;
 };
 
 // ---- labels that do not cover each other --------------------------------------------------------------------------
@@ -176,8 +176,7 @@ const drawLifeline = (lane, x, from, last, scale) => {
     }
     const leads = isEstablished(lane.s[k]);
     const half = leads ? 5 : role >= FOLLOWING ? 3 : 1.5;
-    const color = role >= FOLLOWING && lane.e[k] >= 0 ? ` e${lane.e[k] % 6}` : '';
-    const name = `life${color}${leads ? ' leads' : ''}`;
+    const name = `life${leads ? ' leads' : role >= FOLLOWING ? ' follows' : ''}`;
     life.append(svgElement('rect', { class: name, x: x - half, y: y0, width: 2 * half, height: y1 - y0 }));
   }
   return life;

@@ -33,13 +33,13 @@ const findNames = (text, add) => {
   for (const lane of run.lanes) {
     const { name, sid } = lane.host;
     if (name.toLowerCase() === text || `id ${sid}` === text)
-      add(`${name}, id ${sid}`, null, () => goToServer(lane));
+      add(`${name}${run.words.zab ? `, id ${sid}` : ''}`, null, () => goToServer(lane));
   }
 };
 const findEpochs = (text, epoch, add) => {
   run.leaderships.forEach((r, n) => {
     if (epoch ? r.e !== Number(epoch[1]) : String(r.e) !== text) return;
-    add(`epoch ${r.e}, ${run.hosts[r.h].name}`, r.a, () => goToLeadership(n));
+    add(`${run.words.epoch} ${r.e}, ${run.hosts[r.h].name}`, r.a, () => goToLeadership(n));
   });
 };
 /* Searches faults, violations, reasons and messages. */
@@ -51,7 +51,7 @@ const findText = (text, add, isFull) => {
       add(`${f.id}: ${f.description}`, f.t[0], () => goToFault(f));
     }
   }
-  for (const v of run.violations) {
+  for (const v of run.allViolations) {
     if (holds(`${v.promise} ${v.message}`)) add(`✕ ${v.n} ${v.message}`, v.t, () => goToViolation(v.n));
   }
   if (!run.rest) return;
@@ -86,7 +86,8 @@ const search = (query) => {
     add(`op ${index} in the history`, null, () => goToOp(index));
     return results;
   }
-  const epoch = /^epoch\s*(\d+)$/.exec(text);
+  const word = run.words.epoch.toLowerCase();
+  const epoch = text.startsWith(word) && /^\s*(\d+)$/.exec(text.slice(word.length));
   findNames(text, add);
   findEpochs(text, epoch, add);
   if (!epoch) findText(text, add, isFull);

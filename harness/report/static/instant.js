@@ -1,21 +1,21 @@
 /* The links between servers at one instant: as a graph, and as a table.
 
-   An arrow from n1 to n3 means that n3 receives from n1, and a dashed one that the link is degraded.  A red stub with a
+   An arrow from n1 to n3 means that n3 receives from n1, and a dashed one that the link is degraded.  A stub with a
    bar means that the link is cut.  Above SERVERS_MAX servers, only links that are degraded or cut are drawn. */
 import { clusterAt, describeLinks, describeState, isDown, possibly } from './connectivity.js';
 import { byId, element, svgElement } from './elements.js';
 import { timestamp } from './formatting.js';
-import { FOLLOWING, LOOKING, STARTING, run, stateOf } from './run.js';
+import { FOLLOWING, run, stateOf } from './run.js';
 import { schedule, selection } from './view.js';
 
 const SERVERS_MAX = 12;
-const SIZE = 300;
-const NODE = 19;
+const SIZE = 220;
+const NODE = 16;
 
 const positionOf = (n) => {
   const turn = -Math.PI / 2 + (2 * Math.PI * n) / run.lanes.length;
-  const far = run.lanes.length > 2 ? 108 : 80;
-  return [SIZE / 2 + far * Math.cos(turn), SIZE / 2 + 4 + far * Math.sin(turn)];
+  const far = run.lanes.length > 3 ? 82 : 70;
+  return [SIZE / 2 + far * Math.cos(turn), SIZE / 2 + 6 + far * Math.sin(turn)];
 };
 /* Small nodes, where there are many. */
 const nodeScale = () => (run.lanes.length > 8 ? Math.max(0.35, 8 / run.lanes.length) : 1);
@@ -70,40 +70,30 @@ const drawLinks = (t, cluster) => {
   return links;
 };
 
-const nodeLabel = (gone, role, epoch) => {
-  if (gone) return 'down';
-  if (role === LOOKING) return 'LOOK';
-  if (role === STARTING) return 'start';
-  return epoch >= 0 ? String(epoch) : '–';
-};
 const drawNode = (lane, t, cluster) => {
   const small = nodeScale();
   const radius = NODE * small;
   const [x, y] = positionOf(lane.index);
-  const { role, established, epoch } = stateOf(lane, t);
+  const { role, established } = stateOf(lane, t);
   const gone = isDown(lane, t, cluster);
   const leads = established && !gone;
   const isIn = isInMajority(lane, cluster);
-  const names = ['node', gone && 'down', leads && 'leading', isIn && 'due'];
+  const names = ['node', gone && 'down', leads && 'leading', !gone && role >= FOLLOWING && 'following', isIn && 'due'];
   const node = svgElement('g', { class: names.filter(Boolean).join(' ') });
   node.append(svgElement('title', {}, `${lane.host.name}: ${describeState(lane, t, cluster).join(', ')}`));
-  if (isIn) node.append(svgElement('circle', { class: 'ring', cx: x, cy: y, r: radius + 5 }));
-  const colored = !gone && role >= FOLLOWING && epoch >= 0;
-  const body = `body${colored ? ` e${epoch % 6}` : ''}${colored && !established ? ' pale' : ''}`;
-  node.append(svgElement('circle', { class: body, cx: x, cy: y, r: radius }));
+  if (isIn) node.append(svgElement('circle', { class: 'ring', cx: x, cy: y, r: radius + 3.5 }));
+  node.append(svgElement('circle', { class: 'body', cx: x, cy: y, r: radius }));
   const bar = (aside) => `M${x + aside} ${y - radius + 3}V${y + radius - 3}`;
   if (cluster.has('paused', lane.index)) node.append(svgElement('path', { class: 'pause', d: `${bar(-5)}${bar(5)}` }));
-  const crown = `M${x - 8} ${y - radius - 3}l-1 -9 5 3.5 4 -6 4 6 5 -3.5 -1 9z`;
-  if (leads) node.append(svgElement('path', { class: 'crown', d: crown }));
-  node.append(svgElement('text', { x, y: small < 1 ? y + 3 : y - 1.5, class: 'name' }, lane.host.name));
-  if (small === 1) node.append(svgElement('text', { x, y: y + 10, class: 'epoch' }, nodeLabel(gone, role, epoch)));
+  node.append(svgElement('text', { x, y: y + 4, class: 'name' }, lane.host.name));
   return node;
 };
 const isInMajority = (lane, cluster) => Boolean(cluster.majority && cluster.majority.includes(lane.index));
 
+const heightOfGraph = () => Math.max(...run.lanes.map(({ index }) => positionOf(index)[1])) + NODE + 6;
 const drawGraph = (t, cluster) => {
   const svg = svgElement('svg', {
-    viewBox: `0 0 ${SIZE} ${SIZE}`,
+    viewBox: `0 0 ${SIZE} ${heightOfGraph()}`,
     role: 'img',
     'aria-label': `Links and servers at ${timestamp(t)}, as in the table below`,
   });
@@ -118,21 +108,19 @@ const drawTable = (t, cluster) => {
     const name = element('th', lane.host.name);
     const text = describeState(lane, t, cluster);
     name.scope = 'row';
-    if (isInMajority(lane, cluster)) name.append(element('span', ' ●', 'due'));
-    const blocked = text[0] === 'down' ? '' : describeLinks(lane, cluster) || '–';
-    row.append(name, element('td', text.join(', ')), element('td', blocked));
+    const blocked = text[0] === 'down' ? '' : describeLinks(lane, cluster);
+    const state = element('td', text.join(', '));
+    if (blocked) state.append(element('span', `; ${blocked}`, 'dim'));
+    row.append(name, state);
     return row;
   });
   document.querySelector('#instant-table tbody').replaceChildren(...rows);
 };
 const describeMajority = (cluster) => {
   if (!cluster.known) return 'This page has no data on the faults at this time; the history does.';
-  if (!cluster.majority) {
-    return 'No majority is up, connected and cleanly cut off from the rest, so no leader is required.';
-  }
-  const names = cluster.majority.map((h) => run.lanes[h].host.name).join(' ');
-  const role = cluster.majority.length === run.lanes.length ? 'all' : 'a majority that is';
-  return `${names} are ${role} up and connected, so they must have a leader.`;
+  if (!cluster.majority) return `No healthy majority, so no ${run.words.leader} is required.`;
+  const names = cluster.majority.map((h) => run.lanes[h].host.name).join(', ');
+  return `${cluster.majority.length === run.lanes.length ? 'All servers' : names} form a healthy majority.`;
 };
 
 let shown = -1;
@@ -140,11 +128,17 @@ export const drawInstant = (t) => {
   if (t === shown || !run.lanes.length) return;
   shown = t;
   const cluster = clusterAt(t);
-  byId('instant-status').textContent = `At ${timestamp(t)}. ${describeMajority(cluster)}`;
+  byId('instant-h').textContent = `At ${timestamp(t)}`;
+  byId('instant-status').textContent = describeMajority(cluster);
   drawGraph(t, cluster);
   drawTable(t, cluster);
 };
+export const redrawInstant = () => {
+  shown = -1;
+  drawInstant(selection.instant);
+};
 export const setInstant = (t) => {
+  selection.isPinned = true;
   selection.instant = Math.max(0, Math.min(run.end, t));
   drawInstant(selection.instant);
   schedule();

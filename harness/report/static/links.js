@@ -1,11 +1,19 @@
 /* The page's own links: to ops, times, violations; parts that are inserted later; buttons that copy. */
 import { focusTimeline } from './commands.js';
 import { byId } from './elements.js';
+import { showGroup } from './groups.js';
 import { showOp } from './history.js';
-import { goToTime, goToViolation } from './navigation.js';
+import { goToStory, goToTime, goToViolation } from './navigation.js';
+import { run } from './run.js';
 
 const COPIED_MS = 1500;
 
+/* The group that a link is about: that of the violation or the row around it, or else the one the page opens with. */
+const groupOf = (link) => {
+  const violation = link.closest('[id^="violation-"]');
+  const group = violation ? run.allViolations[Number(violation.id.split('-')[1]) - 1]?.g : undefined;
+  return group ?? Number(link.closest('[data-group]')?.dataset.group ?? 0);
+};
 const follow = (event) => {
   const line = event.target.closest('a[data-op]');
   if (line) {
@@ -14,12 +22,14 @@ const follow = (event) => {
     byId('history').scrollIntoView();
     return;
   }
-  const link = event.target.closest('a[href="#timeline"][data-from], a[data-violation]');
+  const link = event.target.closest('a[href="#timeline"]:is([data-from], [data-group]), a[data-violation]');
   if (!link) return;
   event.preventDefault();
   const { violation, from, to } = link.dataset;
+  showGroup(groupOf(link));
   if (violation) goToViolation(Number(violation));
-  else goToTime(Number(from), Number(to || from));
+  else if (link.closest('#story')) goToStory(Number(from));
+  else if (from) goToTime(Number(from), Number(to || from));
   focusTimeline();
 };
 

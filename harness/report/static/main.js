@@ -5,8 +5,10 @@
 import { bindCommands } from './commands.js';
 import { byId, element } from './elements.js';
 import { bindFind } from './find.js';
+import { initGroups } from './groups.js';
 import { initHistory } from './history.js';
 import { drawInstant } from './instant.js';
+import { showLegend } from './legend.js';
 import { bindLinks, insertDeferred } from './links.js';
 import { readMessages } from './messages.js';
 import { bindOverview } from './overview.js';
@@ -14,7 +16,7 @@ import { bindPointer } from './pointer.js';
 import { readRest, readTimeline, run } from './run.js';
 import { initSpaceTime } from './spacetime.js';
 import { bindResize, bindTheme, redraw } from './theme.js';
-import { schedule, selection, view } from './view.js';
+import { schedule, selection, showFocus, view } from './view.js';
 
 const nextTask = () =>
   new Promise((done) => {
@@ -47,10 +49,11 @@ const listen = () => {
 };
 const load = async () => {
   await readTimeline();
-  Object.assign(view, { from: 0, until: run.end });
-  const [violation] = run.violations;
+  showFocus();
+  const times = [...run.violations.slice(0, 1), ...[...run.story].reverse()].map(({ t }) => t);
   const [leadership] = run.leaderships;
-  selection.instant = violation ? violation.t : leadership ? leadership.a : 0;
+  selection.instant = times.find((t) => view.from <= t && t <= view.until) ?? leadership?.a ?? view.from;
+  showLegend();
   redraw();
   drawInstant(selection.instant);
   bindResize();
@@ -62,6 +65,7 @@ const load = async () => {
   schedule();
   initSpaceTime();
   initHistory();
+  initGroups();
 };
 const showLoadError = (error) => {
   byId('unread').hidden = false;

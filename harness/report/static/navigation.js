@@ -1,11 +1,12 @@
 /* Moves the timeline to a part of the run: a server's op, a leadership, a fault, a violation. */
 import { pin } from './cards.js';
 import { lastAtMost } from './columns.js';
+import { showGroup } from './groups.js';
 import { setInstant } from './instant.js';
 import { messages } from './messages.js';
 import { run } from './run.js';
 import { followInSpaceTime } from './spacetime.js';
-import { middleOfView, selection, setView, show, view } from './view.js';
+import { middleOfView, selection, setView, show, showFocus, view } from './view.js';
 
 /* Chooses a lane's transition k; `near`: and zooms in on it. */
 export const choose = (lane, k, near) => {
@@ -64,7 +65,7 @@ export const goToFault = (f) => {
   selection.marker = requested;
   setInstant(Math.max(started, requested));
   show(requested, ended);
-  pin({ fault: f, lane: run.lanes[f.hosts[0]] || run.lanes[0] });
+  pin({ fault: f });
 };
 
 export const goToMessage = (m) => {
@@ -80,13 +81,19 @@ export const goToTime = (t, until = t) => {
   setInstant(t);
   show(t, until);
 };
+/* To a time of the story, without losing the rest of it from sight. */
+export const goToStory = (t) => {
+  const [from, until] = run.focus || run.observed;
+  goToTime(t);
+  if (from <= t && t <= until) showFocus();
+};
 
-/* To a violation by its number in the report. */
+/* To a violation by its number in the report, and to its group. */
 export const goToViolation = (number) => {
-  const position = run.violations.findIndex((v) => v.n === number);
-  if (position < 0) return;
-  const violation = run.violations[position];
-  selection.violation = position;
+  const violation = run.allViolations[number - 1];
+  if (!violation || violation.g < 0) return;
+  showGroup(violation.g ?? run.group);
+  selection.violation = number;
   selection.marker = selection.chosen = null;
   setInstant(violation.t);
   show(violation.a ?? violation.t, violation.b ?? violation.t);
@@ -94,6 +101,6 @@ export const goToViolation = (number) => {
   followInSpaceTime(violation);
 };
 export const nextViolation = () => {
-  const { violations } = run;
-  if (violations.length) goToViolation(violations[(selection.violation + 1) % violations.length].n);
+  const shown = run.allViolations.filter(({ g }) => !(g < 0));
+  if (shown.length) goToViolation((shown.find(({ n }) => n > selection.violation) || shown[0]).n);
 };

@@ -1,11 +1,11 @@
 /* The strip above the timeline: all of the run, and in it the window that the timeline shows. */
 import { size } from './canvas.js';
-import { colors, epochColor } from './colors.js';
+import { colors } from './colors.js';
 import { byId } from './elements.js';
 import { run } from './run.js';
 import { schedule, selection, setView, view } from './view.js';
 
-const HEIGHT = 34;
+const HEIGHT = 24;
 const strip = byId('overview');
 const ctx = strip.getContext('2d', { alpha: false });
 let whole = null; // a picture of all the run, until colors or the size change
@@ -23,29 +23,26 @@ const drawWhole = () => {
   ctx.setTransform(size.scale, 0, 0, size.scale, 0, 0);
   ctx.fillStyle = colors.sheet;
   ctx.fillRect(0, 0, size.width, HEIGHT);
-  run.phases.forEach((phase, i) => {
-    ctx.fillStyle = i % 2 ? colors.line : colors.faint;
-    ctx.fillRect(xOf(phase.t), 0, size.width, HEIGHT);
-  });
-  ctx.fillStyle = colors.sheet;
-  ctx.fillRect(xOf(run.end), 0, size.width, HEIGHT);
+  const [since, until] = run.observed;
+  ctx.fillStyle = colors.leaderless;
+  ctx.fillRect(xOf(since), 6, xOf(until) - xOf(since), 9);
   let last = -1;
   for (const r of run.leaderships) {
     const x = xOf(r.a);
     const width = xOf(r.b) - x;
     if (width < 0.5 && Math.floor(x) === last) continue;
     last = Math.floor(x);
-    ctx.fillStyle = epochColor(r.e);
-    ctx.fillRect(x, 9, Math.max(width - 0.5, 0.7), 16);
+    ctx.fillStyle = colors.elected;
+    ctx.fillRect(x, 6, Math.max(width - 1, 0.7), 9);
   }
   ctx.fillStyle = colors.fault;
-  for (const { t } of run.faults) ctx.fillRect(xOf(t[0]), 28, Math.max(xOf(t[3]) - xOf(t[0]), 1), 3);
+  for (const { t } of run.faults) ctx.fillRect(xOf(t[0]), 17, Math.max(xOf(t[3]) - xOf(t[0]), 1), 3);
   ctx.fillStyle = colors.bad;
-  for (const v of run.violations) ctx.fillRect(xOf(v.t) - 1, 0, 2, HEIGHT);
+  for (const v of run.violations) ctx.fillRect(xOf(v.t) - 1, 3, 2, 17);
   ctx.fillStyle = colors.dim;
   ctx.font = `11px ${size.font}`;
   ctx.textBaseline = 'middle';
-  ctx.fillText(size.gutter > 70 ? 'whole run' : 'all', 12, 17);
+  ctx.fillText(size.gutter > 70 ? 'whole run' : 'all', 12, HEIGHT / 2);
   whole = document.createElement('canvas');
   whole.width = strip.width;
   whole.height = strip.height;
@@ -61,12 +58,12 @@ export const drawOverview = () => {
   const shown = choice && choice.overview ? choice : { a: view.from, b: view.until };
   const a = xOf(Math.min(shown.a, shown.b));
   const b = Math.max(xOf(Math.max(shown.a, shown.b)), a + 3);
-  ctx.globalAlpha = 0.62;
+  ctx.globalAlpha = 0.5;
   ctx.fillStyle = colors.sheet;
   ctx.fillRect(size.gutter, 0, a - size.gutter, HEIGHT);
   ctx.fillRect(b, 0, size.width - b, HEIGHT);
   ctx.globalAlpha = 1;
-  ctx.strokeStyle = colors.ink;
+  ctx.strokeStyle = colors.dim;
   ctx.lineWidth = 1.5;
   ctx.strokeRect(a + 0.75, 1, b - a - 1.5, HEIGHT - 2);
 };

@@ -3,9 +3,10 @@ import { arrowAt } from './arrows.js';
 import { AXIS, PHASE, canvas, size } from './canvas.js';
 import { hideTip, pin, showTip } from './cards.js';
 import { lastAtMost } from './columns.js';
+import { faultAt } from './faults.js';
 import { drawInstant, setInstant } from './instant.js';
-import { faultRowAt } from './lanes.js';
 import { run } from './run.js';
+import { storyLineAt } from './story.js';
 import { isOnLeaders, leaderRowAt, spanRowAt } from './timeline.js';
 import { pan, schedule, selection, setView, timeAt, view, xOf, zoom } from './view.js';
 
@@ -16,24 +17,14 @@ const leadershipOrOutage = (y, t) => {
   const gap = run.outages.find(([a, b]) => a <= t && t <= b);
   return gap ? { gap } : null;
 };
-const inLane = (lane, x, y, t) => {
-  if (lane.blockedHeight && y > lane.blockedTop - 1 && y <= lane.faultsTop) {
-    const blocked = lane.blocked.filter((d) => d.a <= t && t <= d.b);
-    if (blocked.length) return { blocked, lane };
-  }
-  if (y > lane.faultsTop - 1) {
-    const row = faultRowAt(lane, y);
-    const covers = ({ t: times }) => {
-      const x0 = xOf(times[0]);
-      return x0 - 2 <= x && x <= Math.max(xOf(times[3]), x0 + 2) + 2;
-    };
-    const hit = lane.faults.find((f) => f.row === row && covers(f.fault));
-    if (hit) return { fault: hit.fault, lane };
-  }
+const inLane = (lane, y, t) => {
+  if (!lane.isMember) return null;
+  const blocked = y >= lane.blockedTop ? lane.blocked.filter((d) => d.a <= t && t <= d.b) : [];
+  if (blocked.length) return { blocked, lane };
   const k = lastAtMost(lane.t, t);
   return k < 0 ? null : { lane, k };
 };
-/* The hit at a point: one of violation, message, blocked, phase, gap, leadership, fault, lane and k; or null. */
+/* The hit at a point: one of violation, line, message, blocked, phase, gap, leadership, fault, lane and k; or null. */
 const findAt = (x, y) => {
   if (x < size.gutter) return null;
   const t = timeAt(x);
@@ -46,9 +37,13 @@ const findAt = (x, y) => {
     const span = run.spans.find((v) => v.row === spanRow && v.a <= t && t <= v.b);
     return span ? { violation: span } : null;
   }
+  const line = storyLineAt(x, y);
+  if (line) return { line };
+  const fault = faultAt(x, y);
+  if (fault) return { fault };
   if (isOnLeaders(y)) return leadershipOrOutage(y, t);
   const lane = run.lanes.find((l) => y >= l.y - 3 && y <= l.y + l.height);
-  if (lane) return inLane(lane, x, y, t);
+  if (lane) return inLane(lane, y, t);
   const phase = y >= AXIS && y < AXIS + PHASE && run.phases.findLast((p) => p.t <= t);
   return phase ? { phase } : null;
 };

@@ -11,7 +11,7 @@
    Times are microseconds of the run. */
 import { lastAtMost, peaksOf, stacked, sum, unpack } from './columns.js';
 
-export const ROLES = ['down', 'starting', 'LOOKING', 'FOLLOWING', 'LEADING', 'OBSERVING'];
+const ROLES = ['down', 'starting', 'LOOKING', 'FOLLOWING', 'LEADING', 'OBSERVING'];
 export const PHASES = ['election', 'discovery', 'synchronization', 'broadcast'];
 export const DOWN = 0;
 export const STARTING = 1;
@@ -26,12 +26,19 @@ export const run = {
   faults: [],
   phases: [],
   outages: [],
-  violations: [], // safety first, each kind by time
+  words: null, // the system's own (checker/vocabulary.py)
+  observed: [0, 0], // from the first start of a server to the end of the last quorum
+  story: [], // its lines that have a time: the number `n`, the time `t`, the host `h` or null, and `text`
+  focus: null, // the span that the page opens on
+  group: 0, // the index of the group that is shown
+  allViolations: [], // worst first; `g` is the index of a violation's group, or null if it concerns all
+  violations: [], // those of the group that is shown
   spans: [],
   spanRows: 0,
   end: 1000,
   lanes: [],
   leaderships: [],
+  sharedEpochs: new Set(),
   connectivity: null,
   clients: null,
   hasClients: false,
@@ -39,6 +46,8 @@ export const run = {
   rest: null, // what cards and the history's lines need, once it is read
 };
 
+/* A role in the system's words; it follows "is". */
+export const nameOfRole = (role) => run.words.roles[ROLES[role]] || ROLES[role];
 export const roleOf = (state) => state % 10;
 export const phaseOf = (state) => Math.floor((state % 100) / 10);
 export const isEstablished = (state) => state >= 100;
@@ -46,7 +55,8 @@ export const isEstablished = (state) => state >= 100;
 /* Which of the states that share a pixel is drawn: an established leader, then what RANK of its role says. */
 const RANK = [3, 2, 2, 1, 4, 1];
 const laneOf = (columns, index) => {
-  const lane = { index, host: run.hosts[index], faults: [], blocked: [] };
+  const faults = run.faults.filter(({ hosts }) => hosts.includes(index));
+  const lane = { index, host: run.hosts[index], isMember: run.members.includes(index), faults, blocked: [] };
   for (const key in columns) lane[key] = sum(columns[key]);
   const n = (lane.n = lane.t.length);
   lane.ranks = new Uint8Array(n);
@@ -55,20 +65,23 @@ const laneOf = (columns, index) => {
     lane.ranks[k] = 10 * (isEstablished(s) ? 5 : RANK[roleOf(s)]) + (s % 100) / 10;
   }
   lane.peaks = peaksOf(lane.ranks);
+  // For each transition, the next one that looks different.
+  const { s, e, l } = lane;
+  lane.changes = new Int32Array(n);
+  for (let k = n - 1; k >= 0; k--) {
+    const isSame = k + 1 < n && s[k] === s[k + 1] && e[k] === e[k + 1] && l[k] === l[k + 1];
+    lane.changes[k] = isSame ? lane.changes[k + 1] : k + 1;
+  }
   return lane;
 };
 
-const readFaults = () => {
-  for (const fault of run.faults) for (const h of fault.hosts) run.lanes[h].faults.push({ fault, row: 0 });
-  for (const lane of run.lanes) {
-    lane.faults.sort((a, b) => a.fault.t[0] - b.fault.t[0]);
-    lane.rows = stacked(
-      lane.faults,
-      (f) => f.fault.t[0],
-      (f) => f.fault.t[3],
-      4,
-    );
-  }
+/* Before the first start and after the last stop, the time is the harness's and not the system's. */
+const readPhases = () => {
+  const [since, until] = run.observed;
+  const ours = (name, t) => ({ name, t, details: 'time of the harness, which is not judged', isOurs: true });
+  const phases = run.phases.filter(({ t }) => t < until).map((phase) => ({ ...phase, t: Math.max(phase.t, since) }));
+  if (!phases.length || phases[0].t > since) phases.unshift({ name: 'start', t: since, details: '' });
+  run.phases = [ours('setup', 0), ...phases, ours('shutdown', until)];
 };
 
 /* Who was the established leader of which epoch (`e`), on which host (`h`), from when (`a`) to when (`b`). */
@@ -93,6 +106,7 @@ const readLeaderships = ({ e, h, a, b }) => {
     else if (held !== r.h) holders.set(r.e, new Set(held instanceof Set ? held : [held]).add(r.h));
   });
   for (const r of leaderships) r.shared = r.e >= 0 && holders.get(r.e) instanceof Set ? [...holders.get(r.e)] : null;
+  run.sharedEpochs = new Set(leaderships.filter((r) => r.shared).map((r) => r.e));
 };
 
 /* For each lane, the intervals in which it receives nothing from another (report/connectivity.py). */
@@ -167,17 +181,45 @@ const readSpans = () => {
     : 0;
 };
 
-export const readTimeline = async () => {
-  Object.assign(run, await unpack('timeline'));
-  run.end = Math.max(run.end, 1000);
+/* Each group's part of the run, as it was packed until the group is first shown. */
+const OF_GROUP = [
+  'members',
+  'lanes',
+  'leaderships',
+  'sharedEpochs',
+  'outages',
+  'connectivity',
+  'violations',
+  'spans',
+  'spanRows',
+  'story',
+];
+const groups = [];
+const readGroup = () => {
+  run.violations = run.allViolations.filter(({ g }) => g === null || g === run.group);
   run.lanes = run.lanes.map(laneOf);
-  run.transitions = run.lanes.reduce((n, lane) => n + lane.n, 0);
-  run.hasClients = run.clients.n.length > 0;
-  readFaults();
   readLeaderships(run.leaderships);
   readConnectivity();
   readImpaired();
   readSpans();
+  groups[run.group] = Object.fromEntries(OF_GROUP.map((key) => [key, run[key]]));
+};
+/* Makes `run` that of another group.  Returns false if the page does not have it, or has not read it yet. */
+export const enterGroup = (index) => {
+  if (!groups[index]) return false;
+  Object.assign(run, { group: index, story: [] }, groups[index]);
+  if (!groups[index].violations) readGroup();
+  return true;
+};
+
+export const readTimeline = async () => {
+  const { violations, ...read } = await unpack('timeline');
+  Object.assign(run, read, { allViolations: violations });
+  run.end = Math.max(run.end, 1000);
+  run.hasClients = run.clients.n.length > 0;
+  readPhases();
+  readGroup();
+  run.transitions = run.lanes.reduce((n, lane) => n + lane.n, 0);
 };
 export const readRest = async () => {
   const read = await unpack('rest');
@@ -186,13 +228,11 @@ export const readRest = async () => {
     for (const key in read.lanes[h]) lane[key] = sum(read.lanes[h][key]);
   });
   run.rest = read;
+  groups.push(...read.groups);
 };
 
-/* The host of a server, by its sid. */
-export const nameOf = (sid) => {
-  const lane = run.lanes.find((l) => l.host.sid === String(sid));
-  return lane ? lane.host.name : 'a server that is not in this run';
-};
+/* The host of a server, by its sid; undefined if it is not in the run. */
+export const hostOf = (sid) => run.hosts.find((host) => host.sid === String(sid));
 
 /* A lane's state at `t`. */
 export const stateOf = (lane, t) => {

@@ -72,7 +72,7 @@ const move = (share) => {
 const buttons = {
   earlier: () => move(-0.8),
   later: () => move(0.8),
-  violation: () => showSpaceTime(...ofViolation(run.violations[Math.max(0, selection.violation)])),
+  violation: () => showSpaceTime(...ofViolation(run.allViolations[Math.max(0, selection.violation - 1)])),
   window: showWindow,
 };
 /* Where to begin: at the first violation; or where the first leader was established; or at the start. */

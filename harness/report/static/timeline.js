@@ -2,37 +2,40 @@
 import { drawArrows } from './arrows.js';
 import { SPAN, drawAxis, drawFlag, drawSpans, flagViolations } from './axis.js';
 import { BAR_ROWS } from './bars.js';
-import { AXIS, BAR, GAP, PHASE, canvas, ctx, drawCrown, size, stage } from './canvas.js';
+import { AXIS, BAR, GAP, PHASE, canvas, ctx, size, stage } from './canvas.js';
 import { drawClients } from './clients.js';
 import { colors } from './colors.js';
 import { byId } from './elements.js';
 import { duration, timestamp } from './formatting.js';
+import { drawFaults, faultsTop, layoutFaults } from './faults.js';
 import { drawLane, layoutLane } from './lanes.js';
 import { drawLeaderships } from './leaderships.js';
 import { drawOverview, layoutOverview } from './overview.js';
 import { layoutPicture } from './picture.js';
 import { run } from './run.js';
+import { drawStory, layoutStory, storyTop } from './story.js';
 import { drawWith, selection, view, xOf } from './view.js';
 
 const SPANS_TOP = AXIS + PHASE;
-const leadersTop = () => SPANS_TOP + run.spanRows * SPAN + 6;
+let leadersTop = 0;
 const CLIENTS = 44;
 let clientsTop = 0;
 
-export const isOnLeaders = (y) => y >= leadersTop() && y < leadersTop() + BAR;
+export const isOnLeaders = (y) => y >= leadersTop && y < leadersTop + BAR;
 /* The row of spans of violations at `y`; -1: none. */
 export const spanRowAt = (y) => {
   const row = Math.floor((y - SPANS_TOP) / SPAN);
   return row >= 0 && row < run.spanRows ? row : -1;
 };
 /* Which of the two rows of leaderships: there are two while the terms of two leaders overlap. */
-export const leaderRowAt = (y) => (y - leadersTop() < BAR / 2 ? 0 : 1);
+export const leaderRowAt = (y) => (y - leadersTop < BAR / 2 ? 0 : 1);
 
 export const layoutTimeline = () => {
   size.width = stage.clientWidth;
   if (size.width < 1) return;
-  size.gutter = size.width < 640 ? 58 : 104;
-  let y = leadersTop() + BAR + GAP + 4;
+  size.gutter = size.width < 640 ? 58 : 92;
+  leadersTop = layoutFaults(layoutStory(SPANS_TOP + run.spanRows * SPAN + 3));
+  let y = leadersTop + BAR + 2 * GAP + 2;
   for (const lane of run.lanes) y = layoutLane(lane, y) + GAP;
   clientsTop = y;
   if (run.hasClients) y += CLIENTS;
@@ -40,6 +43,7 @@ export const layoutTimeline = () => {
   size.scale = window.devicePixelRatio || 1;
   canvas.dataset.gutter = size.gutter;
   canvas.dataset.lanes = run.lanes.map((lane) => lane.y).join(' ');
+  canvas.dataset.faults = faultsTop();
   canvas.width = Math.round(size.width * size.scale);
   canvas.height = Math.round(size.height * size.scale);
   canvas.style.height = `${size.height}px`;
@@ -51,7 +55,7 @@ const drawName = (text, y, color, height, bold) => {
   ctx.font = `${bold ? '600 ' : ''}${height}px ${size.font}`;
   ctx.fillStyle = color;
   let shown = text;
-  while (shown.length > 2 && ctx.measureText(shown).width > size.gutter - 20) shown = `${shown.slice(0, -2)}…`;
+  while (shown.length > 2 && ctx.measureText(shown).width > size.gutter - 14) shown = `${shown.slice(0, -2)}…`;
   ctx.fillText(shown, 12, y);
 };
 const drawGutter = () => {
@@ -59,18 +63,14 @@ const drawGutter = () => {
   ctx.fillRect(0, 0, size.gutter, size.height);
   ctx.fillStyle = colors.line;
   ctx.fillRect(size.gutter - 1, AXIS, 1, size.height);
-  ctx.fillStyle = colors.gold;
-  drawCrown(12, leadersTop() + 8, 13);
-  if (size.gutter > 70) {
-    ctx.font = `600 12px ${size.font}`;
-    ctx.fillStyle = colors.ink;
-    ctx.fillText('leader', 31, leadersTop() + 13.5);
-  }
+  if (storyTop() !== null) drawName('story', storyTop() + 9, colors.dim, 11);
+  if (faultsTop() !== null) drawName('faults', faultsTop() + 8, colors.dim, 11);
+  drawName(run.words.leader, leadersTop + BAR / 2, colors.dim, 11);
   for (const lane of run.lanes) {
-    const { name, sid, role, system } = lane.host;
-    drawName(name, lane.y + 9, colors.ink, 13, true);
-    const text = `${system || `id ${sid || '?'}`}${role === 'observer' ? ' observer' : ''}`;
-    drawName(text, lane.y + 25, colors.dim, system ? 10 : 11);
+    const { name, role, system } = lane.host;
+    const remark = role === 'observer' ? role : system;
+    drawName(name, lane.y + (remark ? 6 : BAR / 2), colors.ink, 13, true);
+    if (remark) drawName(remark, lane.y + 20, colors.dim, 10);
     if (!selection.chosen || selection.chosen.lane !== lane) continue;
     ctx.fillStyle = colors.ink;
     ctx.fillRect(4, lane.y, 3, BAR);
@@ -83,7 +83,7 @@ const drawGutter = () => {
 const drawInstantMark = (t) => {
   const x = xOf(t);
   ctx.fillStyle = colors.ink;
-  ctx.fillRect(x - 0.5, AXIS, 1, size.height);
+  if (selection.isPinned) ctx.fillRect(x - 0.5, AXIS, 1, size.height);
   ctx.beginPath();
   ctx.moveTo(x - 5, AXIS - 6);
   ctx.lineTo(x + 5, AXIS - 6);
@@ -120,11 +120,13 @@ export const drawTimeline = () => {
   ctx.fillRect(0, 0, size.width, size.height);
   drawAxis();
   for (const lane of run.lanes) drawLane(lane);
-  drawLeaderships(leadersTop());
+  drawFaults();
+  drawLeaderships(leadersTop);
   drawSpans(SPANS_TOP);
   drawClients(clientsTop);
   const leftOut = drawArrows();
   drawSelection();
+  drawStory();
   drawGutter();
   drawOverview();
   canvas.dataset.from = view.from;

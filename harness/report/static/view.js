@@ -8,9 +8,17 @@ export const view = { from: 0, until: run.end };
 
 /* `instant`: that of the graph beside the timeline.  `marker`: a time with a flag, or null.  `cursor`: the time
    under the pointer, or null.  `chosen`: {lane, k}, or null.  `choice`: the window that is being dragged out, {a,
-   b}, or null; `overview` in it: on the strip above.  `violation`: the index of the last one visited, or
-   -1. */
-export const selection = { instant: 0, marker: null, cursor: null, chosen: null, choice: null, violation: -1 };
+   b}, or null; `overview` in it: on the strip above.  `violation`: the number of the last one visited, or
+   0. */
+export const selection = {
+  instant: 0,
+  isPinned: false, // whether the reader chose the instant
+  marker: null,
+  cursor: null,
+  chosen: null,
+  choice: null,
+  violation: 0,
+};
 
 export const xOf = (t) => size.gutter + ((t - view.from) / (view.until - view.from)) * (size.width - size.gutter);
 export const timeAt = (x) => view.from + ((x - size.gutter) / (size.width - size.gutter)) * (view.until - view.from);
@@ -46,6 +54,13 @@ export const zoom = (factor, x = (size.gutter + size.width) / 2) => {
 export const pan = (share) => {
   const by = (view.until - view.from) * share;
   setView(view.from + by, view.until + by);
+};
+/* The window that the page opens with: the story's, or else the time in which servers ran. */
+export const showFocus = () => {
+  const [from, until] = run.focus || run.observed;
+  const margin = (until - from) * 0.04;
+  if (!run.focus && until - from > run.end * 0.9) setView(0, run.end);
+  else setView(from - margin, until + margin);
 };
 /* Shows all of a span, or an instant, with something around it. */
 export const show = (from, until) => {

@@ -1,0 +1,93 @@
+/* The rows of faults above the servers: a bar for each fault, with its name.
+
+   A name is never cut.  It stands in its bar, or else beside it, and a shorter one is used where the next fault is too
+   near.  The faults that the story blames are solid. */
+import { STRIP, ctx, size, widthOf } from './canvas.js';
+import { colors } from './colors.js';
+import { run } from './run.js';
+import { xOf } from './view.js';
+
+const ROWS_MIN = 3;
+const ROWS_MAX = 6;
+const ROW = STRIP + 2;
+const PADDING = 5;
+let top = 0;
+let rows = []; // the faults of each, by time
+
+const rowsNeeded = (faults) => {
+  const ends = [];
+  for (const { t } of faults) {
+    const free = ends.findIndex((end) => end <= t[0]);
+    if (free >= 0) ends[free] = t[3];
+    else if (ends.push(t[3]) === ROWS_MAX) break;
+  }
+  return Math.min(faults.length, Math.max(ROWS_MIN, ends.length));
+};
+/* Each fault gets the row that has been free for longest, which leaves the most room for names. */
+const arrange = () => {
+  const faults = [...run.faults].sort((one, other) => one.t[0] - other.t[0]);
+  const reserved = run.focus ? (run.focus[1] - run.focus[0]) / 4 : 0;
+  const ends = new Array(rowsNeeded(faults)).fill(-1);
+  rows = ends.map(() => []);
+  for (const fault of faults) {
+    const row = ends.indexOf(Math.min(...ends));
+    rows[row].push(fault);
+    ends[row] = Math.max(ends[row], fault.t[3] + (fault.blamed ? reserved : 0));
+  }
+};
+
+/* Lays out the rows at `y`, and returns their bottom. */
+export const layoutFaults = (y) => {
+  arrange();
+  top = y;
+  return rows.length ? y + rows.length * ROW + 6 : y;
+};
+export const faultsTop = () => (rows.length ? top : null);
+
+export const faultAt = (x, y) => {
+  const row = rows[Math.floor((y - top) / ROW)] || [];
+  return row.findLast(({ t }) => xOf(t[0]) - 3 <= x && x <= xOf(t[3]) + 3);
+};
+
+/* Pale while the fault is possibly in force, and stronger from its verification until it is undone. */
+const drawBar = ({ t, blamed }, x0, x1, y) => {
+  ctx.fillStyle = colors.fault;
+  ctx.globalAlpha = blamed ? 0.75 : 0.16;
+  ctx.fillRect(x0, y, x1 - x0, STRIP);
+  const sure = Math.max(xOf(t[1]), x0);
+  ctx.globalAlpha = blamed ? 1 : 0.2;
+  ctx.fillRect(sure, y, Math.max(0, Math.min(xOf(t[2]), x1) - sure), STRIP);
+  ctx.globalAlpha = 1;
+  if (x0 >= size.gutter) ctx.fillRect(x0, y, 2, STRIP);
+};
+
+/* Writes the longest name that fits between `left` and `right`, and returns where the bar and its name end. */
+const drawName = ({ names, blamed }, [left, x0, x1, right], y) => {
+  for (const name of names) {
+    const width = widthOf(name, blamed) + 2 * PADDING;
+    const isInside = width <= Math.min(x1, right) - x0;
+    const x = isInside ? x0 + 1 : x1 + width <= right ? x1 : x0 - width;
+    if (!isInside && x < left) continue;
+    ctx.font = `${blamed ? '600 ' : ''}11px ${size.font}`;
+    ctx.fillStyle = blamed && isInside ? colors.sheet : blamed ? colors.fault : colors.ink;
+    ctx.fillText(name, x + PADDING, y + STRIP / 2 + 0.5);
+    return Math.max(x1, x + width);
+  }
+  return x1;
+};
+
+const drawRow = (faults, y) => {
+  let left = size.gutter;
+  faults.forEach((fault, n) => {
+    const a = xOf(fault.t[0]);
+    const b = xOf(fault.t[3]);
+    if (b < size.gutter || a > size.width) return;
+    const x0 = Math.max(a, size.gutter - 2);
+    const x1 = Math.min(Math.max(b, a + 2), size.width);
+    if (x1 < left + 1 && !fault.blamed) return; // these pixels have a fault already
+    const right = n + 1 < faults.length ? Math.min(size.width, xOf(faults[n + 1].t[0])) : size.width;
+    drawBar(fault, x0, x1, y);
+    left = Math.max(left, right - left < 20 ? x1 : drawName(fault, [left, x0, x1, right], y));
+  });
+};
+export const drawFaults = () => rows.forEach((faults, row) => drawRow(faults, top + row * ROW));

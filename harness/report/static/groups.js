@@ -1,0 +1,30 @@
+/* Chooses the group that the timeline shows, in a run with many. */
+import { pin } from './cards.js';
+import { byId } from './elements.js';
+import { redrawInstant } from './instant.js';
+import { showLegend } from './legend.js';
+import { enterGroup, run } from './run.js';
+import { layoutTimeline } from './timeline.js';
+import { schedule, selection } from './view.js';
+
+const chooser = byId('group'); // null in a run without groups
+
+/* `index` counts the groups that the page has, and 0 is the one that it opens with. */
+export const showGroup = (index) => {
+  if (index === run.group || !enterGroup(index)) return;
+  chooser.value = index;
+  Object.assign(selection, { chosen: null, marker: null });
+  pin(null);
+  layoutTimeline();
+  showLegend();
+  redrawInstant();
+  schedule();
+};
+
+/* Call this when the groups are read. */
+export const initGroups = () => {
+  if (!chooser) return;
+  chooser.value = run.group; // a browser restores the choice from before a reload
+  chooser.disabled = false;
+  chooser.addEventListener('change', () => showGroup(Number(chooser.value)));
+};
