@@ -10,9 +10,10 @@ as text and tables, and `data`, the columns that the page's script draws.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from statistics import median
+from types import SimpleNamespace
 from typing import Any, get_args
 
 import msgspec
@@ -23,10 +24,12 @@ from onethrone.checker.schema import Role
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common import files
+from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline, shared_epochs
 from onethrone.harness.report.causes import Cause, find_cause
 from onethrone.harness.report.clients import ClientRows
 from onethrone.harness.report.connectivity import connectivity
+from onethrone.harness.report.doubts import doubts_of
 from onethrone.harness.report.elections import Election, distribution, elections_of
 from onethrone.harness.report.explanation import read_explanation
 from onethrone.harness.report.faults import fault_data, fault_row, kind_descriptions
@@ -40,7 +43,7 @@ from onethrone.harness.report.formatting import (
     truncate,
     visible,
 )
-from onethrone.harness.report.groups import group_rows, ranked_groups
+from onethrone.harness.report.groups import group_rows, histories_of, ranked_groups
 from onethrone.harness.report.history_lines import CUT_SHORT, HistoryLines
 from onethrone.harness.report.lanes import Lanes
 from onethrone.harness.report.logs import ServerLogs
@@ -134,7 +137,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
     proof_indexes = list(dict.fromkeys(index for violation in violations for index in violation.ops))
     run = _Run(history, groups[0] if groups else None, set(proof_indexes[:PROOFS_MAX]))
     timeline, facts = run.timeline, _facts(run)
-    links, outages = connectivity(history, timeline)
+    links, outages = connectivity(read(history), timeline)
     elections = elections_of(timeline, outages)
     lanes = Lanes(timeline)
     messages = read_messages(run.folder, list(run.hosts), [span_of(violation) for violation in violations])
@@ -144,8 +147,16 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         rows.append(violation_row(number, violation, cause, timeline, run.proofs))
         if messages.exchange is not None and violation.since is not None and number <= UNDELIVERED_OF_MAX:
             rows[-1]["undelivered"] = undelivered(messages.exchange, span_of(violation), cause.servers)
+    other_groups = {name: _other_group(name, ops, run, lanes) for name, ops in histories_of(history, groups[1:])}
+    on_timeline = {name: index for index, name in enumerate([*groups[:1], *other_groups])}
+    opening = _placeholder(violations)
     return {
         "run": facts,
+        "folder": str(folders.resolve(history)),
+        "rerun": rerun_command(folders.resolve(history)),
+        "doubts": doubts_of(verdict),
+        "opening": opening,
+        "on_timeline": on_timeline,
         "finding": known_finding(verdict, timeline),
         "next_steps": next_steps(folders.resolve(history), verdict, timeline),
         "words": timeline.words,
@@ -169,8 +180,15 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         "reported_errors": _reported_errors(verdict),
         "notes": [*_notes(run, lanes, verdict), *messages.notes],
         "explanation": read_explanation(run.folder, timeline.now),
-        "data": _data(run, lanes, outages, violations) | {"connectivity": links, "messages": messages.columns},
+        "data": _data(run, lanes, opening, violations, on_timeline)
+        | _group_data(timeline, list(run.hosts), lanes, links, outages)
+        | {"messages": messages.columns, "groups": list(other_groups.values())},
     }
+
+
+def _placeholder(violations: Sequence[Violation]) -> Any:
+    lines = [SimpleNamespace(time=v.time, text=v.message, fault=None, inferred=False) for v in violations[:1]]
+    return SimpleNamespace(why="", lines=lines, focus=None)
 
 
 # ---- text and tables -----------------------------------------------------------------------------------------------
@@ -191,8 +209,17 @@ def _facts(run: _Run) -> dict[str, Any]:
         "bounds": [format_field(*bound) for bound in bounds.items()],
         "explanations": {promise: format_value(text) for promise, text in explanations.items()},
         "end": run.timeline.now,
+        "observed": _observed(run.timeline),
         "ops": run.ops,
     }
+
+
+def _observed(timeline: Timeline) -> tuple[int, int]:
+    """From the first start of a server until the run shuts the servers down.  The rest is the harness's own time."""
+    lanes = [transitions for transitions in timeline.transitions.values() if transitions]
+    end = next((phase.time for phase in timeline.phases if phase.phase == "end"), timeline.now)
+    stops = [lane[-1].time for lane in lanes if lane[-1].role == "down" and lane[-1].time >= end]
+    return min((lane[0].time for lane in lanes), default=0), min(stops, default=timeline.now)
 
 
 def _story(folder: Path | None) -> str:
@@ -328,18 +355,25 @@ def _words(words: Vocabulary) -> Row:
     return msgspec.structs.asdict(words) | {"zab": words.zab, "roles": roles}
 
 
-def _data(run: _Run, lanes: Lanes, outages: Sequence[tuple[int, int]], violations: Sequence[Violation]) -> Row:
-    """Times are whole microseconds, and a host is the number of its lane."""
+def _data(
+    run: _Run, lanes: Lanes, opening: Any, violations: Sequence[Violation], on_timeline: Mapping[str, int]
+) -> Row:
+    """What all groups share.  Times are whole microseconds, and a host is the number of its lane."""
     timeline = run.timeline
     lane_of = {host: lane for lane, host in enumerate(run.hosts)}
-    leaderships = timeline.leaderships_of(timeline.group)
+    blamed = {line.fault for line in opening.lines}
     return {
         "end": timeline.now // US,
+        "observed": [time // US for time in _observed(timeline)],
+        "focus": opening.focus and [time // US for time in opening.focus],
+        "story": [
+            {"n": n, "t": line.time // US, "h": lane_of.get(getattr(line, "host", None) or ""), "text": line.text}
+            for n, line in enumerate(opening.lines, 1)
+        ],
         "words": _words(timeline.words),
         "hosts": list(run.hosts.values()),
         "texts": lanes.texts.texts,
         "evidence": lanes.evidence.texts,
-        "lanes": lanes.columns,
         "phases": [
             {
                 "t": phase.time // US,
@@ -349,22 +383,45 @@ def _data(run: _Run, lanes: Lanes, outages: Sequence[tuple[int, int]], violation
             for phase in timeline.phases
         ],
         "faults": [
-            fault_data(fault, timeline, lane_of)
+            fault_data(fault, timeline, lane_of) | {"blamed": fault.id in blamed}
             for fault in timeline.faults.values()
             if fault.happened and fault.requested is not None
         ],
-        "leaderships": {
-            "e": [leadership.epoch for leadership in leaderships],
-            "h": [lane_of[leadership.host] for leadership in leaderships],
-            "a": [leadership.since // US for leadership in leaderships],
-            "b": [timeline.until(leadership) // US for leadership in leaderships],
-        },
-        "outages": [[since // US, until // US] for since, until in outages],
         "violations": [
             violation_data(number, violation)
+            | {"g": None if violation.group is None else on_timeline.get(violation.group, -1)}
             for number, violation in enumerate(violations, 1)
-            if violation.group in (None, timeline.group)
         ],
         "clients": run.clients.columns(),
         "ops": run.lines.columns(),
     }
+
+
+def _group_data(
+    timeline: Timeline, hosts: list[str], lanes: Lanes, links: Row, outages: Sequence[tuple[int, int]]
+) -> Row:
+    """What differs between groups: that of the timeline's group, or of the whole cluster."""
+    leaderships = timeline.leaderships_of(timeline.group)
+    members = timeline.members.get(timeline.group or "", hosts)
+    return {
+        "members": [lane for lane, host in enumerate(hosts) if host in members],
+        "lanes": lanes.columns(timeline, hosts),
+        "leaderships": {
+            "e": [leadership.epoch for leadership in leaderships],
+            "h": [hosts.index(leadership.host) for leadership in leaderships],
+            "a": [leadership.since // US for leadership in leaderships],
+            "b": [timeline.until(leadership) // US for leadership in leaderships],
+        },
+        "outages": [[since // US, until // US] for since, until in outages],
+        "connectivity": links,
+    }
+
+
+def _other_group(name: str, ops: list[Op], run: _Run, lanes: Lanes) -> Row:
+    timeline = Timeline(name)
+    timeline.transitions = {host: [] for host in run.hosts}
+    for op in ordered(ops):
+        timeline.feed(op)
+    timeline.now = run.timeline.now
+    links, outages = connectivity(ops, timeline)
+    return _group_data(timeline, list(run.hosts), lanes, links, outages)

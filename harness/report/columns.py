@@ -15,7 +15,7 @@ the others (`static/columns.js`):
 
     timeline    what the lanes are drawn from
     messages    what the servers sent
-    rest        what tooltips show and the search reads, and the lines of the history
+    rest        what tooltips show and the search reads, the lines of the history, and the other groups
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from onethrone.harness.report.formatting import visible
 
 _DRAWN = ("t", "s", "e", "l")
 """The columns of a lane that its bars are drawn from."""
-_REST = ("texts", "evidence", "ops")
+_REST = ("texts", "evidence", "ops", "groups")
 
 
 def column(numbers: Iterable[int]) -> list[int] | dict[str, Any]:

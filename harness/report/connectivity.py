@@ -15,13 +15,13 @@ The columns for the page, in which a host is the number of its lane:
 
 from __future__ import annotations
 
-from pathlib import Path
+from collections.abc import Iterable
 from typing import Any
 
 import msgspec
 
 from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.history import HistoryError, ordered, read
+from onethrone.checker.history import HistoryError, Op, ordered
 from onethrone.checker.parsing import parse_value
 from onethrone.checker.schema import InvalidValue, RunOp
 from onethrone.checker.time_account import TimeAccount
@@ -34,11 +34,11 @@ CHANGES_MAX = 60_000
 """Maximum number of changes in the page."""
 
 
-def connectivity(history: Path, timeline: Timeline) -> tuple[dict[str, Any], list[tuple[int, int]]]:
+def connectivity(history: Iterable[Op], timeline: Timeline) -> tuple[dict[str, Any], list[tuple[int, int]]]:
     """The columns, and the checker's times without a leader in nanoseconds; both for the timeline's group."""
     changes = _Changes({host: lane for lane, host in enumerate(timeline.transitions)})
     group = timeline.group
-    ops = read(history) if group is None else of_group(read(history), group, timeline.members.get(group, ()))
+    ops = history if group is None else of_group(history, group, timeline.members.get(group, ()))
     until: int | None = None
     run: RunOp | None = None
     account: TimeAccount | None = None

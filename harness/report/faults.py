@@ -105,7 +105,6 @@ def fault_data(fault: InjectedFault, timeline: Timeline, lane_of: Mapping[str, i
     """What the timeline draws of a fault.  `t` has its four times in microseconds, and hosts are numbers of lanes."""
     starts = [fault.since if time is None else time for time in (fault.requested, fault.started)]
     stops = [timeline.now if time is None else time for time in (fault.stop_requested, fault.stopped)]
-    links = {host: peers for host, peers in fault.links.items() if host in lane_of}
     return {
         "id": visible(fault.id),
         "kind": visible(fault.kind),
@@ -113,10 +112,10 @@ def fault_data(fault: InjectedFault, timeline: Timeline, lane_of: Mapping[str, i
         "style": style(fault),
         "parameters": _parameters(fault),
         "description": visible(describe_fault(fault)),
+        "names": [visible(name) for name in dict.fromkeys([summarize_fault(fault), fault_name(fault), fault.kind])],
         "i": fault.op,
         "t": [time // US for time in starts + stops],
         "hosts": [lane_of[host] for host in _affected_hosts(fault) if host in lane_of],
-        "from": {str(lane_of[host]): [visible(peer) for peer in peers] for host, peers in links.items()},
     }
 
 

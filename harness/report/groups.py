@@ -1,19 +1,26 @@
 """The groups of a run with many leaders: a row for each, with its leaders over time and its elections.
 
-All rows share one budget of bars and of elections, so the page does not grow with the run.
+All rows share one budget of bars and of elections, and the groups that the timeline can show share one of ops, so the
+page does not grow with the run.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from heapq import merge
 from itertools import groupby
+from pathlib import Path
 from typing import Any
 
+import msgspec
+
+from onethrone.checker.history import Op, read
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.timeline import Leadership, Timeline, shared_epochs
-from onethrone.harness.report.formatting import format_value, visible
+from onethrone.harness.report.formatting import as_dict, format_value, visible
 
 GROUPS_MAX = 200
 """Maximum number of groups whose leaders are shown."""
@@ -22,6 +29,8 @@ ELECTIONS_MAX = 1_000
 """Maximum numbers of bars and of listed elections, in all rows together."""
 STEPS = 1_000
 """Maximum number of steps into which a row divides the run."""
+OPS_MAX = 60_000
+"""Maximum number of ops that are read for the timelines of the groups after the first, in all."""
 
 Row = dict[str, Any]
 
@@ -30,6 +39,31 @@ def ranked_groups(verdict: Verdict, first: str | None) -> list[str]:
     """The names of the groups: `first`, the invalid ones, the unknown ones, and the valid ones."""
     order = (False, "unknown", True)
     return sorted(verdict.groups, key=lambda name: (name != first, order.index(verdict.groups[name].valid)))
+
+
+def histories_of(history: Path, names: Sequence[str]) -> Iterator[tuple[str, list[Op]]]:
+    """Each of these groups with the ops that concern it, for as many as fit into `OPS_MAX` and `GROUPS_MAX`."""
+    if not names:
+        return
+    counts = Counter(_group_of(op) for op in read(history) if isinstance(op.process, str))
+    chosen: dict[str | None, list[Op]] = {None: []}
+    budget = OPS_MAX
+    for name in names[: GROUPS_MAX - 1]:
+        if counts[name] + counts[None] <= budget:
+            chosen[name] = []
+            budget -= counts[name] + counts[None]
+    for op in read(history) if len(chosen) > 1 else ():
+        if isinstance(op.process, str) and _group_of(op) in chosen:
+            chosen[_group_of(op)].append(op)
+    for group, own in chosen.items():
+        if group is not None:
+            # The checker parses an op in place, so each group gets copies.
+            yield group, [msgspec.structs.replace(op) for op in merge(chosen[None], own, key=lambda op: op.index)]
+
+
+def _group_of(op: Op) -> str | None:
+    group = as_dict(op.value).get("group")
+    return group if isinstance(group, str) else None
 
 
 def group_rows(
@@ -58,7 +92,7 @@ def _verdict_row(name: str, verdict: Verdict) -> Row:
     group = verdict.groups[name]
     return {
         "key": name,
-        "name": visible(name),
+        "name": visible(verdict.group_name(name)),
         "status": {True: "held", False: "broken", "unknown": "unknown"}[group.valid],
         "broken": group.broken,
         "epochs": group.epochs,
@@ -88,7 +122,8 @@ def _bars(leaderships: Sequence[Leadership], end: int, bars_max: int) -> list[Ro
 
 def _elections(leaderships: Sequence[Leadership], end: int, rows_max: int) -> list[Row]:
     """If there are too many: those of shared epochs, then those after the longest times without a leader."""
-    shared, rows, led_until = shared_epochs(leaderships), list[Row](), 0
+    shared, rows = shared_epochs(leaderships), list[Row]()
+    led_until = leaderships[0].since if leaderships else 0  # earlier, the group may not have existed
     for leadership in leaderships:
         rows.append(
             {

@@ -34,7 +34,10 @@ class Lanes:
             self.texts.add(_vote(state.vote))
             self.texts.add(state.reason)
             self.evidence.add(state.evidence)
-        self.columns = [self._columns(transitions) for transitions in timeline.transitions.values()]
+
+    def columns(self, timeline: Timeline, hosts: Iterable[str]) -> list[dict[str, Any]]:
+        """The columns of these servers in the timeline of any group.  All groups share the tables of texts."""
+        return [self._columns(timeline.transitions.get(host, [])) for host in hosts]
 
     def _columns(self, transitions: Sequence[Transition]) -> dict[str, Any]:
         zxids = [-1 if state.last_zxid is None else state.last_zxid for state in transitions]

@@ -56,7 +56,8 @@ def read_messages(folder: Path | None, hosts: list[str], violations: list[Span])
     try:
         traffic = exchange(folder)
     except (UsageError, OSError) as error:
-        return Messages(columns(Exchange([]), hosts, []) | {"why": visible(_without_path(error))}, [], None)
+        why = visible(_without_path(error))
+        return Messages(columns(Exchange([]), hosts, []) | {"why": why}, [f"Messages: {why}"], None)
     notes = [f"Messages: {note}." for note in traffic.notes]
     chosen = _choose(traffic, violations)
     if len(chosen) < len(traffic):

@@ -93,7 +93,10 @@ def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None
     context = {
         "parts": pack(view["data"]),
         "title": title or view["run"]["name"],
-        "rerun": rerun_command,
+        "next_steps": [
+            step._replace(command=rerun_command) if rerun_command and step.command == view["rerun"] else step
+            for step in view["next_steps"]
+        ],
         "started": started,
         "program": version.full(),
     }
@@ -115,6 +118,7 @@ _PAGE = StandalonePage(
     "onethrone.harness.report",
     "page.html",
     "static/board.css",
+    "static/page.css",
     timestamp=timestamp,
     duration=duration,
     thousands=thousands,

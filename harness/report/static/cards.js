@@ -71,8 +71,6 @@ const faultCard = (f) => {
     ['hosts', hostNames(f.hosts)],
   ]);
 };
-/* Histories pack the term and the index of a log entry as they pack a zxid. */
-const logEntry = (high, low) => (high < 0 ? '' : `${low}${high ? `, of ${run.words.epoch} ${high}` : ''}`);
 const stateCard = (lane, k, whole) => {
   const role = roleOf(lane.s[k]);
   const phase = PHASES[phaseOf(lane.s[k])];
@@ -104,7 +102,7 @@ const stateCard = (lane, k, whole) => {
       [words.leader, hostOf(lane.l[k])?.name ?? orDash(lane.l[k])],
       ['accepted epoch', words.zab ? orDash(lane.a[k]) : ''],
       ['current epoch', words.zab ? orDash(lane.c[k]) : ''],
-      words.zab ? ['last zxid', zxid(lane.zh[k], lane.zl[k])] : ['last log entry', logEntry(lane.zh[k], lane.zl[k])],
+      ['last zxid', words.zab ? zxid(lane.zh[k], lane.zl[k]) : ''],
       ['vote', lookUp(rest.texts, lane.v[k])],
       ['evidence', cut ? `${evidence.slice(0, EVIDENCE_MAX)} …` : evidence],
     );

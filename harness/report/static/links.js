@@ -65,7 +65,22 @@ const openTarget = () => {
   for (let e = folded; e; e = e.parentElement.closest('details')) e.open = true;
   if (folded) target.scrollIntoView();
 };
+/* The commands name the run's folder as it was when the page was made.  If the page lies in that folder still, they
+   get the path that it has now, so that they work from any directory and on any machine. */
+const locateCommands = () => {
+  const { folder } = document.querySelector('main').dataset;
+  if (location.protocol !== 'file:' || !/^[\w@%+=:,./-]+$/.test(folder)) return;
+  const here = decodeURIComponent(location.pathname).replace(/\/[^/]*$/, '');
+  if (here.split('/').pop() !== folder.split('/').pop()) return;
+  const quoted = /^[\w@%+=:,./-]+$/.test(here) ? here : `'${here.replaceAll("'", "'\\''")}'`;
+  const locate = (word) => (`${word}/`.startsWith(`${folder}/`) ? quoted + word.slice(folder.length) : word);
+  for (const code of document.querySelectorAll('.command code')) {
+    const [program, command, ...words] = code.textContent.split(' ');
+    code.textContent = [program, command, ...words.map(locate)].join(' ');
+  }
+};
 export const bindLinks = () => {
+  locateCommands();
   document.addEventListener('click', follow);
   document.addEventListener('click', copy);
   window.addEventListener('hashchange', openTarget);

@@ -1,0 +1,59 @@
+"""Why a verdict is unknown, and what to do about it, for each code of `checker.results.Reason`."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.report.formatting import visible
+
+_QUIETER = "Run it on a less busy machine, or with fewer servers."
+_LONGER = "Run it for longer."
+_PATTERNS = "Compare the system's patterns with the servers' logs."
+_CONNECTION = "Check the connection to the hosts, and run it again."
+_WORKLOAD = "Check that clients can reach the servers; their errors are under Clients."
+
+EXPLANATIONS = {
+    "no-leader-ever": ("No server ever became {leader}.", "Read the servers' logs. If one did lead, fix the patterns."),
+    "no-fault": ("No fault was injected.", "Run it with faults, and for long enough to inject one."),
+    "starved": ("The hosts were short of CPU time.", _QUIETER),
+    "clock-error": ("The hosts' clocks could not be read precisely enough.", _QUIETER),
+    "slow-boot": ("A server took too long to start.", f"Read its log. {_QUIETER}"),
+    "cut-off": ("The history ends before the run did.", "Wait for the run to end. If it was killed, run it again."),
+    "ended-early": ("The run ended early.", "Remove what stopped it, and run it again."),
+    "events-missing": ("Some reports of the servers are missing.", _CONNECTION),
+    "late-ops": ("Some reports of the servers arrived too late.", _CONNECTION),
+    "lines-missing": ("Lines of the history are missing.", "Use a complete copy of the history, or run it again."),
+    "hindered": ("The hosts could not reach each other.", "Check the network and the firewall between them."),
+    "nothing-judged": ("No promise was judged.", "Declare which promises the system makes."),
+    "crashed": ("A server crashed without a fault.", "Read the end of its log: the crash may be a bug."),
+    "in-doubt": ("A fault could not be verified.", "Look at its error under Faults, and run it again."),
+    "contradicted": ("A witness contradicts a server's log.", _PATTERNS),
+    "not-reported": ("The system did not report what a promise needs.", _PATTERNS),
+    "no-recovery": ("The run did not show that the cluster recovers.", _LONGER),
+    "not-tested": ("The run did not test every promise.", _LONGER),
+    "evidence-pending": ("A {leader} had no time to show its quorum.", _LONGER),
+    "no-writes": ("No write was acknowledged.", _WORKLOAD),
+    "no-final-read": ("The final read is missing.", _WORKLOAD),
+    "disk-lied": ("A fault lost synced data, so the system is not to blame.", "Run it without that fault."),
+    "too-many": ("There were too many long waits to judge.", "Run it for a shorter time."),
+}
+"""For each code: the reason in a few words, and the advice."""
+
+
+class Doubt(NamedTuple):
+    """The reasons of one code."""
+
+    title: str
+    messages: list[str]
+    advice: str
+
+
+def doubts_of(verdict: Verdict) -> list[Doubt]:
+    """The reasons of an unknown verdict, in their order, with those of one code together.  Empty for other verdicts."""
+    doubts: dict[str, Doubt] = {}
+    for reason in verdict.unknown if verdict.valid == "unknown" else ():
+        title, advice = EXPLANATIONS.get(reason.code, ("The run shows too little to be valid.", ""))
+        doubt = doubts.setdefault(reason.code, Doubt(title.format(leader=verdict.words.leader), [], advice))
+        doubt.messages.append(visible(reason.message))
+    return list(doubts.values())
