@@ -79,13 +79,13 @@ export const drawSpans = (top) => {
   }
 };
 
-/* Numbers in order, neighbors together: 2–5, or 1, 4. */
+/* Numbers in order, neighbors together: 2–5, or 1, 4; or the first and how many more: 1 +3. */
 const numbersOf = (numbers) => {
   const sorted = [...numbers].sort((a, b) => a - b);
   const [first] = sorted;
   const last = sorted[sorted.length - 1];
   if (sorted.length > 1 && last - first === sorted.length - 1) return `${first}–${last}`;
-  return sorted.length > 2 ? `${first}, …` : sorted.join(', ');
+  return sorted.length > 2 ? `${first} +${sorted.length - 1}` : sorted.join(', ');
 };
 
 /* Flags that would cover each other become one: ✕ 2–5.  Only the violation that you visit has a line across. */

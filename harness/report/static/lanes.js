@@ -52,7 +52,7 @@ const drawBlocked = (lane) => {
 /* Stripes over a server while it is paused. */
 const drawPauses = (lane) => {
   ctx.fillStyle = colors.stripes;
-  ctx.globalAlpha = 0.45;
+  ctx.globalAlpha = 0.35;
   for (const { style, t } of lane.faults) {
     if (style !== 'paused') continue;
     const x0 = Math.max(xOf(t[1]), size.gutter);

@@ -30,7 +30,7 @@ const drawImpaired = (r, y, height) => {
     const x0 = Math.max(xOf(a), size.gutter - 2);
     const x1 = Math.min(xOf(b), size.width + 2);
     if (x1 - x0 < 1) continue;
-    ctx.globalAlpha = 0.45;
+    ctx.globalAlpha = 0.35;
     ctx.fillStyle = colors.stripes;
     ctx.fillRect(x0, y, x1 - x0, height);
     ctx.globalAlpha = 1;
