@@ -46,6 +46,7 @@ from onethrone.harness.report.formatting import (
 from onethrone.harness.report.groups import group_rows, histories_of, ranked_groups
 from onethrone.harness.report.history_lines import CUT_SHORT, HistoryLines
 from onethrone.harness.report.lanes import Lanes
+from onethrone.harness.report.log_excerpt import excerpt
 from onethrone.harness.report.logs import ServerLogs
 from onethrone.harness.report.messages import read_messages, undelivered
 from onethrone.harness.report.next_steps import known_finding, next_steps
@@ -178,11 +179,12 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         "leaders": _leader_metrics(elections, outages, verdict),
         "elections": distribution(elections),
         "reported_errors": _reported_errors(verdict),
-        "notes": [*_notes(run, lanes, verdict), *messages.notes],
+        "notes": [*_notes(run, lanes, verdict), *messages.notes, *run.logs.notes],
         "explanation": read_explanation(run.folder, timeline.now),
         "data": _data(run, lanes, opening, violations, on_timeline)
         | _group_data(timeline, list(run.hosts), lanes, links, outages)
         | {"messages": messages.columns, "groups": list(other_groups.values())},
+        "logs": excerpt(run.logs, timeline, violations),  # last, since the other parts cite lines
     }
 
 

@@ -75,4 +75,9 @@ def pack(data: Mapping[str, Any]) -> dict[str, str]:
     rest = {key: data[key] for key in _REST}
     rest["lanes"] = [{key: lane[key] for key in lane if key not in _DRAWN} for lane in data["lanes"]]
     parts = {"timeline": timeline, "messages": data["messages"], "rest": rest}
-    return {name: base64.b64encode(zlib.compress(msgspec.json.encode(part))).decode() for name, part in parts.items()}
+    return {name: deflated(part) for name, part in parts.items()}
+
+
+def deflated(part: Any) -> str:
+    """One part of the page's data: JSON, deflated, in base64."""
+    return base64.b64encode(zlib.compress(msgspec.json.encode(part))).decode()

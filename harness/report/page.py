@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from datetime import datetime
 from functools import cache
@@ -9,6 +10,7 @@ from importlib import resources
 from itertools import islice
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict
@@ -58,6 +60,7 @@ def write_report(
     out = Path(out_path)
     # A simulated run is a function of its seed, and so is its report.
     started = "" if view["run"]["simulated"] else start_time(Path(history_path))
+    view["folder_url"] = _folder_url(Path(history_path), out)
     temporary = files.temporary_path(out)
     try:
         temporary.write_text(render(view, rerun_command, title, started), encoding="utf-8", errors="replace")
@@ -65,6 +68,12 @@ def write_report(
     finally:
         temporary.unlink(missing_ok=True)
     return out
+
+
+def _folder_url(history: Path, report: Path) -> str:
+    """What a link in the report begins with to reach a file of the run."""
+    folder = history if history.is_dir() else history.parent
+    return quote(os.path.relpath(folder.resolve(), report.parent.resolve()), errors="surrogateescape") + "/"
 
 
 def report_run(folder: Path, verdict: Verdict, command: str = "") -> None:
@@ -100,7 +109,7 @@ def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None
         "started": started,
         "program": version.full(),
     }
-    return _PAGE.render({**view, **context}, _script())
+    return _PAGE.render({"folder_url": "", **view, **context}, _script())
 
 
 @cache
@@ -119,6 +128,7 @@ _PAGE = StandalonePage(
     "page.html",
     "static/board.css",
     "static/page.css",
+    "static/logs.css",
     timestamp=timestamp,
     duration=duration,
     thousands=thousands,

@@ -3,6 +3,7 @@ import { canvas, size } from './canvas.js';
 import { possibly } from './connectivity.js';
 import { byId, element, opLink } from './elements.js';
 import { duration, lookUp, orDash, timestamp, zxid } from './formatting.js';
+import { logLinks } from './log_rows.js';
 import { arrival, arrived, describeMessage, messages } from './messages.js';
 import { LOOKING, PHASES, STARTING, hostOf, isEstablished, nameOfRole, phaseOf, roleOf, run } from './run.js';
 
@@ -159,7 +160,7 @@ export const pin = (hit) => {
   if (!hit) return;
   const links = element('p', undefined, 'links');
   const op = opOf(hit);
-  if (op !== null) links.append(opLink(op, `line ${op + 1} of the history`));
+  if (op !== null) links.append(opLink(op, `line ${op + 1} of the history`), ...logLinks(op));
   const target = targetOf(hit);
   if (target) {
     const link = element('a', target[1]);

@@ -2,6 +2,7 @@
 import { lastAtMost } from './columns.js';
 import { byId, element } from './elements.js';
 import { plural } from './formatting.js';
+import { logLinks } from './log_rows.js';
 import { run } from './run.js';
 
 const LINES_AROUND = 8;
@@ -12,7 +13,7 @@ const lineRow = (n, index) => {
   const isHere = i[n] === index;
   const row = element('li', undefined, isHere ? 'here' : '');
   if (isHere) row.setAttribute('aria-current', 'true');
-  row.append(element('span', String(i[n] + 1), 'line'), element('code', x[n]));
+  row.append(element('span', String(i[n] + 1), 'line'), element('code', x[n]), ...logLinks(i[n]));
   return row;
 };
 /* Shows the lines around the op. */

@@ -123,10 +123,15 @@ const describeMajority = (cluster) => {
   return `${cluster.majority.length === run.lanes.length ? 'All servers' : names} form a healthy majority.`;
 };
 
+/* Calls `listener` with the time whenever the instant changes, be it under the pointer or pinned. */
+const listeners = [];
+export const onInstant = (listener) => listeners.push(listener);
+
 let shown = -1;
 export const drawInstant = (t) => {
   if (t === shown || !run.lanes.length) return;
   shown = t;
+  for (const listener of listeners) listener(t);
   const cluster = clusterAt(t);
   byId('instant-h').textContent = `At ${timestamp(t)}`;
   byId('instant-status').textContent = describeMajority(cluster);

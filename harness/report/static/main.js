@@ -10,6 +10,7 @@ import { initHistory } from './history.js';
 import { drawInstant } from './instant.js';
 import { showLegend } from './legend.js';
 import { bindLinks, insertDeferred } from './links.js';
+import { initLogs } from './logs.js';
 import { readMessages } from './messages.js';
 import { bindOverview } from './overview.js';
 import { bindPointer } from './pointer.js';
@@ -76,7 +77,6 @@ listen();
 load()
   .catch(showLoadError)
   .then(() => insertDeferred(nextTask))
-  .finally(() => {
-    performance.mark('ready');
-    loaded();
-  });
+  .finally(() => performance.mark('ready'))
+  .then(() => initLogs().catch(showLoadError))
+  .finally(loaded);

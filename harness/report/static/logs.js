@@ -1,0 +1,216 @@
+/* The viewer for the servers' logs.  It follows the timeline's cursor, and choosing a line moves that cursor.
+
+   Only the rows in sight are elements.  A `position` is an index into the rows that pass the filters. */
+import { lastAtMost } from './columns.js';
+import { byId, element, opLink } from './elements.js';
+import { timestamp } from './formatting.js';
+import { showOp } from './history.js';
+import { onInstant, setInstant } from './instant.js';
+import { onKeys } from './keys.js';
+import { lineAt, logs, readLogs, rowOf, rowsWith, sourceOf } from './log_rows.js';
+import { selection, setView, view } from './view.js';
+
+const ROWS_BEYOND = 8; // above and below those in sight
+const CURSOR_AT = 0.65; // of the list's height: more of what led to the instant than of what followed
+
+const list = byId('log-list');
+const state = { rows: [], times: [], pattern: null, selected: -1, instant: 0, mustFollow: false, rowHeight: 0 };
+
+const counted = (n) => `${n.toLocaleString('en-US').replaceAll(',', '\u202f')} ${n === 1 ? 'line' : 'lines'}`;
+const timeOf = (line) => `${line.isEstimated ? '≈ ' : ''}${timestamp(line.t)}`;
+const hostBoxes = () => [...document.querySelectorAll('#log-filters [type="checkbox"]')];
+const rowsInSight = () => Math.floor(list.clientHeight / state.rowHeight);
+const selectedPosition = () => {
+  const position = lastAtMost(state.rows, state.selected);
+  return state.rows[position] === state.selected ? position : -1;
+};
+/* The last row up to the instant.  Of many at that very time, the selected one. */
+const cursorPosition = () => {
+  const position = selectedPosition();
+  return state.times[position] === state.instant ? position : lastAtMost(state.times, state.instant);
+};
+
+/* ---- drawing ---- */
+
+const highlighted = (text) => {
+  const code = element('code');
+  const parts = state.pattern ? text.split(state.pattern) : [text];
+  code.append(...parts.map((part, k) => (k % 2 ? element('mark', part) : part)));
+  return code;
+};
+const textOf = (line) => {
+  if (line.missing) return `⋯ ${counted(line.missing)} only in ${line.file.path}`;
+  return state.pattern && !state.pattern.test(line.message) ? line.text : line.message;
+};
+const rowElement = (position) => {
+  const row = state.rows[position];
+  const line = lineAt(row);
+  const names = ['log-row', line.missing ? 'gap' : line.level, line.op >= 0 && 'source', line.isProof && 'proof'];
+  const item = element('div', undefined, names.filter(Boolean).join(' '));
+  item.id = `log-row-${row}`;
+  item.dataset.position = position;
+  item.style.top = `${position * state.rowHeight}px`;
+  Object.assign(item, { role: 'option', ariaSelected: row === state.selected, ariaPosInSet: position + 1 });
+  item.ariaSetSize = state.rows.length;
+  item.append(
+    element('span', timeOf(line), 'when'),
+    element('bdi', line.file.host, 'host'),
+    element('span', line.missing ? '' : line.level, 'level'),
+    highlighted(textOf(line)),
+  );
+  if (line.op >= 0) item.append(Object.assign(opLink(line.op), { tabIndex: -1 }));
+  return item;
+};
+let drawn = '';
+const draw = () => {
+  const started = performance.now();
+  const holder = byId('log-rows');
+  const cursor = (cursorPosition() + 1) * state.rowHeight;
+  holder.style.height = `${state.rows.length * state.rowHeight}px`;
+  if (state.mustFollow) list.scrollTop = cursor - Math.round(rowsInSight() * CURSOR_AT) * state.rowHeight;
+  state.mustFollow = false;
+  const first = Math.max(0, Math.floor(list.scrollTop / state.rowHeight) - ROWS_BEYOND);
+  const count = Math.min(state.rows.length - first, rowsInSight() + 2 * ROWS_BEYOND);
+  const picture = [first, count, cursor, state.selected].join();
+  if (picture === drawn) return; // to replace the rows would end a click, or a selection of text
+  drawn = picture;
+  const now = Object.assign(element('div'), { id: 'log-now' });
+  now.style.top = `${cursor}px`;
+  const rows = Array.from({ length: count }, (_, k) => rowElement(first + k));
+  holder.replaceChildren(...rows, count ? now : element('p', 'No line matches these filters.'));
+  performance.measure('draw-logs', { start: started, end: performance.now() });
+};
+let isScheduled = false;
+const scheduleDraw = () => {
+  if (isScheduled) return;
+  isScheduled = true;
+  requestAnimationFrame(() => {
+    isScheduled = false;
+    draw();
+  });
+};
+const redraw = () => {
+  state.rowHeight = Number.parseFloat(getComputedStyle(list).getPropertyValue('--row'));
+  state.mustFollow = true;
+  drawn = '';
+  draw();
+};
+const follow = (t) => {
+  if (t === state.instant) return;
+  Object.assign(state, { instant: t, mustFollow: true });
+  scheduleDraw();
+};
+
+/* ---- filters ---- */
+
+const filter = () => {
+  const query = byId('log-search').value;
+  const hosts = new Set(hostBoxes().flatMap((box) => (box.checked ? [box.value] : [])));
+  state.pattern = query ? new RegExp(`(${query.replace(/[^\w\s]/g, '\\$&')})`, 'i') : null;
+  state.rows = rowsWith(hosts, byId('log-level').value, state.pattern);
+  state.times = state.rows.map((row) => logs.t[row]);
+  byId('log-count').textContent = counted(state.rows.reduce((n, row) => n + !logs.missing[row], 0));
+  redraw();
+};
+const clearFilters = () => {
+  for (const box of hostBoxes()) box.checked = true;
+  byId('log-level').selectedIndex = 0;
+  byId('log-search').value = '';
+  filter();
+};
+
+/* ---- choosing a line ---- */
+
+const showDetail = (line, number) => {
+  const link = element('a', line.file.path);
+  link.href = document.querySelectorAll('#logs .log-file')[logs.files.indexOf(line.file)].getAttribute('href');
+  const heading = element('p', undefined, 'dim');
+  const last = line.number + line.missing - 1;
+  if (!line.missing) heading.append(`Line ${number} of `, link, `, at ${timeOf(line)}.`);
+  else if (number) heading.append(`Line ${number} of `, link, ' is not in this page.');
+  else heading.append(`Lines ${line.number} to ${last} of `, link, ' are not in this page.');
+  if (line.op >= 0) heading.append(' It became ', opLink(line.op), line.isProof ? ', which proves a violation.' : '.');
+  byId('log-detail').replaceChildren(heading, highlighted(line.text));
+  byId('log-detail').hidden = false;
+};
+/* `number`: the line that was asked for, if the row may be a gap. */
+const select = (row, number) => {
+  const line = lineAt(row);
+  const half = (view.until - view.from) / 2;
+  if (line.t < view.from || line.t > view.until) setView(line.t - half, line.t + half);
+  Object.assign(state, { selected: row, instant: line.t });
+  selection.marker = line.t;
+  setInstant(line.t);
+  list.setAttribute('aria-activedescendant', `log-row-${row}`);
+  showDetail(line, line.missing ? number : line.number);
+  draw();
+};
+const move = (by) => {
+  if (!state.rows.length) return;
+  const from = cursorPosition();
+  const step = from === selectedPosition() || Math.abs(by) > 1 ? by : Math.max(0, by);
+  const position = Math.max(0, Math.min(state.rows.length - 1, from + step));
+  const top = position * state.rowHeight;
+  list.scrollTop = Math.max(Math.min(list.scrollTop, top), top + state.rowHeight - list.clientHeight);
+  select(state.rows[position]);
+};
+
+/* The line that an address names: `#log-op-17`, or `#log-n2/server.log:123`. */
+const lineNamed = (hash) => {
+  const [, op, path, number] = /^#log-(?:op-(\d+)|(.+):(\d+))$/.exec(hash) ?? [];
+  if (op) return sourceOf(Number(op));
+  const file = logs.files.find((f) => f.path === path || encodeURI(f.path) === path);
+  return file ? { file, number: Number(number) } : null;
+};
+const goToLine = (hash) => {
+  const line = lineNamed(hash);
+  if (!line) return false;
+  select(rowOf(line.file, line.number), line.number);
+  if (selectedPosition() < 0) clearFilters();
+  redraw();
+  byId('logs').scrollIntoView({ block: 'nearest' });
+  list.focus({ preventScroll: true });
+  return true;
+};
+
+const listen = () => {
+  onInstant(follow);
+  byId('log-filters').addEventListener('input', filter);
+  list.addEventListener('scroll', scheduleDraw);
+  new ResizeObserver(redraw).observe(list);
+  list.addEventListener('click', (event) => {
+    const item = event.target.closest('.log-row');
+    if (item && !event.target.closest('a') && getSelection().isCollapsed) select(state.rows[item.dataset.position]);
+  });
+  onKeys(list, {
+    ArrowUp: () => move(-1),
+    ArrowDown: () => move(1),
+    PageUp: () => move(-rowsInSight()),
+    PageDown: () => move(rowsInSight()),
+    Home: () => move(-Infinity),
+    End: () => move(Infinity),
+  });
+  document.addEventListener('click', (event) => {
+    const link = event.target.closest('a[href^="#log-"]');
+    if (link && goToLine(link.getAttribute('href'))) event.preventDefault();
+  });
+  window.addEventListener('hashchange', () => goToLine(location.hash));
+};
+
+/* The rows come after the script in the page, so that they do not delay the timeline. */
+const whenParsed = () =>
+  new Promise((done) => {
+    if (document.readyState === 'loading') document.addEventListener('DOMContentLoaded', done);
+    else done();
+  });
+export const initLogs = async () => {
+  if (!list) return;
+  await whenParsed();
+  await readLogs();
+  state.instant = selection.instant;
+  filter();
+  listen();
+  showOp(Number(byId('op-number').value)); // again, now with links to the logs
+  goToLine(location.hash);
+  performance.mark('logs');
+};
