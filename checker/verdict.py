@@ -7,7 +7,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
@@ -116,11 +116,12 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return msgspec.json.format(msgspec.json.encode(self.to_dict()), indent=2).decode() + "\n"
 
 
-def check(path: str | Path) -> Verdict:
+def check(path: str | Path, on_progress: Callable[[float], None] | None = None) -> Verdict:
     """Checks a history against all promises.
 
     Args:
         path: A history file, or a run's folder.
+        on_progress: Receives the share of the history that was read so far, from 0 to 1, many times a second.
 
     Returns:
         The verdict.  A broken promise is a result, not an exception.
@@ -134,6 +135,7 @@ def check(path: str | Path) -> Verdict:
     except OSError as error:
         why = f"cannot be read: {error.strerror}; give a file, which can be read more than once"
         raise HistoryError(history.path, None, why) from None
+    history.on_progress = on_progress
     for ops in history.chunks():
         had_run = dispatcher.run is not None
         try:

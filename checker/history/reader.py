@@ -116,6 +116,11 @@ class _GzipFile(gzip.GzipFile):
         self._compressed.close()
 
 
+def _share_read(file: IO[bytes]) -> float:
+    """By the position in the file on disk, which may be compressed."""
+    return min(1.0, os.lseek(file.fileno(), 0, os.SEEK_CUR) / max(1, os.fstat(file.fileno()).st_size))
+
+
 class History(Iterable[Op]):
     """The history file at `path`, read as a stream: `for op in read(path)`.
 
@@ -133,6 +138,8 @@ class History(Iterable[Op]):
         """How many indexes are missing."""
         self.decode_lines: Callable[[bytes], list[Op]] = decode_lines
         """The decoder that is tried first on each chunk.  What it rejects is decoded line by line."""
+        self.on_progress: Callable[[float], None] | None = None
+        """Receives the share of the file that was read so far, from 0 to 1, for each chunk."""
 
     def __iter__(self) -> Iterator[Op]:
         for ops in self.chunks():
@@ -148,6 +155,8 @@ class History(Iterable[Op]):
         with self.open() as file:
             line, last_index, tail = 1, -1, b""
             while chunk := self._read(file, _CHUNK_BYTES):
+                if self.on_progress is not None:
+                    self.on_progress(_share_read(file))
                 end = chunk.rfind(b"\n") + 1
                 if not end:
                     tail += chunk

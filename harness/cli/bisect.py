@@ -141,14 +141,14 @@ def _search(run_folder: folders.RunFolder, plan: Plan, bisection: Bisection, qui
     """Try releases until there is an answer."""
     from onethrone.harness.experiments.bisect.runner import BisectRunner
 
-    log = Progress(quiet=quiet).log
-    runner = BisectRunner(run_folder.path, plan, bisection, log)
-    log(f"this bisection is saved in {run_folder.path}")
+    progress = Progress(quiet=quiet)
+    runner = BisectRunner(run_folder.path, plan, bisection, progress)
+    progress.log(f"this bisection is saved in {run_folder.path}")
     try:
         with run_folder.in_progress(has_verdict=False):
             runner.run()
     except BaseException:  # whatever stopped it, it can be resumed
-        log(f"continue with: onethrone bisect --resume {shlex.quote(str(run_folder.path))}")
+        progress.log(f"continue with: onethrone bisect --resume {shlex.quote(str(run_folder.path))}")
         raise
 
 

@@ -20,6 +20,7 @@ from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import RunPath
 from onethrone.harness.common import exit_codes
+from onethrone.harness.common.progress import working
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import is_campaign, resolve
@@ -42,7 +43,7 @@ def command(path: Path, as_json: bool) -> None:
 
         sys.exit(check_campaign(resolve(path), as_json))
     try:
-        verdict = check(path)
+        verdict = check_with_progress(path)
     except HistoryError as error:
         message = str(UsageError(str(error)))  # shortens a path of any length
         click.echo(f"onethrone: {message}", err=True)
@@ -54,6 +55,12 @@ def command(path: Path, as_json: bool) -> None:
         text = text if as_json else render(verdict)
     click.echo(text, nl=False)
     sys.exit(exit_codes.of(verdict.valid))
+
+
+def check_with_progress(path: Path) -> Verdict:
+    """`check`, which shows how far it is if the history is large."""
+    with working("checking the history") as work:
+        return check(path, work.advance)
 
 
 def render(verdict: Verdict) -> str:

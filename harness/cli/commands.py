@@ -91,8 +91,13 @@ class _Commands(click.Group):
         return command
 
     def invoke(self, ctx: click.Context) -> Any:
+        from onethrone.harness.common.progress import Progress
+
+        display = Progress(quiet="--quiet" in ctx.args)
+        display.hold_clock()  # a command that counts time does so on a display of its own
         try:
-            return super().invoke(ctx)
+            with display.as_current():
+                return super().invoke(ctx)
         except BrokenPipeError as error:
             # click takes any broken pipe for a reader that went away, and says nothing.  `OutputLost` is such a reader.
             raise HarnessError(f"a pipe to a process of ours broke, so it died or could not start: {error}") from error

@@ -11,11 +11,13 @@ import click
 
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.cli.options import dask_workers
-from onethrone.harness.common import exit_codes, signals
+from onethrone.harness.common import exit_codes, progress, signals
 from onethrone.harness.simulator import compiled
 
 LONG_RUNS, LONG_S = 200, 10.0
 """A simulation of this many runs, or with this time limit, is long enough for the hint."""
+COMPILE_S = 120.0
+"""The usual seconds of a build."""
 
 
 @click.command("compile")
@@ -38,7 +40,8 @@ def compile_command(scheduler: str | None) -> int:
         elif compiled.is_built():
             click.echo(f"already compiled: {compiled.build()}")
         else:
-            folder = compiled.build(on_start=_announce)
+            with progress.working("compiling", usually_s=COMPILE_S):
+                folder = compiled.build(on_start=_announce)
             click.echo(f"compiled in {time.monotonic() - started_at:.0f} s: {folder}")
     return exit_codes.VALID
 
@@ -53,7 +56,7 @@ def _build_on_workers(scheduler: str) -> dict[str, Path]:
 
     dask_workers(scheduler, quiet=False)
     _announce()
-    with contextlib.closing(connect(scheduler)) as client:
+    with contextlib.closing(connect(scheduler)) as client, progress.working("compiling", usually_s=COMPILE_S):
         futures = {worker: client.submit(compiled.build, workers=[worker], pure=False) for worker in client.nthreads()}
         folders = {}
         for worker, future in futures.items():

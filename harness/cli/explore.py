@@ -22,7 +22,7 @@ from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.cli.options import RESULTS, TRUST, Duration, dask_workers
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.common.bug_names import check_bug
-from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.progress import Progress, time_left
 from onethrone.harness.explore import workers
 from onethrone.harness.explore.convergence import CONVERGENCE_MS, NEVER_MS
 from onethrone.harness.explore.counterexample import NAME, PathRunner, save_counterexample
@@ -236,7 +236,9 @@ class _ExplorationWatch:
         self.progress.update(
             f"{plural(search.states, 'state')}, {search.waiting} waiting, {plural(search.reorderings, 'reordering')} "
             f"at depth {search.depth}, {search.transitions / (search.seconds or 1):.0f} transitions/s, "
-            f"{search.memory >> 20} MB"
+            f"{search.memory >> 20} MB",
+            # Nobody knows how many states there are before the search has seen them all.
+            left=time_left(at_most_s=self.until_s and self.started + self.until_s - time.monotonic()),
         )
 
 

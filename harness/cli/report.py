@@ -13,10 +13,11 @@ from typing import IO
 import click
 
 from onethrone.checker.history import HistoryError
-from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
+from onethrone.harness.cli.check import check_with_progress
 from onethrone.harness.cli.options import RunPath, Seconds
 from onethrone.harness.common import files
+from onethrone.harness.common.progress import working
 from onethrone.harness.common.rerun import report_path, rerun_command
 from onethrone.harness.common.terminal import OutputLost
 from onethrone.harness.export.formats import EXPORT_FORMATS, export
@@ -99,7 +100,7 @@ def _check_options(form: str, group: str | None, since: float | None, until: flo
 
 
 def _run_page(path: Path, out: Path | None, group: str | None, as_json: bool) -> None:
-    verdict = check(path)
+    verdict = check_with_progress(path)
     if group is not None and group not in verdict.groups:
         remedy = "The report lists the groups." if verdict.groups else "It has no groups: leave out --group."
         raise UsageError(f"this run has no group {group!r}", where="--group", remedy=remedy)
@@ -126,7 +127,7 @@ def _markdown(path: Path, out: Path | None, as_json: bool) -> None:
     """Print the Markdown, or write it to `out`.  Raises HistoryError, UsageError, OSError."""
     from onethrone.harness.campaign.markdown import of_campaign
 
-    text = of_campaign(path) if folders.is_campaign(path) else run_markdown(path, check(path))
+    text = of_campaign(path) if folders.is_campaign(path) else run_markdown(path, check_with_progress(path))
     if out is not None:
         files.write_atomically(out, text.encode())
     if as_json:
@@ -140,12 +141,13 @@ def _markdown(path: Path, out: Path | None, as_json: bool) -> None:
 def _export(path: Path, form: str, out: Path | None, since: float | None, until: float | None) -> None:
     if folders.is_campaign(path):
         raise UsageError(f"this is the folder of a campaign; for --to {form}, give one of its runs", where=str(path))
-    lines = export(path, form, _warn, since, until)
     if out is None and sys.stdout.isatty():
-        sys.stdout.writelines(lines)
+        sys.stdout.writelines(export(path, form, _warn, since, until))
         return
-    with _open_output(out) as file:
-        file.writelines(line.encode() for line in lines)
+    with working("exporting") as work:
+        lines = export(path, form, _warn, since, until, work.advance)
+        with _open_output(out) as file:
+            file.writelines(line.encode() for line in lines)
 
 
 def _warn(notes: Iterable[str]) -> None:

@@ -158,18 +158,19 @@ def _in_simulator(options: _Options, folder: Path) -> int:
 
     jobs = options.jobs or len(os.sched_getaffinity(0))
     progress = Progress(quiet=options.quiet)
-    with signals.handled(signals.TERMINATING, _Interrupt()), progress.task():
-        shrunk = shrink(
-            options.run,
-            folder,
-            budget_s=options.budget,
-            runs_max=options.runs_max,
-            jobs=jobs,
-            log=progress.log,
-            update=progress.update,
-            promise=options.promise,
-            bug=options.planted_bug,
-        )
+    with signals.handled(signals.TERMINATING, _Interrupt()), progress.as_current():
+        with progress.working("reproducing the failure", at_most_s=options.budget) as work:
+            shrunk = shrink(
+                options.run,
+                folder,
+                budget_s=options.budget,
+                runs_max=options.runs_max,
+                jobs=jobs,
+                log=progress.log,
+                update=work.describe,
+                promise=options.promise,
+                bug=options.planted_bug,
+            )
         explained = _explain(shrunk, jobs) if options.explain else None
     if options.as_json:
         paths = {"folder": str(folder), "test": str(shrunk.test), "schedule": str(folder / "schedule.json")}

@@ -24,7 +24,7 @@ from onethrone.harness.cli.compile import LONG_RUNS, LONG_S, suggest_compiling
 from onethrone.harness.cli.options import RESULTS, Duration, RunPath, dask_workers
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.bug_names import check_bug
-from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.progress import Progress, time_left
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.best_effort import report_in
@@ -33,6 +33,7 @@ from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.bug_search import (
     SIZES,
     BugSearchResults,
+    budget_of,
     find_all_bugs,
     find_bug,
     find_bug_in_worker,
@@ -222,7 +223,8 @@ def _find_all_bugs(spec: SweepSpec, sizes: Sequence[int], options: _Options, pro
     seeds = range(SEED_MAX) if options.seeds is None else _parse_seeds(options.seeds)
     if not progress.quiet:
         suggest_compiling()
-    result = find_all_bugs(spec, seeds, options.workers, progress.log, sizes, options.guided)
+    with progress.as_current():
+        result = find_all_bugs(spec, seeds, options.workers, progress.log, sizes, options.guided)
     click.echo(json.dumps(result.to_json()) if options.as_json else result.summary)
     return exit_codes.of(result.valid)
 
@@ -234,7 +236,8 @@ def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: Progress, as
         progress.log(f"looking for {saver.spec.bug} by guided search; this may take a few minutes")
         if not progress.quiet:
             suggest_compiling()
-    search = (find_bug_in_worker if saver.spec.guided else find_bug)(saver.spec, range(SEED_MAX), sizes)
+    with progress.working(f"looking for {saver.spec.bug}", at_most_s=budget_of(saver.spec)):
+        search = (find_bug_in_worker if saver.spec.guided else find_bug)(saver.spec, range(SEED_MAX), sizes)
     if search.recipe is None:
         text = (
             f"{search.bug} broke no {search.promise} in {plural(search.runs, 'run')}, {search.took_s:.1f} s of a core"
@@ -403,13 +406,14 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
     if not progress.quiet and _is_long(saver.spec, numbers, until_s):
         suggest_compiling(scheduler)
     total = len(numbers) if isinstance(numbers, range) else None
-    watch = functools.partial(_show_tally, progress, total)
+    watch = functools.partial(_show_tally, progress, total, until)
     sweep = Sweep(saver.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=watch)
     if saver.spec.guided:
         progress.log(f"each seed is a guided search of up to {plural(RUNS, 'run')}")
     with progress.task(total):
         tally = sweep.run()
-    saved = _save_failing(saver, tally)
+    with progress.as_current():
+        saved = _save_failing(saver, tally)
     result = _sweep_json(saver, source, tally, saved, workers)
     click.echo(json.dumps(result) if options.as_json else _format_sweep(result))
     return exit_codes.of(tally.valid)
@@ -420,13 +424,16 @@ def _is_long(spec: SweepSpec, seeds: Iterable[int], until_s: float) -> bool:
     return until_s >= LONG_S and not is_few
 
 
-def _show_tally(progress: Progress, total: int | None, tally: SweepTally) -> None:
+def _show_tally(progress: Progress, total: int | None, until_s: float | None, tally: SweepTally) -> None:
     runs = tally.simulations + sum(search.runs for search in tally.searching)
     simulated_s = tally.seconds + sum(search.seconds for search in tally.searching)
     seeds = f"{tally.runs} of {plural(total, 'seed')}" if total else plural(tally.runs, "seed")
     pace = plural(runs, "run") if runs > tally.runs else f"{tally.runs / (tally.wall_s or 1):.1f} seeds/s"
     failing = tally.runs - tally.counts[True]
-    progress.update(f"{seeds}, {pace}, {_format_length(simulated_s)} simulated, {failing} failing", tally.runs)
+    text = f"{seeds}, {pace}, {_format_length(simulated_s)} simulated, {failing} failing"
+    searched = tally.runs + sum(min(1.0, search.runs / RUNS) for search in tally.searching)
+    about_s = max(1.0, tally.wall_s * (total - searched) / searched) if total and searched else None
+    progress.update(text, tally.runs, time_left(about_s, None if until_s is None else until_s - tally.wall_s))
 
 
 def _format_length(seconds: float) -> str:

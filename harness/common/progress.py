@@ -1,18 +1,23 @@
 """What every long command shows while it works, on standard error: a line for each event, and how far it is.
 
     progress.log("seed 17 is invalid")
-    with progress.task(total=1000):
-        progress.update("12 of 1000 seeds", completed=12)
+    with progress.task(total=1000):                           work that reports often
+        progress.update("12 of 1000 seeds", 12, time_left(about_s=80))
+    with working("compiling", usually_s=120):                 work that blocks, anywhere in the program
+        compile()
 
 Each line begins with the time, which never goes back, and also goes to `controller.log`.  On a terminal, the latest
 update stands below the lines, beside a bar.  In a pipe or a file there are no escape sequences: an update becomes a
-plain line if nothing was printed for a while.
+plain line now and then.  Work that ends within seconds shows nothing.
+
+An estimate says what kind it is.  "About" comes from the pace so far, or from the usual time.  "At most" is a deadline.
 """
 
 from __future__ import annotations
 
 import contextlib
 import logging
+import math
 import os
 import sys
 import threading
@@ -32,6 +37,80 @@ LINE_EVERY_S = 5.0
 LINE_EVERY_MAX_S = 60.0
 """Seconds between updates that are printed as lines: a tenth of the time so far, within these limits."""
 REDRAW_EVERY_S = 0.1
+BAR_AFTER_S = 1.0
+"""Seconds before work that blocks gets a bar."""
+TICK_S = 0.25
+
+
+def time_left(about_s: float | None = None, at_most_s: float | None = None) -> str:
+    """An estimate in words, from the expected seconds and those until a deadline.  Either may be unknown, or past.
+
+    >>> time_left(about_s=100), time_left(at_most_s=130), time_left(about_s=900, at_most_s=8), time_left(about_s=-1)
+    ('about 2 min left', 'at most 3 min left', 'at most 8 s left', 'taking longer than expected')
+    """
+    deadline_s = math.inf if at_most_s is None else at_most_s
+    if about_s is not None and 0 < about_s < deadline_s:
+        return f"about {_rounded(about_s, round)} left"
+    if 0 < deadline_s < math.inf:
+        return f"at most {_rounded(deadline_s, math.ceil)} left"
+    if deadline_s <= 0:
+        return "finishing"
+    return "time left unknown" if about_s is None else "taking longer than expected"
+
+
+def _rounded(seconds: float, rounding: Callable[[float], int]) -> str:
+    if seconds < 90:
+        step = 1 if seconds < 20 else 5
+        return f"{max(1, step * rounding(seconds / step))} s"
+    hours, minutes = divmod(rounding(seconds / 60), 60)
+    return f"{hours} h {minutes} min" if hours else f"{minutes} min"
+
+
+class Work:
+    """Work that blocks its thread.  Set its attributes as it advances; another thread shows them.
+
+    Attributes:
+        text: What is being done.
+        share: How much of it is done, from 0 to 1, if that can be measured.  The estimate then follows its pace.
+        total: Its size, in the units of `count`, such as bytes.
+    """
+
+    def __init__(self, text: str, usually_s: float | None = None, at_most_s: float | None = None) -> None:
+        self.text = text
+        self.share: float | None = None
+        self.total = 1
+        self._started = time.monotonic()
+        self._expected_end = None if usually_s is None else self._started + usually_s
+        self._deadline = None if at_most_s is None else self._started + at_most_s
+
+    def describe(self, text: str) -> None:
+        """Sets `text`."""
+        self.text = text
+
+    def advance(self, share: float) -> None:
+        """Sets `share`."""
+        self.share = share
+
+    def count(self, units: int) -> None:
+        """Adds this many of the `total` units to `share`."""
+        self.share = min(1.0, (self.share or 0.0) + units / max(1, self.total))
+
+    def expect(self, left_s: float) -> None:
+        """Replaces the estimate: the work will take about this many seconds more."""
+        self._expected_end = time.monotonic() + left_s
+
+    def limit(self, left_s: float) -> None:
+        """Replaces the deadline: the work will take at most this many seconds more."""
+        self._deadline = time.monotonic() + left_s
+
+    @property
+    def left(self) -> str:
+        """The estimate, as `time_left` gives it."""
+        now = time.monotonic()
+        about_s, at_most_s = (None if end is None else end - now for end in (self._expected_end, self._deadline))
+        if self.share:
+            about_s = max(1.0, (now - self._started) * (1 - self.share) / self.share)
+        return time_left(about_s, at_most_s)
 
 
 def can_redraw(file: TextIO) -> bool:
@@ -53,6 +132,7 @@ class Progress:
         self._lock = threading.Lock()
         self._diverted: Callable[[str], object] | None = None
         self._bar: rich.progress.Progress | None = None
+        self._works: list[Work] = []
 
     @property
     def terminal(self) -> TextIO | None:
@@ -76,7 +156,6 @@ class Progress:
     def log(self, text: str) -> None:
         """Prints a line that stays."""
         LOG.info("%s", text)
-        self._shown_at = time.monotonic()
         if self.quiet:
             return
         with self._lock:
@@ -87,15 +166,29 @@ class Progress:
     def print(self, line: str) -> None:
         """Prints a line as it is.  A terminal that has gone is no reason to end a run: the log has the line."""
         with contextlib.suppress(OSError):
-            if self._bar is not None:
-                self._bar.console.print(line, soft_wrap=True)
+            if (bar := self._bar) is not None:
+                bar.console.print(line, soft_wrap=True)
             else:
                 print(line, file=sys.stderr, flush=True)
 
     @contextlib.contextmanager
+    def as_current(self) -> Iterator[None]:
+        """Makes this the display of the function `working`, during the block."""
+        _displays.append(self)
+        try:
+            yield
+        finally:
+            _displays.remove(self)
+
+    @contextlib.contextmanager
     def task(self, total: int | None = None) -> Iterator[None]:
         """Shows a bar during the block, if there is a terminal.  `total` is the number of steps, if it is known."""
-        if (terminal := self.terminal) is None:
+        with self.as_current(), self._bar_shown(total):
+            yield
+
+    @contextlib.contextmanager
+    def _bar_shown(self, total: int | None) -> Iterator[None]:
+        if (terminal := self.terminal) is None or self._bar is not None or self._diverted is not None:
             yield
             return
         self._bar = bar = _create_bar(terminal, total)
@@ -109,17 +202,67 @@ class Progress:
             with contextlib.suppress(OSError):
                 bar.stop()
 
-    def update(self, text: str, completed: int | None = None) -> None:
-        """Shows how far the task is.  You may call it as often as you like."""
+    def update(self, text: str, completed: int | None = None, left: str = "") -> None:
+        """Shows how far the task is, in one line or several, and the time `left`.  Call it as often as you like."""
         now = time.monotonic()
-        if self._bar is not None:
-            self._bar.update(self._bar.task_ids[0], description=printable(text), completed=completed)
+        if (bar := self._bar) is not None:
+            bar.update(bar.task_ids[0], description=printable(text), completed=completed, left=left)
             if now - self._shown_at >= REDRAW_EVERY_S:
                 self._shown_at = now
                 with contextlib.suppress(OSError):
-                    self._bar.refresh()
+                    bar.refresh()
         elif now - self._shown_at >= min(max(LINE_EVERY_S, (now - self._created) / 10), LINE_EVERY_MAX_S):
-            self.log(text)
+            self._shown_at = now
+            self.log("; ".join(filter(None, [*text.splitlines(), left])))
+
+    @contextlib.contextmanager
+    def working(self, text: str, *, usually_s: float | None = None, at_most_s: float | None = None) -> Iterator[Work]:
+        """Shows `text` and the time left for as long as the block lasts.  Of nested blocks, the innermost is shown.
+
+        Args:
+            text: What the block does, such as "compiling".
+            usually_s: How long it takes as a rule.
+            at_most_s: Its deadline.
+        """
+        work, done = Work(text, usually_s, at_most_s), threading.Event()
+        ticker = threading.Thread(target=self._tick, args=(work, done), name="progress", daemon=True)
+        if not self._works and not self.quiet:
+            self._shown_at = time.monotonic()
+            ticker.start()
+        self._works.append(work)
+        try:
+            with self.as_current():
+                yield work
+        finally:
+            self._works.remove(work)
+            done.set()
+            if ticker.is_alive():
+                ticker.join(BAR_AFTER_S)  # it may be stuck at a terminal that takes no output
+
+    def _tick(self, outermost: Work, done: threading.Event) -> None:
+        if done.wait(BAR_AFTER_S):
+            return
+        with self._bar_shown(None if outermost.share is None else 100):
+            while not done.wait(TICK_S):
+                work = (outermost, *self._works)[-1]
+                percent = None if work.share is None else int(100 * work.share)
+                self.update(work.text if percent is None else f"{work.text}: {percent} %", percent, work.left)
+
+
+_displays = [Progress(quiet=True)]
+"""The last one is the current display.  Outside a command, as in a user's pytest, nothing is shown."""
+
+
+def current() -> Progress:
+    """The display of the command that is running."""
+    return _displays[-1]
+
+
+def working(
+    text: str, *, usually_s: float | None = None, at_most_s: float | None = None
+) -> contextlib.AbstractContextManager[Work]:
+    """`Progress.working` on the current display, for code that is far from the command."""
+    return current().working(text, usually_s=usually_s, at_most_s=at_most_s)
 
 
 def _stamp(seconds: float) -> str:
@@ -139,14 +282,15 @@ def _create_bar(terminal: TextIO, total: int | None) -> rich.progress.Progress:
         rich.progress.TimeElapsedColumn(),
         rich.progress.BarColumn(bar_width=12),
         rich.progress.TextColumn("{task.description}", markup=False, table_column=text_column),
+        rich.progress.TextColumn("{task.fields[left]}", markup=False),
         console=rich.console.Console(file=terminal, markup=False, emoji=False, highlight=False),
-        auto_refresh=False,  # no thread: commands fork their workers while the bar is shown
+        auto_refresh=False,  # `update` redraws it
         transient=True,
         expand=True,
         redirect_stdout=False,
         redirect_stderr=False,
     )
-    bar.add_task("", total=total)
+    bar.add_task("", total=total, left="")
     return bar
 
 

@@ -33,7 +33,12 @@ class _SavedVerdict(msgspec.Struct):
 
 
 def export(
-    run: Path, form: str, warn: Warn, since_s: float | None = None, until_s: float | None = None
+    run: Path,
+    form: str,
+    warn: Warn,
+    since_s: float | None = None,
+    until_s: float | None = None,
+    on_progress: Callable[[float], None] | None = None,
 ) -> Iterator[str]:
     """The lines of a run in another tool's format.
 
@@ -43,13 +48,16 @@ def export(
         warn: Receives notes on what the export lacks.
         since_s: For shiviz, the second of the run to start at.
         until_s: For shiviz, the second of the run to stop at.
+        on_progress: Receives the share of the history that was read so far, from 0 to 1.
 
     Raises:
         HistoryError: The history cannot be read.  The iterator may raise it, too.
         UsageError: The format needs journals, and the run has none that can be replayed.
     """
     history = locate(run)
-    ops = _checked_ops(read(history))
+    source = read(history)
+    source.on_progress = on_progress
+    ops = _checked_ops(source)
     if form == "edn":
         return edn(ops)
     if form == "perfetto":

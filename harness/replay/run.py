@@ -20,6 +20,7 @@ from onethrone.checker.verdict import Verdict, build_verdict, check
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.bug_names import check_bug
+from onethrone.harness.common.progress import working
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.replay.server import JOURNAL, Difference, RecordedTransitions, ServerReplay, replay_host
 from onethrone.nemesis.formatting import join_names
@@ -133,14 +134,17 @@ def replay_run(run: Path, only: str | None = None, bug: str | None = None) -> Re
     journaling = {systems.get(host) for host in hosts}
     without = {host: systems[host] for host in silent if systems.get(host) not in {None, *journaling}}
     servers = []
-    for host in hosts:
-        records = []
-        events = _events(run / host / EVENTS)
-        if events is not None:
-            records.append(RecordedTransitions(f"{host}/{EVENTS}", [(value, None) for value in events]))
-        if history is not None:
-            records.append(RecordedTransitions("history.jsonl", states.get(host, []), holes=not complete))
-        servers.append(replay_host(run, host, records, bug))
+    with working("replaying") as work:
+        work.total = len(hosts)
+        for host in hosts:
+            records = []
+            events = _events(run / host / EVENTS)
+            if events is not None:
+                records.append(RecordedTransitions(f"{host}/{EVENTS}", [(value, None) for value in events]))
+            if history is not None:
+                records.append(RecordedTransitions("history.jsonl", states.get(host, []), holes=not complete))
+            servers.append(replay_host(run, host, records, bug))
+            work.count(1)
     replay = Replay(run, servers, [host for host in silent if host not in without], notes, without)
     if others := set().union(*(server.codes for server in servers)) - {agent.code_version(), ""}:
         replay.notes.append(

@@ -15,6 +15,7 @@ from urllib.parse import quote
 from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common import files
+from onethrone.harness.common.progress import working
 from onethrone.harness.common.rerun import rerun_command as usual_command
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.build import build
@@ -29,6 +30,8 @@ from onethrone.harness.results.folder import STAMP
 ENTRY = "main.js"
 """The module of static/ that imports the others."""
 
+OPS_PER_S = 40_000
+"""Ops that a report is built from in a second, roughly."""
 STARTING_OPS = 1000
 """Maximum number of ops in which to look for the versions that servers log when they start."""
 
@@ -55,7 +58,8 @@ def write_report(
         HistoryError: The history cannot be read.
         OSError: The report cannot be written.
     """
-    view = build(Path(history_path), verdict, group)
+    with working("writing the report", usually_s=verdict.run["ops"] / OPS_PER_S):
+        view = build(Path(history_path), verdict, group)
     view["run"]["system"] = system_and_version(Path(history_path))
     out = Path(out_path)
     # A simulated run is a function of its seed, and so is its report.

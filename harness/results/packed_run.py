@@ -23,6 +23,7 @@ from pathlib import Path
 from onethrone.checker.history import HistoryError, locate
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
+from onethrone.harness.common.progress import Work, working
 
 SUMS = "SHA256SUMS"
 
@@ -49,8 +50,10 @@ def pack(run: Path, out: Path | None = None) -> Path:
     path = out or Path(name_of(folder))
     partial_path = files.temporary_path(path)
     try:
-        with zipfile.ZipFile(partial_path, "x", zipfile.ZIP_DEFLATED) as archive:
-            sums = [f"{_add(archive, folder, name)}  {name}\n" for name in _names(folder)]
+        with zipfile.ZipFile(partial_path, "x", zipfile.ZIP_DEFLATED) as archive, working("packing") as work:
+            names = list(_names(folder))
+            work.total = sum((folder / name).stat().st_size for name in names)
+            sums = [f"{_add(archive, folder, name, work)}  {name}\n" for name in names]
             archive.writestr(_info(SUMS), "".join(sums))
         partial_path.replace(path)
     except OSError as error:
@@ -95,8 +98,11 @@ def unpack(path: Path) -> Path:
             if os.path.lexists(folder):
                 return _existing_copy(folder, archive)
             partial_path.mkdir(parents=True)
-            _extract(archive, archive.getinfo(SUMS), partial_path / SUMS)
-            if _sums(archive) != {name: _extract(archive, info, partial_path / name) for name, info in members.items()}:
+            with working("unpacking") as work:
+                work.total = sum(info.file_size for info in members.values())
+                _extract(archive, archive.getinfo(SUMS), partial_path / SUMS, work)
+                sums = {name: _extract(archive, info, partial_path / name, work) for name, info in members.items()}
+            if _sums(archive) != sums:
                 raise _InvalidArchive(f"its files are not those of its {SUMS}")
             locate(partial_path)
         partial_path.rename(folder)
@@ -157,13 +163,14 @@ def _info(name: str) -> zipfile.ZipInfo:
     return info
 
 
-def _add(archive: zipfile.ZipFile, folder: Path, name: str) -> str:
+def _add(archive: zipfile.ZipFile, folder: Path, name: str, work: Work) -> str:
     """Add a file; returns its checksum."""
     digest = hashlib.sha256()
     with files.open_file(folder / name) as source, archive.open(_info(name), "w", force_zip64=True) as target:
         while chunk := source.read(_CHUNK):
             digest.update(chunk)
             target.write(chunk)
+            work.count(len(chunk))
     return digest.hexdigest()
 
 
@@ -202,7 +209,7 @@ def _sums(archive: zipfile.ZipFile) -> dict[str, str]:
     return {name: digest for digest, _, name in (line.partition("  ") for line in lines)}
 
 
-def _extract(archive: zipfile.ZipFile, info: zipfile.ZipInfo, path: Path) -> str:
+def _extract(archive: zipfile.ZipFile, info: zipfile.ZipInfo, path: Path, work: Work) -> str:
     """Unpack a file; returns its checksum.  `zipfile` reads no more of it than its entry says."""
     digest = hashlib.sha256()
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -210,6 +217,7 @@ def _extract(archive: zipfile.ZipFile, info: zipfile.ZipInfo, path: Path) -> str
         while chunk := source.read(_CHUNK):
             digest.update(chunk)
             target.write(chunk)
+            work.count(len(chunk))
     return digest.hexdigest()
 
 

@@ -220,7 +220,8 @@ def _conclude(run: _Run, error: BaseException | None, refuse_logs: bool) -> RunO
 def judge(folder: RunFolder, progress: Progress, failure: str = "", *, interrupted: bool = False) -> RunOutcome:
     """Check the history of a run's folder, and write results.json and the report."""
     progress.log("checking the history")
-    verdict = check(folder.history)
+    with progress.working("checking the history") as work:
+        verdict = check(folder.history, work.advance)
     if failure and verdict.valid is True:
         why = f"the history broke no promise, but the run did not finish: {_first_line(failure).rstrip('.')}"
         verdict = msgspec.structs.replace(

@@ -5,13 +5,14 @@ from __future__ import annotations
 import contextlib
 import itertools
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from concurrent.futures import Executor
 from typing import Any, NamedTuple
 
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
 from onethrone.harness.common import signals
+from onethrone.harness.common.progress import working
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.simulated_run import SimulatedRun
 from onethrone.harness.simulator.sweep import SweepSpec, make_pool
@@ -88,13 +89,18 @@ def with_bug(spec: SweepSpec, bug: str, guided: bool | None = None) -> SweepSpec
     return spec._replace(bug=bug, guided=guided)
 
 
+def budget_of(spec: SweepSpec) -> float:
+    """CPU seconds after which the search for the bug of `spec` gives up."""
+    return RARE_BUDGET_S if bugs.info(spec.bug).rare and spec.guided else BUDGET_S
+
+
 def find_bug(
     spec: SweepSpec, seeds: Iterable[int], sizes: Sequence[int] = SIZES, budget_s: float | None = None
 ) -> BugSearch:
     """Search for the first run in which the bug of `spec` breaks its promise. Seeds alternate between `sizes`."""
     bug = bugs.info(spec.bug)
     if budget_s is None:
-        budget_s = RARE_BUDGET_S if bug.rare and spec.guided else BUDGET_S
+        budget_s = budget_of(spec)
     started = time.process_time()
     runs, servers, failing_seed, failing_recipe = 0, 0, None, None
     broken: dict[str, None] = {}
@@ -137,12 +143,24 @@ def find_all_bugs(
     guided: bool | None = None,
 ) -> BugSearchResults:
     """Search for every planted bug, on `jobs` processes. `guided` is as for `with_bug`."""
-    with _workers(jobs) as executor:
-        futures = [executor.submit(find_bug, with_bug(spec, name, guided), seeds, sizes) for name in bugs.names()]
+    specs = [with_bug(spec, name, guided) for name in bugs.names()]
+    budgets_s = {spec.bug: budget_of(spec) for spec in specs}
+    with _workers(jobs) as executor, working(f"{plural(len(specs), 'bug')} to go") as work:
+        futures = [executor.submit(find_bug, spec, seeds, sizes) for spec in specs]
+        work.limit(_longest_s(budgets_s.values(), jobs))
         for future in signals.completed(futures):
             result = future.result()
+            del budgets_s[result.bug]
+            work.describe(f"{plural(len(budgets_s), 'bug')} to go")
+            work.limit(_longest_s(budgets_s.values(), jobs))
             log(f"{result.bug}: " + (result.description if result.seed is not None else "not found"))
         return BugSearchResults(tuple(future.result() for future in futures))
+
+
+def _longest_s(budgets_s: Collection[float], jobs: int) -> float:
+    """An upper bound on the time that `jobs` processes need for searches with these budgets, each on a core."""
+    longest_s = max(budgets_s, default=0.0)
+    return longest_s + (sum(budgets_s) - longest_s) / jobs
 
 
 def find_bug_in_worker(spec: SweepSpec, seeds: Iterable[int], sizes: Sequence[int]) -> BugSearch:

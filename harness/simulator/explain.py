@@ -26,6 +26,7 @@ import msgspec
 from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
 from onethrone.harness.common import signals
+from onethrone.harness.common.progress import working
 from onethrone.harness.report import report_run
 from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.results.best_effort import warn, warn_on_error
@@ -41,6 +42,8 @@ STEPS_MAX = 100_000
 
 A server that retries without a pause makes a run so large that repeating it took over 10 minutes and 1.5 GB.
 """
+USUAL_S = 10.0
+"""The usual seconds of an explanation."""
 
 
 def explain_if_possible(
@@ -57,6 +60,7 @@ def explain_if_possible(
         with (
             warn_on_error(f"{folder}: the failure cannot be explained"),
             signals.handled((signal.SIGTERM, signal.SIGHUP), signals.interrupt),
+            working("explaining the failure", usually_s=USUAL_S),
         ):
             return explain(recipe, run, folder, jobs, promise)
     except KeyboardInterrupt:

@@ -26,7 +26,7 @@ from functools import cache
 from pathlib import Path
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import user_dirs
+from onethrone.harness.common import progress, user_dirs
 
 DEADLINE_S = 300
 _VERSION = re.compile(r"\d[\w.]{0,40}")
@@ -103,6 +103,7 @@ def list_releases(project: str) -> tuple[str, ...]:
 
 
 def _download(project: str, version: str, folder: Path) -> None:
+    progress.current().log(f"downloading {project} {version} from PyPI")
     _pip(f"{project} {version}", "download", "--quiet", "--no-deps", "--dest", str(folder), f"{project}=={version}")
 
 
@@ -110,7 +111,8 @@ def _pip(subject: str, *arguments: str) -> str:
     """Run pip, and return its output.  Raises UsageError."""
     command = [sys.executable, "-P", "-m", "pip", "--disable-pip-version-check", *arguments]
     try:
-        pip = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+        with progress.working(f"downloading {subject}", at_most_s=DEADLINE_S):
+            pip = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     except subprocess.TimeoutExpired:
         raise UsageError(f"{subject} did not come from PyPI within {DEADLINE_S} s") from None
     if pip.returncode:

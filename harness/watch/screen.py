@@ -64,7 +64,8 @@ def view(history: Path, schedule: Path, progress: Progress) -> Iterator[None]:
     screen = Screen(history, schedule, progress, file)
     screen.start()
     try:
-        yield
+        with progress.as_current():
+            yield
     finally:
         screen.stop()
 

@@ -16,7 +16,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
-from onethrone.harness.experiments.bisect.search import State, changes, miss_probability, next_to_try
+from onethrone.harness.experiments.bisect.search import State, changes, miss_probability, next_to_try, releases_left
 from onethrone.harness.experiments.bisect.versions import Installer
 
 FILE = "bisect.json"
@@ -99,6 +99,13 @@ class Bisection(msgspec.Struct, kw_only=True):
                 return release
         index = next_to_try(self.states)
         return None if index is None else self.releases[index]
+
+    def runs_left(self) -> int:
+        """How many more runs it takes in the worst case, if each release can be judged."""
+        release = self.next()
+        if release is None:
+            return 0
+        return max(1, releases_left(self.states)) * self.runs_per_release - len(release.runs)
 
     def answer(self) -> BisectAnswer:
         """The answer from the runs so far.  It is final when `next` returns None."""

@@ -9,14 +9,16 @@ An interrupted run counts only if it broke the promise. Otherwise it is repeated
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import statistics
+import time
 from pathlib import Path
 
 import msgspec
 
+from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError
 from onethrone.harness.common import files
-from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.progress import Progress, Work
 from onethrone.harness.experiments.bisect.bisection import FILE, Bisection, Release, ReleaseRun, outcome_of
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import Plan
@@ -24,6 +26,7 @@ from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.runs.run import execute
+from onethrone.harness.runs.run_schedule import load_schedule
 from onethrone.harness.systems import registry
 
 PLAN, SCHEDULE = "plan.toml", "schedule.json"
@@ -38,12 +41,14 @@ def release_plan(plan: Plan, version: str) -> Plan:
 class BisectRunner:
     """Runs one bisection in a folder that already has the plan and the schedule."""
 
-    def __init__(self, folder: Path, plan: Plan, bisection: Bisection, log: Callable[[str], None]) -> None:
+    def __init__(self, folder: Path, plan: Plan, bisection: Bisection, progress: Progress) -> None:
         """Raises HarnessError where nothing can be written."""
         self.folder = folder
         self.bisection = bisection
         self._plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=str(folder / SCHEDULE)))
-        self._log = log
+        self._progress = progress
+        self._log = progress.log
+        self._took_s: list[float] = []
         self._write()
 
     def run(self) -> Bisection:
@@ -51,11 +56,22 @@ class BisectRunner:
 
         Raises KeyboardInterrupt if a run was interrupted.  The results of the others are in the folder.
         """
-        while (release := self.bisection.next()) is not None:
-            plan = self._prepare(release.version)
-            while self.bisection.next() is release:
-                self._run(release, plan)
+        with self._progress.working("bisecting") as work:
+            while (release := self.bisection.next()) is not None:
+                plan = self._prepare(release.version)
+                while self.bisection.next() is release:
+                    self._estimate(work, release, plan)
+                    started = time.monotonic()
+                    self._run(release, plan)
+                    self._took_s.append(time.monotonic() - started)
         return self.bisection
+
+    def _estimate(self, work: Work, release: Release, plan: Plan) -> None:
+        """A run takes as long as those before it, and the first one as long as its schedule."""
+        runs, (schedule, _) = self.bisection.runs_left(), load_schedule(plan)
+        number = f"run {len(release.runs) + 1} of {self.bisection.runs_per_release}"
+        work.text = f"trying {release.version}, {number}; up to {plural(runs, 'run')} to go"
+        work.expect(runs * statistics.fmean(self._took_s or [schedule.duration_s if schedule else 0.0]))
 
     def _prepare(self, version: str) -> Plan:
         """Installs the version if there is a command for that, and returns the plan of its runs."""

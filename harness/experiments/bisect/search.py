@@ -59,6 +59,21 @@ def next_to_try(states: Sequence[State]) -> int | None:
     return newer[-1] if newer else older[0] if older else None
 
 
+def releases_left(states: Sequence[State]) -> int:
+    """How many more releases the search tries in the worst case, if each of them can be judged.
+
+    >>> releases_left(["untried"] * 9), releases_left(["bad", "untried", "untried", "untried", "good"])
+    (5, 2)
+    """
+    if next_to_try(states) is None:
+        return 0
+    if transitions := changes(states):
+        before, after = transitions[0]
+        return states[before:after].count("untried").bit_length()
+    ends = [states[0], states[-1]].count("untried")
+    return ends + (states.count("untried") - ends).bit_length()
+
+
 def miss_probability(broken: int, runs: int, clean: int) -> float:
     """The probability that a bad release passes `clean` runs, if bad releases failed in `broken` of `runs`."""
     from scipy import stats

@@ -19,6 +19,7 @@ import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import signals
+from onethrone.harness.common.progress import working
 from onethrone.harness.common.toml import did_you_mean
 
 _VERSION = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
@@ -71,7 +72,8 @@ class Installer(msgspec.Struct, frozen=True):
         """Runs the command, and returns the settings that it printed.  Raises UsageError."""
         command = self.command.replace(PLACEHOLDER, version)
         try:
-            return re.findall(r"^\w+=.*", _output(command, self.directory), re.MULTILINE)
+            with working(f"installing {version}", at_most_s=DEADLINE_S):
+                return re.findall(r"^\w+=.*", _output(command, self.directory), re.MULTILINE)
         except subprocess.CalledProcessError as error:
             last_line = error.stderr.strip().rpartition("\n")[2][-300:]
             problem = f"failed: {last_line or f'exit status {error.returncode}'}"

@@ -12,6 +12,7 @@ next one counts the rounds that exist, and adds the rest.
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -23,7 +24,7 @@ from onethrone.checker.history import JSON_ERRORS, HistoryError
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError
 from onethrone.harness.common import files
-from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.progress import Progress, time_left
 from onethrone.harness.experiments.failover import metrics, report, schedules
 from onethrone.harness.experiments.failover.baseline import Baseline
 from onethrone.harness.experiments.failover.metrics import Failover, FailoverRow, InvalidRun
@@ -92,6 +93,7 @@ class Measurement:
         self._baseline = baseline
         self._read: dict[Path, RunRounds] = {}
         """The rounds of each run that was already read."""
+        self._started = time.monotonic()
         try:
             for name in ("plans", "schedules", "runs"):
                 (folder / name).mkdir(exist_ok=True)
@@ -100,6 +102,7 @@ class Measurement:
         except OSError as error:
             raise _write_error(folder, error) from None
         self._write()
+        self._rounds_at_start = self.result().remaining
 
     def run(self) -> Failover:
         """Measure what is missing.  The systems take turns, so that a busy machine is busy for all of them.
@@ -129,7 +132,8 @@ class Measurement:
         file = self.folder / "schedules" / f"{plan.name}-{number}.json"
         schedule.save(file)
         nemesis = msgspec.structs.replace(plan.nemesis, schedule=str(file))
-        self._progress.log(f"{measured.system}: {plural(sum(missing.values()), 'round')} to go")
+        left = self._time_left(schedule.duration_s / len(schedule.faults))
+        self._progress.log(f"{measured.system}: {plural(sum(missing.values()), 'round')} to go; in all, {left}")
         outcome = execute(plan.replace(nemesis=nemesis), self.folder / "runs", self._progress)
         self._write()
         if outcome.repair:
@@ -138,6 +142,12 @@ class Measurement:
             raise KeyboardInterrupt(outcome.failure)
         if outcome.failure:
             self._progress.log(f"the harness failed in this run: {outcome.failure}")
+
+    def _time_left(self, planned_round_s: float) -> str:
+        """For all systems, at the pace of the rounds so far; before the first one, at the planned pace."""
+        remaining = self.result().remaining
+        done = self._rounds_at_start - remaining
+        return time_left(remaining * ((time.monotonic() - self._started) / done if done else planned_round_s))
 
     def _folders(self, measured: MeasuredSystem) -> Iterator[Path]:
         for path in sorted((self.folder / "runs" / measured.plan.name).glob("*")):

@@ -30,6 +30,7 @@ from pathlib import Path
 
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import user_dirs
+from onethrone.harness.common.progress import working
 from onethrone.harness.hosts.provision.interface import MissingTool, refuse_missing
 from onethrone.harness.hosts.provision.linux import PATH, as_root
 
@@ -121,7 +122,7 @@ class Recipe:
         """The image's folder.  It is built now if it is missing; raises UsageError if that fails."""
         path = _images_dir() / self.name
         if not path.is_dir():
-            with _scratch_dir() as scratch:
+            with _scratch_dir() as scratch, working(f"building the image {self.name}", at_most_s=BUILD_DEADLINE_S):
                 self._build(scratch)
                 with contextlib.suppress(OSError):  # another process may have been faster
                     (scratch / "files").rename(path)

@@ -30,6 +30,7 @@ from typing import IO, Any
 
 import onethrone
 from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.common.progress import working
 from onethrone.harness.hosts.provision import container_host, lab_files, power, supervisor
 from onethrone.harness.hosts.provision.interface import (
     HOSTS_MAX,
@@ -125,7 +126,7 @@ class Lab:
             assert process.stdin is not None
             assert process.stdout is not None
             try:
-                with process.stdin, process.stdout:
+                with process.stdin, process.stdout, working("starting the hosts", at_most_s=ready_s + 10):
                     _read_message(process.stdout, "watching", stderr, path, UP_DEADLINE_S)
                     lab_files.write_files(path, _addresses(hosts), scheme)
                     process.stdin.write(b"go\n")

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import re
 import sys
+import time
+from pathlib import Path
 
 import pytest
 
+from onethrone.checker.verdict import check
 from onethrone.harness.common import progress
-from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.progress import Progress, Work, working
+from tests.support.campaigns import until
 from tests.support.terminal import Terminal
 
 PROGRAM = r"""
@@ -32,7 +36,7 @@ def test_a_terminal_has_the_latest_update_below_the_lines() -> None:
         assert terminal.ended() == 0
 
 
-def test_a_pipe_gets_an_update_only_after_a_silence(
+def test_a_pipe_gets_an_update_only_now_and_then(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     display = Progress()
@@ -51,3 +55,53 @@ def test_quiet_prints_nothing(capsys: pytest.CaptureFixture[str], monkeypatch: p
         display.log("started")
         display.update("half done")
     assert capsys.readouterr() == ("", "")
+
+
+BLOCKED = r"""
+from onethrone.harness.common import progress
+progress.BAR_AFTER_S = 0.1
+with progress.Progress().as_current(), progress.working("downloading " + 80 * "x", at_most_s=300):
+    input()
+"""
+
+
+def test_a_narrow_terminal_shows_the_estimate_of_work_that_blocks() -> None:
+    with Terminal([sys.executable, "-c", BLOCKED], columns=60, rows=10) as terminal:
+        terminal.until(lambda: terminal.shows("at most 5 min left"), "the estimate")
+        assert terminal.shows("downloading")
+        terminal.type("\n")
+        assert terminal.ended() == 0
+
+
+def test_a_pipe_gets_the_innermost_work_that_lasts_and_nothing_of_quick_work(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    display = Progress()
+    with display.working("quick"):
+        pass
+    assert capsys.readouterr().err == ""
+    for name in ("BAR_AFTER_S", "TICK_S", "LINE_EVERY_MAX_S"):
+        monkeypatch.setattr(progress, name, 0.01)
+    with display.working("bisecting", usually_s=7500):
+        with working("downloading", at_most_s=300):
+            until(lambda: "downloading; at most 5 min left" in capsys.readouterr().err, "the inner line")
+        until(lambda: "bisecting; about 2 h 5 min left" in capsys.readouterr().err, "the outer line")
+    assert progress.current().quiet, "outside a command, nothing is shown"
+
+
+def test_an_estimate_follows_the_pace_and_admits_when_it_was_wrong(monkeypatch: pytest.MonkeyPatch) -> None:
+    now = [0.0]
+    monkeypatch.setattr(time, "monotonic", lambda: now[0])
+    usual, limited, measured = Work("", usually_s=120), Work("", 120, at_most_s=200), Work("")
+    assert (usual.left, measured.left) == ("about 2 min left", "time left unknown")
+    now[0] = 150
+    measured.advance(0.75)
+    assert (usual.left, limited.left) == ("taking longer than expected", "at most 50 s left")
+    assert measured.left == "about 50 s left"
+
+
+def test_checking_reports_how_much_of_the_history_it_has_read() -> None:
+    shares: list[float] = []
+    check(Path(__file__).parents[2] / "checker/recorded/outage-beside-hiccups.jsonl.gz", shares.append)
+    assert shares == sorted(shares)
+    assert shares[-1] == 1
