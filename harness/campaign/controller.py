@@ -14,7 +14,8 @@ The rules:
     time, up to `BACKOFF_MAX_S`.
 3.  No run starts unless the disk has room for the largest so far. If the disk fills up anyway, all children are
     stopped, and the reserved space (`BALLAST`) is released for the last entries of the journal.
-4.  No run starts that would not finish in time. Repeats and follow-ups have `OVERTIME_S` more.
+4.  Every target gets its first run before anything is repeated. After that, no run starts that would not finish in
+    time. Repeats and the simulator's follow-ups have `OVERTIME_S` more.
 5.  A run that is unknown because of its hosts is repeated once, with the same seed. The repeat counts instead.
 """
 
@@ -25,7 +26,7 @@ import os
 import shutil
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from types import FrameType
 
@@ -37,6 +38,7 @@ from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.batch import abandon
 from onethrone.harness.campaign.child import ChildProcess, stop_orphans
 from onethrone.harness.campaign.deadlines import BatchDeadlines, RunDeadlines
+from onethrone.harness.campaign.forecast import OVERHEAD_S
 from onethrone.harness.campaign.host_run import run_folder
 from onethrone.harness.campaign.journal import SEEDS, SIMULATOR, SPEC, Job, JobSpec
 from onethrone.harness.campaign.outcome import JobOutcome
@@ -73,8 +75,10 @@ class Worker:
     pending: PendingJob | None = None
     judging: bool = False
     started_at: float = 0.0
-    longest_s: float = 0.0
-    """On hosts, the longest run so far. In the simulator, the length of the last job."""
+    took_s: dict[str, float] = field(default_factory=dict)
+    """By target, how long its last run or batch took here."""
+    out_of_time: bool = False
+    """Its next run would not finish in time."""
     backoff_until: float = 0.0
     failures_in_a_row: int = 0
     """Number of consecutive runs in which the harness failed."""
@@ -197,19 +201,34 @@ class Controller:
             self.state.waiting.remove(waiting)
             self._start(worker, waiting)
         elif not self._stop_reason and now >= worker.backoff_until and worker.kind != "follow":
-            if worker.longest_s and now + worker.longest_s > self._started_at + self._length_s:
-                return
-            kind = "hosts" if worker.kind == "hosts" else "simulate"
-            self._stop_if_full(kind)
+            self._start_next_run(worker)
+
+    def _start_next_run(self, worker: Worker) -> None:
+        target = self.state.next_target(worker.kind, worker.name)
+        expected_s = worker.took_s.get(target, 0.0)
+        if worker.kind == "hosts" and not self.state.in_first_round(worker.name):
+            expected_s = max(expected_s, self._run_lengths_s[target] + (0 if expected_s else OVERHEAD_S))
+        worker.out_of_time = expected_s > self._left_s()
+        if not worker.out_of_time:
+            self._stop_if_full(worker.kind)
             if not self._stop_reason:
-                self._start(worker, self.state.next_run(kind, worker.name))
+                self._start(worker, self.state.next_run(worker.kind, worker.name))
+        elif all(other.kind == "follow" or (other.out_of_time and not other.child) for other in self.workers):
+            self._halt(TIME_UP)
+
+    def _left_s(self) -> float:
+        """Seconds until the time is up."""
+        return self._started_at + self._length_s - time.monotonic()
 
     def _is_ready(self, pending: PendingJob, worker: Worker, now: float) -> bool:
         """Whether this worker may take a waiting job."""
         job = pending.job
         if job.kind == "hosts":
             here = worker.kind == "hosts" and worker.name == job.worker
-            may_start = not self._stop_reason or (bool(job.repeats) and self._is_overtime())
+            if self._stop_reason:
+                may_start = bool(job.repeats) and self._is_overtime()
+            else:
+                may_start = not (here and job.repeats and self.state.in_first_round(worker.name))
             return here and (pending.exited or (may_start and now >= worker.backoff_until))
         if job.kind == "simulate":
             # A batch that has started may hold violations, which count only when it finishes.
@@ -301,8 +320,8 @@ class Controller:
         assert pending is not None
         job = pending.job
         folder = self.folder / "runs" / job.id
-        took_s = time.monotonic() - worker.started_at
-        worker.longest_s = max(worker.longest_s, took_s) if job.kind == "hosts" else took_s
+        if job.is_run and not (job.canary and job.kind == "simulate"):
+            worker.took_s[job.target] = time.monotonic() - worker.started_at
         if worker.judging:
             outcome = outcomes.load(folder)
             if outcome is None and self._disk_full:

@@ -1,54 +1,146 @@
-"""Checks a campaign's hosts before it starts, so that you learn of problems at once, and not the next morning.
+"""Checks a campaign's hosts and systems before it starts, so that you learn of problems at once, not the next morning.
 
-Each ensemble is created or connected and inspected as for a run, once for each set of ports that the plan's targets
-use. An ensemble that is lost later makes the campaign unknown (`harness.campaign.verdict`).
+1.  Each ensemble is created or connected and inspected as for a run, once for each set of ports that the plan's targets
+    use. That also shows which kinds of fault its hosts cannot do.
+2.  Each system other than our own server gets a run without faults. That downloads its release, and shows that its
+    program is installed, that its servers elect a leader, and that we understand their logs.
+
+An ensemble that is lost later makes the campaign unknown (`harness.campaign.verdict`).
 """
 
 from __future__ import annotations
 
+import contextlib
+import shutil
+import tempfile
 from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
 
-from onethrone.harness import HostError, UnusableHosts, UsageError
-from onethrone.harness.campaign.plan import CampaignPlan, fault_sets_of, hosts_of, run_plan, runs_on
+from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError
+from onethrone.harness.campaign import plan as plans
+from onethrone.harness.campaign.plan import CampaignPlan, Target, fault_sets_of, hosts_of, run_plan, runs_on
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.plan.schema import NemesisPlan, Plan, host_names, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.cluster import open_cluster
+from onethrone.harness.runs.run_schedule import Capabilities
+from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import ServerPort
+from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.schedule import Schedule
 
 
-def check(plan: CampaignPlan, log: Callable[[str], None]) -> None:
-    """Raise UsageError with everything that makes an ensemble unusable, one problem per line."""
+def check(plan: CampaignPlan, log: Callable[[str], None]) -> dict[str, str]:
+    """Check every ensemble.  Returns the kinds of fault in the plan that some host cannot do, each with the reason.
+
+    Raises UsageError with everything that makes an ensemble unusable, one problem per line.
+    """
     consent.check_all(hosts_of(plan, ensemble) for ensemble in plan.hosts.ensembles)
-    problems, remedies = [], []
-    for ensemble in plan.hosts.ensembles:
+    errors: list[UsageError] = []
+    lacking: dict[str, str] = {}
+    for ensemble in dict.fromkeys(plan.hosts.ensembles):
         log(f"checking the hosts of {ensemble}")
-        for run in _runs(plan, ensemble):
-            try:
-                with open_cluster(run, Progress(quiet=True)):
-                    pass
-            except (UsageError, HostError) as error:
-                problems += [f"[hosts] ensembles: {ensemble}: {sentence}" for sentence in _problems(error)]
-                remedies += error.remedy.splitlines()
-                break
-    if problems:
-        shown = dict.fromkeys(remedy.strip() for remedy in remedies if remedy.strip())
-        raise UsageError("\n".join(problems), remedy="\n  ".join(shown))
+        try:
+            lacking |= _check_ensemble(plan, ensemble)
+        except (UsageError, HostError) as error:
+            errors.append(_located(f"[hosts] ensembles: {ensemble}", error))
+    _refuse(errors)
+    return lacking
 
 
-def _runs(plan: CampaignPlan, ensemble: str) -> Iterator[Plan]:
-    """For each set of ports, a run that uses them."""
-    seen: list[Sequence[ServerPort]] = []
-    for target in plan.targets:
-        if runs_on(plan, target, ensemble):
-            run = run_plan(plan, hosts_of(plan, ensemble), target, fault_sets_of(plan, target)[0], 0, plan.name)
-            ports = system_of(run).profile().ports
-            if ports not in seen:
-                seen.append(ports)
-                yield run
+def _check_ensemble(plan: CampaignPlan, ensemble: str) -> dict[str, str]:
+    """See `check`.  Raises UsageError and HostError."""
+    seen: dict[tuple[ServerPort, ...], Capabilities] = {}
+    lacking: dict[str, str] = {}
+    for target in (target for target in plan.targets if runs_on(plan, target, ensemble)):
+        runs = [run_plan(plan, hosts_of(plan, ensemble), target, name, 0, "") for name in fault_sets_of(plan, target)]
+        ports = tuple(system_of(runs[0]).profile().ports)
+        if ports not in seen:
+            with open_cluster(runs[0], Progress(quiet=True)) as cluster:
+                seen[ports] = cluster.capabilities
+        for run in runs:
+            reasons = dict(_lacking(run.nemesis.kinds, seen[ports]))
+            if reasons and len(reasons) == len(set(run.nemesis.kinds)):
+                raise UsageError("\n".join(reasons.values()), remedy="Leave out the fault set that has only these.")
+            lacking |= reasons
+    return lacking
 
 
-def _problems(error: UsageError | HostError) -> Sequence[str]:
+def _lacking(kinds: Sequence[str], capabilities: Capabilities) -> Iterator[tuple[str, str]]:
+    for kind in kinds:
+        for host, of_host in capabilities.items():
+            if why := of_host.get(KINDS[kind].needs):
+                yield kind, f"{host} cannot do {kind}: {why}"
+
+
+def start_systems(plan: CampaignPlan, results: Path, log: Callable[[str], None]) -> None:
+    """Give each target that is not our own server a run without faults, on each of its ensembles.
+
+    Raises UsageError with every target whose servers do not start.  Only the folders of such runs stay in `results`.
+    """
+    errors = []
+    for ensemble in dict.fromkeys(plan.hosts.ensembles):
+        for target in plan.targets:
+            if runs_on(plan, target, ensemble) and not registry.is_simulated(target.system_name):
+                log(f"checking that {target.name} starts on {ensemble}")
+                try:
+                    with _scratch_folder(results) as folder:
+                        _start(_run_without_faults(plan, target, ensemble, folder), folder)
+                except (UsageError, HarnessError) as error:
+                    errors.append(_located(f"{target.name} cannot run on {ensemble}", error))
+    _refuse(errors)
+
+
+def _run_without_faults(plan: CampaignPlan, target: Target, ensemble: str, folder: Path) -> Plan:
+    hosts = hosts_of(plan, ensemble, max(plans.sizes_on(plan, target, ensemble)))
+    run = run_plan(plan, hosts, target, fault_sets_of(plan, target)[0], 0, "check")
+    Schedule(0, len(host_names(run)), 1.0, 0.0, 0.0, 0.0, ()).save(folder / "schedule.json")
+    return run.replace(nemesis=NemesisPlan(lease_s=plan.lease_s, schedule=str(folder / "schedule.json")))
+
+
+def _start(run: Plan, folder: Path) -> None:
+    """Raises UsageError or HarnessError.  A broken promise is no error: the campaign will report it."""
+    from onethrone.harness.runs.run import execute
+
+    outcome = execute(run, folder, Progress(quiet=True))
+    if outcome.interrupted:
+        raise KeyboardInterrupt
+    if outcome.repair or (outcome.failure and outcome.valid is not False):
+        message, _, remedy = (outcome.repair or outcome.failure).partition("\n")
+        raise UsageError(message, remedy=remedy.strip())
+
+
+@contextlib.contextmanager
+def _scratch_folder(results: Path) -> Iterator[Path]:
+    """A folder in the results.  It stays only after an error, and only if it has a run whose logs may explain it."""
+    try:
+        results.mkdir(parents=True, exist_ok=True)
+        folder = Path(tempfile.mkdtemp(prefix="check-", dir=results)).resolve()
+    except OSError as error:
+        raise UsageError(f"{results}: no run can be saved there: {error.strerror}") from None
+    keep = False
+    try:
+        yield folder
+    except (UsageError, HarnessError):
+        keep = any(folder.glob("*/*/history.jsonl"))
+        raise
+    finally:
+        if not keep:
+            shutil.rmtree(folder, ignore_errors=True)
+            with contextlib.suppress(OSError):  # it holds other runs
+                results.rmdir()
+
+
+def _located(where: str, error: UsageError | HarnessError) -> UsageError:
+    """The error with its place at the start of each line."""
     if isinstance(error, UnusableHosts):
-        return error.problems
-    return (f"{error.host}: {error.message}" if isinstance(error, HostError) else error.message).splitlines()
+        problems = error.problems
+    else:
+        problems = (f"{error.host}: {error.message}" if isinstance(error, HostError) else error.message).splitlines()
+    return UsageError("\n".join(f"{where}: {problem}" for problem in problems), remedy=error.remedy)
+
+
+def _refuse(errors: Sequence[UsageError]) -> None:
+    if errors:
+        remedies = dict.fromkeys(line.strip() for error in errors for line in error.remedy.splitlines() if line.strip())
+        raise UsageError("\n".join(error.message for error in errors), remedy="\n  ".join(remedies))

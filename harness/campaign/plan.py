@@ -2,7 +2,8 @@
 
 A plan names *targets* (a system under test and its ensembles), *fault sets* (kinds of fault to draw from), and workers
 (ensembles of hosts, simulator processes). Every run takes one target, one size, one fault set and one seed; its own
-plan (`harness.plan.schema.Plan`) is built from these. Every key has a default.
+plan (`harness.plan.schema.Plan`) is built from these. Every key has a default, and some defaults follow the
+target's system: its name, where it runs, its fault sets, and the length of its runs.
 
     name = "nightly"
     length = "8h"
@@ -11,7 +12,7 @@ plan (`harness.plan.schema.Plan`) is built from these. Every key has a default.
     ensembles = ["lab:5", "lab:3"]        # two ensembles, in parallel
 
     [[targets]]
-    name = "plain"
+    system = "etcd"
     servers = [5, 3]
 
 `harness.campaign.plan_template` has a plan with every key.
@@ -19,10 +20,12 @@ plan (`harness.plan.schema.Plan`) is built from these. Every key has a default.
 
 from __future__ import annotations
 
+import math
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import replace
+from itertools import chain, count
 from pathlib import Path
 from typing import Annotated, ClassVar, Final, Literal
 
@@ -32,16 +35,17 @@ from msgspec import Meta
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.common import durations, toml
-from onethrone.harness.common.toml import KeyPath, Problem, did_you_mean
+from onethrone.harness.common.toml import Document, KeyPath, Problem, did_you_mean
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import checks, toml_document, trust
+from onethrone.harness.plan import checks, generator, toml_document, trust
 from onethrone.harness.plan.file import independent
 from onethrone.harness.plan.hosts import address_problems, on_hosts
 from onethrone.harness.plan.schema import (
     DAY_S,
+    WEEK_S,
     BoundsPlan,
     EnsemblePlan,
     HostsPlan,
@@ -50,6 +54,8 @@ from onethrone.harness.plan.schema import (
     Seed,
     TimePlan,
     WorkloadPlan,
+    ensemble_of,
+    host_names,
     system_of,
     time_limit_s,
 )
@@ -75,6 +81,8 @@ _A_NAME = "a name of at most 40 letters, digits, '.', '_' and '-'"
 LENGTH_MAX_S = 30 * 86_400
 COMBINATIONS_MAX = 5000
 """Maximum combinations of ensemble, target, size and fault set: each is checked before the campaign starts."""
+RECOVERIES_PER_RUN = 4
+"""A run's default length is at least this many recovery phases, so that half of it is left for faults."""
 
 Deadline = Annotated[float, Meta(ge=0.1, le=DAY_S)]
 
@@ -92,6 +100,8 @@ class HostsSection(msgspec.Struct, frozen=True):
     max_down: Annotated[int, Meta(ge=1, le=99)] | None = None
     never: tuple[str, ...] = ()
     """What faults may hit: see `harness.plan.schema.NemesisPlan`."""
+    unsupported_faults: tuple[str, ...] = ()
+    """Kinds of fault that these hosts cannot do, and that are left out of fault sets.  The campaign finds them."""
     network: str = ""
     """The network in which hosts that exist reach each other; empty: it is found by trying."""
     addresses: dict[str, str] = msgspec.field(default_factory=dict)
@@ -104,7 +114,7 @@ class SimulatorSection(msgspec.Struct, frozen=True):
     """`[simulator]`: the simulated runs."""
 
     processes: Annotated[int, Meta(ge=0, le=1024)] = 1
-    """Number of parallel processes; 0: nothing is simulated."""
+    """Number of parallel processes; 0: nothing is simulated.  In a file, 0 by default if no target is simulated."""
     search: Literal["guided", "random"] = "guided"
     batch: Annotated[int, Meta(ge=1, le=10_000)] = 1000
     """Runs of one process, one after the other.  A guided search needs hundreds to find a rare bug."""
@@ -118,6 +128,7 @@ class Target(msgspec.Struct, frozen=True):
     RENAMED: ClassVar = {"mixes": "fault_sets"}
 
     name: str = "plain"
+    """In a file that names its system, the default is the system's name."""
     share: Annotated[int, Meta(ge=1, le=1000)] = 1
     """How often it runs, relative to the shares of other targets."""
     system: str = registry.DEFAULT
@@ -126,10 +137,13 @@ class Target(msgspec.Struct, frozen=True):
     systems: dict[str, str] = msgspec.field(default_factory=dict)
     """By host, the system of its server, where that is not `system`."""
     on: tuple[str, ...] = BACKENDS
+    """In a file, the default is every backend that can run the system."""
     servers: tuple[Annotated[int, Meta(ge=checks.MIN_PARTICIPANTS, le=HOSTS_MAX)], ...] = (5, 3)
     """Sizes of the ensemble; on hosts, those that an ensemble of hosts is large enough for."""
     fault_sets: tuple[str, ...] = ()
-    """Names of fault sets; empty is all of them."""
+    """Names of fault sets; empty is all of them.  Kinds that the system cannot have are left out of each."""
+    limit_s: Annotated[float, Meta(gt=0, le=WEEK_S)] | None = None
+    """The length of its runs on hosts.  None: the plan's, or else what the system needs."""
     ensemble: EnsemblePlan = EnsemblePlan()
     workload: WorkloadPlan = WorkloadPlan()
     bounds: BoundsPlan = BoundsPlan()
@@ -166,6 +180,15 @@ class Deadlines(msgspec.Struct, frozen=True):
     judge_s: Deadline = 600.0
     replay_s: Deadline = 600.0
     shrink_s: Deadline = 600.0
+
+
+class Shrink(msgspec.Struct, frozen=True):
+    """`[shrink]`: the time that hosts may spend on rerunning and shrinking failures that the simulator cannot."""
+
+    share: Annotated[float, Meta(ge=0, le=1)] = 0.5
+    """For all failures together, as a share of the campaign's length; 0: nothing is shrunk on hosts."""
+    limit_s: Annotated[float, Meta(gt=0, le=DAY_S)] = 1800.0
+    """For each failure."""
 
 
 class Budget(msgspec.Struct, frozen=True):
@@ -224,6 +247,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     triggers: Annotated[float, Meta(ge=0, le=1)] = 0.0
     """Of runs on hosts: see `harness.plan.schema.NemesisPlan`."""
     canary: Canary = Canary()
+    shrink: Shrink = Shrink()
     deadlines: Deadlines = Deadlines()
     budget: Budget = Budget()
     retention: Retention = Retention()
@@ -252,7 +276,8 @@ class CampaignPlan(msgspec.Struct, frozen=True):
             for fault_set in fault_sets_of(self, target)
             for k in (self.fault_sets[fault_set] or default_kinds())
         }
-        return [kind for kind in KINDS if kind in named]
+        skipped = () if self.simulator.processes else self.hosts.unsupported_faults
+        return [kind for kind in KINDS if kind in named and kind not in skipped]
 
 
 def seconds_of(text: str, where: str) -> float:
@@ -276,21 +301,38 @@ def read(path: Path) -> CampaignPlan:
     return plan
 
 
-def load(path: Path, trusted: trust.Trust = trust.NO_TRUST, *, resumed: Path | None = None) -> CampaignPlan:
-    """Read a plan in order to run it, and check all of it.  See `trust.admit` for the arguments.
+def load(
+    path: Path, trusted: trust.Trust = trust.NO_TRUST, *, resumed: Path | None = None, changes: Document | None = None
+) -> CampaignPlan:
+    """Read a plan in order to run it, with the keys of `changes` in place of its own, and check all of it.
 
-    Raises UsageError with everything that is wrong, one problem a line.
+    See `trust.admit` for the other arguments.  Raises UsageError with everything that is wrong, one problem a line.
     """
-    remedy = f"`onethrone campaign --init {path}` writes one."
+    remedy = f"`onethrone campaign --init {path} --system NAME` writes one."
     parsed = toml_document.read(path, CampaignPlan, remedy, saved=resumed is not None)
-    admitted = trust.admit(path, parsed, trusted, resumed=resumed)
+    document = trust.admit(path, parsed, trusted, resumed=resumed)
+    for key, value in (changes or {}).items():
+        old = document.get(key)
+        document[key] = old | value if isinstance(old, dict) else value
+    return from_document(document, path)
+
+
+def from_document(document: Document, path: Path | None = None) -> CampaignPlan:
+    """The plan of a parsed file, with the defaults that follow from its systems.  Raises UsageError."""
     unreadable: list[Problem] = []
-    plan = toml_document.decode(admitted, CampaignPlan, unreadable)
-    if plan.hosts.ssh_config:
-        beside = str(path.resolve().parent / plan.hosts.ssh_config)
-        plan = msgspec.structs.replace(plan, hosts=msgspec.structs.replace(plan.hosts, ssh_config=beside))
-    toml.refuse(path, [*unreadable, *independent(unreadable, _problems(plan))])
+    plan = toml_document.decode(document, CampaignPlan, unreadable)
+    if path and plan.hosts.ssh_config:
+        plan = with_hosts(plan, ssh_config=str(path.resolve().parent / plan.hosts.ssh_config))
+    plan = _with_defaults(plan, document)
+    toml.refuse(path or "", [*unreadable, *independent(unreadable, _problems(plan))])
+    plan = msgspec.structs.replace(plan, targets=tuple(_fitted(plan, target) for target in plan.targets))
+    toml.refuse(path or "", [problem for target in plan.targets for problem in _too_short(plan, target)])
     return plan
+
+
+def with_hosts(plan: CampaignPlan, **keys: object) -> CampaignPlan:
+    """The plan with other values in `[hosts]`."""
+    return msgspec.structs.replace(plan, hosts=msgspec.structs.replace(plan.hosts, **keys))
 
 
 def hosts_of(plan: CampaignPlan, ensemble: str, servers: int = 0) -> HostsPlan:
@@ -320,7 +362,7 @@ def with_consent(plan: CampaignPlan) -> CampaignPlan:
     """The plan, with faults allowed on all of its hosts."""
     specs = [spec_of(plan, ensemble) for ensemble in plan.hosts.ensembles]
     allowed = tuple(name for spec in specs if not spec.provisioned for name in spec.names)
-    return msgspec.structs.replace(plan, hosts=msgspec.structs.replace(plan.hosts, allowed=allowed))
+    return with_hosts(plan, allowed=allowed)
 
 
 def with_limits(plan: CampaignPlan, max_down: int | None, never: tuple[str, ...]) -> CampaignPlan:
@@ -339,32 +381,55 @@ def capacity(plan: CampaignPlan, ensemble: str) -> int:
 
 
 def run_lengths_s(plan: CampaignPlan) -> dict[str, float]:
-    """By target, the length of its runs on hosts: the plan's, or else its system's default."""
+    """By target, the length of its runs on hosts."""
     runs = {target.name: _any_run(plan, target) for target in plan.targets}
     return {name: time_limit_s(run, system_of(run)) for name, run in runs.items() if run is not None}
 
 
+def sizes_on(plan: CampaignPlan, target: Target, ensemble: str) -> list[int]:
+    """The sizes in which a target runs on this ensemble of hosts."""
+    largest = capacity(plan, ensemble) if HOSTS in target.on else 0
+    return [servers for servers in target.servers if servers <= largest]
+
+
+def unsupported_faults(plan: CampaignPlan, target: Target) -> dict[str, str]:
+    """The kinds of fault that a target's runs on hosts cannot have, each with the reason."""
+    run = _any_run(plan, target)
+    return {} if run is None else _unsupported(plan, run)
+
+
+def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
+    reasons = {} if run.hosts.simulated else dict.fromkeys(plan.hosts.unsupported_faults, "the hosts cannot do it")
+    with suppress(UsageError):  # `checks.problems` names it
+        system = system_of(run)
+        reasons |= {kind: why for host in host_names(run) for kind, why in system.unsupported_faults(host).items()}
+    return reasons
+
+
 def _any_run(plan: CampaignPlan, target: Target) -> Plan | None:
-    """One of a target's runs on hosts; None if it has none."""
+    """One of a target's runs on hosts, with any faults; None if it has none."""
     for ensemble in plan.hosts.ensembles:
-        if runs_on(plan, target, ensemble):
-            hosts = hosts_of(plan, ensemble, min(target.servers))
-            return run_plan(plan, hosts, target, fault_sets_of(plan, target)[0], 0, plan.name)
+        if sizes := sizes_on(plan, target, ensemble):
+            return _run_with_any_faults(plan, hosts_of(plan, ensemble, min(sizes)), target)
     return None
 
 
 def run_plan(plan: CampaignPlan, hosts: HostsPlan, target: Target, fault_set: str, seed: int, name: str) -> Plan:
     """The plan of one run on hosts."""
+    run = _run_with_any_faults(plan, hosts, target)
+    kinds, unsupported = plan.fault_sets[fault_set], _unsupported(plan, run)
+    kinds = tuple(kind for kind in kinds if kind not in unsupported) or kinds  # none at all would mean every kind
+    return run.replace(name=name, seed=seed, nemesis=msgspec.structs.replace(run.nemesis, kinds=kinds))
+
+
+def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -> Plan:
     return Plan(
-        name=name,
-        seed=seed,
         system=target.system,
         system_settings=target.system_settings,
         hosts=msgspec.structs.replace(hosts, systems=target.systems),
         ensemble=target.ensemble,
-        time=plan.time,
+        time=msgspec.structs.replace(plan.time, limit_s=target.limit_s or plan.time.limit_s),
         nemesis=NemesisPlan(
-            kinds=plan.fault_sets[fault_set],
             lease_s=plan.lease_s,
             triggers=plan.triggers,
             max_down=plan.hosts.max_down,
@@ -383,6 +448,68 @@ def simulator_settings(plan: CampaignPlan, target: Target, servers: int) -> Simu
 
 def fault_sets_of(plan: CampaignPlan, target: Target) -> tuple[str, ...]:
     return target.fault_sets or tuple(plan.fault_sets)
+
+
+# ---- defaults that follow from a system ------------------------------------------------------------------------------
+
+
+def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
+    """Fill in the keys that the document leaves out.  The plan is not checked yet."""
+    _, *tables = toml_document.system_tables(document)
+    targets = list(plan.targets)
+    for index, (target, table) in enumerate(zip(plan.targets, tables, strict=False)):
+        name = _default_name(target, targets) if "system" in table and "name" not in table else target.name
+        on = target.on if "on" in table or registry.is_simulated(target.system_name) else (HOSTS,)
+        targets[index] = msgspec.structs.replace(target, name=name, on=on)
+    simulator, given = plan.simulator, document.get("simulator")
+    if not (isinstance(given, dict) and "processes" in given) and all(SIMULATOR not in t.on for t in targets):
+        simulator = msgspec.structs.replace(simulator, processes=0)
+    fitted = tuple(_with_useful_fault_sets(plan, target) for target in targets)
+    return msgspec.structs.replace(plan, targets=fitted, simulator=simulator)
+
+
+def system_label(system: str) -> str:
+    """A name for folders and reports, from that of a system, its file or its class."""
+    stem = Path(system.rpartition(":")[2]).name.removesuffix(registry.FILE)
+    return re.sub(r"[^A-Za-z0-9._-]+", "-", stem).strip("._-")[:30] or "system"
+
+
+def _default_name(target: Target, others: Collection[Target]) -> str:
+    """The system's name and release, with a number if another target has that name."""
+    version = getattr(target.system_settings, "version", "")
+    name = system_label(f"{target.system_name}-{version}" if version else target.system_name)
+    taken = {other.name for other in others}
+    return next(free for free in chain([name], (f"{name}-{n}" for n in count(2))) if free not in taken)
+
+
+def _with_useful_fault_sets(plan: CampaignPlan, target: Target) -> Target:
+    """If the target names no fault sets, leave out each of which its system has nothing, or only part of another."""
+    try:
+        unsupported = set(unsupported_faults(plan, target))
+    except UsageError:  # `_wrong_workers` names it
+        return target
+    left = {name: set(kinds) - unsupported for name, kinds in plan.fault_sets.items()}
+    whole = [name for name, kinds in plan.fault_sets.items() if unsupported.isdisjoint(kinds)]
+    useful = tuple(
+        name for name in left if name in whole or (left[name] and not any(left[name] <= left[other] for other in whole))
+    )
+    return (
+        target if target.fault_sets or len(useful) == len(left) else msgspec.structs.replace(target, fault_sets=useful)
+    )
+
+
+def _fitted(plan: CampaignPlan, target: Target) -> Target:
+    """Give a target longer runs if the plan sets no length, and the system's default is too short for its bounds."""
+    run = _any_run(plan, target)
+    if run is None or run.time.limit_s:
+        return target
+    system = system_of(run)
+    recovery_s = generator.recovery_phase_s(run_schedule.run_op_value(run, system, ensemble_of(run)))
+    default_s = time_limit_s(run, system)
+    length_s = min(max(default_s, 10.0 * math.ceil(RECOVERIES_PER_RUN * recovery_s / 10)), WEEK_S)
+    while length_s < DAY_S and _why_too_short(run.replace(time=TimePlan(limit_s=length_s))):
+        length_s *= 2
+    return target if length_s == default_s else msgspec.structs.replace(target, limit_s=length_s)
 
 
 # ---- validation ------------------------------------------------------------------------------------------------------
@@ -410,7 +537,14 @@ def _problems(plan: CampaignPlan, *, of_runs: bool = True) -> list[Problem]:
     for number, target in enumerate(plan.targets, 1):
         named = {problem.key_path for problem in problems}
         problems += [problem for problem in _wrong_runs(plan, target, number) if not _is_named(problem.key_path, named)]
-    return problems or [problem for target in plan.targets for problem in _too_short(plan, target)]
+    return problems or list(_nowhere_to_run(plan))
+
+
+def _nowhere_to_run(plan: CampaignPlan) -> Iterator[Problem]:
+    for number, target in enumerate(plan.targets, 1):
+        if _any_run(plan, target) is None and not (SIMULATOR in target.on and plan.simulator.processes):
+            needs = f"an ensemble of {min(target.servers)} hosts" if HOSTS in target.on else "[simulator] processes"
+            yield Problem(f"targets {number}", "", f"{target.name} would never run: it needs {needs}")
 
 
 def _is_named(key_path: KeyPath, named: Collection[KeyPath]) -> bool:
@@ -494,6 +628,11 @@ def _wrong_workers(plan: CampaignPlan) -> list[Problem]:
     problems += [
         Problem("hosts", "never", f"{name} is not one of the hosts") for name in plan.hosts.never if name not in seen
     ]
+    problems += [
+        Problem("hosts", "unsupported_faults", f"there is no {kind!r}{did_you_mean(kind, KINDS)}")
+        for kind in plan.hosts.unsupported_faults
+        if kind not in KINDS
+    ]
     problems += address_problems(plan.hosts.network, plan.hosts.addresses, seen)
     if not plan.hosts.ensembles and not plan.simulator.processes:
         problems.append(Problem("hosts", "ensembles and [simulator] processes", "there is nowhere to run anything"))
@@ -504,7 +643,7 @@ def _wrong_workers(plan: CampaignPlan) -> list[Problem]:
 
 def runs_on(plan: CampaignPlan, target: Target, ensemble: str) -> bool:
     """Whether runs of this target take place on this ensemble of hosts."""
-    return HOSTS in target.on and any(servers <= capacity(plan, ensemble) for servers in target.servers)
+    return bool(sizes_on(plan, target, ensemble))
 
 
 def _wrong_runs(plan: CampaignPlan, target: Target, number: int) -> list[Problem]:
@@ -536,14 +675,19 @@ def _wrong_runs(plan: CampaignPlan, target: Target, number: int) -> list[Problem
     return problems
 
 
+def _why_too_short(run: Plan) -> str:
+    try:
+        run_schedule.draw(run.replace(nemesis=NemesisPlan()), system_of(run), {kind.needs for kind in KINDS.values()})
+    except UsageError as error:
+        return error.message
+    return ""
+
+
 def _too_short(plan: CampaignPlan, target: Target) -> list[Problem]:
     """A run needs time for its faults and both recovery phases; the bound of `convergence` says how much."""
     problems = []
-    if (run := _any_run(plan, target)) is not None:
-        try:
-            run_schedule.draw(run.replace(nemesis=NemesisPlan()), system_of(run), {k.needs for k in KINDS.values()})
-        except UsageError as error:
-            problems.append(Problem("time", f"limit_s, for target {target.name}", error.message))
+    if (run := _any_run(plan, target)) is not None and (why := _why_too_short(run)):
+        problems.append(Problem("" if target.limit_s else "time", f"limit_s, for target {target.name}", why))
     if SIMULATOR in target.on and plan.simulator.processes:
         servers = min(target.servers)
         simulation = simulator_settings(plan, target, servers)

@@ -1,9 +1,56 @@
-"""The plan that `onethrone campaign --init` writes: every key, with its default."""
+"""The plans that `onethrone campaign --init` writes: a short one for the user's systems, or one with every key."""
 
 from __future__ import annotations
 
+import json
+import re
+from typing import Any
+
+from onethrone.harness.common.toml import Document
+
+_LISTED_MAX = 7
+"""Maximum number of targets that get a line each."""
+_COMMENTS = {
+    "name": "its folder is results/<name>/<UTC time>/",
+    "seed": "the first seed; change it to get other faults",
+    "ensembles": 'hosts made here, or your own: ["n1,n2,n3"], with ssh_config and allowed',
+    "system": "with settings: { NAME = { KEY = VALUE } }",
+    "servers": "sizes of the cluster, in turns",
+}
+
+
+def short_plan(document: Document, path: str) -> str:
+    """The text of a plan of a few keys.  Tables other than `[hosts]` and a single target take one line each."""
+    keys, tables = dict(document), []
+    if len(keys["targets"]) == 1:
+        tables = ["", "[hosts]", *_lines(keys.pop("hosts")), "", "[[targets]]", *_lines(keys.pop("targets")[0])]
+    heading = f"# Run it with `onethrone campaign {json.dumps(path)[1:-1]}`.  docs/campaigns.md has the other keys."
+    return "\n".join([heading, *_lines(keys), *tables, ""])
+
+
+def _lines(table: Document) -> list[str]:
+    lines = []
+    for key, value in table.items():
+        line = f"{key} = {_inline(value)}"
+        if key == "targets" and len(value) <= _LISTED_MAX:
+            line = "\n".join(["targets = [", *(f"    {_inline(target)}," for target in value), "]"])
+        lines.append(f"{line:<28}  # {_COMMENTS[key]}" if key in _COMMENTS else line)
+    return lines
+
+
+def _inline(value: Any) -> str:
+    """A value in TOML, on one line."""
+    if isinstance(value, dict):
+        keys = {key: key if re.fullmatch(r"[A-Za-z0-9_-]+", key) else _inline(key) for key in value}
+        return f"{{ {', '.join(f'{keys[key]} = {_inline(item)}' for key, item in value.items())} }}"
+    if isinstance(value, list | tuple):
+        return f"[{', '.join(map(_inline, value))}]"
+    return json.dumps(value, ensure_ascii=False)
+
+
 TEMPLATE = """\
-# A campaign of Onethrone.  You may leave out any key: this file shows the defaults.
+# A campaign on Onethrone's own server.  You may leave out any key: this file shows the defaults.
+# To test your system instead, name it under [[targets]], or write a short plan: onethrone campaign --init --system NAME
 #   onethrone campaign {path} --for 8h
 #   onethrone campaign --resume
 
@@ -65,19 +112,22 @@ max_notification_interval_ms = 1000
 # expect = "violation"                                        # finding it does not make the campaign invalid
 #
 # [[targets]]
-# name = "zookeeper"
-# system = "zookeeper"
-# on = ["hosts"]
+# system = "zookeeper"                                        # any other system runs on hosts only
+# limit_s = 90.0                                              # the length of its runs, in place of that in [time]
 # fault_sets = ["crashes", "network"]
 
 [time]                        # of a run on hosts
-# limit_s = 60.0              # warm-up, faults and recovery; by default 60, or what the system needs (NATS: 180)
+# limit_s = 60.0              # warm-up, faults and recovery; by default 60, or what the system's bounds need
 start_s = 60.0
 collect_s = 60.0
 
 [canary]                      # a planted bug; until it is detected, the verdict is unknown at best
 bug = "half-quorum"
 every = 100                   # runs on hosts between two canaries; in the simulator, 50 times as many
+
+[shrink]                      # the first of each failure of a real system is run again and shrunk on its hosts
+share = 0.5                   # of the campaign's length, for all failures together; 0: never
+limit_s = 1800.0              # for each failure
 
 [deadlines]                   # seconds after which a process is stopped, and its history judged
 hosts_s = 180.0               # to make, check and connect the hosts

@@ -22,7 +22,7 @@ from onethrone.harness.campaign.host_run import run_folder
 from onethrone.harness.campaign.journal import HOSTS, SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.outcome import JobOutcome
 from onethrone.harness.campaign.plan import CampaignPlan
-from onethrone.harness.campaign.rotation import Combination, combinations, nth_combination
+from onethrone.harness.campaign.rotation import Combination, combinations, nth_combination, targets_on
 from onethrone.harness.campaign.totals import (
     CanaryStats,
     FailureGroup,
@@ -118,13 +118,24 @@ class CampaignState:
 
     # ---- what comes next -------------------------------------------------------------------------------------------
 
+    def in_first_round(self, worker: str) -> bool:
+        """Whether a target is still waiting for its first turn on this worker."""
+        return self.totals.assigned.get(worker, 0) < len(targets_on(self.plan, worker))
+
+    def next_target(self, kind: str, worker: str) -> str:
+        """The target of the run that `next_run` would plan."""
+        return (self._canary(kind, worker) or self._next_turn(worker)).target
+
+    def _next_turn(self, worker: str) -> Combination:
+        return nth_combination(self.plan, worker, self.totals.assigned.get(worker, 0))
+
     def next_run(self, kind: str, worker: str) -> PendingJob:
         """Plan a worker's next run."""
         totals, plan = self.totals, self.plan
         count = totals.jobs.get(kind, 0) + 1
         job = Job(f"{kind[0]}{count:05}", kind, worker)
         canary = self._canary(kind, worker)
-        combination = canary or nth_combination(plan, worker, totals.assigned.get(worker, 0))
+        combination = canary or self._next_turn(worker)
         job.target, job.servers, job.fault_set = combination
         target = plan.target(combination.target)
         job.system, job.bug = target.system_name, target.ensemble.bug
@@ -147,6 +158,8 @@ class CampaignState:
         if any(pending.job.canary and pending.job.kind == kind for pending in self.totals.pending.values()):
             return None
         stats = self.totals.canary.get(backend, CanaryStats())
+        if backend == HOSTS and (stats.runs or stats.harness) and self.in_first_round(worker):
+            return None  # its further tries must not keep a target from its first run
         short_batch = min(FIRST_BATCH, self.plan.simulator.batch)
         tries, every = (CANARY_HOSTS_TRIES, 1) if backend == HOSTS else (CANARY_SIMULATED, short_batch)
         if stats.runs >= tries if not stats.detected else stats.since < self.plan.canary.every * every:

@@ -4,123 +4,277 @@ from __future__ import annotations
 
 import json
 import os
+import random
+import shlex
 import sys
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import click
+import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.campaign import journal
+from onethrone.harness.campaign import forecast, journal
 from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.plan import PLAN
-from onethrone.harness.campaign.plan_template import TEMPLATE
+from onethrone.harness.campaign.plan_template import TEMPLATE, short_plan
 from onethrone.harness.campaign.totals import quantity, read_totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.webhook import url_of
+from onethrone.harness.cli import system_option
 from onethrone.harness.cli.compile import suggest_compiling
-from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, Duration
+from onethrone.harness.cli.options import JSON, MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH_CONFIG, TRUST, Duration
+from onethrone.harness.common import durations, exit_codes
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.toml import Document
+from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.plan import trust
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.systems import registry
+from onethrone.nemesis.schedule import SEED_MAX
 
 DEFAULT = Path("campaign.toml")
+_NAME_YOUR_SYSTEM = (
+    "Name the system to test, as in `onethrone campaign --system etcd --for 8h`. Add --init to get a plan to edit.\n"
+    "  `onethrone list systems` lists the built-in ones. docs/writing-a-system.md shows how to add yours."
+)
+
+
+@dataclass(frozen=True)
+class _Options:
+    """The command's argument and options."""
+
+    path: Path | None
+    systems: tuple[str, ...]
+    changes: tuple[str, ...]
+    length_s: float | None
+    hosts: tuple[str, ...]
+    ssh_config: Path | None
+    time_limit_s: float | None
+    seed: int | None
+    dry_run: bool
+    init: bool
+    resume: bool
+    own_hosts: bool
+    trusted: bool
+    max_down: int | None
+    never: tuple[str, ...]
+    results: Path
+    as_json: bool
+    quiet: bool
+
+    def plan_keys(self) -> Document:
+        """The keys of a plan that the options set, except for its targets."""
+        hosts = {"ensembles": list(self.hosts), "ssh_config": str(self.ssh_config or "")}
+        keys = {
+            "seed": self.seed,
+            "length": self.length_s and durations.notation(self.length_s),
+            "time": self.time_limit_s and {"limit_s": self.time_limit_s},
+            "hosts": {key: value for key, value in hosts.items() if value} or None,
+        }
+        return {key: value for key, value in keys.items() if value is not None}
 
 
 @click.command()
 @click.argument("path", metavar="[PLAN.toml|FOLDER]", required=False, type=click.Path(path_type=Path))
-@click.option("--for", "length", metavar="8h", type=Duration(), help="Run for this long. Default: the plan's length.")
+@click.option(
+    "--system",
+    "systems",
+    metavar="SYSTEM",
+    multiple=True,
+    help="Test this system, without a plan: NAME, NAME@VERSION, a file such as ./thing.toml, or a plug-in as "
+    "MODULE:CLASS. Several systems take turns.",
+    shell_complete=system_option.complete,
+)
+@click.option(
+    "--set",
+    "changes",
+    metavar="KEY=VALUE",
+    multiple=True,
+    help="Change a setting of every --system. For one of several, write NAME/KEY=VALUE. May be given several times.",
+)
+@click.option(
+    "--for", "length_s", metavar="8h", type=Duration(), help="Run for this long. Default: the plan's length, or 8h."
+)
+@click.option(
+    "--hosts",
+    metavar="lab:N|containers:N|A,B,C",
+    multiple=True,
+    help="Create N throwaway hosts, or use existing hosts. Several sets of hosts run in parallel. Default: the plan's, "
+    "or clusters of 3 and 5 in a lab.",
+)
+@SSH_CONFIG
+@click.option(
+    "--time-limit",
+    "time_limit_s",
+    metavar="60s",
+    type=Duration(),
+    help="Length of each run on hosts. Default: 60 s, or longer if the system's bounds need it.",
+)
+@click.option(
+    "--seed", type=click.IntRange(0, SEED_MAX), help="The first seed. Default: the plan's, or with --system a new one."
+)
+@click.option("--dry-run", is_flag=True, help="Print what would run, and about how often. Do nothing.")
+@click.option(
+    "--init",
+    is_flag=True,
+    help="Write a plan to PLAN.toml (default: campaign.toml), and exit: a short one for --system, or else one with "
+    "every key.",
+)
 @click.option("--resume", is_flag=True, help="Continue the campaign in FOLDER. Default: the latest one.")
 @OWN_HOSTS
 @TRUST
 @MAX_DOWN
 @NEVER
-@click.option("--init", is_flag=True, help="Write a commented plan to PLAN.toml (default: campaign.toml), and exit.")
 @RESULTS
-@click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
+@JSON
 @click.option("--quiet", is_flag=True, help="Print nothing but the result.")
-def campaign(
-    path: Path | None,
-    length: float | None,
-    resume: bool,
-    own_hosts: bool,
-    trusted: bool,
-    max_down: int | None,
-    never: tuple[str, ...],
-    init: bool,
-    results: Path,
-    as_json: bool,
-    quiet: bool,
-) -> int:
-    """Test for hours, on hosts and in the simulator in parallel, and write one report.
+def campaign(**values: Any) -> int:
+    """Test a system for hours, shrink what fails, and write one report.
 
     \b
-      onethrone campaign --init nightly.toml
-      onethrone campaign nightly.toml --for 8h
+      onethrone campaign --system etcd --for 8h
+      onethrone campaign --system etcd --system ./thing.toml --for 8h --dry-run
+      onethrone campaign --init nightly.toml --system etcd     write a plan to edit
+      onethrone campaign nightly.toml
       onethrone campaign --resume           after a kill, a reboot, or Ctrl-C
     """
-    if init and resume:
-        raise UsageError("--init writes a plan, and --resume continues a campaign; give one of them")
-    if init and (max_down or never):
+    options = _Options(**values)
+    _check_options(options)
+    if options.init:
+        return _init(options)
+    return _resume(options) if options.resume else _start(options)
+
+
+def _check_options(options: _Options) -> None:
+    """Raise UsageError for options that contradict each other."""
+    shaping = options.plan_keys().keys() - {"length"}
+    if options.init and (options.resume or options.dry_run):
+        other = "--resume continues a campaign" if options.resume else "--dry-run writes nothing"
+        raise UsageError(f"--init writes a plan, and {other}; give one of them")
+    if options.init and (options.max_down or options.never):
         raise UsageError("--init takes no limits", remedy="Set max_down and never under [hosts] in the plan it writes.")
-    if init:
-        return _init(path or DEFAULT, as_json)
-    if resume:
-        folder = _folder(path, results)
-        plan = _resumed_plan(folder, trusted, own_hosts, max_down, never)
-        url_of(plan)
-        totals = read_totals(folder)
-        remaining_s = plan.length_s - totals.active_s if length is None else length
-        del totals
-    else:
-        plan = plans.with_limits(_new_plan(path, length, trusted), max_down, never)
-        if own_hosts:
-            plan = plans.with_consent(plan)
-        url_of(plan)
-        if plan.hosts.ensembles:
-            from onethrone.harness.campaign import host_check
-
-            host_check.check(plan, Progress(quiet=quiet).log)
-        remaining_s, folder = plan.length_s, _create_folder(plan, results)
-    return _run_session(folder, plan, max(0.0, remaining_s), resume, as_json, quiet)
+    if options.resume and (options.systems or options.changes or shaping):
+        raise UsageError(
+            "--resume continues a campaign with its own systems, hosts and seeds",
+            remedy="Leave out the options that change them, or start a new campaign.",
+        )
+    if not options.systems and (options.changes or (options.init and options.plan_keys())):
+        raise UsageError("these options need a system", remedy=_NAME_YOUR_SYSTEM)
+    if options.systems and options.path and not options.init:
+        raise UsageError(
+            f"{options.path} is a plan, and names its own systems", remedy="Give the plan or --system, but not both."
+        )
 
 
-def _resumed_plan(
-    folder: Path, trusted: bool, own_hosts: bool, max_down: int | None, never: tuple[str, ...]
-) -> plans.CampaignPlan:
+def _start(options: _Options) -> int:
+    plan = plans.with_limits(_new_plan(options), options.max_down, options.never)
+    expected = forecast.forecast(plan, plan.length_s)
+    forecast.refuse_if_too_short(expected)
+    if options.dry_run:
+        return _print_forecast(expected, options.as_json)
+    if options.own_hosts:
+        plan = plans.with_consent(plan)
+    url_of(plan)
+    log = Progress(quiet=options.quiet).log
+    for target in expected.targets:
+        if target.hosts:
+            log(forecast.summary(target))
+    if plan.hosts.ensembles:
+        plan = _checked_on_hosts(plan, options.results, log)
+    folder = _create_folder(plan, options.results)
+    return _run_session(folder, plan, plan.length_s, False, options.as_json, options.quiet)
+
+
+def _checked_on_hosts(plan: plans.CampaignPlan, results: Path, log: Callable[[str], None]) -> plans.CampaignPlan:
+    """The plan without the kinds of fault that its hosts cannot do.  Raises UsageError if it cannot run there."""
+    from onethrone.harness.campaign import host_check
+
+    if lacking := host_check.check(plan, log):
+        for why in lacking.values():
+            click.echo(f"onethrone: {why}; the campaign leaves it out", err=True)
+        plan = plans.with_hosts(plan, unsupported_faults=(*plan.hosts.unsupported_faults, *lacking))
+    host_check.start_systems(plan, results, log)
+    return plan
+
+
+def _resume(options: _Options) -> int:
+    folder = _folder(options.path, options.results)
+    plan = _resumed_plan(folder, options)
+    url_of(plan)
+    active_s = read_totals(folder).active_s
+    length_s = options.length_s or max(0.0, plan.length_s - active_s)
+    if options.dry_run:
+        return _print_forecast(forecast.forecast(plan, length_s), options.as_json)
+    return _run_session(folder, plan, length_s, True, options.as_json, options.quiet)
+
+
+def _print_forecast(expected: forecast.Forecast, as_json: bool) -> int:
+    click.echo(msgspec.json.encode(expected) if as_json else "\n".join(forecast.describe(expected)))
+    return exit_codes.VALID
+
+
+def _resumed_plan(folder: Path, options: _Options) -> plans.CampaignPlan:
     """The plan of a resumed campaign.  Its children only read it, so this is the one check of its origin."""
     from onethrone.harness.runs import consent
 
     path = folder / PLAN
-    plan = plans.with_limits(plans.load(path, trust.Trust(trusted), resumed=folder), max_down, never)
-    if own_hosts:
+    plan = plans.load(path, trust.Trust(options.trusted), resumed=folder)
+    plan = plans.with_limits(plan, options.max_down, options.never)
+    if options.dry_run:
+        return plan
+    if options.own_hosts:
         plan = plans.with_consent(plan)
     elif plan.hosts.allowed != plans.read(path).hosts.allowed:  # it had consent, but not this user's
         consent.check_all(plans.hosts_of(plan, ensemble) for ensemble in plan.hosts.ensembles)
-    if max_down or never:  # they also hold when it is resumed again
+    if options.max_down or options.never:  # they also hold when it is resumed again
         try:
-            trust.write(path, plan.to_toml(), sealed=not trusted)
+            trust.write(path, plan.to_toml(), sealed=not options.trusted)
         except OSError as error:
             raise UsageError(f"it cannot be written: {error.strerror}", where=str(path)) from None
     return plan
 
 
-def _new_plan(path: Path | None, length: float | None, trusted: bool) -> plans.CampaignPlan:
+def _new_plan(options: _Options) -> plans.CampaignPlan:
     """The plan of a new campaign."""
-    import msgspec
+    if options.systems:
+        return plans.from_document(_document(options))
+    if options.path is None and not DEFAULT.exists():
+        raise UsageError(f"no system is named, and there is no {DEFAULT} here", remedy=_NAME_YOUR_SYSTEM)
+    return plans.load(options.path or DEFAULT, trust.Trust(options.trusted), changes=options.plan_keys())
 
-    if path is None and length is None and not DEFAULT.exists():
-        raise UsageError(
-            f"no plan is named, and there is no {DEFAULT} here",
-            remedy="Write a plan with `onethrone campaign --init`, or give --for 1h to run the default plan that long.",
-        )
-    default = path is None and not DEFAULT.exists()
-    plan = plans.CampaignPlan() if default else plans.load(path or DEFAULT, trust.Trust(trusted))
-    if length is not None:
-        plan = msgspec.structs.replace(plan, length=f"{length:g}s")
-    return plan
+
+def _document(options: _Options) -> Document:
+    """The plan that --system and the other options stand for, as if it were read from a file."""
+    ensembles = [ensemble for text in options.systems for ensemble in system_option.ensembles(text)]
+    runs = [with_settings(system_option.with_ensemble(Plan(), ensemble), options.changes) for ensemble in ensembles]
+    specs = [provisioners.parse(hosts) for hosts in options.hosts]
+    seed = random.SystemRandom().randrange(0, SEED_MAX // 2, 1000)  # each night tries other schedules
+    document = {"name": "", "length": "8h", "seed": seed, "hosts": {}} | options.plan_keys()
+    document["hosts"] = {"ensembles": ["lab:5"]} | document["hosts"]
+    if options.own_hosts and (allowed := [name for spec in specs if not spec.provisioned for name in spec.names]):
+        document["hosts"]["allowed"] = allowed
+    sizes = sorted({len(spec.names) for spec in specs})
+    document["targets"] = [_target_table(run, sizes) for run in runs]
+    label = "-".join(dict.fromkeys(plans.system_label(run.system) for run in runs))
+    return document | {"name": f"{label}-campaign" if len(label) <= 30 else "campaign"}
+
+
+def _target_table(run: Plan, sizes: list[int]) -> Document:
+    """The target of a run's system, with the settings that differ from its defaults."""
+    defaults = registry.load(run.system).Settings()
+    given, default = (msgspec.to_builtins(each) for each in (run.system_settings or defaults, defaults))
+    settings = {key: value for key, value in given.items() if value != default.get(key)}
+    table: Document = {"system": {run.system: settings} if settings else run.system}
+    if run.hosts.systems:
+        table["systems"] = run.hosts.systems
+    three_suffice = set(run.hosts.systems) <= set(provisioners.parse("lab:3").names)
+    return table | {"servers": sizes or ([3, 5] if three_suffice else [5])}
 
 
 def _create_folder(plan: plans.CampaignPlan, results: Path) -> Path:
@@ -208,16 +362,26 @@ def _essentials(folder: Path, verdict: CampaignVerdict) -> dict[str, Any]:
     return {"valid": verdict.valid, "summary": verdict.sentence, **paths}
 
 
-def _init(path: Path, as_json: bool) -> int:
+def _init(options: _Options) -> int:
+    path = options.path or DEFAULT
+    text = TEMPLATE.format(path=path)
+    if options.systems:
+        document = _document(options)
+        plan = plans.from_document(document)
+        forecast.refuse_if_too_short(forecast.forecast(plan, plan.length_s))
+        text = short_plan(document, str(path))
     try:
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o644)
         with os.fdopen(fd, "w", encoding="utf-8") as file:
-            file.write(TEMPLATE.format(path=path))
+            file.write(text)
     except FileExistsError:
         raise UsageError(f"{path}: there is a file already", remedy="Choose another name for the plan.") from None
     except OSError as error:
         raise UsageError(f"{path}: no plan can be written there: {error.strerror}") from None
-    click.echo(json.dumps({"plan": str(path)}) if as_json else f"{path} is a plan; onethrone campaign {path}")
+    lines = [f"Wrote {path}. Run it with: onethrone campaign {shlex.quote(str(path))}"]
+    if not options.systems:
+        lines.append("It tests Onethrone's own server. For a plan that tests yours, add --system NAME.")
+    click.echo(json.dumps({"plan": str(path)}) if options.as_json else "\n".join(lines))
     return 0
 
 

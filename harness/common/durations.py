@@ -32,3 +32,26 @@ def duration_s(text: str, option: str) -> float:
             f"{option} {text[:50]}: a length of time has to be {wrong}", remedy=f"Give one as in {EXAMPLES}."
         )
     return length_s
+
+
+def text(length_s: float) -> str:
+    """A length of time for people, in its two largest units.
+
+    >>> text(72), text(600), text(150), text(28_800), text(5_430)
+    ('72 s', '10 min', '2 min 30 s', '8 h', '1 h 30 min')
+    """
+    if length_s < 120:
+        return f"{length_s:.3g} s"
+    larger, smaller, count = ("min", "s", length_s) if length_s < 3600 else ("h", "min", length_s / 60)
+    whole, rest = divmod(round(count), 60)
+    return f"{whole} {larger} {rest} {smaller}" if rest else f"{whole} {larger}"
+
+
+def notation(length_s: float) -> str:
+    """A length of time as options and plans take it, in the largest unit that divides it.
+
+    >>> notation(28_800), notation(90)
+    ('8h', '90s')
+    """
+    unit = next((unit for unit in "dhm" if length_s % _UNITS_S[unit] == 0), "s")
+    return f"{length_s / _UNITS_S[unit]:f}".rstrip("0").rstrip(".") + unit

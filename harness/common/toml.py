@@ -5,8 +5,8 @@ The rules:
 1.  All mistakes are reported at once, one per line, each with its file, line, table and key.  A key that cannot be
     decoded keeps its default, so that the rest can be checked too.
 2.  A key that ends in `_s` takes seconds, or a duration such as "10m" (`harness.common.durations`).
-3.  A Struct lists the former names of its keys in a class variable, `RENAMED = {"old": "new"}`.  An old key is an error
-    that names the new one.  A file that an earlier version saved goes through `upgrade` first.
+3.  A Struct lists the former names of its keys in a class variable, `RENAMED = {"old": "new"}`.  `upgrade` replaces
+    them, so that a file of an earlier version still works.  Giving both names of a key is an error.
 
 Example: `decode({"names": "n1"}, HostsPlan, problems, "hosts")` returns `HostsPlan()`, and `problems` holds
 "[hosts] names: needs a list of strings, not the string 'n1'".
@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import difflib
 import re
+import sys
 import tomllib
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import lru_cache
@@ -154,19 +155,35 @@ def decode_fields(
     return fields
 
 
-def upgrade(document: Document, kind: type[msgspec.Struct]) -> Document:
-    """A document that an earlier version saved, with the current names of its keys."""
+def upgrade(document: Document, kind: type[msgspec.Struct], renamed: dict[str, str]) -> Document:
+    """The document with the current names of its keys.  Adds each of its old keys to `renamed`, with the new one."""
     hints, upgraded = hints_of(kind), {}
     for old_key, value in document.items():
         key = renamed_keys(kind).get(old_key, old_key)
+        if key in document or key not in hints:
+            key = old_key
+        else:
+            renamed[old_key] = key
         hint = without_none(hints.get(key))
         if _is_table(hint) and isinstance(value, dict):
-            upgraded[key] = upgrade(value, hint)
+            upgraded[key] = upgrade(value, hint, renamed)
         elif (element := _array_element(hint, value)) is not None:
-            upgraded[key] = [upgrade(item, element) for item in value]  # type: ignore[assignment]
+            upgraded[key] = [upgrade(item, element, renamed) for item in value]  # type: ignore[assignment]
         else:
             upgraded[key] = value
     return upgraded
+
+
+def warn_of_old_keys(path: Path, renamed: Mapping[str, str]) -> None:
+    """Name the new keys in one line on standard error, once, however often the file is read."""
+    if renamed:
+        changes = ", ".join(f"{old} is now {new}" for old, new in renamed.items())
+        _warn_once(f"onethrone: {path}: these keys still work, but were renamed: {changes}")
+
+
+@lru_cache(maxsize=256)
+def _warn_once(line: str) -> None:
+    print(line, file=sys.stderr)
 
 
 def _convert(key: str, value: Any, hint: Any) -> Any:

@@ -30,14 +30,18 @@ _ENSEMBLE_KEYS = ("observers", "groups", "weights", "bug")
 def read(path: Path, kind: type[msgspec.Struct], remedy: str = "", *, saved: bool = False) -> Document:
     """Parse the plan of a `kind`; `remedy` says what to do if there is no such file.  Raises UsageError.
 
-    A plan that we `saved`, or that lies in a run's folder, may be an earlier version's, and is upgraded.
+    The keys of earlier versions are upgraded.  That earns a warning, unless we `saved` the plan or it lies in a run's
+    folder.
     """
     document = toml.read(path, remedy)
+    simulated = os.path.exists(path.parent / "simulated.json")
+    renamed = {} if TARGETS in kind.__struct_fields__ else _upgrade_lab(document, simulated=simulated)
+    document = toml.upgrade(document, kind, renamed)
     if saved or provenance.in_run(path):
-        _upgrade_lab(document, simulated=os.path.exists(path.parent / "simulated.json"))
-        document = toml.upgrade(document, kind)
         for table in system_tables(document):
             _upgrade_settings(table)
+    else:
+        toml.warn_of_old_keys(path, renamed)
     return with_absolute_paths(document, path.parent)
 
 
@@ -57,11 +61,14 @@ def with_absolute_paths(document: Document, folder: Path) -> Document:
     return document
 
 
-def _upgrade_lab(document: Document, *, simulated: bool) -> None:
-    """Before 0.3, `[hosts] lab = 5` stood for a lab, or for the servers of a simulated run."""
+def _upgrade_lab(document: Document, *, simulated: bool) -> dict[str, str]:
+    """Before 0.3, `[hosts] lab = 5` stood for a lab, or for the servers of a simulated run.  Returns the renaming."""
     hosts = document.get("hosts")
-    if isinstance(hosts, dict) and (count := hosts.pop("lab", 0)):
+    if not isinstance(hosts, dict) or not isinstance(hosts.get("lab"), int) or (hosts["lab"] and hosts.get("make")):
+        return {}
+    if count := hosts.pop("lab"):
         hosts |= {"simulated": count} if simulated else {"make": f"lab:{count}"}
+    return {"lab": f'make = "lab:{count or "N"}"'}
 
 
 def _upgrade_settings(table: Document) -> None:

@@ -54,6 +54,7 @@ _DATA = {
     **dict.fromkeys(("name", "length", "fault_sets", "fault_sets.*", "on", "expect", "notify.on", "canary.bug"), _ANY),
     **dict.fromkeys(("hosts.ssh", "hosts.network", "hosts.addresses.*", "hosts.never", "simulator.search"), _ANY),
     **dict.fromkeys(("ensemble.observers", "ensemble.groups", "ensemble.bug"), _ANY),
+    "hosts.unsupported_faults": _ANY,
     **dict.fromkeys(("nemesis.kinds", "nemesis.schedule", "nemesis.never"), _ANY),
 }
 """By key of a run's plan, a campaign's plan, or one of its settings: the texts that are plain data."""

@@ -1,14 +1,13 @@
-"""A campaign of version 0.2 can be reported, compared, served and resumed; its plan's old keys name the new ones."""
+"""A campaign of version 0.2 can be reported, compared, served and resumed; its plan's old keys still work."""
 
 from __future__ import annotations
 
-import re
+import shutil
 import tarfile
 from pathlib import Path
 
 import pytest
 
-from onethrone.harness import UsageError
 from onethrone.harness.campaign import plan, report
 from onethrone.harness.campaign.compare import compare
 from onethrone.harness.serve.server import serving
@@ -57,14 +56,11 @@ def test_it_is_resumed(campaign: Path) -> None:
     assert [group["id"] for group in new["groups"]][:1] == ["g1"]
 
 
-def test_each_old_key_in_a_users_plan_is_an_error_that_names_the_new_one(tmp_path: Path) -> None:
-    with pytest.raises(UsageError) as error:
-        plan.load(V0_2 / "campaign.toml")
-    lines = error.value.message.splitlines()
-    renamed = [("fail_on_complaints", "fail_on_reported_errors"), ("mixes", "fault_sets"), ("settings", "targets")]
-    for (old, new), line in zip(renamed, lines, strict=True):
-        assert re.search(rf"campaign.toml:\d+: {old}: ", line)
-        assert new in line
-    (tmp_path / "plan.toml").write_text("[[targets]]\nmixes = ['all']\n")
-    with pytest.raises(UsageError, match=r"plan.toml:2: \[targets 1\] mixes: .*fault_sets"):
-        plan.load(tmp_path / "plan.toml")
+def test_a_users_plan_with_the_old_keys_works_with_one_warning(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    own = Path(shutil.copy(V0_2 / "campaign.toml", tmp_path))
+    assert plan.load(own) == plan.read(own)
+    (warning,) = capsys.readouterr().err.splitlines()
+    for change in ("fail_on_complaints is now fail_on_reported_errors", "mixes is now fault_sets", "is now targets"):
+        assert change in warning

@@ -131,12 +131,11 @@ class SystemFile(msgspec.Struct, frozen=True):
 
 def read(path: Path) -> SystemFile:
     """Read and validate a TOML system.  Raises UsageError, with every mistake."""
-    original = toml.read(path, noun="system")
-    document = toml.upgrade(original, SystemFile)
+    renamed: dict[str, str] = {}
+    document = toml.upgrade(toml.read(path, noun="system"), SystemFile, renamed)
+    if not provenance.in_run(path):
+        toml.warn_of_old_keys(path, renamed)
     problems: list[Problem] = []
-    if document != original and not provenance.in_run(path):
-        _decode(original, problems)
-        toml.refuse(path, problems)
     system = _decode(document, problems)
     system = msgspec.structs.replace(system, name=system.name or path.stem)
     problems += [*_problems(system, document), *_pattern_problems(system, document), *_claim_problems(system)]
@@ -145,8 +144,6 @@ def read(path: Path) -> SystemFile:
 
 
 def _decode(document: dict[str, Any], problems: list[Problem]) -> SystemFile:
-    if isinstance(table := document.get("says"), dict):  # so that the old keys inside it are named, too
-        toml.decode(_as_lists(table), PatternsTable, problems, "says")
     if isinstance(table := document.get("patterns"), dict):
         document = document | {"patterns": _as_lists(table)}
     return toml.decode(document, SystemFile, problems)
@@ -159,7 +156,7 @@ def _as_lists(table: dict[str, Any]) -> dict[str, Any]:
 def copy(source: Path, target: Path) -> None:
     """Copy a TOML system.  One from a run of 0.2 gets the new keys, so that the copy is valid in any folder."""
     original = toml.read(source, noun="system")
-    document = toml.upgrade(original, SystemFile)
+    document = toml.upgrade(original, SystemFile, {})
     if document == original:
         shutil.copy(source, target)
     else:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -109,11 +108,10 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("[[targets]]\nshare = 0", "share: from 1"),
         ("[[targets]]\nensemble = {bug = 'half-quorums'}", "(did you mean half-quorum?)"),
         ("[[targets]]\nsystem.onethrone = {tick_ms = 0}", "tick_ms: above 0"),
-        ("[[targets]]\nsystem = 'zookeeper'", "zookeeper is not simulated"),
-        (
-            "[[targets]]\nsystem = 'tests.toys.claimant:Claimant'\non = ['hosts']\n[simulator]\nprocesses = 0",
-            "that would be skewed",
-        ),
+        ("[[targets]]\nsystem = 'zookeeper'\non = ['simulator']", "zookeeper is not simulated"),
+        ("fault_sets.x = ['clock']\n[[targets]]\nsystem = 'etcd'\nfault_sets = ['x']", "cannot be skewed"),
+        ("hosts.ensembles = ['lab:3']\ntargets = [{}, {name = 'b', servers = [5]}]", "b would never run"),
+        ("hosts.ensembles = []\ntargets = [{}, {system = 'etcd'}]", "etcd would never run: it needs an ensemble of 3"),
         ("[[targets]]\nservers = [5]\n[hosts]\nensembles = ['lab:3']", "too small for every target"),
         ("[[targets]]\nensemble = {observers = ['n5']}", "n5 is not one of the servers"),
         ("[hosts]\nensembles = ['lab:x']", "the number of hosts has to be"),
@@ -122,7 +120,7 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("[hosts]\nensembles = ['a,b,c']\nnetwork = 'x'", "[hosts] network: 'x' is not a network"),
         ("[hosts]\nensembles = ['a,b,c']\naddresses = { n1 = '10.0.0.1' }", "[hosts] addresses: n1 is not one of the"),
         ("[hosts]\nensembles = []\n[simulator]\nprocesses = 0", "nowhere to run anything"),
-        ("[[targets]]\non = ['hosts']", "no target runs in the simulator"),
+        ("simulator.processes = 1\n[[targets]]\non = ['hosts']", "no target runs in the simulator"),
         ("[canary]\nbug = 'none'", "[canary] bug: there is no 'none'"),
         ("[time]\nlimit_s = 25.0", "[time] limit_s, for target plain: 25 s is too short"),
         ("[simulator]\nlimit_s = 25.0", "[simulator] limit_s, for target plain: 25 s is too short"),
@@ -193,19 +191,33 @@ def test_a_length_of_time_has_a_unit(text: str, seconds: float) -> None:
     assert seconds_of(text, "x") == seconds
 
 
-def test_every_combination_is_dealt_once_before_any_comes_twice_and_shares_are_kept(tmp_path: Path) -> None:
-    text = (
-        "seed = 7\n[[targets]]\nname = 'a'\nshare = 2\n[[targets]]\nname = 'b'\nservers = [3]\nfault_sets = ['time']\n"
-    )
-    plan = load(write(tmp_path, text))
-    cards = combinations(plan, "lab:5")
-    assert len(cards) == 2 * 2 * 4 + 1
-    for rounds in range(3):
-        dealt = [nth_combination(plan, "lab:5", rounds * len(cards) + n) for n in range(len(cards))]
-        assert Counter(dealt) == Counter(cards)
-        assert dealt != list(cards)  # shuffled
-    assert {card.servers for card in combinations(plan, "lab:4")} == {3}
-    assert {card.servers for card in combinations(plan, SIMULATOR)} == {3, 5}
+def test_targets_take_turns_by_share_however_many_combinations_they_have(tmp_path: Path) -> None:
+    text = "hosts.ensembles = ['lab:5', 'lab:4']\n[[targets]]\nname = 'a'\nshare = 2\n"
+    plan = load(write(tmp_path, text + "[[targets]]\nname = 'b'\nservers = [3]\nfault_sets = ['time']\n"))
+    runs = [nth_combination(plan, "lab:5", number) for number in range(12)]
+    assert "".join(run.target for run in runs) == "aba" * 4
+    assert set(runs) == set(combinations(plan, "lab:5"))
+    assert len(set(runs)) == 2 * 4 + 1
+    assert nth_combination(plan, "lab:4", 0).target == "b"
+    assert {run.servers for run in combinations(plan, "lab:4")} == {3}
+    assert {run.servers for run in combinations(plan, SIMULATOR)} == {3, 5}
+
+
+def test_a_target_needs_nothing_but_its_system(tmp_path: Path) -> None:
+    systems = ("etcd", "etcd/election_ms=5000", "pysyncobj@0.3.14")
+    plan = load(write(tmp_path, "".join(f"[[targets]]\nsystem = '{system}'\n" for system in systems)))
+    assert [target.name for target in plan.targets] == ["etcd", "etcd-2", "pysyncobj-0.3.14"]
+    assert (plan.simulator.processes, plan.targets[0].on) == (0, ("hosts",))
+    assert plan.targets[0].fault_sets == ("all", "crashes", "network"), "without its clock, `time` adds nothing"
+    assert run_lengths_s(plan)["etcd-2"] > run_lengths_s(plan)["etcd"] == 60
+    assert load(write(tmp_path, plan.to_toml())) == plan
+
+
+def test_a_fault_set_loses_the_kinds_that_the_system_or_the_hosts_cannot_have(tmp_path: Path) -> None:
+    text = "hosts.unsupported_faults = ['rate']\nfault_sets.mine = ['clock', 'rate', 'kill']\n"
+    plan = load(write(tmp_path, text + "targets = [{system = 'etcd'}, {system = 'zookeeper'}]"))
+    kinds = [run_plan(plan, hosts_of(plan, "lab:5"), target, "mine", 0, "x").nemesis.kinds for target in plan.targets]
+    assert kinds == [("kill",), ("clock", "kill")]
 
 
 def test_a_run_on_hosts_gets_a_complete_plan_of_its_own(tmp_path: Path) -> None:
@@ -226,7 +238,7 @@ def test_a_target_may_fault_set_systems(tmp_path: Path) -> None:
     text = "[hosts]\nensembles = ['lab:3']\n[[targets]]\nservers = [3]\nfault_sets = ['crashes']\n"
     text += "systems = { n1 = 'zookeeper' }\n"
     with pytest.raises(UsageError) as caught:
-        load(write(tmp_path, text))
+        load(write(tmp_path, text + "on = ['simulator']\n"))
     assert "[targets 1] on: onethrone-zookeeper is not simulated; give on = ['hosts']" in str(caught.value)
     plan = load(write(tmp_path, text + "on = ['hosts']\n[simulator]\nprocesses = 0\n"))
     run = run_plan(plan, hosts_of(plan, "lab:3"), plan.targets[0], "crashes", 1, "x")
@@ -245,7 +257,7 @@ def test_a_run_lasts_as_long_as_its_system_needs_unless_the_plan_says(tmp_path: 
     plan = load(write(tmp_path, text))
     run = run_plan(plan, hosts_of(plan, "lab:5"), plan.targets[0], "crashes", 0, "run")
     assert time_limit_s(run, system_of(run)) == length_s
-    assert run_lengths_s(plan) == {"plain": length_s}
+    assert list(run_lengths_s(plan).values()) == [length_s]
 
 
 def test_a_length_that_is_too_short_for_the_system_is_refused_before_the_campaign(tmp_path: Path) -> None:

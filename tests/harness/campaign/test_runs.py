@@ -332,7 +332,8 @@ def told(capsys: pytest.CaptureFixture[str], *words: str | Path) -> tuple[int, s
 
 def test_init_writes_a_plan_once(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = tmp_path / "nightly.toml"
-    assert told(capsys, "--init", path) == (0, f"{path} is a plan; onethrone campaign {path}\n")
+    code, words = told(capsys, "--init", path)
+    assert (code, f"onethrone campaign {path}\n" in words, "add --system" in words) == (0, True, True)
     code, words = told(capsys, "--init", path)
     assert code == 254
     assert "there is a file already" in words

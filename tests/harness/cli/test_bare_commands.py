@@ -18,7 +18,7 @@ NEED_NOTHING = {
 }
 ASK_FOR = {
     **dict.fromkeys(("run", "preflight", "heal", "hosts check"), "--hosts"),
-    "campaign": "--init",
+    "campaign": "--system",
     "bisect": "--versions",
     "hosts images remove": "--all",
 }

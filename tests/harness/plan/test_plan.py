@@ -150,13 +150,20 @@ def test_the_settings_of_a_system_stand_in_its_own_table(tmp_path: Path) -> None
 OLD_KEYS = "system = 'zookeeper'\n[hosts]\nlab = 4\noutside = ''\n[ensemble]\ntick_ms = 200\nobservers = ['n4']\n"
 
 
-def test_an_old_key_in_a_plan_that_a_user_wrote_names_the_new_one(tmp_path: Path) -> None:
+def test_an_old_key_in_a_plan_that_a_user_wrote_works_with_a_warning(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    plan = load(write(tmp_path, "[hosts]\nlab = 4\noutside = 'power'\n"))
+    assert plan.hosts == plans.HostsPlan(make="lab:4", power_command="power")
+    assert capsys.readouterr().err.endswith('lab is now make = "lab:4", outside is now power_command\n')
+
+
+def test_an_old_key_beside_its_new_name_or_in_the_wrong_table_is_refused(tmp_path: Path) -> None:
     with pytest.raises(UsageError) as caught:
-        load(write(tmp_path, OLD_KEYS))
+        load(write(tmp_path, OLD_KEYS.replace("[ensemble]", "power_command = ''\n[ensemble]")))
     assert [line.partition("plan.toml:")[2] for line in str(caught.value).splitlines()] == [
-        '3: [hosts] lab: this key is now called make, as in make = "lab:5"',
         "4: [hosts] outside: this key is now called power_command",
-        "6: [ensemble] tick_ms: this key now belongs in [system.zookeeper]",
+        "7: [ensemble] tick_ms: this key now belongs in [system.zookeeper]",
     ]
 
 

@@ -414,11 +414,13 @@ complains = 'panic'
 """
 
 
-def test_every_old_key_is_an_error_that_names_the_new_one(tmp_path: Path) -> None:
-    names = ("format", "separator", "poll", "patterns", "no_leader", "error")
-    problems = refused(tmp_path, OLD)
-    assert [problem.partition(":")[0] for problem in problems] == ["3", "4", "5", "7", "9", "10"]
-    assert all(name in problem for name, problem in zip(names, problems, strict=True)), problems
+def test_old_keys_work_with_one_warning_that_names_the_new_ones(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "thing.toml").write_text(OLD)
+    assert read(tmp_path / "thing.toml") == read(tmp_path / "thing.toml")
+    (warning,) = capsys.readouterr().err.splitlines()
+    assert all(f"is now {new}" in warning for new in ("format", "separator", "poll", "patterns", "no_leader", "error"))
 
 
 def test_the_copy_in_a_run_of_0_2_still_works_and_so_does_a_copy_of_it(tmp_path: Path) -> None:

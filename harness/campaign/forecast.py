@@ -1,0 +1,157 @@
+"""What a campaign will run, and about how often.  Nothing here touches a host, a file or the network.
+
+The model.  A run on hosts takes the length of its schedule, and `OVERHEAD_S` more.  Each ensemble works through its
+turns (`harness.campaign.rotation`) until the next run no longer fits.  A canary takes the first run.
+The forecast is for a campaign in which nothing fails: shrinking a failure on hosts takes time from the later runs.
+
+Example: in 10 minutes, one ensemble makes 8 runs of 60 s, so three targets get 3, 3 and 2.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterator
+from itertools import accumulate
+
+import msgspec
+
+from onethrone.checker.plural import plural
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import plan as plans
+from onethrone.harness.campaign import rotation
+from onethrone.harness.campaign.journal import SIMULATOR
+from onethrone.harness.campaign.plan import CampaignPlan, Target
+from onethrone.harness.common import durations
+from onethrone.harness.systems import registry
+from onethrone.nemesis.faults import default_kinds
+
+OVERHEAD_S = 12.0
+"""Seconds that a run usually needs to set up its hosts, start its servers, collect their logs, and be judged."""
+
+
+class TargetForecast(msgspec.Struct, frozen=True):
+    """What one target will get."""
+
+    name: str
+    runs: int
+    """On hosts."""
+    run_s: float
+    """The length of each one's schedule; 0 if the target does not run on hosts."""
+    first_done_s: float
+    """When its first run on hosts ends, in seconds of the campaign."""
+    hosts: list[str]
+    servers: list[int]
+    fault_sets: dict[str, list[str]]
+    """The kinds in each of its fault sets; none stands for every usual kind that the hosts can do."""
+    left_out: dict[str, str]
+    """The kinds of these sets that it cannot have, each with the reason."""
+    simulated: bool
+
+
+class Forecast(msgspec.Struct, frozen=True):
+    """What a campaign of `length_s` seconds will do."""
+
+    length_s: float
+    targets: list[TargetForecast]
+    canary: str
+    """The planted bug that runs first; empty if no target is our own server."""
+    simulator_processes: int
+    shrink_each_s: float
+    shrink_all_s: float
+    """The most time for rerunning and shrinking on hosts: for each failure, and for all failures of an ensemble."""
+
+
+def forecast(plan: CampaignPlan, length_s: float) -> Forecast:
+    """The forecast for a plan that was loaded."""
+    lengths_s = plans.run_lengths_s(plan)
+    runs: Counter[str] = Counter()
+    first_done_s: dict[str, float] = {}
+    canary_due = True
+    for ensemble in plan.hosts.ensembles:
+        turns = rotation.turns(plan, ensemble)
+        own = next((target for target in turns if _is_own(target)), None)
+        start_s = lengths_s[own.name] + OVERHEAD_S if own and canary_due else 0.0
+        canary_due = canary_due and not own
+        ends_s = list(accumulate(lengths_s[target.name] + OVERHEAD_S for target in turns))
+        rounds, rest_s = divmod(max(0.0, length_s - start_s), ends_s[-1])
+        for target, end_s in zip(turns, ends_s, strict=True):
+            runs[target.name] += int(rounds) + (end_s <= rest_s)
+            first_done_s[target.name] = min(start_s + end_s, first_done_s.get(target.name, math.inf))
+    targets = [
+        _of_target(plan, target, runs[target.name], lengths_s.get(target.name, 0), first_done_s.get(target.name, 0))
+        for target in plan.targets
+    ]
+    shrink_s = 0.0 if all(map(_is_own, plan.targets)) else plan.shrink.share * length_s
+    canary = plan.canary.bug if any(map(_is_own, plan.targets)) else ""
+    return Forecast(length_s, targets, canary, plan.simulator.processes, min(shrink_s, plan.shrink.limit_s), shrink_s)
+
+
+def _is_own(target: Target) -> bool:
+    return registry.is_simulated(target.system_name)
+
+
+def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, first_done_s: float) -> TargetForecast:
+    sizes = {ensemble: plans.sizes_on(plan, target, ensemble) for ensemble in plan.hosts.ensembles}
+    simulated = SIMULATOR in target.on and plan.simulator.processes > 0
+    unsupported = plans.unsupported_faults(plan, target)
+    fault_sets = {name: plan.fault_sets[name] for name in plans.fault_sets_of(plan, target)}
+    wanted = {kind for kinds in fault_sets.values() for kind in kinds or default_kinds()}
+    return TargetForecast(
+        target.name,
+        runs,
+        run_s,
+        first_done_s,
+        hosts=[ensemble for ensemble in plan.hosts.ensembles if sizes[ensemble]],
+        servers=sorted(set(target.servers) if simulated else set().union(*sizes.values())),
+        fault_sets={name: [kind for kind in kinds if kind not in unsupported] for name, kinds in fault_sets.items()},
+        left_out={kind: why for kind, why in unsupported.items() if kind in wanted},
+        simulated=simulated,
+    )
+
+
+def refuse_if_too_short(expected: Forecast) -> None:
+    """Raise UsageError if a target would get no run on its hosts."""
+    late = [target for target in expected.targets if target.hosts and not target.runs]
+    if late:
+        needed_s = 60 * math.ceil(max(target.first_done_s for target in late) / 60)
+        raise UsageError(
+            "\n".join(
+                f"{target.name} would get no run on hosts in {durations.text(expected.length_s)}: "
+                f"its first one would end after about {durations.text(target.first_done_s)}"
+                for target in late
+            ),
+            remedy=f"Give --for {needed_s // 60}m or more, or shorten the runs with --time-limit"
+            + (", or test fewer systems." if len(expected.targets) > 1 else "."),
+        )
+
+
+def summary(target: TargetForecast) -> str:
+    """One line: "etcd: about 400 runs of 60 s on lab:5"."""
+    on_hosts = f"about {plural(target.runs, 'run')} of {target.run_s:g} s on {' and '.join(target.hosts)}"
+    places = [on_hosts] * bool(target.hosts) + ["as many runs as the simulator can make"] * target.simulated
+    return f"{target.name}: {', and '.join(places)}"
+
+
+def describe(expected: Forecast) -> Iterator[str]:
+    """The lines that `--dry-run` prints."""
+    yield f"In {durations.text(expected.length_s)}, if nothing fails:"
+    for target in expected.targets:
+        yield ""
+        yield summary(target)
+        yield f"  servers: {' or '.join(map(str, target.servers))}"
+        for name, kinds in target.fault_sets.items():
+            yield f"  fault set {name}: {', '.join(kinds) or 'every usual kind that the hosts can do'}"
+        for why in dict.fromkeys(target.left_out.values()):
+            yield f"  without {', '.join(kind for kind in target.left_out if target.left_out[kind] == why)}: {why}"
+    yield ""
+    if expected.simulator_processes:
+        yield f"The simulator runs in {plural(expected.simulator_processes, 'process', 'processes')}."
+    if expected.canary:
+        yield f"The canary, our own server with the planted bug {expected.canary}, runs first."
+    if expected.shrink_all_s:
+        yield (
+            f"A failure is run again and shrunk on its hosts: for up to {durations.text(expected.shrink_each_s)} each, "
+            f"and {durations.text(expected.shrink_all_s)} in all."
+        )
+    yield "This was a dry run. The campaign itself first checks that the hosts work and that the servers start."

@@ -1,0 +1,113 @@
+"""The evening: a campaign without a plan, the plan that --init writes, the dry run, and what is refused at once."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.harness.campaign.plan import load
+from onethrone.harness.campaign.state import CampaignState
+from tests.support.outputs import command
+from tests.support.paths import ROOT
+
+Capture = pytest.CaptureFixture[str]
+
+
+@pytest.fixture(autouse=True)
+def _in_an_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def dry_run(capsys: Capture, *words: str) -> Any:
+    code, out, err = command(capsys, "campaign", *words, "--dry-run", "--json")
+    assert code == 0, err
+    return json.loads(out)
+
+
+def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsys: Capture) -> None:
+    forecast = dry_run(capsys, "--system", "etcd", "--for", "8h")
+    (etcd,) = forecast["targets"]
+    assert (etcd["name"], etcd["runs"], etcd["hosts"], etcd["servers"]) == ("etcd", 400, ["lab:5"], [3, 5])
+    assert (forecast["canary"], forecast["simulator_processes"], forecast["shrink_each_s"]) == ("", 0, 1800)
+    _, out, _ = command(capsys, "campaign", "--system", "etcd", "--hosts", "a,b,c", "--for", "10m", "--dry-run")
+    for words in ("etcd: about 8 runs of 60 s on a,b,c", "servers: 3\n", "without clock: ", "5 min in all"):
+        assert words in out
+    assert not list(Path().iterdir())
+
+
+def test_our_own_server_gets_the_simulator_and_the_canary_when_it_is_named(capsys: Capture) -> None:
+    forecast = dry_run(capsys, "--system", "onethrone", "--for", "10m")
+    assert (forecast["canary"], forecast["simulator_processes"], forecast["shrink_all_s"]) == ("half-quorum", 1, 0)
+    assert forecast["targets"][0]["runs"] == 7
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "--system pysyncobj@0.3.14",
+        "--system etcd --set election_ms=500 --hosts a,b,c -F thing.toml --yes-i-own-these-hosts --time-limit 90",
+        "--system ./thing.toml --for 90m",
+        "--system zookeeper,n5=onethrone",
+        "--time-limit 5m --system " + ",".join(f"etcd/election_ms={n}000" for n in range(1, 8)),
+        "--system " + ",".join(["etcd"] * 9),
+    ],
+)
+def test_init_writes_at_most_15_lines_that_do_what_the_options_do(words: str, capsys: Capture) -> None:
+    shutil.copy(ROOT / "examples" / "redis-sentinel.toml", "thing.toml")
+    assert command(capsys, "campaign", "--init", *words.split())[0] == 0
+    assert len(Path("campaign.toml").read_text().splitlines()) <= 15
+    assert dry_run(capsys) == dry_run(capsys, *words.split())
+
+
+def test_options_override_a_plan(capsys: Capture) -> None:
+    command(capsys, "campaign", "--init", "--system", "etcd")
+    (etcd,) = dry_run(capsys, "--hosts", "lab:3", "--hosts", "a,b,c", "--time-limit", "48", "--for", "1h")["targets"]
+    assert (etcd["hosts"], etcd["servers"], etcd["runs"]) == (["lab:3", "a,b,c"], [3], 120)
+
+
+def test_a_target_without_time_for_a_run_is_refused_with_a_length_that_suffices(capsys: Capture) -> None:
+    systems = ("--system", "onethrone", "--system", "zookeeper")
+    code, _, err = command(capsys, "campaign", *systems, "--for", "200s")
+    assert code == 254
+    assert err.startswith("onethrone: zookeeper would get no run on hosts in 3 min 20 s")
+    assert "Give --for 4m or more" in err
+    assert [target["runs"] for target in dry_run(capsys, *systems, "--for", "4m")["targets"]] == [1, 1]
+    assert not list(Path().iterdir())
+
+
+def test_a_canary_that_is_missed_keeps_no_target_from_its_first_run(tmp_path: Path) -> None:
+    Path("plan.toml").write_text("targets = [{}, {system = 'zookeeper', fault_sets = ['crashes']}]")
+    state = CampaignState(tmp_path, load(Path("plan.toml")), lambda _: None)
+    order = []
+    for _ in range(4):
+        job = state.next_run("hosts", "lab:5").job
+        state.append("count", id=job.id, runs={"valid": 1})
+        order.append("canary" if job.canary else job.target)
+    state.close()
+    assert order == ["canary", "plain", "zookeeper", "canary"]
+
+
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        ("--for 8h", "onethrone campaign --system etcd --for 8h"),
+        ("--set a=1", "these options need a system"),
+        ("plan.toml --system etcd", "names its own systems"),
+        ("--resume --system etcd", "its own systems, hosts and seeds"),
+        ("--init --dry-run", "give one of them"),
+        ("--system etc", "there is no 'etc'"),
+        ("--system etcd --set election=1", "did you mean election_ms?"),
+        ("--system etcd --hosts lab:2", "2"),
+        ("--system nats --time-limit 60", "60 s is too short"),
+        ("--init --system nats --for 1m", "would get no run"),
+    ],
+)
+def test_what_cannot_work_is_refused_and_leaves_nothing(words: str, reason: str, capsys: Capture) -> None:
+    code, out, err = command(capsys, "campaign", *words.split())
+    assert (code, out) == (254, "")
+    assert reason in err
+    assert not list(Path().iterdir())
