@@ -1,13 +1,18 @@
 """Draws a schedule from a seed: a warm-up, a storm, and two recovery phases.
 
-The model.  A storm is a series of *bursts*.  Each burst is a few overlapping faults, and then a gap in which the
-ensemble may settle, so that the next burst has a leader to hit.  One fault of each burst is meant to depose the leader,
-since an ensemble that keeps its leader shows nothing.  The templates from which faults are drawn are in each kind's own
-file (`nemesis.kinds`).
+The model.  A storm is a series of *rounds*, each of which begins when the cluster has converged after the last:
+
+    burst | held | held | burst | held | held | burst | held | held | held (a follower) | burst | ...
+
+A *burst* is a few short faults that overlap.  One of them is meant to depose the leader, since an ensemble that keeps
+its leader shows nothing.  Bursts test safety.  A *held* fault separates one server cleanly, and lasts until the others
+have answered it or the bound has passed.  Held faults test the promises about time.  The templates from which faults
+are drawn are in each kind's own file (`nemesis.kinds`).
 
 The rules:
 
-1.  A schedule is a function of its arguments.
+1.  A schedule is a function of its arguments.  Its times are minimums, so it has more rounds than a run has time for;
+    `nemesis.timeline` leaves out the last ones.
 2.  Templates are drawn without replacement: every kind that the hosts support comes once before any comes twice.  So
     every seed has a good variety, even in a short run.
 3.  Durations depend on `detect_s`, how long the ensemble takes to notice that its leader is gone (syncLimit times
@@ -16,31 +21,32 @@ The rules:
     an election, with a stale history.
 5.  Permanent faults leave a majority intact, and separate their servers from it cleanly (down, paused, or cut off in
     both directions).  Otherwise there would be no healthy majority during majority recovery.
-6.  In every second run that has the time, the storm ends with a single fault of 20 to 60 s (`Kind.long`).  Majority
-    recovery then shows how servers recover that have backed off.
+6.  In every second run that has the time, one round is a single fault of 20 to 60 s (`Kind.long`).  The wait after it
+    shows how servers recover that have backed off.
 7.  A new kind changes what every seed draws.
 8.  If a system declares how long it takes to elect a leader after a start (`restart_s`), each storm that has the time
-    includes a single fault during which that happens (`Kind.restarting`).
+    includes a single fault during which that happens (`Kind.restarting`).  It and the long fault follow the first
+    burst, so that a slow run does not leave them out.
 9.  Some faults of one server may wait for an event (`triggers`) and then hit the server that reported it.  They have a
-    generator of their own, so everything else is drawn as without them.
-10. The leader is isolated throughout majority recovery, if partitions are allowed.  No fault of a burst outlasts a
-    bound, and a leader that is dead or paused cannot step down: only this cut tests `stepping-down` in every run.  Some
-    bugs need a leader that is dead or paused for as long, so the cut is left out if a long fault has isolated it.
+    generator of their own, so the other faults are drawn as without them.
+10. The leader is isolated throughout majority recovery, if partitions are allowed.  A leader that is dead or paused
+    cannot step down, so this cut makes sure that every run tests `stepping-down`.
 
-Example: `draw(7, 5)` is a minute for five servers, 24 faults of 13 kinds, with recovery phases of 12 s.
+Example: `draw(7, 5)` is a minute for five servers.  Our own server gets through about six bursts and 13 held faults.
 """
 
 from __future__ import annotations
 
+import itertools
 import math
 import random
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-import msgspec
+from msgspec.structs import replace
 
 from onethrone.nemesis.faults import KINDS, default_kinds
-from onethrone.nemesis.kinds.interface import Fault, FaultTemplate, Params, When, log_uniform
+from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, Params, When, log_uniform
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.targets import REPORTER
 
@@ -48,15 +54,21 @@ NFT, TBF, FRAMES, FAKETIME, NETEM, MOUNT, STEP_DOWN = "nft", "tbf", "frames", "f
 FREEZE, POWER, HOST_CLOCK, DEVICE_MAPPER, DUP = "freeze", "power", "host-clock", "device-mapper", "dup"
 
 MIN_DURATION_S = 20.0
-FAULTS_PER_MINUTE = 18
-"""Faults that a storm aims for, counted over the whole schedule, or over the bursts alone if their gaps are long."""
+WARM_UP_S = 1.0
 SETTLE_S = 2.0
-"""The usual gap at the end of a burst."""
+"""About how long a cluster takes to converge after a burst."""
+OTHERS_IN_BURST = (4, 4, 5)
+"""The number of faults in a burst beside the deposing one is drawn from these."""
+HELD_TARGETS = (("leader", "leader"), ("leader", "leader"), ("leader", "leader", "follower"))
+"""The targets of the held faults after each burst, in turn."""
+GAP, DETECTED = 1 / 3, 1.2
+"""The least time between two rounds, and the time by which a failure is surely noticed, as multiples of `detect_s`."""
+PERMANENT_APART_S = 0.1
 
 ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
 """Targets that are a single server; only such a fault may outlast its burst."""
 LONG_MIN_S, LONG_MAX_S = 20.0, 60.0
-"""The length of a long fault, which takes at most half of the storm."""
+"""The length of a long fault, which takes at most half of the time that the storm is sure to have."""
 RESTARTING = 3
 """The length of a fault during which the ensemble starts again, as a multiple of `restart_s`."""
 LASTING_BURSTS_MAX = 3
@@ -109,12 +121,12 @@ def draw(
     Args:
         seed: The source of all choices.
         servers: The number of voters.
-        duration_s: The length of the whole schedule.
+        duration_s: The time limit of the whole schedule.
         capabilities: What every host can do (`Kind.needs`).
         kinds: The kinds to draw from.  Empty means all that the hosts support and that are drawn `by_default`.
         detect_s: How long the ensemble takes to notice that its leader is gone.
-        settle_s: The gap at the end of each burst.
-        recovery_s: The length of each recovery phase.  Default: a fifth of the whole, at most 30 s.
+        settle_s: About how long the ensemble takes to converge after a burst.
+        recovery_s: How long a recovery phase may take.  Default: a fifth of the whole, at most 30 s.
         tolerated_failures: How many voters, whichever they are, may fail and leave a quorum.  Default: a minority.
         restart_s: How long servers that start together take to elect a leader; 0 if unknown.
         lasting: The probability that a fault of one server, other than a deposing one, outlasts its burst.
@@ -130,106 +142,130 @@ def draw(
         raise ScheduleError(f"an ensemble of {servers} loses its quorum with any server; a schedule needs at least 3")
     burst_s = _burst_s(detect_s, settle_s)
     _check_duration(duration_s, recovery_s, burst_s)
-    warm_up, majority_at, recovery = _phases(duration_s, recovery_s)
     requested = kinds or default_kinds()
     usable = [name for name, kind in KINDS.items() if kind.needs in ("", *capabilities) and name in requested]
-    rng = random.Random(f"storm {seed} {servers} {duration_s} {detect_s} {settle_s} {recovery} {usable}")
+    rng = random.Random(f"storm {seed} {servers} {duration_s} {detect_s} {usable}")
 
-    room_s = min((majority_at - warm_up) / 2, majority_at - warm_up - burst_s)
-    faults = _long(random.Random(f"long {seed} {servers}"), usable, room_s, majority_at)
-    bursts_end = faults[0].at_s if faults else majority_at
-    faults += _restarting(random.Random(f"restart {seed} {servers}"), usable, restart_s, warm_up + burst_s, bursts_end)
-    bursts_end = min((fault.at_s for fault in faults), default=majority_at)
-
-    lasting_rng, trigger_rng = random.Random(f"lasting {seed} {servers}"), random.Random(f"triggers {seed} {servers}")
-    counted_s = duration_s - (majority_at - bursts_end)
-    for burst in _bursts(rng, usable, warm_up, bursts_end, counted_s, detect_s, settle_s):
-        faults += burst.deposing
-        for fault in burst.others:
-            extended = _lasting(lasting_rng, fault, burst, _fault_s(detect_s), bursts_end, lasting)
-            faults.append(_triggered(trigger_rng, extended, burst.start_s + burst.length_s, triggers, events))
+    sure_s = _sure_storm_s(duration_s, recovery_s)
+    singles = _long(random.Random(f"long {seed} {servers}"), usable, min(sure_s / 2, sure_s - burst_s))
+    room_s = sure_s - burst_s - sum(fault.for_s or 0 for fault in singles)
+    singles += _restarting(random.Random(f"restart {seed} {servers}"), usable, restart_s, room_s)
 
     isolate_leader = ISOLATE.kind in usable if isolate_leader is None else isolate_leader
-    isolate_leader = isolate_leader and not any(_cuts_leader(fault, recovery) for fault in faults)
     tolerated = (servers - 1) // 2 if tolerated_failures is None else tolerated_failures
-    faults += _permanent(rng, usable, tolerated, majority_at, isolate_leader)
+    last = _permanent(rng, usable, tolerated, isolate_leader)
+    majority_s, everyone_s = round(GAP * detect_s, 3), round(DETECTED * detect_s, 3)
+    rest_s = PERMANENT_APART_S * len(last) + majority_s + everyone_s
+
+    rounds = _rounds(rng, usable, singles, detect_s)
+    if triggers and events:
+        rounds = _with_triggers(random.Random(f"triggers {seed} {servers}"), rounds, detect_s, triggers, events)
+    placed, storm_end_s = _place(rounds, duration_s - rest_s)
+    faults = _with_lasting(random.Random(f"lasting {seed} {servers}"), placed, detect_s, lasting)
+    faults += _starting_at(storm_end_s, last)
     faults.sort(key=lambda fault: fault.at_s)
-    numbered = tuple(msgspec.structs.replace(fault, id=f"f{index}") for index, fault in enumerate(faults, 1))
-    calm_s, majority_at_s, everyone_at_s = round(warm_up, 3), round(majority_at, 3), round(majority_at + recovery, 3)
-    return Schedule(seed, servers, duration_s, calm_s, majority_at_s, everyone_at_s, numbered)
+    numbered = tuple(replace(fault, id=f"f{index}") for index, fault in enumerate(faults, 1))
+    majority_at_s = round(storm_end_s + PERMANENT_APART_S * len(last), 3)
+    everyone_at_s, end_s = round(majority_at_s + majority_s, 3), round(majority_at_s + majority_s + everyone_s, 3)
+    return Schedule(
+        seed, servers, end_s, WARM_UP_S, majority_at_s, everyone_at_s, numbered, until=CONVERGED, limit_s=duration_s
+    )
 
 
-class _Burst(NamedTuple):
-    start_s: float
-    length_s: float
-    deposing: list[Fault]
-    others: list[Fault]
+class _Round(NamedTuple):
+    """Faults that belong together, and the least time between their end and the next round."""
+
+    faults: list[Fault]
+    gap_s: float
+    burst: bool = False
+    """Whether it is a burst.  The first of its faults is then the one that deposes."""
+    alone: bool = False
+    """Whether no fault of another round may overlap it."""
 
 
-def _bursts(
-    rng: random.Random,
-    usable: Collection[str],
-    start_s: float,
-    end_s: float,
-    counted_s: float,
-    detect_s: float,
-    settle_s: float,
-) -> Iterator[_Burst]:
-    """The bursts from `start_s` to `end_s`.  They have `FAULTS_PER_MINUTE` for a time of `counted_s`."""
+def _rounds(rng: random.Random, usable: Collection[str], singles: list[Fault], detect_s: float) -> Iterator[_Round]:
+    """Rounds without end.  The times of each count from its own beginning."""
     deposing_pool, pool = _TemplatePool(rng, deposing(), usable), _TemplatePool(rng, others(), usable)
-    fault_s = _fault_s(detect_s)
-    count = int((end_s - start_s) / _burst_s(detect_s, settle_s))
-    length_s = (end_s - start_s) / count  # what is left over goes to the gaps
-    if settle_s > SETTLE_S:
-        counted_s = count * _burst_s(detect_s, SETTLE_S)
-    other_count = max(2, round(FAULTS_PER_MINUTE * counted_s / 60 / count) - 1)  # less the deposing one
-    for at_s in (start_s + length_s * index for index in range(count)):
+    held_pools = {target: _TemplatePool(rng, permanent(), usable) for target in ("leader", "follower")}
+    fault_s, gap_s = _fault_s(detect_s), GAP * detect_s
+    for number, targets in enumerate(itertools.cycle(HELD_TARGETS)):
         first = deposing_pool.next() or pool.next()
-        rest = [pool.next() for _ in range(other_count + rng.choice((-1, 0, 0, 0, 1)))]
-        yield _Burst(
-            at_s,
-            length_s,
-            [_timed(rng, first, at_s + rng.uniform(0, 0.3), fault_s, least_s=1.2 * detect_s)] if first else [],
-            [_timed(rng, other, at_s + rng.uniform(0, 0.4 * fault_s), 0.6 * fault_s) for other in rest if other],
-        )
+        rest = [pool.next() for _ in range(rng.choice(OTHERS_IN_BURST))]
+        faults = [_timed(rng, other, rng.uniform(0, 0.4 * fault_s), 0.6 * fault_s) for other in rest if other]
+        if first:
+            faults.insert(0, _timed(rng, first, rng.uniform(0, 0.3), fault_s, least_s=DETECTED * detect_s))
+        yield _Round(faults, gap_s, burst=True)
+        if number == 0:
+            yield from (_Round([fault], gap_s, alone=True) for fault in singles)
+        for target in targets:
+            if template := held_pools[target].next():
+                yield _held(rng, template._replace(targets=target), detect_s)
+
+
+def _held(rng: random.Random, template: FaultTemplate, detect_s: float) -> _Round:
+    """A fault that is held.  A follower's return gets time to show whether it disturbs the leader."""
+    least_s = (GAP if template.targets == "leader" else DETECTED) * detect_s
+    fault = _timed(rng, template._replace(low=1, high=1.5), 0, least_s)
+    return _Round([replace(fault, until=CONVERGED)], least_s)
+
+
+def _place(rounds: Iterable[_Round], until_s: float) -> tuple[list[_Round], float]:
+    """The rounds that fit from the warm-up to this time, at least one; and the end of the last one's gap."""
+    placed: list[_Round] = []
+    at_s = WARM_UP_S
+    for round_ in rounds:
+        length_s = max((fault.latest_s + (fault.for_s or 0) for fault in round_.faults), default=0) + round_.gap_s
+        if placed and at_s + length_s > until_s:
+            break
+        placed.append(round_._replace(faults=_starting_at(at_s, round_.faults)))
+        at_s = round(at_s + length_s + 0.001, 3)
+    return placed, at_s
+
+
+def _starting_at(at_s: float, faults: Sequence[Fault]) -> list[Fault]:
+    """The faults, later by this much.  The one that starts first waits for the cluster."""
+    first = min(faults, key=lambda fault: fault.at_s, default=None)
+    return [
+        replace(fault, at_s=round(at_s + fault.at_s, 3), after=CONVERGED if fault is first else "") for fault in faults
+    ]
 
 
 def _fault_s(detect_s: float) -> float:
     """The time that a burst has for its faults."""
-    return 1.2 * detect_s + 1.0
+    return DETECTED * detect_s + 1.0
 
 
 def _burst_s(detect_s: float, settle_s: float) -> float:
-    """The shortest length of a burst, with its gap."""
+    """About how long a burst takes, until the cluster has converged."""
     return 0.4 + _fault_s(detect_s) + settle_s
 
 
 def _check_duration(duration_s: float, recovery_s: float | None, burst_s: float) -> None:
-    warm_up, majority_at, recovery = _phases(duration_s, recovery_s)
-    if duration_s < MIN_DURATION_S or int((majority_at - warm_up) / burst_s) < 1:
+    if duration_s < MIN_DURATION_S or _sure_storm_s(duration_s, recovery_s) < burst_s:
         raise TooShort(
-            f"{duration_s:g} s is too short for a storm and two recovery phases of {recovery:g} s; "
-            f"take {_shortest_duration_s(burst_s, recovery_s):g} s or more"
+            f"{duration_s:g} s is too short for a storm and two recovery phases of up to "
+            f"{_recovery_s(duration_s, recovery_s):g} s; take {_shortest_duration_s(burst_s, recovery_s):g} s or more"
         )
 
 
-def _phases(duration_s: float, recovery_s: float | None) -> tuple[float, float, float]:
-    """When the warm-up and the storm are over, and how long a recovery phase is."""
-    recovery = min(30.0, duration_s / 5) if recovery_s is None else recovery_s
-    return min(3.0, duration_s / 20), duration_s - 2 * recovery, recovery
+def _recovery_s(duration_s: float, recovery_s: float | None) -> float:
+    return min(30.0, duration_s / 5) if recovery_s is None else recovery_s
+
+
+def _sure_storm_s(duration_s: float, recovery_s: float | None) -> float:
+    """The time that is left for the storm even if both recovery phases take as long as they may."""
+    return duration_s - WARM_UP_S - 2 * _recovery_s(duration_s, recovery_s)
 
 
 def _shortest_duration_s(burst_s: float, recovery_s: float | None) -> float:
-    """The shortest duration, in tenths of a second, that has room for one burst: the warm-up, too, grows with it.
+    """The shortest duration, in tenths of a second, that has room for one burst.
 
     The room grows by more than half of what the duration grows by, so this ends.
     """
-    tenths = math.ceil(10 * max(MIN_DURATION_S, burst_s + 2 * (recovery_s or 0)))
-    while True:
-        warm_up, majority_at, _ = _phases(tenths / 10, recovery_s)
-        if int((majority_at - warm_up) / burst_s) >= 1:
-            return tenths / 10
+    tenths = math.floor(10 * max(MIN_DURATION_S, burst_s + 2 * (recovery_s or 0)))
+    while _sure_storm_s(tenths / 10, recovery_s) < burst_s:
         tenths += 1
+    return tenths / 10
 
 
 class _TemplatePool:
@@ -269,43 +305,57 @@ def _timed(rng: random.Random, template: FaultTemplate, at_s: float, fault_s: fl
     )
 
 
-def _lasting(
-    rng: random.Random, fault: Fault, burst: _Burst, fault_s: float, bursts_end: float, probability: float
-) -> Fault:
-    """The fault, or a longer one that is over while the faults of a later burst are in force."""
-    eligible = KINDS[fault.kind].outlasts and fault.targets in ONE_SERVER and fault.shape in ("", "isolate")
-    if not eligible or rng.random() >= probability:
-        return fault
-    end_s = burst.start_s + rng.randint(1, LASTING_BURSTS_MAX) * burst.length_s + rng.uniform(0, fault_s)
-    if end_s > bursts_end:
-        return fault
-    return msgspec.structs.replace(fault, for_s=round(end_s - fault.at_s, 3))
+def _with_lasting(rng: random.Random, rounds: Sequence[_Round], detect_s: float, probability: float) -> list[Fault]:
+    """The faults of all rounds.  Some are longer, and are over while the faults of a later burst are in force."""
+    faults = []
+    for index, round_ in enumerate(rounds):
+        if not (round_.burst and probability):
+            faults += round_.faults
+            continue
+        following = itertools.takewhile(lambda later: not later.alone, itertools.islice(rounds, index + 1, None))
+        bursts = list(itertools.islice((later for later in following if later.burst), LASTING_BURSTS_MAX))
+        faults += round_.faults[:1]
+        for fault in round_.faults[1:]:
+            eligible = KINDS[fault.kind].outlasts and fault.targets in ONE_SERVER and fault.shape in ("", "isolate")
+            if bursts and eligible and fault.when is None and rng.random() < probability:
+                deposing_fault = rng.choice(bursts).faults[0]
+                end_s = deposing_fault.at_s + rng.uniform(0, (deposing_fault.for_s or 0) + GAP * detect_s)
+                faults.append(replace(fault, for_s=round(end_s - fault.at_s, 3)))
+            else:
+                faults.append(fault)
+    return faults
 
 
-def _long(rng: random.Random, usable: Collection[str], room_s: float, majority_at_s: float) -> list[Fault]:
-    """The fault that ends the storm, or none."""
+def _long(rng: random.Random, usable: Collection[str], room_s: float) -> list[Fault]:
+    """The long fault, or none."""
     templates = [template for name in usable for template in KINDS[name].long]
     if not templates or room_s < LONG_MIN_S or rng.random() < 0.5:
         return []
     for_s = rng.uniform(LONG_MIN_S, min(LONG_MAX_S, room_s))
-    at_s = majority_at_s - for_s - 0.01  # rounded, it has to be over in time
-    return [_timed(rng, rng.choice(templates)._replace(low=1, high=1), at_s, for_s)]
+    return [_timed(rng, rng.choice(templates)._replace(low=1, high=1), 0, for_s)]
 
 
-def _restarting(
-    rng: random.Random, usable: Collection[str], restart_s: float, after_s: float, until_s: float
-) -> list[Fault]:
-    """The fault after the last burst during which the ensemble starts again, or none."""
+def _restarting(rng: random.Random, usable: Collection[str], restart_s: float, room_s: float) -> list[Fault]:
+    """The fault during which the ensemble starts again, or none."""
     templates = [template for name in usable for template in KINDS[name].restarting]
     for_s = RESTARTING * restart_s
-    at_s = until_s - for_s - 0.01  # rounded, it has to be over in time
-    return [_timed(rng, rng.choice(templates), at_s, for_s)] if templates and restart_s and at_s >= after_s else []
+    return [_timed(rng, rng.choice(templates), 0, for_s)] if templates and 0 < for_s <= room_s else []
+
+
+def _with_triggers(
+    rng: random.Random, rounds: Iterable[_Round], detect_s: float, probability: float, events: Sequence[str]
+) -> Iterator[_Round]:
+    """The rounds, with some faults of bursts waiting for events, also for those of the election after the burst."""
+    until_s = _fault_s(detect_s) + detect_s
+    for round_ in rounds:
+        rest = [_triggered(rng, fault, until_s, probability, events) for fault in round_.faults[1:]]
+        yield round_._replace(faults=round_.faults[:1] + rest)
 
 
 def _triggered(rng: random.Random, fault: Fault, until_s: float, probability: float, events: Sequence[str]) -> Fault:
     """The fault, or one half as long that waits for an event as long as its burst has time for it."""
     eligible = fault.targets in ONE_SERVER and fault.shape in ("", *SHAPES_THAT_WAIT)
-    if not events or fault.for_s is None or not eligible or rng.random() >= probability:
+    if fault.for_s is None or not eligible or rng.random() >= probability:
         return fault
     for_s = round(fault.for_s / 2, 3)
     after_ms = rng.choice((0, 0, log_uniform(rng, 1, 200)))
@@ -313,7 +363,7 @@ def _triggered(rng: random.Random, fault: Fault, until_s: float, probability: fl
     if within_s < WAIT_MIN_S:
         return fault
     when = When(rng.choice(events), rng.choice(("", "voter")), after_ms=float(after_ms), within_s=within_s)
-    return msgspec.structs.replace(fault, for_s=for_s, targets=REPORTER, when=when)
+    return replace(fault, for_s=for_s, targets=REPORTER, when=when)
 
 
 def _params(rng: random.Random, template: FaultTemplate) -> Params:
@@ -326,17 +376,10 @@ def _params(rng: random.Random, template: FaultTemplate) -> Params:
     return {kind.name: kind.draw(rng, template.variant) for kind in ordered}[template.kind]
 
 
-def _cuts_leader(fault: Fault, least_s: float) -> bool:
-    """Whether the fault isolates the leader for at least this long."""
-    isolates = (fault.kind, fault.targets, fault.shape) == (ISOLATE.kind, "leader", ISOLATE.shape)
-    return isolates and (fault.for_s or 0) >= least_s
-
-
 def _permanent(
-    rng: random.Random, usable: Collection[str], tolerated_failures: int, majority_at_s: float, isolate_leader: bool
+    rng: random.Random, usable: Collection[str], tolerated_failures: int, isolate_leader: bool
 ) -> list[Fault]:
-    """Permanent faults for the leader and, if more failures are tolerated, others; half a second before the storm is
-    over."""
+    """Permanent faults for the leader and, if more failures are tolerated, others."""
     templates = [template for template in permanent() if template.kind in usable]
     if not tolerated_failures or not (templates or isolate_leader):
         return []
@@ -350,7 +393,7 @@ def _permanent(
         Fault(
             id="",
             kind=template.kind,
-            at_s=round(majority_at_s - 0.5 + 0.1 * index, 3),
+            at_s=PERMANENT_APART_S * index,
             targets=target,
             shape=template.shape,
         )

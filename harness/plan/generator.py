@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import schema
+from onethrone.checker.convergence_watch import PAST_BOUND
 from onethrone.checker.promises import convergence, stepping_down
 from onethrone.harness import UsageError
 from onethrone.nemesis import storm
@@ -58,10 +59,10 @@ def draw(
 
 
 def recovery_phase_s(run: Mapping[str, Any]) -> float:
-    """The length of each recovery phase: a third longer than the claimed bounds, or it could prove nothing."""
+    """How long a recovery phase may take: a third longer than the claimed bounds, or it could prove nothing."""
     run_op = msgspec.convert(run, schema.RunOp)
     stepping_down_ns = 0 if "stepping-down" in run_op.unjudged else stepping_down.bound_ns(run_op)
-    return round(4 / 3 * max(convergence.bound_ns(run_op), stepping_down_ns) / 1e9, 3)
+    return round(PAST_BOUND * max(convergence.bound_ns(run_op), stepping_down_ns) / 1e9, 3)
 
 
 def check_events(schedule: Schedule, events: Collection[str], where: str) -> None:

@@ -15,7 +15,7 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -45,6 +45,8 @@ class Recorder(Writer):
         self.origin_ns = time.monotonic_ns()
         self.failure = ""
         self.failed = threading.Event()
+        self.listener: Callable[[Op], None] | None = None
+        """Is called with each op that was written, in their order.  It must not block."""
         self._ended = False
         self._append_lock = threading.RLock()
 
@@ -58,7 +60,10 @@ class Recorder(Writer):
             with self._append_lock:
                 self._ended = self._ended or (process == "controller" and f == "end")
                 if not self.failure:
-                    return super().append(process, type, f, value, time=time, **fields)
+                    op = super().append(process, type, f, value, time=time, **fields)
+                    if self.listener is not None:
+                        self.listener(op)
+                    return op
         except OSError as error:
             self.failure = f"{self.path}: the history cannot be written: {error.strerror}"
             self.failed.set()

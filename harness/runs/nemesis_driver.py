@@ -4,6 +4,8 @@ The scheduler's calls and the ops that follow from them are made under one lock,
 order of the scheduler's decisions.  Requests are sent from a thread pool of fixed size;
 a host that does not answer occupies one of them until the deadline.
 
+At a condition (`nemesis.timeline`), the driver polls the checker's view of the ops so far (`LiveWatch`).
+
 A fault that is due waits for servers to rejoin (`NemesisScheduler.servers_to_await`), and the rest of the schedule
 comes later by as much.  Each wait takes at most `rejoin_s`; all waits together take at most that, plus the length of
 the schedule.  A server that misses its deadline is not waited for again, and faults that would exceed the limit with it
@@ -16,12 +18,15 @@ import contextlib
 import logging
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
 import networkx  # noqa: F401 - imported on first use, it delayed a partition by 4 s on a busy machine
 
+from onethrone.checker.convergence_watch import BOUND, CONVERGED, ConvergenceWatch
+from onethrone.checker.history import Op
 from onethrone.harness import describe_unexpected
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
@@ -35,8 +40,6 @@ from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import (
     ARM,
-    START,
-    STOP,
     Arm,
     Commands,
     Dispatch,
@@ -45,25 +48,44 @@ from onethrone.nemesis.scheduler import (
     RecordOp,
     Retry,
     StopAfter,
-    TimelineEntry,
     UndoFailure,
 )
 from onethrone.nemesis.storm import ISOLATE
 from onethrone.nemesis.targets import ClusterView
+from onethrone.nemesis.timeline import START, STOP, WAIT, Timeline, TimelineEntry
 
 LOG = logging.getLogger("onethrone.nemesis")
 
 STEPS_AT_ONCE = 6
 STEP_DEADLINE_S = 20.0
 """For a step on all of its hosts; a graceful stop that takes longer becomes a kill on the host before that."""
-REJOIN_POLL_S = 0.05
-"""Seconds between two checks of whether servers have rejoined."""
+POLL_S = 0.05
+"""Seconds between two checks of whether servers have rejoined, or the cluster has converged."""
+REPORT_LAG_S = 0.15
+"""Seconds by which the reports of one host may overtake each other: its server's and its injector's come separately."""
+
+HELD = {CONVERGED: ", held until the cluster had converged", BOUND: ", held until the bound had passed"}
 
 SendAll = Callable[[Mapping[str, Request], float], Mapping[str, Answer]]
 """Sends each host its request, all at once, and returns what each answered within the deadline (s) for its speed."""
 SendArmed = Callable[[Mapping[str, Request], When, threading.Event], Mapping[str, Answer]]
 """Sends each host a request that waits for an event, and returns when one has done it, or the run is over."""
 Step = Dispatch | Arm | Retry | StopAfter
+
+
+class LiveWatch:
+    """A `ConvergenceWatch` over what a recorder writes.  Create it before the first op, and use it from one thread."""
+
+    def __init__(self, recorder: Recorder, detect_s: float) -> None:
+        self._recorder = recorder
+        self._watch = ConvergenceWatch(detect_s, REPORT_LAG_S)
+        self._ops: deque[Op] = deque()
+        recorder.listener = self._ops.append
+
+    def outcome(self) -> str:
+        """Takes in the new ops, and returns `ConvergenceWatch.outcome` for this instant."""
+        self._watch.feed([self._ops.popleft() for _ in range(len(self._ops))])
+        return self._watch.outcome(self._recorder.now())
 
 
 class NemesisDriver:
@@ -82,14 +104,17 @@ class NemesisDriver:
         limits: Limits = NO_LIMITS,
         detect_s: float = 0.0,
         rejoin_s: float = 60.0,
+        watch: LiveWatch | None = None,
     ) -> None:
-        """`arm` is needed for a schedule with faults that wait for an event; for `settle_s` see `NemesisPlan`.
+        """`arm` is needed for faults that wait for an event, `watch` for conditions.  For `settle_s` see `NemesisPlan`.
 
         `detect_s` is how long the system takes to notice a lost peer.  For that long after a fault, a server that was
         hit counts as down whatever it reported last: it may be about to find that it was dropped.
         """
         self._scheduler = NemesisScheduler(schedule, limits)
         self._schedule = schedule
+        self.timeline = Timeline(schedule)
+        self._watch = watch
         self._send_all = send_all
         self._arm = arm
         self._triggered = sum(fault.when is not None for fault in schedule.faults)
@@ -120,15 +145,19 @@ class NemesisDriver:
         # A fault that waits for an event has a thread while it waits and lasts; no more are made than wait at once.
         with ThreadPoolExecutor(STEPS_AT_ONCE + self._triggered, thread_name_prefix="nemesis") as pool:
             try:
-                for entry in self._scheduler.timeline():
-                    if self._settle_s is not None and entry.step != STOP:
+                while (entry := self.timeline.next) is not None:
+                    if self._settle_s is not None and entry.step not in (STOP, WAIT):
                         started += self._await_settled(self._settle_s)
                     wait_s = started + entry.at_s - time.monotonic()
                     if not self._ends_within(wait_s) and entry.step == START:
                         started += self._await_leader(entry) + self._await_servers()
                     if self._ends_within(0.0):
                         break
-                    self._on_due(pool, entry)
+                    if entry.step == WAIT:
+                        self.timeline.advance(self._await_condition(entry, started + entry.at_s))
+                    else:
+                        self._on_due(pool, entry)
+                        self.timeline.advance()
             finally:
                 self._finished.set()
                 with self._catching("the end"):
@@ -138,13 +167,25 @@ class NemesisDriver:
         """Waits this long, unless the schedule has to end early; returns whether it has to."""
         return any(self._recorder.failed.wait(slice_s) or self.not_undone for slice_s in signals.slices(wait_s))
 
+    def _await_condition(self, entry: TimelineEntry, due: float) -> float:
+        """Waits until the cluster has answered; returns the seconds since the wait was `due`, by `time.monotonic`."""
+        assert self._watch is not None
+        while not (outcome := self._watch.outcome()):
+            if self._ends_within(POLL_S):
+                return time.monotonic() - due
+        with self._lock:
+            self._scheduler.on_waited(entry, outcome)
+        if outcome == BOUND and not entry.holds:
+            self._progress.log("the cluster has not converged, and the bound has passed; going on")
+        return max(0.0, time.monotonic() - due)
+
     def _await_servers(self) -> float:
         """Waits until the servers are back that the next fault needs; returns how long that took, in seconds."""
         if not (awaited := self._awaited()):
             return 0.0
         self._progress.log(f"the next fault waits for {join_names(sorted(awaited))} to be back")
         started, deadline_s = time.monotonic(), min(self._rejoin_s + self._detect_s, self._wait_budget_s)
-        while (awaited := self._awaited()) and not self._ends_within(REJOIN_POLL_S):
+        while (awaited := self._awaited()) and not self._ends_within(POLL_S):
             if time.monotonic() - started > deadline_s:
                 self._overdue |= awaited
                 late = join_names(sorted(awaited))
@@ -180,6 +221,8 @@ class NemesisDriver:
             "leader",
             None,
         ):
+            return 0.0
+        if fault.after:  # it has waited already
             return 0.0
         if any(other.for_s and other.at_s <= entry.at_s < schedule.end_s(other) for other in schedule.faults):
             return 0.0  # waiting would prolong a fault that may be what prevents an election
@@ -321,7 +364,11 @@ def _progress_line(op: RecordOp) -> str:
     if op.type == "invoke":
         return ""
     if step == STOP:
-        return f"{short} is over" if op.type == "ok" else f"{short}: not surely over: {op.error}"
+        return (
+            f"{short} is over{HELD.get(op.value.get('held', ''), '')}"
+            if op.type == "ok"
+            else f"{short}: not surely over: {op.error}"
+        )
     if op.type == "ok":
         after = f"{op.value['late_ms']:.1f} ms after its event" if "late_ms" in op.value else ""
         after = after or f"in {op.value['in_place_ms']:.0f} ms"

@@ -14,7 +14,7 @@ The rules:
 
 1.  Whatever happens, hosts are left as they were found, and what was recorded is judged: a run that was interrupted or
     failed half-way ends with a verdict on what there is (`unknown` at best), and a harness that failed says so.
-2.  Each wait has a bound: `start_s`, the schedule's own length, `collect_s`.
+2.  Each wait has a bound: `start_s`, the schedule's own length and its conditions' bounds, `collect_s`.
 3.  The verdict is made from the history file alone, by the very code of `onethrone check`.  Rule 1 has the last
     word where the failure came after the history was closed.
 4.  Servers without a common leader break `convergence`, unless their hosts kept them from electing one, at the start or
@@ -47,7 +47,7 @@ from onethrone.checker.results import Reason, Valid
 from onethrone.checker.schema import RunOp
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import HarnessError, HostError, UsageError, describe_unexpected
-from onethrone.harness.common import exit_codes, signals
+from onethrone.harness.common import exit_codes, files, signals
 from onethrone.harness.common.progress import LogFile, Progress
 from onethrone.harness.hosts import STATE_DIRECTORY, reachability
 from onethrone.harness.plan import generator
@@ -65,7 +65,7 @@ from onethrone.harness.runs import run_schedule
 from onethrone.harness.runs.attach import AttachedDeployment, attach
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.runs.nemesis_driver import NemesisDriver
+from onethrone.harness.runs.nemesis_driver import LiveWatch, NemesisDriver
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, Node, System, events_of
 from onethrone.harness.systems.log_parsing import UnreadableLog
@@ -297,6 +297,7 @@ class _Run:
         """Begin the history, and go through the phases with the injectors up."""
         self.folder.begin()
         self.progress.log(f"this run is saved in {self.folder.path}")
+        watch = LiveWatch(recorder, system.profile().detect_s) if schedule.conditional else None
         first_op = recorder.note("controller", "info", "run", run_schedule.run_op_value(self.plan, system, ensemble))
         run = msgspec.convert(first_op.value, RunOp)
         monitor = ClusterMonitor(recorder, self.names, ensemble.observers, self.progress, system.profile().epoch_word)
@@ -310,7 +311,7 @@ class _Run:
         )
         try:
             with deployment:
-                phases.run(schedule)
+                phases.run(schedule, watch)
         finally:
             unconfirmed = [failure.message for failure in phases.not_undone if failure.host in deployment.unhealed]
             self.still_broken = [*deployment.still_broken, *unconfirmed]
@@ -353,10 +354,7 @@ class _Phases:
     """By host, what kept its server from taking part in an election."""
     not_undone: list[UndoFailure] = dataclasses.field(default_factory=list)
 
-    def run(
-        self,
-        schedule: Schedule,
-    ) -> None:
+    def run(self, schedule: Schedule, watch: LiveWatch | None) -> None:
         """The run proper; every host is healed, and its servers are stopped, when this returns or raises."""
         workload = self.create_workload()
         reason = "it was interrupted"
@@ -377,9 +375,13 @@ class _Phases:
                 limits=run_schedule.limits_of(self.plan),
                 detect_s=self.system.profile().detect_s,
                 rejoin_s=self.plan.time.start_s,
+                watch=watch,
             )
             self.not_undone = driver.not_undone
-            driver.run()
+            try:
+                driver.run()
+            finally:
+                self.save_times(driver.timeline.recorded())
             errors = [
                 *(failure.message for failure in self.not_undone),
                 *driver.errors,
@@ -394,6 +396,15 @@ class _Phases:
             raise
         finally:
             self.finish(workload, reason)
+
+    def save_times(self, recorded: Schedule) -> None:
+        """Replace a schedule that has conditions with what ran of it, and how long each wait took."""
+        self.recorder.listener = None
+        if recorded.conditional:
+            try:
+                files.write_atomically(self.folder.schedule, recorded.to_json().encode())
+            except OSError as error:
+                self.progress.log(f"the times of this run are not saved: {_describe_error(error, self.folder)}")
 
     def start_servers(self, schedule: Schedule) -> None:
         """Returns when all servers follow one leader.  Raises HarnessError."""

@@ -41,7 +41,7 @@ class LiveRun:
     def _read_duration(self) -> float:
         try:
             with self._tree.open(self._folder / "schedule.json") as file:
-                return parse(file.read(SCHEDULE_BYTES_MAX)).duration_s
+                return parse(file.read(SCHEDULE_BYTES_MAX)).expected_s
         except (NotFound, ScheduleError):
             return 0.0
 

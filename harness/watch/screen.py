@@ -118,7 +118,7 @@ class Screen:
         status = self._watcher.status
         if status.duration_s is None and status.servers:
             try:
-                status.duration_s = load(self._schedule).duration_s
+                status.duration_s = load(self._schedule).expected_s
             except ScheduleError:
                 status.duration_s = 0.0
         return grown

@@ -175,7 +175,7 @@ class Kind:
     others: ClassVar[tuple[FaultTemplate, ...]] = ()
     """All other templates for bursts."""
     permanent: ClassVar[tuple[FaultTemplate, ...]] = ()
-    """Templates that break a server until full recovery, and separate it cleanly from the remaining majority."""
+    """Templates that separate a server cleanly from the remaining majority: until full recovery, or as a held fault."""
     long: ClassVar[tuple[FaultTemplate, ...]] = ()
     """Templates for one fault of 20 to 60 s with no other beside it, in runs that have the time."""
     restarting: ClassVar[tuple[FaultTemplate, ...]] = ()
