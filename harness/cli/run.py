@@ -18,6 +18,7 @@ from onethrone.harness.cli.options import (
     MAX_DOWN,
     NEVER,
     OWN_HOSTS,
+    REPEAT,
     RESULTS,
     SSH,
     SSH_CONFIG,
@@ -60,7 +61,7 @@ from onethrone.nemesis.schedule import SEED_MAX
     "--time-limit",
     metavar="60s",
     type=Duration(),
-    help="Length of the schedule, such as 90s or 10m: at least 31 s with the default settings. Default: 60 s, or "
+    help="How long to inject faults and recover, such as 90s or 10m: at least 31 s with the default settings. Default: 60 s, or "
     "longer for a system with slow elections (NATS: 180 s).",
 )
 @click.option("--seed", type=click.IntRange(0, SEED_MAX), help="Draw the schedule from this seed. Default: a new one.")
@@ -70,6 +71,7 @@ from onethrone.nemesis.schedule import SEED_MAX
     type=RunPath(),
     help="Repeat this schedule. Given a run's folder, reuse its plan too; --hosts overrides the hosts.",
 )
+@REPEAT
 @click.option(
     "--kinds",
     metavar="A,B",
@@ -120,6 +122,7 @@ def run(
     time_limit: float | None,
     seed: int | None,
     schedule: Path | None,
+    repeat: str | None,
     kinds: str | None,
     results: Path,
     name: str | None,
@@ -139,6 +142,7 @@ def run(
       onethrone run -F ssh_config --hosts n1,n2,n3 --yes-i-own-these-hosts
       onethrone run --plan results/latest/plan.toml
       onethrone run --schedule results/latest
+      onethrone run --schedule results/latest --repeat times
       onethrone run --schedule results/latest --hosts lab:5 --kinds kill,pause
     """
     from onethrone.harness.common.progress import Progress
@@ -160,7 +164,7 @@ def run(
             plan.hosts, ssh_config=_ssh_config(ssh_config), ssh=ssh, allow_host_clock=allow_host_clock or None
         ),
         time=_override(plan.time, limit_s=time_limit),
-        nemesis=_nemesis(plan.nemesis, schedule, kinds, lease),
+        nemesis=_nemesis(plan.nemesis, schedule, repeat, kinds, lease),
         ensemble=_override(plan.ensemble, bug="" if bug == "none" else bug),
     ).limited(max_down, never)
     plan = system_option.apply(plan, system) if system else plan
@@ -191,9 +195,12 @@ def _ssh_config(path: Path | None) -> str | None:
 
 
 def _nemesis(
-    table: plans.NemesisPlan, schedule: Path | None, kinds: str | None, lease_s: float | None
+    table: plans.NemesisPlan, schedule: Path | None, repeat: str | None, kinds: str | None, lease_s: float | None
 ) -> plans.NemesisPlan:
     table = _override(table, schedule=schedule and str(schedule_file(schedule).resolve()), lease_s=lease_s)
+    if repeat is not None and not table.schedule:
+        raise UsageError("there is no schedule to repeat", where="--repeat", remedy="Give a run with --schedule.")
+    table = _override(table, repeat=repeat)
     if kinds is not None:
         return _override(table, kinds=tuple(kind.strip() for kind in kinds.split(",")))
     return _override(table, kinds=()) if table.schedule else table  # a plan's own kinds are only for drawing

@@ -27,7 +27,7 @@ A run writes its complete plan into its folder, so `onethrone run --plan RUN/pla
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import Meta
@@ -66,7 +66,7 @@ class TimePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How long things may take, in seconds."""
 
     limit_s: Annotated[float, Meta(gt=0, le=WEEK_S)] | None = None
-    """From the first established leader to the end of full recovery.  None: the system's default."""
+    """The limit from the first established leader to the end of full recovery.  None: the system's default."""
     start_s: UpToADay = 60.0
     """For the hosts, injectors and servers to be up."""
     collect_s: UpToADay = 60.0
@@ -82,6 +82,8 @@ class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How long a host keeps its faults without contact with the controller."""
     schedule: str = ""
     """A schedule to run as it is, instead of one drawn from the seed."""
+    repeat: Literal["conditions", "times"] = "conditions"
+    """How to run a schedule that has conditions: by those, or by the times that its run recorded."""
     triggers: Annotated[float, Meta(ge=0, le=1)] = 0.0
     """The probability that a fault of one server waits for an event, such as "elected", instead of a time."""
     max_down: Annotated[int, Meta(ge=1, le=99)] | None = None

@@ -151,19 +151,40 @@ def _unsupported_faults(system: System, name: str) -> Iterator[tuple[list[str], 
 
 def _describe_schedule(schedule: Schedule) -> Iterator[str]:
     faults = plural(len(schedule.faults), "fault")
-    yield f"{faults} in {schedule.duration_s:g} s, counted from the first leader on:"
+    if schedule.limit_s:
+        yield f"Up to {faults} in {schedule.limit_s:g} s, counted from the first leader on:"
+    else:
+        at_least = "at least " if schedule.conditional else ""
+        yield f"{faults} in {at_least}{schedule.duration_s:g} s, counted from the first leader on:"
     for fault in schedule.faults:
         yield f"  {fault.at_s:6.1f} s  {fault.id:<4} {_describe_fault(schedule, fault)}"
     yield ""
+    yield from _describe_conditions(schedule)
     for kind in dict.fromkeys(fault.kind for fault in schedule.faults):
         yield f"{kind}: {KINDS[kind].doc}"
     for shape in dict.fromkeys(fault.shape for fault in schedule.faults if fault.shape):
         yield f"{shape}: {(grudges.SHAPES[shape].__doc__ or '').strip().splitlines()[0]}"
 
 
+def _describe_conditions(schedule: Schedule) -> Iterator[str]:
+    if not schedule.conditional:
+        return
+    yield "These are the earliest times. A fault that is held lasts until the cluster has converged and stayed so,"
+    yield "or until the bound has passed. Each such wait delays everything after it."
+    if schedule.until:
+        yield "The two recovery phases at the end wait in the same way."
+    if schedule.limit_s:
+        yield "The last faults before the recovery phases are left out when the time limit has no room for them."
+    yield ""
+
+
 def _describe_fault(schedule: Schedule, fault: Fault) -> str:
     targets = f" ({fault.targets})" if fault.targets else ""
     params = "".join(f", {name} {value}" for name, value in fault.params.items())
     waits = "" if fault.when is None else f', when it reports "{fault.when.event}"'
-    lasts = f"for {fault.for_s:.1f} s" if fault.for_s is not None else f"until {schedule.everyone_at_s:g} s"
+    waits += ", once the cluster has converged" if fault.after and not fault.until else ""
+    if fault.for_s is None:
+        lasts = "until full recovery" if schedule.conditional else f"until {schedule.everyone_at_s:g} s"
+    else:
+        lasts = f"{'held for at least' if fault.until else 'for'} {fault.for_s:.1f} s"
     return f"{fault.kind}{' ' * bool(fault.shape)}{fault.shape}{targets} {lasts}{params}{waits}"
