@@ -41,7 +41,19 @@ from typing import Any, Literal, NamedTuple, TypeVar
 import msgspec
 
 from onethrone.checker.history import Op, OpType, ordered
-from onethrone.checker.schema import End, FaultOp, GroupLabel, GroupOp, Phase, Role, RunOp, ServerPhase, State, Stopped
+from onethrone.checker.schema import (
+    End,
+    FaultOp,
+    Granted,
+    GroupLabel,
+    GroupOp,
+    Phase,
+    Role,
+    RunOp,
+    ServerPhase,
+    State,
+    Stopped,
+)
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 
 VERSIONS_MAX = 4
@@ -81,6 +93,7 @@ class Transition(msgspec.Struct, gc=False):
     accepted_epoch: int | None = None
     current_epoch: int | None = None
     last_zxid: int | None = None
+    granted: Granted | None = None
     vote: Any = None
     evidence: str = ""
     """As JSON, which takes a tenth of the memory."""
@@ -130,6 +143,8 @@ class InjectedFault(msgspec.Struct):
     op: int
     outcome: Literal["armed", "unknown", "verified", "failed"] = "unknown"
     requested: int | None = None
+    began: int | None = None
+    """When the first host began to apply it; `started` is when the last one had verified it."""
     started: int | None = None
     stop_requested: int | None = None
     stopped: int | None = None
@@ -170,6 +185,11 @@ class InjectedFault(msgspec.Struct):
         """From when it may have been in force."""
         times = (self.requested, self.started, self.stop_requested, self.stopped)
         return next((time for time in times if time is not None), 0)
+
+    @property
+    def took_effect(self) -> int:
+        """When it took effect, as nearly as the history says.  What it caused comes later."""
+        return self.since if self.began is None else self.began
 
     @property
     def until(self) -> int | None:
@@ -461,6 +481,7 @@ def _reported(host: str, op: Op, fields: dict[str, Any]) -> Transition:
         accepted_epoch=state.accepted_epoch,
         current_epoch=state.current_epoch,
         last_zxid=state.last_zxid,
+        granted=state.granted,
         vote=fields.get("vote"),
         evidence=msgspec.json.encode(evidence).decode() if evidence else "",
     )
@@ -472,6 +493,8 @@ def _describe(fault: InjectedFault, value: FaultOp, fields: dict[str, Any]) -> N
     fault.effects = fault.effects if value.effects is None else value.effects
     fault.evidence = value.evidence or fault.evidence
     fault.targets = _strings(fields.get("targets")) or fault.targets or fault.hosts
+    if isinstance(began := fields.get("began"), dict):
+        fault.began = min((time for time in began.values() if type(time) is int), default=None)
     fault.shape = str(fields.get("shape") or fault.shape)
     fault.aimed_at = str(fields.get("reason") or fault.aimed_at)
     fault.parameters = {name: field for name, field in fields.items() if name not in _NO_PARAMETERS}
