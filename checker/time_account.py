@@ -2,13 +2,11 @@
 
 The model (docs/history.md, "The account of time").  Each instant, by the `time` of the ops, is in exactly one state:
 
-==============  ========================================================================================================
 `led`           the healthy majority has converged, stalled hosts aside; or there is none, but the group has a leader
 `waiting`       the healthy majority has not converged
 `faulted`       verified faults, and servers that boot, leave no majority that could converge
 `excused`       as `waiting`, while a member's host is starved; or a step of the nemesis is still unanswered
 `unobserved`    verified faults leave a majority, but another fault is in doubt, or servers crashed with no fault
-==============  ========================================================================================================
 
 A *stretch* is an unbroken time that is neither `led` nor `faulted`.  It also ends when a verified fault changes the
 majority's members, or a server that we stopped rejoins it.  Nothing else ends it:
@@ -113,7 +111,7 @@ class TimeAccount:
     Args:
         cluster: The group's state.  The caller feeds it each op first.
         bound_ns: Only stretches longer than this are kept.
-        record: Keep every time without a leader in `outages`.
+        record: Keep every time without a leader in `outages`, and every election in `elections`.
     """
 
     def __init__(self, cluster: ClusterState, bound_ns: int = FOREVER, record: bool = False) -> None:
@@ -131,12 +129,15 @@ class TimeAccount:
         """The finished times without a leader, as (since, until) in ns of the run."""
         self.stretch: WaitingStretch | None = None
         """The stretch that is in progress."""
+        self.elections: list[tuple[int, int]] = []
+        """Of each of those that a healthy majority ended by electing a leader, the part since it had that majority."""
         self.stretches: list[WaitingStretch] = []
         """The finished stretches that were longer than the bound."""
         self.slow_boots: dict[str, int] = {}
         """The longest boot, in ns, of each server that exceeded the bound for it."""
         self._bound_ns = bound_ns
         self._record = record
+        self._electing_since: int | None = None
         self._opened_at: int | None = None
         self._is_open = False
         self._state_since = 0
@@ -174,6 +175,8 @@ class TimeAccount:
             return
         if has_leader is not (self.leaderless_since is None):
             self._count_leaderless(now, has_leader)
+        if self._record:
+            self._time_election(now, has_leader)
         stalled = cluster.fault_state.starvation.stalled
         if self.converged or (has_leader and (not health.members or (stalled and cluster.converged(stalled)))):
             state = LED
@@ -258,6 +261,15 @@ class TimeAccount:
             self.longest_leaderless_ns = max(self.longest_leaderless_ns, now - since)
             if self._record:
                 self.outages.append((since, now))
+
+    def _time_election(self, now: int, has_leader: bool) -> None:
+        since, has_majority = self._electing_since, self.cluster.majority is not None
+        if has_majority and not has_leader:
+            self._electing_since = now if since is None else since
+            return
+        self._electing_since = None
+        if has_majority and since is not None:
+            self.elections.append((since, now))
 
     def _time_boots(self, now: int) -> None:
         """Times the boots.  The clock of a boot runs while no verified fault impairs the server."""

@@ -73,6 +73,13 @@ _NO_PARAMETERS = {
 _Value = TypeVar("_Value")
 
 
+class HigherEpoch(msgspec.Struct, gc=False):
+    """The message that made a leader step down: its epoch, and the sid of its sender."""
+
+    epoch: int
+    sid: int | None = None
+
+
 class Transition(msgspec.Struct, gc=False):
     """The state of a server from `time` on.  A field is None if the system does not report it."""
 
@@ -97,6 +104,9 @@ class Transition(msgspec.Struct, gc=False):
     vote: Any = None
     evidence: str = ""
     """As JSON, which takes a tenth of the memory."""
+    candidate_epoch: int | None = None
+    """The epoch in which it asks for votes."""
+    deposed_by: HigherEpoch | None = None
 
     @property
     def is_report(self) -> bool:
@@ -484,7 +494,24 @@ def _reported(host: str, op: Op, fields: dict[str, Any]) -> Transition:
         granted=state.granted,
         vote=fields.get("vote"),
         evidence=msgspec.json.encode(evidence).decode() if evidence else "",
+        candidate_epoch=_candidate_epoch(state, fields.get("candidate_epoch")),
+        deposed_by=_higher_epoch(fields.get("deposed_by")),
     )
+
+
+def _candidate_epoch(state: State, stated: object) -> int | None:
+    """As stated, or else by its vote for itself.  In a system with phases, only a leader grants itself an epoch."""
+    if type(stated) is int:
+        return stated
+    campaigns = state.role == "LOOKING" and state.phase is None
+    return state.granted.epoch if campaigns and state.granted and state.granted.to == state.sid else None
+
+
+def _higher_epoch(stated: object) -> HigherEpoch | None:
+    try:
+        return None if stated is None else msgspec.convert(stated, HigherEpoch)
+    except msgspec.ValidationError:
+        return None  # the checkers do not validate it, so the rest of the report counts
 
 
 def _describe(fault: InjectedFault, value: FaultOp, fields: dict[str, Any]) -> None:

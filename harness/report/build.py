@@ -12,7 +12,6 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from statistics import median
 from types import SimpleNamespace
 from typing import Any, get_args
 
@@ -25,12 +24,12 @@ from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command
-from onethrone.harness.common.timeline import Timeline, shared_epochs
+from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.causes import Cause, find_cause
 from onethrone.harness.report.clients import ClientRows
 from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.doubts import doubts_of
-from onethrone.harness.report.elections import Election, distribution, elections_of
+from onethrone.harness.report.election_view import election_view
 from onethrone.harness.report.explanation import read_explanation
 from onethrone.harness.report.faults import fault_data, fault_row, kind_descriptions
 from onethrone.harness.report.formatting import (
@@ -138,8 +137,8 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
     proof_indexes = list(dict.fromkeys(index for violation in violations for index in violation.ops))
     run = _Run(history, groups[0] if groups else None, set(proof_indexes[:PROOFS_MAX]))
     timeline, facts = run.timeline, _facts(run)
-    links, outages = connectivity(read(history), timeline)
-    elections = elections_of(timeline, outages)
+    links, account = connectivity(read(history), timeline)
+    outages = account.outages
     lanes = Lanes(timeline)
     messages = read_messages(run.folder, list(run.hosts), [span_of(violation) for violation in violations])
     causes = [find_cause(violation, timeline, run.proofs) for violation in violations]
@@ -172,12 +171,11 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         "promises": [promise_row(result, facts["explanations"]) for result in verdict.results],
         "groups": group_rows(groups, verdict, timeline, violations),
         "hosts": list(run.hosts.values()),
-        "leaderships": _leadership_table(elections, run),
         "faults": _fault_table(timeline),
         "clients": run.clients.table(),
         "client_errors": [(visible(error), count) for error, count in run.clients.errors.most_common(8)],
-        "leaders": _leader_metrics(elections, outages, verdict),
-        "elections": distribution(elections),
+        "leaders": _leader_metrics(timeline, outages, verdict),
+        "elections": election_view(timeline, account, run.logs, violations),
         "reported_errors": _reported_errors(verdict),
         "notes": [*_notes(run, lanes, verdict), *messages.notes, *run.logs.notes],
         "explanation": read_explanation(run.folder, timeline.now),
@@ -271,29 +269,6 @@ def _summary(op: Op) -> str:
     return truncate(compact(op.value), 160)
 
 
-def _leadership_table(elections: Sequence[Election], run: _Run) -> dict[str, Any]:
-    shared = shared_epochs(election.leadership for election in elections)
-    rows = [
-        {
-            "epoch": leadership.epoch,
-            "host": run.hosts[leadership.host],
-            "index": leadership.op,
-            "since": leadership.since,
-            "serving": leadership.serving,
-            "until": leadership.until,
-            "ended_by": visible(leadership.ended_by.reason) if leadership.ended_by else "",
-            "votes": [visible(sid) for sid in leadership.votes],
-            "epoch_acks": [visible(sid) for sid in leadership.epoch_acks],
-            "newleader_acks": [visible(sid) for sid in leadership.newleader_acks],
-            "leaderless_ns": leaderless_ns,
-            "faults": [visible(fault.id) for fault in faults],
-            "shared": leadership.epoch in shared,
-        }
-        for leadership, leaderless_ns, faults in elections
-    ]
-    return _table(rows, importance=lambda row: (row["shared"], row["leaderless_ns"]))
-
-
 def _fault_table(timeline: Timeline) -> dict[str, Any]:
     rows = [fault_row(fault) for fault in timeline.faults.values()]
     verified = [row["kind"] for row in rows if row["outcome"] == "verified"]
@@ -311,15 +286,12 @@ def _table(rows: list[Row], importance: Callable[[Row], Any]) -> dict[str, Any]:
     return {"rows": [rows[index] for index in sorted(ranked[:ROWS_MAX])], "all": len(rows)}
 
 
-def _leader_metrics(elections: Sequence[Election], outages: Sequence[tuple[int, int]], verdict: Verdict) -> Row:
-    gaps = [election.leaderless_ns for election in elections[1:] if election.leaderless_ns]
+def _leader_metrics(timeline: Timeline, outages: Sequence[tuple[int, int]], verdict: Verdict) -> Row:
     return {
-        "epochs": len({election.leadership.epoch for election in elections}),
-        "gaps": len(gaps),
+        "epochs": len({leadership.epoch for leadership in timeline.leaderships_of(timeline.group)}),
         "leaderless_ns": sum(until - since for since, until in outages),
         "longest_wait_ns": round((verdict.longest.wait_s or 0) * 1e9),
         "longest_ns": max((until - since for since, until in outages), default=0),
-        "median_ns": int(median(gaps)) if gaps else 0,
     }
 
 

@@ -23,7 +23,7 @@ import msgspec
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import HistoryError, Op, ordered
 from onethrone.checker.parsing import parse_value
-from onethrone.checker.schema import InvalidValue, RunOp
+from onethrone.checker.schema import EnsembleSettings, InvalidValue, RunOp
 from onethrone.checker.time_account import TimeAccount
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.columns import column
@@ -34,8 +34,8 @@ CHANGES_MAX = 60_000
 """Maximum number of changes in the page."""
 
 
-def connectivity(history: Iterable[Op], timeline: Timeline) -> tuple[dict[str, Any], list[tuple[int, int]]]:
-    """The columns, and the checker's times without a leader in nanoseconds; both for the timeline's group."""
+def connectivity(history: Iterable[Op], timeline: Timeline) -> tuple[dict[str, Any], TimeAccount]:
+    """The columns, and the checker's closed account of time; both for the timeline's group."""
     changes = _Changes({host: lane for lane, host in enumerate(timeline.transitions)})
     group = timeline.group
     ops = history if group is None else of_group(history, group, timeline.members.get(group, ()))
@@ -60,9 +60,9 @@ def connectivity(history: Iterable[Op], timeline: Timeline) -> tuple[dict[str, A
         # The verdict says what is wrong with such a history.  The columns end here.
         if until is None:
             until = 0 if account is None else account.cluster.now // US
-    if account is not None:
-        account.close(account.cluster.now)
-    return changes.columns() | {"until": until}, [] if account is None else account.outages
+    account = account or TimeAccount(ClusterState(RunOp({}, EnsembleSettings())))
+    account.close(account.cluster.now)
+    return changes.columns() | {"until": until}, account
 
 
 class _Changes:

@@ -1,109 +1,375 @@
-"""The elections of a run, and how long each left it without a leader: in all, and by kind of fault.
+"""Every change of leader in a group: why the old leader fell, and how long each phase of the election took.
 
-An election counts for each kind of fault that may have been in force while there was no leader, or else for "no fault".
-The first election of a run does not count.  Neither does one whose winner was established before the old leader had
-gone.  Durations are binned by their logarithm, so that 200 ms and 20 s fit into one chart.
+    n1  leads ==========|
+    n2  follows --------------------| campaigns . . . . . . | leads ===================
+    n3  follows ----------------------| . . . . . . . . . . . . . . . | follows -------
+                        |<- detection ->|<---- election ---->|<- catching up ->|
+                       fall      the first server       n2 has won      a quorum follows n2
+                                 gives up on n1
+
+The fall and the end are those of the checker's time without a leader (`checker.time_account`), so the phases add up to
+it.  The cause of a fall is the first of these that fits:
+
+1.  A fault that was in force between the fall and its detection, and that is enough by itself: it took the leader down,
+    paused it, asked it to step down, or left it without a quorum.  Of several, the one that began first.
+2.  The leader's process ended, although no fault took it down.
+3.  Such a fault as in 1, if it had only just ended, and no server had challenged the leader before it.  This is inferred.
+4.  Another server's higher epoch.  This is inferred, unless the leader's own report names that epoch.
+5.  Its followers gave up on it, or it stepped down by itself.
+
+For 4 and 5, a lesser fault at the time, such as packet loss or a skewed clock, is named as a suspect.  The shutdown at
+the end of a run is no fall.  Nothing here changes a verdict.  All times are nanoseconds of the run.
 """
 
 from __future__ import annotations
 
-import math
-from bisect import bisect_right
-from collections.abc import Sequence
-from statistics import median
-from typing import Any, NamedTuple
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Sequence
+from itertools import groupby, pairwise, takewhile
+from typing import Literal, NamedTuple
 
-from onethrone.harness.common.timeline import InjectedFault, Leadership, Timeline
-from onethrone.harness.report.formatting import visible
+from msgspec.structs import replace
 
-FAULTS_MAX = 12
-"""Maximum number of faults that an election names."""
-BINS = 60
-NO_FAULT = "no fault"
-ALL = "all"
+from onethrone.checker.time_account import TimeAccount
+from onethrone.harness.common.timeline import InjectedFault, Leadership, Timeline, Transition
+from onethrone.harness.report.fault_index import FaultIndex, Impact
+from onethrone.nemesis.faults import KINDS
+
+NO_EPOCH = -1
+"""The epoch of a leadership in a system that reports none."""
+
+Cause = Literal[
+    "killed", "stopped", "paused", "asked", "cut-off", "lost-quorum", "crashed", "deposed", "abandoned", "resigned",
+    "unknown",
+]  # fmt: skip
+
+
+class Fall(NamedTuple):
+    """Why and when a leader lost its group."""
+
+    leadership: Leadership
+    time: int
+    cause: Cause
+    fault: InjectedFault | None = None
+    servers: tuple[str, ...] = ()
+    """The followers that it lost, or the server that deposed it."""
+    epoch: int | None = None
+    """The higher epoch that deposed it, if that is known."""
+    inferred: bool = False
+    """Whether the history only suggests the cause."""
+    report: Transition | None = None
+    """The report that says most about it: the leader's own, or else that of the first server to notice."""
+    starved: tuple[str, ...] = ()
+    """If no fault explains it, the hosts that had just been short of CPU time."""
+    returned: bool = False
+    """Whether the server that deposed it had come back from the fault, which had kept the two apart."""
+
+    @property
+    def is_suspect(self) -> bool:
+        """Whether the fault only accompanied the fall, as opposed to being enough to cause it."""
+        return self.cause in ("crashed", "deposed", "abandoned", "resigned", "unknown")
 
 
 class Election(NamedTuple):
-    """A leadership, the time without a leader that it ended, and the faults in force in that time."""
+    """From the fall of one leader until a quorum follows the next."""
 
-    leadership: Leadership
-    leaderless_ns: int
-    faults: list[InjectedFault]
+    fall: Fall | None
+    """None for the first election."""
+    winner: Leadership | None
+    """None if the run ended without one."""
+    since: int
+    until: int
+    noticed: int | None
+    """When the first server gave up on the old leader; None if none did."""
+    served: bool
+    """Whether a quorum came to follow the winner.  Otherwise `until` is the winner's own fall, or the end of the run."""
+    majority_since: int | None
+    """Since when a healthy majority had been without a leader; None if no such majority ended the election."""
 
+    @property
+    def leaderless_ns(self) -> int:
+        """The sum of the three phases."""
+        return self.until - self.since
 
-def elections_of(timeline: Timeline, outages: Sequence[tuple[int, int]]) -> list[Election]:
-    """The elections in the timeline's group.  `outages` are its times without a leader, in order."""
-    elections = []
-    for leadership in timeline.leaderships_of(timeline.group):
-        since = leadership.since
-        count = bisect_right(outages, since, key=lambda outage: outage[0])
-        if count and since <= outages[count - 1][1]:
-            since = outages[count - 1][0]
-        faults = timeline.faults_during(since, leadership.since)[:FAULTS_MAX]
-        elections.append(Election(leadership, leadership.since - since, faults))
-    return elections
+    @property
+    def won(self) -> int:
+        """When the winner had the votes."""
+        return self.until if self.winner is None else min(max(self.winner.elected, self.since), self.until)
 
+    @property
+    def detection_ns(self) -> int | None:
+        return None if self.noticed is None else min(self.noticed, self.won) - self.since
 
-def distribution(elections: Sequence[Election]) -> dict[str, Any]:
-    """A histogram for each kind of fault, and the ticks of their common axis."""
-    durations: dict[str, list[int]] = {}
-    for election in elections[1:]:
-        kinds = {visible(fault.kind) for fault in election.faults} or {NO_FAULT}
-        for kind in (ALL, *kinds) if election.leaderless_ns else ():
-            durations.setdefault(kind, []).append(election.leaderless_ns)
-    if not durations:
-        return {"rows": [], "ticks": [], "bins": BINS}
-    low, high = _range(durations[ALL])
-    rows: list[dict[str, Any]] = [
-        {
-            "kind": kind,
-            "count": len(times),
-            "min": min(times),
-            "median": int(median(times)),
-            "p90": _quantile(times, 0.9),
-            "max": max(times),
-            "bars": _bars(times, low, high),
-            "median_at": round(100 * _share(int(median(times)), low, high), 2),
-        }
-        for kind, times in durations.items()
-    ]
-    rows.sort(key=lambda row: (row["kind"] != ALL, row["kind"] == NO_FAULT, -row["median"], row["kind"]))
-    ticks = [10**n * step for n in range(6, 13) for step in (1, 2, 5)]
-    labeled = [tick for tick in ticks if low <= tick <= high]
-    if len(labeled) > 7:
-        labeled = [tick for tick in labeled if str(tick)[0] == "1"]
-    return {
-        "rows": rows,
-        "bins": BINS,
-        "ticks": [{"ns": tick, "at": round(100 * _share(tick, low, high), 2)} for tick in labeled],
-    }
+    @property
+    def election_ns(self) -> int:
+        return self.won - self.since - (self.detection_ns or 0)
+
+    @property
+    def catch_up_ns(self) -> int | None:
+        return self.until - self.won if self.served else None
 
 
-def _range(times: Sequence[int]) -> tuple[int, int]:
-    """From a little below the minimum to a little above the maximum, and at least a factor of four."""
-    low, high = max(1, min(times)) / 1.25, max(times) * 1.25
-    if high < 4 * low:
-        middle = math.sqrt(low * high)
-        low, high = middle / 2, middle * 2
-    return max(1, int(low)), int(high)
+def elections_of(timeline: Timeline, account: TimeAccount) -> list[Election]:
+    """The elections of the timeline's group, in order.
+
+    Args:
+        timeline: The timeline of a whole run.
+        account: That group's closed account of time, with `record` set.
+    """
+    group = _Group(timeline, account)
+    leaderships = [leadership for leadership in _leaderships(timeline) if leadership.since < group.shutdown]
+    pairs = pairwise([None, *leaderships, None])
+    return [election for old, new in pairs if (election := group.election(old, new))]
 
 
-def _share(ns: int, low: int, high: int) -> float:
-    return min(1.0, max(0.0, math.log(max(1, ns) / low) / math.log(high / low)))
+def _leaderships(timeline: Timeline) -> list[Leadership]:
+    """Including those without an epoch.  A leadership that only a failed poll has interrupted counts once."""
+    leaderships: list[Leadership] = []
+    for leadership in timeline.leaderships_of(timeline.group) or _without_epochs(timeline):
+        last = leaderships[-1] if leaderships else None
+        same = last is not None and (last.host, last.epoch) == (leadership.host, leadership.epoch)
+        if last and same and last.ended_by and last.ended_by.role == "LEADING":
+            leaderships[-1] = replace(last, ended_by=leadership.ended_by)
+        else:
+            leaderships.append(leadership)
+    return leaderships
 
 
-def _bars(times: Sequence[int], low: int, high: int) -> list[dict[str, float]]:
-    counts = [0] * BINS
-    for ns in times:
-        counts[min(BINS - 1, int(_share(ns, low, high) * BINS))] += 1
-    peak = max(counts)
-    return [
-        {"at": round(100 * n / BINS, 2), "count": count, "share": round(max(12.0, 100 * count / peak), 1)}
-        for n, count in enumerate(counts)
-        if count
-    ]
+def _without_epochs(timeline: Timeline) -> list[Leadership]:
+    leaderships = []
+    for host, transitions in timeline.transitions.items():
+        changes = [next(same) for _, same in groupby(transitions, key=lambda state: state.role)]
+        for state, after in zip(changes, [*changes[1:], None], strict=False):
+            if state.role == "LEADING" and state.phase in (None, "broadcast"):
+                since = state.time
+                leaderships.append(Leadership(host, state.group, NO_EPOCH, since, state.op, since, ended_by=after))
+    return sorted(leaderships, key=lambda leadership: leadership.since)
 
 
-def _quantile(times: Sequence[int], share: float) -> int:
-    """The smallest of `times` that at least this share of them does not exceed."""
-    return sorted(times)[max(0, math.ceil(share * len(times)) - 1)]
+class _Challenge(NamedTuple):
+    """A server had stopped following the leader at `since`, and had got as far as this epoch."""
+
+    since: int
+    host: str
+    epoch: int | None
+
+
+class _Group:
+    """The questions that the rules ask about one group."""
+
+    def __init__(self, timeline: Timeline, account: TimeAccount) -> None:
+        self._timeline = timeline
+        self._account = account
+        self._run = account.cluster.run
+        self._voters = [host for host in self._run.voters if host in timeline.transitions]
+        self._faults = FaultIndex(timeline)
+        self._timeout_ns = self._run.detection_ns
+        self.shutdown = next((phase.time for phase in timeline.phases if phase.phase == "end"), timeline.now + 1)
+
+    # ---- times ---------------------------------------------------------------------------------------------------
+
+    def election(self, old: Leadership | None, new: Leadership | None) -> Election | None:
+        """The election between two leaderships; None if `old` lasted until the end."""
+        fall = noticed = None
+        if old is not None:
+            end = min(self._timeline.until(old), self.shutdown, new.since if new else self.shutdown)
+            outage = self._outage_at(end)
+            since = outage[0] if outage and outage[0] >= old.since else end
+            if since >= min(self.shutdown, self._timeline.now) and new is None and not self._ended_early(old):
+                return None
+            noticed = self._first_to_give_up(old, since, new.since if new else self.shutdown)
+            fall = self._fall(old, since, end, noticed)
+        elif new is not None:
+            since = (self._outage_at(new.since) or (new.since,))[0]
+        else:
+            return None
+        until, served = self._end(since, new)
+        majority_since = self._majority_since(until) if served else None
+        return Election(fall, new, since, max(since, until), noticed.time if noticed else None, served, majority_since)
+
+    def _ended_early(self, leadership: Leadership) -> bool:
+        return leadership.until is not None and leadership.until < self.shutdown
+
+    def _outage_at(self, time: int) -> tuple[int, int] | None:
+        outages = self._account.outages
+        count = bisect_right(outages, time, key=lambda outage: outage[0])
+        return outages[count - 1] if count and time <= outages[count - 1][1] else None
+
+    def _end(self, since: int, winner: Leadership | None) -> tuple[int, bool]:
+        """When the election ended, and whether it ended with a leader that a quorum followed."""
+        if winner is None:
+            return (self._outage_at(since) or (since, since))[1], False
+        until = (self._outage_at(winner.since) or (0, winner.since))[1]
+        fell = min(self._timeline.until(winner), self.shutdown)
+        return (until, True) if until < fell or until == winner.since else (fell, False)
+
+    def _majority_since(self, until: int) -> int | None:
+        elections = self._account.elections
+        position = bisect_left(elections, until, key=lambda election: election[1])
+        return elections[position][0] if position < len(elections) and elections[position][1] == until else None
+
+    # ---- servers -------------------------------------------------------------------------------------------------
+
+    def _supports(self, state: Transition | None, leadership: Leadership) -> bool:
+        """Whether a server in this state is the leader, or follows it as far as it reports."""
+        if state is None or state.role != ("LEADING" if state.host == leadership.host else "FOLLOWING"):
+            return False
+        same_epoch = state.epoch in (None, leadership.epoch) or leadership.epoch == NO_EPOCH
+        return same_epoch and state.leader in (None, self._run.sid(leadership.host))
+
+    def _states(self, host: str, since: int, until: int) -> Sequence[Transition]:
+        """The transitions from `since` to `until`, both included."""
+        states = self._timeline.transitions[host]
+        first = bisect_left(states, since, key=lambda state: state.time)
+        return states[first : bisect_right(states, until, first, key=lambda state: state.time)]
+
+    def _first_to_give_up(self, leadership: Leadership, since: int, until: int) -> Transition | None:
+        """The first report in which the leader, or a server that followed it, does so no longer."""
+        reports = []
+        for host in self._voters:
+            if self._supports(self._timeline.state_at(host, since - 1), leadership):
+                later = (state for state in self._states(host, since, until) if not self._supports(state, leadership))
+                if (state := next(later, None)) and state.is_report:
+                    reports.append(state)
+        return min(reports, key=lambda state: (state.time, state.host != leadership.host), default=None)
+
+    def _not_following(self, leadership: Leadership, time: int) -> set[str]:
+        states = {host: self._timeline.state_at(host, time) for host in self._voters if host != leadership.host}
+        return {host for host, state in states.items() if not self._supports(state, leadership)}
+
+    def _not_running(self, time: int) -> set[str]:
+        states = {host: self._timeline.state_at(host, time) for host in self._voters}
+        return {host for host, state in states.items() if state is None or not state.is_report}
+
+    def _is_quorum_without(self, hosts: set[str]) -> bool:
+        return self._account.cluster.quorums.is_quorum(self._run.sid(h) for h in self._voters if h not in hosts)
+
+    def _in_order(self, hosts: Iterable[str]) -> tuple[str, ...]:
+        return tuple(sorted(hosts, key=self._run.sid))
+
+    # ---- causes --------------------------------------------------------------------------------------------------
+
+    def _fall(self, leadership: Leadership, time: int, end: int, noticed: Transition | None) -> Fall:
+        """`end` is when the leadership ended or had a successor, whichever came first."""
+        decided = min(end, noticed.time) if noticed else end
+        ended_by = leadership.ended_by
+        own = ended_by if ended_by and ended_by.is_report and ended_by.time < self.shutdown else None
+        fall = Fall(leadership, time, "unknown", report=own or noticed)
+        impacts = self._faults.during(max(leadership.since, time - self._timeout_ns), decided)
+        by_faults = [(impact, cause) for impact in impacts if (cause := self._by_fault(fall, impact, impacts))]
+        for still_in_force in (decided, time):
+            for impact, cause in by_faults:
+                if impact.until >= still_in_force:
+                    return cause._replace(report=noticed) if cause.cause == "paused" and noticed else cause
+        if ended_by and not ended_by.is_report and ended_by.time - decided < self._timeout_ns:
+            takers = [i for i in self._faults.during(decided, ended_by.time) if leadership.host in i.down]
+            if not takers and ended_by.time < self.shutdown:
+                return fall._replace(cause="crashed", fault=_suspect(impacts, [leadership.host], on_links=False))
+        challenge = self._challenge(leadership, time, end)
+        for impact, cause in by_faults:
+            long_enough = cause.cause == "asked" or 2 * (impact.until - impact.since) >= self._timeout_ns
+            if long_enough and not (challenge and challenge.since < impact.since):
+                return cause._replace(inferred=True)
+        fall = self._deposed(fall, challenge) if challenge else self._given_up(fall, noticed, impacts)
+        return fall if fall.fault else fall._replace(starved=self._starved(time))
+
+    def _by_fault(self, fall: Fall, impact: Impact, impacts: Sequence[Impact]) -> Fall | None:
+        """The fall as this fault explains it, if it is enough, given those that had begun before it."""
+        leader, fault = fall.leadership.host, impact.fault
+        request = getattr(KINDS.get(fault.kind), "request", {})
+        if leader in impact.down:
+            gently = fault.parameters.get("how", request.get("how")) == "stop"
+            return fall._replace(cause="stopped" if gently else "killed", fault=fault)
+        if leader in impact.paused:
+            return fall._replace(cause="paused", fault=fault)
+        if request.get("do") == "step-down" and leader in fault.targets:
+            return fall._replace(cause="asked", fault=fault)
+        hit = {host for host in self._voters if impact.keeps_from(leader, host)}
+        if not hit:
+            return None
+        earlier = [other for other in impacts if other.since <= impact.since <= other.until and other is not impact]
+        lost = {host for host in self._voters if any(other.keeps_from(leader, host) for other in earlier)}
+        if impact.since <= fall.time <= (fault.started or impact.since):  # the account of time blames it, too
+            lost |= self._not_following(fall.leadership, impact.since)
+        lost = (lost | self._not_running(impact.since)) - {leader}
+        if hit <= lost or self._is_quorum_without(lost | hit):
+            return None
+        cut_off = impact.cut and not self._is_quorum_without(hit)
+        servers = self._in_order(hit if cut_off else lost | hit)
+        return fall._replace(cause="cut-off" if cut_off else "lost-quorum", fault=fault, servers=servers)
+
+    def _challenge(self, leadership: Leadership, time: int, end: int) -> _Challenge | None:
+        """The server whose higher epoch reached the leader or its followers."""
+        challenges = [c for host in self._voters if (c := self._challenge_by(host, leadership, time, end))]
+        if named := leadership.ended_by and leadership.ended_by.deposed_by:
+            sender = self._run.host(named.sid)
+            # A server may pass on an epoch that it has only heard of.
+            origins = [c for c in challenges if c.epoch == named.epoch] or [c for c in challenges if c.host == sender]
+            if origins:
+                return min(origins, key=lambda c: (c.host != sender, c))._replace(epoch=named.epoch)
+            if sender in self._voters:
+                return _Challenge(time, sender, named.epoch)
+        return min(challenges, key=lambda challenge: (challenge.epoch is None, challenge.since), default=None)
+
+    def _challenge_by(self, host: str, leadership: Leadership, time: int, end: int) -> _Challenge | None:
+        if host == leadership.host or self._is_isolated(host, time):
+            return None
+        backward = reversed(self._states(host, leadership.since, end))
+        apart = list(takewhile(lambda state: not self._supports(state, leadership), backward))[::-1]
+        claims = [(state.time, _claimed_epoch(state)) for state in apart]
+        higher = [(at, epoch) for at, epoch in claims if epoch is not None and epoch > leadership.epoch]
+        if higher:
+            return _Challenge(apart[0].time, host, max((e for at, e in higher if at <= time), default=higher[0][1]))
+        # Without phases, a server that has no leader usually campaigns, whether it reports that or not.
+        looking = apart and apart[-1].role == "LOOKING" and apart[-1].phase is None and apart[0].time < time
+        returned = any(i.until < time and i.touches(host) for i in self._faults.during(time - self._timeout_ns, time))
+        return _Challenge(apart[0].time, host, None) if looking and returned and leadership.until == time else None
+
+    def _is_isolated(self, host: str, time: int) -> bool:
+        impacts = [i for i in self._faults.during(time, time) if (i.fault.stop_requested or i.until) >= time]
+        return all(any(i.keeps_from(peer, host) for i in impacts) for peer in self._voters if peer != host)
+
+    def _deposed(self, fall: Fall, challenge: _Challenge) -> Fall:
+        leader, own = fall.leadership.host, fall.leadership.ended_by
+        seen = [epoch for epoch in (own.epoch, own.accepted_epoch) if epoch is not None] if own else []
+        stated = own is not None and (own.deposed_by is not None or challenge.epoch in seen)
+        impacts = self._faults.during(challenge.since - self._timeout_ns, fall.time)
+        parting = [impact for impact in impacts if impact.keeps_from(leader, challenge.host)]
+        last = max(parting, key=lambda impact: impact.until, default=None)
+        fault = last.fault if last else _suspect(impacts, [challenge.host, leader])
+        returned = last is not None and (last.fault.stop_requested or last.until + 1) <= fall.time
+        fall = fall._replace(cause="deposed", fault=fault, servers=(challenge.host,), epoch=challenge.epoch)
+        return fall._replace(inferred=not stated, returned=returned)
+
+    def _given_up(self, fall: Fall, noticed: Transition | None, impacts: Sequence[Impact]) -> Fall:
+        leadership = fall.leadership
+        gone = self._not_following(leadership, fall.time)
+        fall = fall._replace(fault=_suspect(impacts, [leadership.host, *self._in_order(gone)]))
+        if noticed is not None and noticed.host == leadership.host and noticed.time == fall.time:
+            return fall._replace(cause="resigned")
+        if self._is_quorum_without(gone) or not self._account.outages:
+            return fall
+        if gone <= self._not_running(fall.time):
+            return fall._replace(cause="lost-quorum", fault=None, servers=self._in_order(gone))
+        return fall._replace(cause="abandoned", servers=self._in_order(gone), report=noticed or fall.report)
+
+    def _starved(self, time: int) -> tuple[str, ...]:
+        starvation, since = self._account.cluster.fault_state.starvation, time - self._timeout_ns
+        losses = {host: starvation.known_losses([host], since, time) for host in self._voters}
+        return tuple(
+            host for host in losses if any(loss.since <= time and loss.until >= since for loss in losses[host])
+        )
+
+
+def _claimed_epoch(state: Transition) -> int | None:
+    """The epoch in which a server asks for votes, or leads."""
+    return state.epoch if state.role == "LEADING" else state.candidate_epoch
+
+
+def _suspect(impacts: Sequence[Impact], hosts: Sequence[str], on_links: bool = True) -> InjectedFault | None:
+    """The longest fault that touched the first of these hosts that any fault touched."""
+    for host in hosts:
+        touching = [impact for impact in impacts if (impact.touches(host) if on_links else host in impact.impaired)]
+        if touching:
+            return max(touching, key=lambda impact: impact.until - impact.since).fault
+    return None

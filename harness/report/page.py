@@ -133,6 +133,7 @@ _PAGE = StandalonePage(
     "static/board.css",
     "static/page.css",
     "static/logs.css",
+    "static/elections.css",
     timestamp=timestamp,
     duration=duration,
     thousands=thousands,

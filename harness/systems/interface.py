@@ -179,6 +179,7 @@ class StateReport:
         extra: More fields for the op, such as `round`, `vote` and `accepted_epoch`.
         granted: Its latest vote, once that is on its disk.
         group: In a system with many leaders, the stream, queue or shard that the report is about.
+        deposed_by: For a leader that steps down, the higher epoch that it saw, and the `identity` of the sender.
     """
 
     at: HostTime
@@ -190,6 +191,7 @@ class StateReport:
     extra: Mapping[str, Any] = field(default_factory=dict)
     granted: GrantedEpoch | None = None
     group: str | None = None
+    deposed_by: tuple[int, str] | None = None
 
     def value(self, sid: int, sid_of: Mapping[str, int]) -> dict[str, Any]:
         """Build the value of the `state` op.
@@ -201,6 +203,7 @@ class StateReport:
         Returns:
             The op's value.  A leader that is not in `sid_of` counts as unknown, and its id is stored under `stranger`.
         """
+        higher = self.deposed_by
         return {
             "sid": sid,
             "role": self.role,
@@ -211,6 +214,7 @@ class StateReport:
             "established": self.established,
             **({} if self.group is None else {"group": self.group}),
             **({} if self.granted is None else {"granted": self.granted.value(sid_of)}),
+            **({} if higher is None else {"deposed_by": {"epoch": higher[0], "sid": sid_of.get(higher[1])}}),
             **self.extra,
         }
 

@@ -8,7 +8,9 @@ message                                   meaning
 `starting an etcd server`                 a new process: the op `started`
 `X became leader at term T`               X leads in T, with the votes of a quorum
 `raft.node: X elected leader Y at term T` X follows Y, the leader of T (also `changed leader from Z to Y`)
-`X became follower at term T`             X knows no leader yet; so too `became candidate`, `became pre-candidate`
+`X became follower at term T`             X knows no leader yet; so too `became pre-candidate`
+`X became candidate at term T`            X knows no leader, and asks for votes in T
+`X ... with higher term from Y [term: T]` if X leads, this is why it steps down in its next line
 `raft.node: X lost leader Y at term T`    it knows none any more
 ========================================  =============================================================================
 
@@ -33,6 +35,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from datetime import datetime
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -57,6 +60,7 @@ _LEADER_KNOWN = re.compile(
     r"at term (?P<term>\d+)$"
 )
 _LOST = re.compile(r"raft\.node: [0-9a-f]+ lost leader [0-9a-f]+ at term \d+$")
+_HIGHER_TERM = re.compile(r"[0-9a-f]+ .* with higher term from (?P<sender>[0-9a-f]+) \[term: (?P<term>\d{1,20})\]$")
 _DIED = re.compile(r"panic: |fatal error: ")
 _ERROR_LEVELS = ("error", "dpanic", "panic", "fatal")
 
@@ -69,6 +73,13 @@ class _Line(msgspec.Struct):
     version: str = msgspec.field(default="", name="etcd-version")
 
 
+class _State(NamedTuple):
+    role: Role
+    leader: str | None = None
+    term: int | None = None
+    candidate_term: int | None = None
+
+
 class EtcdLog:
     """Parses one server's log, across its restarts."""
 
@@ -77,7 +88,9 @@ class EtcdLog:
     def __init__(self) -> None:
         self._at = HostTime(wall_ns=0)
         """When the last line was logged."""
-        self._last_state: tuple[Role, str | None, int | None] | None = None
+        self._last_state: _State | None = None
+        self._higher_term: re.Match[str] | None = None
+        """The message that has just told it, as a leader, of a higher term."""
         self._errors = ErrorLimiter()
 
     def parse(self, line: str) -> Iterator[ServerReport]:
@@ -96,29 +109,42 @@ class EtcdLog:
             message = f"{entry.msg}: {entry.error}" if entry.error else entry.msg
             yield from self._errors.report(self._at, without_numbers(message), line)
         if entry.msg == "starting an etcd server":
-            self._last_state = None
+            self._last_state = self._higher_term = None
             yield ProcessStarted(self._at, {"version": entry.version} if entry.version else {})
             return
-        follows = self._last_state is not None and self._last_state[0] == "FOLLOWING"
-        if (state := _state_in(entry.msg, follows)) is not None and state != self._last_state:
-            self._last_state = state
-            role, leader, term = state
-            leads = role == "LEADING"
-            extra = {"reason": entry.msg} | ({"accepted_epoch": term} if leads else {})
-            yield StateReport(self._at, role, leader, term, leads, None, extra)
+        role = self._last_state.role if self._last_state else None
+        if role == "LEADING":
+            self._higher_term = _HIGHER_TERM.match(entry.msg) or self._higher_term
+        state = _state_in(entry.msg, role == "FOLLOWING")
+        if state is not None and state != self._last_state and not (state == _LOOKING and role == "LOOKING"):
+            yield self._report(state, entry.msg)
+
+    def _report(self, state: _State, message: str) -> StateReport:
+        higher, leads = self._higher_term, state.role == "LEADING"
+        self._last_state, self._higher_term = state, None
+        extra: dict[str, Any] = {"reason": higher[0] if higher else message}
+        if leads:
+            extra["accepted_epoch"] = state.term
+        if state.candidate_term is not None:
+            extra["candidate_epoch"] = state.candidate_term
+        deposed_by = (int(higher["term"]), higher["sender"]) if higher else None
+        return StateReport(self._at, state.role, state.leader, state.term, leads, None, extra, deposed_by=deposed_by)
 
 
-def _state_in(message: str, follows: bool) -> tuple[Role, str | None, int | None] | None:
-    """The role, leader and term in a message, or None if it is about something else."""
+def _state_in(message: str, follows: bool) -> _State | None:
+    """The state in a message, or None if it is about something else."""
     if became := _BECAME.match(message):
-        if follows and became["role"] == "follower":
-            return "FOLLOWING", None, int(became["term"])
-        return ("LEADING", became["server"], int(became["term"])) if became["role"] == "leader" else _LOOKING
+        term = int(became["term"])
+        return {
+            "leader": _State("LEADING", became["server"], term),
+            "candidate": _State("LOOKING", candidate_term=term),
+            "follower": _State("FOLLOWING", None, term) if follows else _LOOKING,
+        }.get(became["role"], _LOOKING)
     if match := _LEADER_KNOWN.match(message):
         role: Role = "LEADING" if match["leader"] == match["server"] else "FOLLOWING"
-        return role, match["leader"], int(match["term"])
+        return _State(role, match["leader"], int(match["term"]))
     return _LOOKING if _LOST.match(message) else None
 
 
-_LOOKING: tuple[Role, None, None] = ("LOOKING", None, None)
+_LOOKING = _State("LOOKING")
 _decoder = msgspec.json.Decoder(_Line)

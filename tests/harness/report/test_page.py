@@ -264,7 +264,7 @@ def test_text_from_a_host_stays_text_wherever_it_stands(open_report: Open) -> No
     page = open_report(story, Verdict("unknown", HOSTILE, result.unknown, [result], [HOSTILE], {}, {}))
     shown = HOSTILE.replace("\u202e", "\\u202e").replace("\x1b", "\\u001b")
     expect(page.locator("#verdict")).to_have_text(shown)
-    expect(page.locator("#epochs")).to_contain_text(shown)
+    expect(page.locator("#elections")).to_contain_text(shown)
     expect(page.locator("#violation-1 .message span").last).to_have_text(shown)
     x, y = lane_point(page, 4, reason["time"] / 1e9 + 0.05)
     page.mouse.move(x, y)

@@ -1,0 +1,182 @@
+"""The sentences for a leader's fall and for a server's activities, in the system's own words, and the line to quote.
+
+They are made from the fields of `elections` and `outages`, and have no control characters.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from itertools import islice
+from typing import NamedTuple
+
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.common.timeline import InjectedFault, Leadership, Transition
+from onethrone.harness.report.elections import NO_EPOCH, Cause, Fall
+from onethrone.harness.report.faults import fault_noun
+from onethrone.harness.report.formatting import duration, truncate, visible
+from onethrone.harness.report.logs import LogLine, ServerLogs
+from onethrone.harness.report.outages import Activity
+from onethrone.nemesis.formatting import join_names
+
+QUOTE_LENGTH_MAX = 300
+FAULTS_MAX = 3
+"""Maximum number of faults that a sentence names."""
+EXPLANATION_NS = 500_000_000
+"""How long before a leader reports its fall it may have logged the reason."""
+LINES_MAX = 2_000
+"""Maximum number of lines that are searched for that reason."""
+
+_EXPLAINS = re.compile(
+    r"(?:higher|newer|greater) (?:term|epoch)|step(?:s|ped|ping)? ?down|lost (?:quorum|leadership)|leadership lost",
+    re.IGNORECASE,
+)
+
+
+class Quote(NamedTuple):
+    """A server's own words."""
+
+    host: str
+    text: str
+    op: int
+    place: str = ""
+    """Such as `n2/server.log:123`; empty if the words come from the history."""
+
+
+def cause_label(cause: Cause, words: Vocabulary) -> str:
+    """A cause in a few words, for a heading."""
+    return {
+        "asked": "asked to step down",
+        "cut-off": "cut off",
+        "lost-quorum": "lost its quorum",
+        "deposed": f"deposed by a higher {words.epoch}",
+        "abandoned": "was given up on",
+        "resigned": "stepped down by itself",
+    }.get(cause, cause)
+
+
+def leader_name(leadership: Leadership, words: Vocabulary) -> str:
+    """`n1, the leader of term 2,` or `n1, the leader,` as the subject of a sentence."""
+    epoch = "" if leadership.epoch == NO_EPOCH else f" of {words.epoch} {leadership.epoch}"
+    return visible(f"{leadership.host}, the {words.leader}{epoch},")
+
+
+def describe_fall(fall: Fall, words: Vocabulary, subject: str = "") -> str:
+    """Such as `n1 was cut off from n2 and n3 (partition f2).`  `subject` replaces the leader's name."""
+    servers, was = join_names(list(fall.servers)), "was probably" if fall.inferred else "was"
+    higher = f"higher {words.epoch}" + ("" if fall.epoch is None else f" {fall.epoch}")
+    event = {
+        "killed": "was killed",
+        "stopped": "was stopped",
+        "paused": "had just been paused" if fall.inferred else "was paused",
+        "asked": "had just been asked to step down" if fall.inferred else "was asked to step down",
+        "cut-off": f"{'had just been' if fall.inferred else 'was'} cut off from {servers}",
+        "lost-quorum": f"{'had just ' if fall.inferred else ''}lost its quorum, without {servers}",
+        "crashed": "crashed, although no fault had taken it down",
+        "deposed": f"{was} deposed by {servers}'s {higher}",
+        "abandoned": f"lost its quorum when {servers} gave up on it",
+        "resigned": "stepped down by itself",
+        "unknown": "was replaced, and the history does not show why",
+    }[fall.cause]
+    return visible(f"{subject or fall.leadership.host} {event}{_circumstances(fall)}.")
+
+
+def _circumstances(fall: Fall) -> str:
+    fault = fall.fault
+    if fault is None:
+        return f", just after {join_names(list(fall.starved))} ran short of CPU time" if fall.starved else ""
+    if not fall.is_suspect:
+        return f" ({_name(fault)})"
+    if fault.stop_requested is None or fault.stop_requested > fall.time:
+        return f", during {_name(fault)}"
+    if fault.until is None or fault.until >= fall.time:
+        return f", just as {_name(fault)} ended"
+    return f", {duration(fall.time - fault.until)} after {_name(fault)} ended"
+
+
+def _name(fault: InjectedFault) -> str:
+    return f"{fault_noun(fault)} {fault.id}"
+
+
+def _names(faults: Sequence[InjectedFault]) -> str:
+    return ", ".join([*map(_name, faults[:FAULTS_MAX]), *(["..."] if len(faults) > FAULTS_MAX else [])])
+
+
+def describe_activity(activity: Activity, words: Vocabulary) -> str:
+    """What follows a server's name: `campaigned up to term 9 for 8.70 s, with no answers from n2 (partition f1)`."""
+    leader = activity.leader or f"a {words.leader}"
+    action = {
+        "down": "was down",
+        "paused": "was paused",
+        "starting": "was starting",
+        "looking": f"was {words.looking}",
+        "campaigning": f"campaigned up to {words.epoch} {activity.epoch}",
+        "joining": f"was joining {leader}",
+        "following": f"followed {leader}",
+        "elected": f"was the elected {words.leader}",
+        "leading": f"acted as the {words.leader}" + (f" of {words.epoch} {activity.epoch}" if activity.epoch else ""),
+    }[activity.doing]
+    text = f"{action} for {duration(activity.duration_ns)}{_obstacle(activity, words)}"
+    if activity.faults:
+        stopped_by_them = activity.unreachable or activity.doing in ("down", "paused")
+        text += f" ({_names(activity.faults)})" if stopped_by_them else f", during {_names(activity.faults)}"
+    return visible(text)
+
+
+def _obstacle(activity: Activity, words: Vocabulary) -> str:
+    """What the server was waiting for."""
+    peers, doing = join_names(list(activity.unreachable)), activity.doing
+    if activity.backoff_ns:
+        delay = duration(activity.backoff_ns)
+        return f", probably waiting for TCP, which had backed off: a retry was {delay} away when the fault ended"
+    if activity.unreachable:
+        if doing == "following":
+            return ", not yet noticing that it was gone"
+        return f", with no answers from {peers}"
+    if doing == "down" and not activity.faults:
+        return ", with no fault to explain it"
+    is_syncing = activity.state.phase == "synchronization"
+    return {
+        "campaigning": ", waiting for votes",
+        "looking": ", waiting for a quorum to agree" if words.zab else "",
+        "joining": f", waiting for its {'data' if is_syncing else words.epoch}",
+        "elected": f", waiting for a quorum to acknowledge its {'data' if is_syncing else words.epoch}",
+    }.get(doing, "")
+
+
+def describe_activities(host: str, activities: Sequence[Activity], words: Vocabulary) -> str:
+    """One sentence for a server, with its activities in order."""
+    clauses = [describe_activity(activity, words) for activity in activities] or ["had not reported yet"]
+    return f"{visible(host)} {'; it '.join(clauses)}."
+
+
+def quote_of(fall: Fall, logs: ServerLogs) -> Quote | None:
+    """The line that says most about a fall: the reason that the leader logged, or else the line of its report."""
+    report = fall.report
+    if report is None:
+        return None
+    is_own = report.host == fall.leadership.host
+    return quote_report(report, logs, _explanation(fall.leadership, report, logs) if is_own else None)
+
+
+def quote_report(report: Transition, logs: ServerLogs, line: LogLine | None = None) -> Quote | None:
+    """`line`, or the line that a report came from, or else the report's reason; None if there is none of these."""
+    line = line or logs.line_of(report.op)
+    if line is not None:
+        return Quote(line.host, truncate(line.message, QUOTE_LENGTH_MAX), report.op, logs.cite(line).place)
+    text = truncate(visible(report.reason), QUOTE_LENGTH_MAX)
+    return Quote(visible(report.host), text, report.op) if text else None
+
+
+def _explanation(leadership: Leadership, report: Transition, logs: ServerLogs) -> LogLine | None:
+    """The first line before the leader's report that has the words of stepping down, or the report's reason."""
+    time, reason, last = report.time, report.reason, logs.line_of(report.op)
+    since, until = max(leadership.since, time - EXPLANATION_NS), max(time, last.time) if last else time
+    for line in islice(logs.between(leadership.host, since, until), LINES_MAX):
+        if last is not None and line.file == last.file and line.number > last.number:
+            break
+        if (leadership.group or "") in line.text and (
+            _EXPLAINS.search(line.message) or (reason and reason in line.text)
+        ):
+            return line
+    return None

@@ -1,0 +1,133 @@
+"""What each server was doing in a stretch without a leader, and what it was waiting for.
+
+The checker's account of time says when such a stretch was.  Here it is divided, for each server, wherever the server
+reports another state or a fault begins or ends.  Parts that are alike are added up, and the longest remain:
+
+    n3   follows n1 | campaigns up to term 9, cut off from n1 and n2 | has no leader, while TCP has backed off
+
+What a server waits for is inferred from its state and from the faults.  All times are nanoseconds of the run.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from typing import Literal, NamedTuple
+
+from onethrone.harness.common.timeline import InjectedFault, Timeline, Transition
+from onethrone.harness.report.fault_index import FaultIndex, Impact
+from onethrone.harness.report.formatting import as_dict
+
+ACTIVITIES_MAX = 3
+"""Maximum number of activities of one server."""
+SHARE_MIN = 0.1
+"""Minimum share of a stretch that an activity has to fill, unless it is the server's longest."""
+BACKOFF_MAX_NS = 120_000_000_000
+"""The longest time between two of TCP's retries in Linux."""
+
+Doing = Literal["down", "paused", "starting", "looking", "campaigning", "joining", "following", "elected", "leading"]
+"""joining   it has chosen a leader, and waits for its epoch or its data
+elected   it has won the vote, and waits for a quorum to acknowledge it"""
+
+
+class Activity(NamedTuple):
+    """One thing that a server did, perhaps in several parts."""
+
+    doing: Doing
+    state: Transition
+    """Its last state in this activity."""
+    duration_ns: int
+    leader: str | None = None
+    """The server that it follows or joins."""
+    epoch: int | None = None
+    """The highest in which it campaigns or leads."""
+    unreachable: tuple[str, ...] = ()
+    """Of the servers that it needs, those that were down, paused or cut from it."""
+    faults: tuple[InjectedFault, ...] = ()
+    """The faults that stopped it, or kept those servers from it; or else those that degraded its links."""
+    backoff_ns: int = 0
+    """If TCP had backed off its connections, how far away their last retry was when the fault ended."""
+
+
+class Stretches:
+    """Explains stretches without a leader in the timeline's group."""
+
+    def __init__(self, timeline: Timeline) -> None:
+        self._timeline = timeline
+        self._faults = FaultIndex(timeline)
+        ensemble = timeline.run.ensemble if timeline.run else {}
+        self._host_of = {server.sid: host for host, server in ensemble.items()}
+        voters = [host for host, server in ensemble.items() if server.role == "participant"]
+        self.voters = voters if timeline.group is None else timeline.members.get(timeline.group, voters)
+
+    def activities(self, host: str, since: int, until: int) -> list[Activity]:
+        """What a server mostly did from `since` to `until`, in the order in which it first did so."""
+        alike: dict[tuple[object, ...], Activity] = {}
+        for part in self._parts(host, since, until):
+            key = (part.doing, part.leader, part.unreachable, bool(part.backoff_ns))
+            alike[key] = _merged(alike[key], part) if key in alike else part
+        ranked = sorted(alike, key=lambda key: -alike[key].duration_ns)[:ACTIVITIES_MAX]
+        kept = ranked[:1] + [key for key in ranked[1:] if alike[key].duration_ns >= SHARE_MIN * (until - since)]
+        return [activity for key, activity in alike.items() if key in kept]
+
+    def _parts(self, host: str, since: int, until: int) -> Iterator[Activity]:
+        states = self._timeline.transitions.get(host, [])
+        first = bisect_right(states, since, key=lambda state: state.time)
+        times = {state.time for state in states[first : bisect_left(states, until, key=lambda state: state.time)]}
+        impacts = self._faults.during(since - BACKOFF_MAX_NS, until)
+        backoffs = [(impact.until, delay) for impact in impacts if (delay := _backoff_ns(impact.fault, host))]
+        times |= {time for impact in impacts for time in (impact.since, impact.until)}
+        times |= {healed + delay for healed, delay in backoffs}
+        for start, end in pairwise([since, *sorted(time for time in times if since < time < until), until]):
+            if state := self._timeline.state_at(host, start):
+                part = self._activity(state, start, end - start)
+                if state.is_report and part.doing != "paused" and not part.unreachable:
+                    delays = (delay for healed, delay in backoffs if healed <= start < healed + delay)
+                    part = part._replace(backoff_ns=max(delays, default=0))
+                yield part
+
+    def _activity(self, state: Transition, time: int, duration_ns: int) -> Activity:
+        host, impacts = state.host, [impact for impact in self._faults.during(time, time) if impact.until > time]
+        if state.role == "down":
+            return Activity("down", state, duration_ns, faults=tuple(i.fault for i in impacts if host in i.down))
+        if pauses := tuple(impact.fault for impact in impacts if host in impact.paused):
+            return Activity("paused", state, duration_ns, faults=pauses)
+        if state.role == "starting":
+            return Activity("starting", state, duration_ns)
+        follows = state.role in ("FOLLOWING", "OBSERVING")
+        leader = self._host_of.get(state.leader) if follows and state.leader is not None else None
+        needed = [leader] if leader else [peer for peer in self.voters if peer != host]
+        unreachable = tuple(peer for peer in needed if self._is_unreachable(host, peer, time, impacts))
+        faults = [impact for impact in impacts if any(impact.keeps_from(host, peer) for peer in unreachable)]
+        faults = faults or [impact for impact in impacts if any((host, peer) in impact.degraded for peer in needed)]
+        epoch = state.epoch if state.role == "LEADING" else state.candidate_epoch
+        return Activity(_doing(state), state, duration_ns, leader, epoch, unreachable, tuple(i.fault for i in faults))
+
+    def _is_unreachable(self, host: str, peer: str, time: int, impacts: Sequence[Impact]) -> bool:
+        state = self._timeline.state_at(peer, time)
+        return state is None or not state.is_report or any(impact.keeps_from(host, peer) for impact in impacts)
+
+
+def _doing(state: Transition) -> Doing:
+    if state.role == "LOOKING":
+        return "looking" if state.candidate_epoch is None else "campaigning"
+    if state.role == "LEADING":
+        return "leading" if state.phase in (None, "broadcast") else "elected"
+    return "following" if state.phase in (None, "broadcast") else "joining"
+
+
+def _merged(earlier: Activity, later: Activity) -> Activity:
+    faults = {fault.id: fault for fault in (*earlier.faults, *later.faults)}
+    return later._replace(
+        state=later.state if later.state.reason or not earlier.state.reason else earlier.state,
+        duration_ns=earlier.duration_ns + later.duration_ns,
+        epoch=max((epoch for epoch in (earlier.epoch, later.epoch) if epoch is not None), default=None),
+        faults=tuple(faults.values()),
+    )
+
+
+def _backoff_ns(fault: InjectedFault, host: str) -> int:
+    """How long TCP was to keep a connection of this host silent when the fault ended; 0 if it had not backed off."""
+    delays_ms = as_dict(as_dict(fault.stop_evidence.get(host)).get("silent_ms")).values()
+    return 1_000_000 * max((ms for ms in delays_ms if type(ms) is int and ms > 0), default=0)
