@@ -173,10 +173,8 @@ class TimeAccount:
             self._note_fault_state(op, now)
         if not self._is_open:
             return
-        if has_leader is not (self.leaderless_since is None):
+        if self._record or has_leader is not (self.leaderless_since is None):
             self._count_leaderless(now, has_leader)
-        if self._record:
-            self._time_election(now, has_leader)
         stalled = cluster.fault_state.starvation.stalled
         if self.converged or (has_leader and (not health.members or (stalled and cluster.converged(stalled)))):
             state = LED
@@ -194,6 +192,7 @@ class TimeAccount:
         if self._is_open:
             now = max(now, self._state_since)
             self._enter(None, now)
+            self._electing_since = None
             self._count_leaderless(now, True)
             for host in self.cluster.effects.hosts_in(self._booting):
                 self._stop_boot_clock(host, now)
@@ -256,7 +255,12 @@ class TimeAccount:
 
     def _count_leaderless(self, now: int, has_leader: bool) -> None:
         since = self.leaderless_since
-        self.leaderless_since = None if has_leader else now
+        if self._record:
+            self._time_election(now, has_leader)
+        if not has_leader:
+            self.leaderless_since = now if since is None else since
+            return
+        self.leaderless_since = None
         if since is not None and now > since:
             self.longest_leaderless_ns = max(self.longest_leaderless_ns, now - since)
             if self._record:

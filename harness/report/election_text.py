@@ -26,9 +26,11 @@ EXPLANATION_NS = 500_000_000
 """How long before a leader reports its fall it may have logged the reason."""
 LINES_MAX = 2_000
 """Maximum number of lines that are searched for that reason."""
+REASON_START = 30
+"""Number of characters by which a reason is found in the log, where it may take several lines."""
 
 _EXPLAINS = re.compile(
-    r"(?:higher|newer|greater) (?:term|epoch)|step(?:s|ped|ping)? ?down|lost (?:quorum|leadership)|leadership lost",
+    r"(?:higher|newer|greater) (?:term|epoch)|\bstep(?:s|ped|ping)? ?down|lost (?:quorum|leadership)|leadership lost",
     re.IGNORECASE,
 )
 
@@ -130,9 +132,7 @@ def _obstacle(activity: Activity, words: Vocabulary) -> str:
         delay = duration(activity.backoff_ns)
         return f", probably waiting for TCP, which had backed off: a retry was {delay} away when the fault ended"
     if activity.unreachable:
-        if doing == "following":
-            return ", not yet noticing that it was gone"
-        return f", with no answers from {peers}"
+        return ", without hearing from it" if activity.leader else f", with no answers from {peers}"
     if doing == "down" and not activity.faults:
         return ", with no fault to explain it"
     is_syncing = activity.state.phase == "synchronization"
@@ -151,32 +151,28 @@ def describe_activities(host: str, activities: Sequence[Activity], words: Vocabu
 
 
 def quote_of(fall: Fall, logs: ServerLogs) -> Quote | None:
-    """The line that says most about a fall: the reason that the leader logged, or else the line of its report."""
-    report = fall.report
-    if report is None:
-        return None
-    is_own = report.host == fall.leadership.host
-    return quote_report(report, logs, _explanation(fall.leadership, report, logs) if is_own else None)
+    """The line that says most about a fall; None if no server said anything."""
+    return fall.report and quote_reason(fall.report, logs, fall.leadership.since)
 
 
-def quote_report(report: Transition, logs: ServerLogs, line: LogLine | None = None) -> Quote | None:
-    """`line`, or the line that a report came from, or else the report's reason; None if there is none of these."""
-    line = line or logs.line_of(report.op)
-    if line is not None:
-        return Quote(line.host, truncate(line.message, QUOTE_LENGTH_MAX), report.op, logs.cite(line).place)
-    text = truncate(visible(report.reason), QUOTE_LENGTH_MAX)
-    return Quote(visible(report.host), text, report.op) if text else None
+def quote_reason(report: Transition, logs: ServerLogs, since: int = 0) -> Quote | None:
+    """Why a server left its role: by its log from `since` on, or else by its report; None if neither says anything."""
+    reason, line = visible(report.reason), _explanation(report, logs, since)
+    text = reason if line is None or (reason and line.message.startswith(reason)) else line.message
+    place = "" if line is None else logs.cite(line).place
+    return Quote(visible(report.host), truncate(text, QUOTE_LENGTH_MAX), report.op, place) if text else None
 
 
-def _explanation(leadership: Leadership, report: Transition, logs: ServerLogs) -> LogLine | None:
-    """The first line before the leader's report that has the words of stepping down, or the report's reason."""
-    time, reason, last = report.time, report.reason, logs.line_of(report.op)
-    since, until = max(leadership.since, time - EXPLANATION_NS), max(time, last.time) if last else time
-    for line in islice(logs.between(leadership.host, since, until), LINES_MAX):
-        if last is not None and line.file == last.file and line.number > last.number:
+def _explanation(report: Transition, logs: ServerLogs, since: int) -> LogLine | None:
+    """The first line just before a report that has its reason, or the words of stepping down; or else its own line."""
+    own = logs.line_of(report.op)
+    reason = report.reason[:REASON_START]
+    lines = logs.between(
+        report.host, max(since, report.time - EXPLANATION_NS), max(report.time, own.time if own else 0)
+    )
+    for line in islice(lines, LINES_MAX):
+        if own is not None and line.file == own.file and line.number > own.number:
             break
-        if (leadership.group or "") in line.text and (
-            _EXPLAINS.search(line.message) or (reason and reason in line.text)
-        ):
+        if (report.group or "") in line.text and (_EXPLAINS.search(line.message) or (reason and reason in line.text)):
             return line
-    return None
+    return own

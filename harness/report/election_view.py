@@ -1,7 +1,7 @@
 """The report's section on the elections of one group, and the story of its most notable election.
 
 The section has a row for each change of leader, the long stretches without one, and, if there are enough elections, the
-distribution of their lengths by cause.  Lengths are binned by their logarithm, so that 200 ms and 20 s fit into a chart.
+distribution of their lengths by cause.  Lengths are binned by their logarithm, so that 200 ms and 20 s fit together.
 """
 
 from __future__ import annotations
@@ -9,9 +9,11 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from statistics import median
 from typing import NamedTuple
 
+from onethrone.checker.plural import plural
 from onethrone.checker.promises.convergence import bound_ns
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import RunOp
@@ -25,20 +27,20 @@ from onethrone.harness.report.election_text import (
     describe_fall,
     leader_name,
     quote_of,
-    quote_report,
+    quote_reason,
 )
 from onethrone.harness.report.elections import NO_EPOCH, Election, Fall, elections_of
-from onethrone.harness.report.faults import fault_noun, summarize_fault
+from onethrone.harness.report.faults import cut_off, fault_name, fault_noun
 from onethrone.harness.report.formatting import duration, truncate, visible
 from onethrone.harness.report.logs import ServerLogs
-from onethrone.harness.report.outages import Stretches
+from onethrone.harness.report.outages import Activity, Stretches
 
 ROWS_MAX = 100
 """Maximum number of elections in the table."""
 STRETCHES_MAX = 10
 """Maximum number of stretches that are explained: of those that broke `convergence`, and of the others."""
-LONG_TIMEOUTS = 3
-"""A stretch without a leader is long if it lasts this many of the system's detection timeouts."""
+LONG_NS = 3_000_000_000
+"""A stretch without a leader is long if it lasts this long, or as long as the system's bound."""
 CHART_MIN = 10
 """Minimum number of elections for a chart."""
 MEDIAN_MIN = 3
@@ -82,7 +84,7 @@ class ServerAccount(NamedTuple):
 
     text: str
     quote: Quote | None
-    """The reason that it gave for its longest activity."""
+    """Its most frequent reason for giving up on a leader."""
 
 
 class Stretch(NamedTuple):
@@ -156,7 +158,7 @@ def election_view(
 
     def importance(election: Election) -> tuple[bool, bool, int]:
         is_shared = election.winner is not None and election.winner.epoch in shared
-        return election is notable, is_shared, election.leaderless_ns
+        return notable is not None and election.fall is notable.fall, is_shared, election.leaderless_ns
 
     shown = {id(election) for election in sorted(elections, key=importance, reverse=True)[:ROWS_MAX]}
     story = sorted(_story(notable, stretches, logs, words), key=lambda line: line.time) if notable else []
@@ -176,7 +178,6 @@ def election_view(
 
 def _row(election: Election, shared: set[int], logs: ServerLogs, run: RunOp) -> ElectionRow:
     fall, winner, words = election.fall, election.winner, run.words
-    no_majority_ns = max(0, (election.majority_since or election.since) - election.since)
     return ElectionRow(
         election,
         describe_fall(fall, words) if fall else "",
@@ -186,8 +187,14 @@ def _row(election: Election, shared: set[int], logs: ServerLogs, run: RunOp) -> 
         winner.epoch if winner and winner.epoch != NO_EPOCH else None,
         [visible(host) for host, server in run.ensemble.items() if winner and str(server.sid) in winner.votes],
         winner is not None and winner.epoch in shared,
-        no_majority_ns if no_majority_ns > max(election.leaderless_ns / 10, 50e6) else 0,
+        _no_majority_ns(election),
     )
+
+
+def _no_majority_ns(election: Election) -> int:
+    """The time until a healthy majority existed; 0 if that is no longer than it takes to verify a fault."""
+    ns = (election.majority_since or election.since) - election.since
+    return ns if ns > max(election.leaderless_ns / 10, 100e6) else 0
 
 
 # ---- stretches without a leader ------------------------------------------------------------------------------------
@@ -203,8 +210,7 @@ def _long_stretches(
         if violation.promise == "convergence" and violation.group == group
         if violation.since is not None and violation.until is not None
     ][:STRETCHES_MAX]
-    run = account.cluster.run
-    long_ns = min(LONG_TIMEOUTS * run.detection_ns, bound_ns(run))
+    long_ns = min(LONG_NS, bound_ns(account.cluster.run))
     longest = sorted(account.outages, key=lambda outage: outage[0] - outage[1])[:STRETCHES_MAX]
     others = [
         (since, until, None)
@@ -219,11 +225,14 @@ def _server_accounts(
 ) -> list[ServerAccount]:
     accounts = []
     for host in stretches.voters:
-        activities, quote = stretches.activities(host, since, until), None
-        if stuck := [activity for activity in activities if activity.doing not in ("down", "paused", "starting")]:
-            state = max(stuck, key=lambda activity: activity.duration_ns).state
-            quote = quote_report(state, logs) if state.reason and state.time >= since else None
-        accounts.append(ServerAccount(describe_activities(host, activities, words), quote))
+        text, quote = describe_activities(host, stretches.activities(host, since, until), words), None
+        give_ups = stretches.give_ups(host, since, until)
+        if len(give_ups) > 1:
+            text += f" It went back to being {words.looking} {plural(len(give_ups), 'time')}."
+        if give_ups:
+            reasons = Counter(report.reason for report in give_ups)
+            quote = quote_reason(max(give_ups, key=lambda report: reasons[report.reason]), logs)
+        accounts.append(ServerAccount(text, quote))
     return accounts
 
 
@@ -236,7 +245,14 @@ def _most_notable(elections: Sequence[Election], long_ns: int) -> Election | Non
     def rank(election: Election) -> tuple[bool, bool, int]:
         return election.leaderless_ns > long_ns, _returned(election.fall) is not None, election.leaderless_ns
 
-    return max((election for election in elections if election.fall), key=rank, default=None)
+    whole: list[Election] = []
+    for election in elections:
+        if whole and not whole[-1].served:  # one time without a leader, however many winners fell in it
+            before = whole.pop()
+            whole.append(election._replace(fall=before.fall, since=before.since, noticed=before.noticed))
+        else:
+            whole.append(election)
+    return max((election for election in whole if election.fall), key=rank, default=None)
 
 
 def _returned(fall: Fall | None) -> int | None:
@@ -249,35 +265,48 @@ def _story(election: Election, stretches: Stretches, logs: ServerLogs, words: Vo
     assert fall is not None
     fault, returned = fall.fault, _returned(fall)
     if fault and fall.is_suspect:
-        yield _line(fault.since, f"{_sentence(summarize_fault(fault))} ({fault.id}).", fault.op, fault)
+        yield _line(fault.since, _beginning(fault), fault.op, fault)
     if fault and returned is not None:
         host = fall.servers[0]
-        for activity in stretches.activities(host, fault.since, returned)[-1:]:
-            text = describe_activities(host, [activity], words)
-            yield _line(min(activity.state.time, returned), text, activity.state.op)
+        if activities := stretches.activities(host, fault.since, returned):
+            yield _activity_line(max(activities, key=lambda a: a.duration_ns), fault.since, words)
         yield _line(returned, f"{_sentence(fault_noun(fault))} {fault.id} ended, and {host} was back.", None, fault)
     text, quote = describe_fall(fall, words, leader_name(fall.leadership, words)), quote_of(fall, logs)
     if quote and quote.host == fall.leadership.host and fall.is_suspect:
         text += f' It logged: "{truncate(quote.text, STORY_QUOTE_MAX)}"'
     yield _line(fall.time, text, fall.report.op if fall.report else None, fault, fall.inferred)
     if returned is None:
-        yield from _wait(election, stretches, words)
+        yield from islice(_wait(election, stretches, words), 2 if fault and fall.is_suspect else 3)
     yield _outcome(election.winner, election, words)
 
 
+def _beginning(fault: InjectedFault) -> str:
+    if sides := cut_off(fault):
+        return f"{_sentence(fault_noun(fault))} {fault.id} began: {sides}."
+    return f"{_sentence(fault_name(fault))} began ({fault.id})."
+
+
 def _wait(election: Election, stretches: Stretches, words: Vocabulary) -> Iterator[StoryLine]:
-    """Where the time went: at most two lines."""
-    if election.noticed is not None and election.detection_ns:
-        text = f"The first server gave up on it after {duration(election.detection_ns)}."
-        yield _line(election.noticed, text)
-    since, old = election.since + (election.detection_ns or 0), election.fall.leadership.host if election.fall else ""
-    host = election.winner.host if election.winner else next((host for host in stretches.voters if host != old), old)
-    if election.until > since and (activities := stretches.activities(host, since, election.until)):
-        longest = max(activities, key=lambda activity: activity.duration_ns)
-        time = min(max(since, longest.state.time), election.until)
-        yield _line(
-            time, describe_activities(host, [longest], words), longest.state.op, inferred=bool(longest.backoff_ns)
-        )
+    """Where the time went, the most telling first."""
+    noticed, since = election.noticed, election.since + (election.detection_ns or 0)
+    if noticed and election.detection_ns:
+        text = f"{noticed.host} was the first to notice, after {duration(election.detection_ns)}."
+        yield _line(noticed.time, text, noticed.op)
+    if election.majority_since is not None and _no_majority_ns(election):
+        text = f"A healthy majority existed again, {duration(_no_majority_ns(election))} after the fall."
+        yield _line(election.majority_since, text)
+        since = max(since, election.majority_since)
+    hosts = [election.winner.host] if election.winner else stretches.voters
+    activities = [activity for host in hosts for activity in stretches.activities(host, since, election.until)]
+    longest = max(activities, key=lambda activity: activity.duration_ns, default=None)
+    if longest and 10 * longest.duration_ns > election.leaderless_ns:
+        yield _activity_line(longest, since, words)
+
+
+def _activity_line(activity: Activity, since: int, words: Vocabulary) -> StoryLine:
+    state = activity.state
+    text = describe_activities(state.host, [activity], words)
+    return _line(max(since, state.time), text, state.op, inferred=bool(activity.backoff_ns))
 
 
 def _outcome(winner: Leadership | None, election: Election, words: Vocabulary) -> StoryLine:

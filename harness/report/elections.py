@@ -13,7 +13,7 @@ it.  The cause of a fall is the first of these that fits:
 1.  A fault that was in force between the fall and its detection, and that is enough by itself: it took the leader down,
     paused it, asked it to step down, or left it without a quorum.  Of several, the one that began first.
 2.  The leader's process ended, although no fault took it down.
-3.  Such a fault as in 1, if it had only just ended, and no server had challenged the leader before it.  This is inferred.
+3.  Such a fault as in 1, if it had only just ended, and no server had challenged the leader before it (inferred).
 4.  Another server's higher epoch.  This is inferred, unless the leader's own report names that epoch.
 5.  Its followers gave up on it, or it stepped down by itself.
 
@@ -79,10 +79,10 @@ class Election(NamedTuple):
     """None if the run ended without one."""
     since: int
     until: int
-    noticed: int | None
-    """When the first server gave up on the old leader; None if none did."""
+    noticed: Transition | None
+    """The first report in which a server gave up on the old leader; None if none did."""
     served: bool
-    """Whether a quorum came to follow the winner.  Otherwise `until` is the winner's own fall, or the end of the run."""
+    """Whether a quorum came to follow the winner.  If not, `until` is the winner's own fall, or the end of the run."""
     majority_since: int | None
     """Since when a healthy majority had been without a leader; None if no such majority ended the election."""
 
@@ -98,7 +98,7 @@ class Election(NamedTuple):
 
     @property
     def detection_ns(self) -> int | None:
-        return None if self.noticed is None else min(self.noticed, self.won) - self.since
+        return None if self.noticed is None else min(self.noticed.time, self.won) - self.since
 
     @property
     def election_ns(self) -> int:
@@ -185,7 +185,7 @@ class _Group:
             return None
         until, served = self._end(since, new)
         majority_since = self._majority_since(until) if served else None
-        return Election(fall, new, since, max(since, until), noticed.time if noticed else None, served, majority_since)
+        return Election(fall, new, since, max(since, until), noticed, served, majority_since)
 
     def _ended_early(self, leadership: Leadership) -> bool:
         return leadership.until is not None and leadership.until < self.shutdown
@@ -287,12 +287,16 @@ class _Group:
         hit = {host for host in self._voters if impact.keeps_from(leader, host)}
         if not hit:
             return None
-        earlier = [other for other in impacts if other.since <= impact.since <= other.until and other is not impact]
-        lost = {host for host in self._voters if any(other.keeps_from(leader, host) for other in earlier)}
+        at = min(max(fall.time, impact.since), impact.until)
+        lost = self._not_running(at)
         if impact.since <= fall.time <= (fault.started or impact.since):  # the account of time blames it, too
             lost |= self._not_following(fall.leadership, impact.since)
-        lost = (lost | self._not_running(impact.since)) - {leader}
-        if hit <= lost or self._is_quorum_without(lost | hit):
+        others = [other for other in impacts if other.since <= at <= other.until and other is not impact]
+        for other in sorted(others, key=lambda other: -other.since):
+            kept = {host for host in self._voters if other.keeps_from(leader, host)}
+            lost = lost - kept if other.since > impact.since else lost | kept
+        lost.discard(leader)
+        if self._is_quorum_without(lost | hit):
             return None
         cut_off = impact.cut and not self._is_quorum_without(hit)
         servers = self._in_order(hit if cut_off else lost | hit)
@@ -322,8 +326,11 @@ class _Group:
             return _Challenge(apart[0].time, host, max((e for at, e in higher if at <= time), default=higher[0][1]))
         # Without phases, a server that has no leader usually campaigns, whether it reports that or not.
         looking = apart and apart[-1].role == "LOOKING" and apart[-1].phase is None and apart[0].time < time
-        returned = any(i.until < time and i.touches(host) for i in self._faults.during(time - self._timeout_ns, time))
-        return _Challenge(apart[0].time, host, None) if looking and returned and leadership.until == time else None
+        if not looking or leadership.until != time:
+            return None
+        ended = [impact for impact in self._faults.during(apart[0].time, time) if impact.until < time]
+        returned = any(impact.keeps_from(leadership.host, host) for impact in ended)
+        return _Challenge(apart[0].time, host, None) if returned else None
 
     def _is_isolated(self, host: str, time: int) -> bool:
         impacts = [i for i in self._faults.during(time, time) if (i.fault.stop_requested or i.until) >= time]
@@ -362,8 +369,8 @@ class _Group:
 
 
 def _claimed_epoch(state: Transition) -> int | None:
-    """The epoch in which a server asks for votes, or leads."""
-    return state.epoch if state.role == "LEADING" else state.candidate_epoch
+    """The epoch in which a server asks for votes, or leads.  With phases, a leader has none until it is elected."""
+    return state.epoch if state.role == "LEADING" and state.phase is None else state.candidate_epoch
 
 
 def _suspect(impacts: Sequence[Impact], hosts: Sequence[str], on_links: bool = True) -> InjectedFault | None:

@@ -36,7 +36,7 @@ class Activity(NamedTuple):
 
     doing: Doing
     state: Transition
-    """Its last state in this activity."""
+    """Its first state in this activity."""
     duration_ns: int
     leader: str | None = None
     """The server that it follows or joins."""
@@ -71,18 +71,32 @@ class Stretches:
         kept = ranked[:1] + [key for key in ranked[1:] if alike[key].duration_ns >= SHARE_MIN * (until - since)]
         return [activity for key, activity in alike.items() if key in kept]
 
-    def _parts(self, host: str, since: int, until: int) -> Iterator[Activity]:
+    def give_ups(self, host: str, since: int, until: int) -> list[Transition]:
+        """The reports from `since` to `until` in which a server that led or followed went back to having no leader."""
+        return [
+            after
+            for before, after in pairwise(self._states(host, since - 1, until))
+            if after.role == "LOOKING" and before.role in ("FOLLOWING", "LEADING")
+        ]
+
+    def _states(self, host: str, since: int, until: int) -> list[Transition]:
+        """Its state at `since`, and its transitions from then until before `until`."""
         states = self._timeline.transitions.get(host, [])
-        first = bisect_right(states, since, key=lambda state: state.time)
-        times = {state.time for state in states[first : bisect_left(states, until, key=lambda state: state.time)]}
+        first = max(0, bisect_right(states, since, key=lambda state: state.time) - 1)
+        return states[first : bisect_left(states, until, key=lambda state: state.time)]
+
+    def _parts(self, host: str, since: int, until: int) -> Iterator[Activity]:
+        times = {state.time for state in self._states(host, since, until)}
         impacts = self._faults.during(since - BACKOFF_MAX_NS, until)
         backoffs = [(impact.until, delay) for impact in impacts if (delay := _backoff_ns(impact.fault, host))]
+        # A connection that the servers did without for most of its silence was not what they waited for.
+        backoffs = [(healed, delay) for healed, delay in backoffs if 2 * (until - healed) >= delay]
         times |= {time for impact in impacts for time in (impact.since, impact.until)}
         times |= {healed + delay for healed, delay in backoffs}
         for start, end in pairwise([since, *sorted(time for time in times if since < time < until), until]):
             if state := self._timeline.state_at(host, start):
                 part = self._activity(state, start, end - start)
-                if state.is_report and part.doing != "paused" and not part.unreachable:
+                if part.doing in ("looking", "campaigning", "joining", "elected") and not part.unreachable:
                     delays = (delay for healed, delay in backoffs if healed <= start < healed + delay)
                     part = part._replace(backoff_ns=max(delays, default=0))
                 yield part
@@ -100,7 +114,8 @@ class Stretches:
         needed = [leader] if leader else [peer for peer in self.voters if peer != host]
         unreachable = tuple(peer for peer in needed if self._is_unreachable(host, peer, time, impacts))
         faults = [impact for impact in impacts if any(impact.keeps_from(host, peer) for peer in unreachable)]
-        faults = faults or [impact for impact in impacts if any((host, peer) in impact.degraded for peer in needed)]
+        if not unreachable:
+            faults = [impact for impact in impacts if any((host, peer) in impact.degraded for peer in needed)]
         epoch = state.epoch if state.role == "LEADING" else state.candidate_epoch
         return Activity(_doing(state), state, duration_ns, leader, epoch, unreachable, tuple(i.fault for i in faults))
 
@@ -120,7 +135,7 @@ def _doing(state: Transition) -> Doing:
 def _merged(earlier: Activity, later: Activity) -> Activity:
     faults = {fault.id: fault for fault in (*earlier.faults, *later.faults)}
     return later._replace(
-        state=later.state if later.state.reason or not earlier.state.reason else earlier.state,
+        state=earlier.state,
         duration_ns=earlier.duration_ns + later.duration_ns,
         epoch=max((epoch for epoch in (earlier.epoch, later.epoch) if epoch is not None), default=None),
         faults=tuple(faults.values()),

@@ -81,7 +81,7 @@ def test_every_reported_state_is_in_the_lanes_and_every_established_leader_has_a
         if state >= 2
     }
     assert drawn == {(op.process, op.index) for op in ops}
-    leaders = {(row["host"]["name"], row["epoch"]) for row in view["leaderships"]["rows"]}
+    leaders = {(row.winner, row.epoch) for row in view["elections"].rows if row.epoch is not None}
     established = [op for op in ops if op.value["role"] == "LEADING" and op.value.get("established")]
     assert leaders == {(op.process, op.value["epoch"]) for op in established}
     assert len(render(view, "onethrone check x")) > 10_000
@@ -98,21 +98,9 @@ def test_the_timeline_has_the_times_without_a_leader_of_the_verdict(tmp_path: Pa
 
 
 def test_two_leaders_of_one_epoch_are_marked_and_two_of_different_epochs_are_not(tmp_path: Path) -> None:
-    wrong = view_of(a_minute(two_leaders=True), tmp_path)["leaderships"]["rows"]
-    assert [(r["epoch"], r["host"]["name"]) for r in wrong if r["shared"]] == [(1, "n5"), (1, "n4")]
-    assert not any(r["shared"] for r in view_of(a_minute(), tmp_path)["leaderships"]["rows"])
-
-
-def test_an_epoch_shows_its_votes_its_acks_and_how_long_there_was_no_leader(tmp_path: Path) -> None:
-    view = view_of(a_minute(), tmp_path)
-    second = view["leaderships"]["rows"][1]
-    assert (second["epoch"], second["host"]["name"]) == (2, "n4")
-    assert second["votes"] == second["epoch_acks"] == second["newleader_acks"] == ["2", "3", "4"]
-    assert second["faults"] == ["f1"]
-    # The first leader was cut off well before it stepped down.
-    assert second["leaderless_ns"] == 1358 * MS > second["since"] - view["leaderships"]["rows"][0]["until"]
-    assert second["serving"] > second["since"]
-    assert second["ended_by"] == "stopped signal 9"
+    wrong = view_of(a_minute(two_leaders=True), tmp_path)["elections"].rows
+    assert [(row.epoch, row.winner) for row in wrong if row.shared] == [(1, "n5"), (1, "n4")]
+    assert not any(row.shared for row in view_of(a_minute(), tmp_path)["elections"].rows)
 
 
 def test_a_server_whose_host_was_killed_without_a_report_is_down_until_it_reports_again(tmp_path: Path) -> None:
@@ -125,7 +113,7 @@ def test_a_server_whose_host_was_killed_without_a_report_is_down_until_it_report
     view = view_of(story, tmp_path)
     states = list(zip(lane(view, 2, "t"), lane(view, 2, "s"), strict=True))
     assert (5_021_000, 0) in states  # verified 21 ms after it was asked for
-    assert view["leaderships"]["rows"][-1]["until"] == 5 * S + 21 * MS
+    assert view["elections"].rows[-1].election.since == 5 * S + 21 * MS
 
 
 def test_a_server_that_reported_its_end_is_not_taken_down_a_second_time(tmp_path: Path) -> None:
@@ -229,9 +217,9 @@ def _product(term: str) -> int:
 
 def test_long_tables_keep_the_rows_that_matter_and_say_how_many_there_are(tmp_path: Path) -> None:
     view = view_of(an_hour(10_000), tmp_path)
-    assert len(view["leaderships"]["rows"]) == ROWS_MAX < view["leaderships"]["all"]
+    assert len(view["elections"].rows) == ROWS_MAX < view["elections"].elections
     assert "The timeline shows all of them." in render(view, "x")
-    assert len(view["data"]["leaderships"]["e"]) == view["leaderships"]["all"]
+    assert len(view["data"]["leaderships"]["e"]) == view["elections"].elections
 
 
 # ---- what led there, connectivity, elections, messages, lines ------------------------------------------------------
@@ -347,19 +335,6 @@ def test_connectivity_and_the_majority_are_at_every_instant_what_the_checkers_kn
     assert compared > 1
 
 
-def test_elections_are_counted_under_each_kind_of_fault_that_was_in_force_then(tmp_path: Path) -> None:
-    view = view_of(a_minute(), tmp_path)
-    rows = {row["kind"]: row for row in view["elections"]["rows"]}
-    gaps = [r for r in view["leaderships"]["rows"][1:] if r["leaderless_ns"]]
-    assert rows["all"]["count"] == len(gaps) == sum(bar["count"] for bar in rows["all"]["bars"])
-    assert rows["all"]["max"] == max(r["leaderless_ns"] for r in gaps)
-    kinds = {f["id"]: f["kind"] for f in view["faults"]["rows"]}
-    for kind in set(kinds.values()) & set(rows):
-        assert rows[kind]["count"] == sum(kind in {kinds[f] for f in r["faults"]} for r in gaps)
-    assert set(rows) == {"all"} | {kinds[f] for r in gaps for f in r["faults"]}
-    assert next(iter(rows)) == "all"
-
-
 def test_a_page_limits_messages_and_takes_first_those_around_a_violation_then_those_of_elections(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -415,5 +390,4 @@ def test_where_servers_are_of_several_systems_each_lane_says_which(tmp_path: Pat
         server["system"] = "ZooKeeper 3.8.0" if host == "n1" else "Onethrone"
     view = view_of(story, tmp_path)
     assert [host["system"] for host in view["data"]["hosts"]][:2] == ["ZooKeeper 3.8.0", "Onethrone"]
-    assert {row["host"]["system"] for row in view["leaderships"]["rows"]} <= {"ZooKeeper 3.8.0", "Onethrone"}
     assert "ZooKeeper 3.8.0" in render(view, "onethrone check x")
