@@ -397,5 +397,5 @@ def _other_group(name: str, ops: list[Op], run: _Run, lanes: Lanes) -> Row:
     for op in ordered(ops):
         timeline.feed(op)
     timeline.now = run.timeline.now
-    links, outages = connectivity(ops, timeline)
-    return _group_data(timeline, list(run.hosts), lanes, links, outages)
+    links, account = connectivity(ops, timeline)
+    return _group_data(timeline, list(run.hosts), lanes, links, account.outages)
