@@ -63,7 +63,7 @@ def test_a_story_in_the_runs_folder_is_shown_instead_and_is_no_markup(
         ("n2", "n2, id 2", "n2: "),
         ("f3", "f3: ", " f3"),
         ("partition", "f1: partition of", "partition f1"),
-        ("epoch 2", "epoch 2, n4", "Epoch 2: n4 is the established leader"),
+        ("epoch 2", "epoch 2, n4", "n4 is the leader of epoch 2"),
         ("not heard", "n1: the leader was not heard", "the leader was not heard"),
     ],
 )
@@ -85,7 +85,7 @@ def test_find_goes_to_a_time_and_to_an_op_and_says_when_there_is_nothing(open_re
     page.locator("#find").fill("24.5s")
     page.keyboard.press("Enter")
     assert view(page)[0] < 24.5e6 < view(page)[1] < 60e6
-    expect(page.locator("#instant-status")).to_contain_text("At 24.500 s.")
+    expect(page.locator("#instant-h")).to_have_text("At 24.500 s")
     page.locator("#find").fill("op 12")
     page.keyboard.press("Enter")
     expect(page.locator("#lines .here .line")).to_have_text("13")
@@ -99,7 +99,7 @@ def test_the_graph_shows_the_links_at_the_instant_under_the_pointer_and_keeps_th
     page = open_report(a_minute(), VALID)
     row = page.locator("#instant-table tbody tr")
     page.mouse.move(*lane_point(page, 4, 10.0))
-    expect(page.locator("#instant-status")).to_contain_text("n2 n3 n4 are a majority that is up and connected")
+    expect(page.locator("#instant-status")).to_contain_text("n2, n3, n4 form a healthy majority")
     assert page.locator("#graph .cut").count() == 12  # each of n1, n5 and each of the other three, both ways
     assert page.locator("#graph .whole").count() == 8
     assert page.locator("#graph .ring").count() == 3
@@ -110,7 +110,7 @@ def test_the_graph_shows_the_links_at_the_instant_under_the_pointer_and_keeps_th
     page.mouse.down()
     page.mouse.up()
     page.mouse.move(2, 2)
-    expect(page.locator("#instant-status")).to_contain_text("At 24.0")
+    expect(page.locator("#instant-h")).to_contain_text("At 24.0")
     page.mouse.move(*lane_point(page, 4, 42.0))
     expect(row.nth(2)).to_contain_text("down")
     expect(page.locator("#graph .node.leading")).to_have_count(1)
@@ -125,6 +125,7 @@ def test_messages_are_drawn_when_zoomed_in_and_say_what_they_are_under_the_point
     open_report: Open, failed: tuple[Path, Verdict]
 ) -> None:
     page = open_report(*failed)
+    page.keyboard.press("0")
     assert arrows(page) == 0
     expect(page.locator("#window")).to_contain_text("zoom in to see messages")
     page.locator("#lanes").focus()
@@ -142,8 +143,8 @@ def test_messages_are_drawn_when_zoomed_in_and_say_what_they_are_under_the_point
     )
     start = lane_point(page, int(source) - 1, float(sent))
     end = lane_point(page, int(target) - 1, float(sent) + float(took) / 1e3)
-    down = 13 if end[1] > start[1] else -13  # an arrow goes from the edge of a bar to the edge of another
-    y0, y1 = start[1] + 3 + down, end[1] + 3 - down
+    down = 12 if end[1] > start[1] else -12  # an arrow goes from the edge of a bar to the edge of another
+    y0, y1 = start[1] + 2 + down, end[1] + 2 - down
     page.mouse.move(start[0] * 0.55 + end[0] * 0.45, y0 * 0.55 + y1 * 0.45)
     expect(page.locator("#tip")).to_contain_text(f"n{source} to n{target}: {text}")
     expect(page.locator("#tip")).to_contain_text("arrived")

@@ -5,13 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import pytest
 from click.testing import CliRunner
 
 from onethrone.checker.group_results import GroupVerdict
 from onethrone.checker.verdict import check
 from onethrone.harness.cli.report import report
 from onethrone.harness.report.build import build
-from onethrone.harness.report.groups import BARS_MAX, ELECTIONS_MAX, GROUPS_MAX
+from onethrone.harness.report.groups import BARS_MAX, ELECTIONS_MAX, GROUPS_MAX, histories_of
 from onethrone.harness.report.page import render
 from tests.checker.many_groups import HOSTS, with_groups
 from tests.checker.story import Story, cut, good
@@ -30,10 +31,10 @@ def test_each_group_has_its_own_leaders_until_they_step_down_or_die(tmp_path: Pa
     story = together(orders=led(("n1", 1, 1.0)), users=users)
     story.stopped("n1", at=8.0)
     story.fault("f1", "host-kill", [{"down": ["n3"]}], begin=8.98, hosts=["n3"])
-    rows = {row["name"]: row for row in view_of(story, tmp_path)["groups"]}
+    rows = {row["key"]: row for row in view_of(story, tmp_path)["groups"]}
     bars = {name: [tuple(bar.values()) for bar in row["bars"]] for name, row in rows.items()}
     assert bars == {"orders": [("n1", 1, 10, 70)], "users": [("n2", 1, 20, 20), ("n3", 2, 50, 40)]}
-    assert [(row["host"], row["leaderless_ns"]) for row in rows["users"]["elections"]] == [("n2", 2e9), ("n3", 1e9)]
+    assert [(row["host"], row["leaderless_ns"]) for row in rows["users"]["elections"]] == [("n2", 0), ("n3", 1e9)]
 
 
 def test_the_timeline_shows_the_violation_at_the_top_and_explains_no_other_group(tmp_path: Path) -> None:
@@ -48,9 +49,9 @@ def test_the_timeline_shows_the_violation_at_the_top_and_explains_no_other_group
         return str(waited["violations"][0]["cause"])
 
     view = view_of(story, tmp_path)
-    assert [row["name"] for row in view["groups"]] == ["twice", "late"]
+    assert [row["key"] for row in view["groups"]] == ["twice", "late"]
     assert cause(view) == ""
-    assert {row["promise"] for row in view["data"]["violations"]} == {"unique-leader"}
+    assert {row["promise"] for row in view["data"]["violations"] if row["g"] == 0} == {"unique-leader"}
 
     view = view_of(story, tmp_path, "late")
     assert cause(view).startswith("None of these servers was an established leader")
@@ -82,13 +83,35 @@ def test_many_groups_with_many_elections_make_a_bounded_page(tmp_path: Path) -> 
     history = with_groups(groups, story).write(tmp_path / "history.jsonl")
     verdict = verdict_with()
     verdict.groups = dict.fromkeys(groups, GroupVerdict(True, [], 30, 0.0, 0.0))
-    page = render(build(history, verdict), "")
+    view = build(history, verdict)
+    assert len(view["on_timeline"]) == GROUPS_MAX
+    page = render(view, "")
     assert page.count('<details class="group">') == GROUPS_MAX
     assert BARS_MAX / 2 < page.count("n1 leads epoch") <= BARS_MAX
     assert page.count("<td><bdi>n1</bdi></td>") == ELECTIONS_MAX
     assert "200 of 201 groups" in page
     assert "5 of 30 elections" in page
     assert len(page) < 1_500_000
+
+
+def test_the_timeline_has_the_groups_whose_ops_fit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    story = together(a=good(), b=good(), c=good())
+    assert list(view_of(story, tmp_path)["on_timeline"]) == ["a", "b", "c"]
+    ((_, ops),) = histories_of(tmp_path / "history.jsonl", ["b"])
+    monkeypatch.setattr("onethrone.harness.report.groups.OPS_MAX", len(ops))
+    view = view_of(story, tmp_path)
+    assert list(view["on_timeline"]) == ["a", "b"]
+    assert "The timeline has 2 of them" in render(view, "")
+
+
+def test_another_group_is_drawn_as_it_would_be_on_its_own_page(tmp_path: Path) -> None:
+    story = together(orders=led(("n1", 1, 1.0)), users=led(("n2", 1, 2.0), ("n3", 2, 5.0)))
+    story.fault("f1", "partition", cut("n3", "n1 n2"), begin=6.0)
+    (other,) = view_of(story, tmp_path, "orders")["data"]["groups"]
+    own = view_of(story, tmp_path, "users")["data"]
+    for key in ("members", "leaderships", "outages", "connectivity"):
+        assert other[key] == own[key], key
+    assert [lane["s"] for lane in other["lanes"]] == [lane["s"] for lane in own["lanes"]]
 
 
 def test_you_choose_the_group_of_the_timeline(tmp_path: Path) -> None:
@@ -98,6 +121,6 @@ def test_you_choose_the_group_of_the_timeline(tmp_path: Path) -> None:
         return str(CliRunner().invoke(report, [str(tmp_path), "--group", *arguments]).exception or "")
 
     assert error("users") == ""
-    assert "Timeline of group <bdi>users<" in (tmp_path / "report.html").read_text()
+    assert '<option value="0">group users<' in (tmp_path / "report.html").read_text()
     assert "this run has no group 'nobody'" in error("nobody")
     assert "--group is only for --to html" in error("users", "--to", "md")

@@ -55,10 +55,10 @@ def test_hovering_the_bar_of_a_violation_of_liveness_shows_it(open_report: Open)
     x, _ = lane_point(page, 0, 25)
     box = page.locator("#lanes").bounding_box()
     assert box
-    page.mouse.move(x, box["y"] + 24 + 20 + 8)  # below the axis and the phases
+    page.mouse.move(x, box["y"] + 24 + 18 + 8)  # below the axis and the phases
     expect(page.locator("#tip")).to_contain_text("Violation 1: convergence")
     x, _ = lane_point(page, 0, 45)
-    page.mouse.move(x, box["y"] + 24 + 20 + 8)
+    page.mouse.move(x, box["y"] + 24 + 18 + 8)
     expect(page.locator("#tip")).to_be_hidden()
 
 
@@ -91,9 +91,9 @@ def test_a_leader_that_cannot_lead_is_drawn_as_such(
     page = open_report(tmp_path, story.check(tmp_path))
     page.add_init_script(RECORD_LABELS)
     page.reload()
-    page.wait_for_function("() => window.labels.includes('epoch 1 · n3')")
-    labels = {label for label in page.evaluate("() => window.labels") if label.startswith("epoch 1 · n3, ")}
-    assert labels == ({f"epoch 1 · n3, {why}"} if why else set())
+    page.wait_for_function("() => window.labels.includes('n3 · epoch 1')")
+    labels = {label for label in page.evaluate("() => window.labels") if label.startswith("n3 · epoch 1, ")}
+    assert labels == ({f"n3 · epoch 1, {why}"} if why else set())
 
 
 def test_each_group_has_a_row_with_its_elections_and_many_rows_are_folded(open_report: Open, tmp_path: Path) -> None:
@@ -101,11 +101,11 @@ def test_each_group_has_a_row_with_its_elections_and_many_rows_are_folded(open_r
     stories = {f"s{number}": led(("n1", 1, 1.0)) for number in range(10)}
     story = together(**stories, **{hostile: led(("n2", 7, 2.0))}, late=led(("n3", 1, 6.0)))
     page = open_report(tmp_path, story.check(tmp_path))
-    expect(page.locator("#timeline-h")).to_have_text("Timeline of group late")
+    expect(page.locator("#group option:checked")).to_contain_text("group late")
     rows = page.locator("#groups .group:visible")
     expect(rows).to_have_count(10)
     expect(rows.first.locator(".flag")).to_have_count(1)
     page.get_by_text("2 more groups").click()
     expect(rows).to_have_count(12)
     rows.get_by_text(hostile).click()
-    expect(rows.last.locator("td:visible")).to_contain_text(["7", "n2", "2.00 s", "2.000 s", "the end"])
+    expect(rows.last.locator("td:visible")).to_contain_text(["7", "n2", "–", "2.000 s", "the end"])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -10,6 +11,7 @@ from playwright.sync_api import Page, expect
 
 from onethrone.checker.results import Reason, Result, Violation
 from onethrone.checker.verdict import Verdict
+from tests.checker.story import Story
 from tests.harness.report.pages import VALID, invalid, lane_point, view
 from tests.support.browser import RERUN, Open, globals_of
 from tests.support.stories import S, a_minute, an_hour
@@ -46,12 +48,12 @@ def test_the_verdict_comes_first_and_the_command_that_runs_it_again_is_there_to_
     page = open_report(a_minute(), VALID)
     expect(page.locator("h1")).to_contain_text("Valid: each of 5 epochs had one leader.")
     expect(page).to_have_title(re.compile("valid"))
-    expect(page.locator("#rerun")).to_have_text(RERUN)
-    page.locator("#copy").evaluate(  # it says so for a moment only
+    expect(page.locator("#next")).to_have_text(RERUN)
+    page.locator("[data-copy=next]").evaluate(  # it says so for a moment only
         "e => new MutationObserver(() => { e.dataset.said ??= e.textContent; }).observe(e, {childList: true})"
     )
-    page.locator("#copy").click()
-    expect(page.locator("#copy")).to_have_attribute("data-said", "Copied")
+    page.locator("[data-copy=next]").click()
+    expect(page.locator("[data-copy=next]")).to_have_attribute("data-said", "Copied")
 
 
 def test_the_script_leaves_no_name_in_the_page(open_report: Open) -> None:
@@ -59,13 +61,19 @@ def test_the_script_leaves_no_name_in_the_page(open_report: Open) -> None:
     assert globals_of(page) == []
 
 
-def test_the_timeline_is_drawn_with_a_colour_for_each_epoch(open_report: Open) -> None:
+def test_colors_say_what_a_server_is_and_only_what_is_wrong_is_red(open_report: Open, tmp_path: Path) -> None:
     page = open_report(a_minute(), VALID)
-    for epoch in range(1, 6):  # five epochs
-        assert pixels(page, f"--e{epoch % 6}") > 500, epoch
-    assert pixels(page, "--e0") < 100  # nobody reigned in epoch 0 or 6
-    assert pixels(page, "--gold") > 100
-    assert pixels(page, "--fault") > 100
+    for name in ("--leader", "--follower", "--leaderless", "--fault"):
+        assert pixels(page, name) > 100, name
+    expect(page.locator("#legend li:visible")).to_have_text(
+        ["leader", "follower", "no leader", "down", "paused or cut off", "fault", "link cut"]
+    )
+    story = Story(3)
+    story.elect("n3", epoch=1, at=0.5)
+    story.end(at=5)
+    page = open_report(story.write(tmp_path / "calm.jsonl"), VALID)
+    assert pixels(page, "--bad") == pixels(page, "--fault") == 0
+    expect(page.locator("#legend li:visible")).to_have_text(["leader", "follower", "no leader"])
 
 
 def test_however_many_transitions_share_a_pixel_an_established_leader_is_seen_on_it(open_report: Open) -> None:
@@ -83,12 +91,12 @@ def test_however_many_transitions_share_a_pixel_an_established_leader_is_seen_on
           const copy = new OffscreenCanvas(canvas.width, canvas.height).getContext('2d', {willReadFrequently: true});
           copy.drawImage(canvas, 0, 0);
           const cell = (until - from) / (canvas.width - gutter);
-          const gold = getComputedStyle(document.documentElement).getPropertyValue('--gold').trim();
+          const color = getComputedStyle(document.documentElement).getPropertyValue('--leader').trim();
           let missing = 0;
           for (const [lane, t] of leaders) {
             const x = Number(gutter) + Math.floor(t / cell);
             const [r, g, b] = copy.getImageData(x, tops[lane] + 1, 1, 1).data;
-            missing += (r << 16 | g << 8 | b) !== Number.parseInt(gold.slice(1), 16);
+            missing += (r << 16 | g << 8 | b) !== Number.parseInt(color.slice(1), 16);
           }
           return [missing, leaders.length];
         }""",
@@ -120,11 +128,12 @@ def test_hovering_a_server_shows_the_op_with_its_values_and_a_click_keeps_it(ope
 def test_hovering_a_fault_shows_from_whom_packets_are_dropped(open_report: Open) -> None:
     page = open_report(a_minute(), VALID)
     x, y = lane_point(page, 0, 10.0)
-    page.mouse.move(x, y + 26)
+    page.mouse.move(x, y + 20)
     expect(page.locator("#tip")).to_contain_text("n1 receives nothing from n2, n3, n4")
-    page.mouse.move(x, y + 40)
+    canvas = page.locator("#lanes")
+    page.mouse.move(x, canvas.evaluate("e => e.getBoundingClientRect().top + Number(e.dataset.faults) + 8"))
     expect(page.locator("#tip")).to_contain_text("partition f1")
-    expect(page.locator("#tip")).to_contain_text("n2 n3 n4")
+    expect(page.locator("#tip")).to_contain_text("cut off from n2, n3 and n4")
 
 
 def test_the_wheel_zooms_about_the_pointer_and_a_drag_pans(open_report: Open) -> None:
@@ -176,10 +185,10 @@ def test_the_keyboard_zooms_pans_and_walks_from_op_to_op(open_report: Open) -> N
     page.keyboard.press("ArrowDown")
     expect(page.locator("#pinned")).to_contain_text("n2: ")
     page.keyboard.press("n")
-    expect(page.locator("#pinned")).to_contain_text("Epoch 1: n5 is the established leader")
+    expect(page.locator("#pinned")).to_contain_text("n5 is the leader of epoch 1")
 
 
-@pytest.mark.parametrize("focused", ["nothing", "#copy", "#lanes"])
+@pytest.mark.parametrize("focused", ["nothing", "[data-copy=next]", "#lanes"])
 def test_the_keys_work_wherever_the_reader_is_and_bring_the_timeline_into_sight(
     open_report: Open, focused: str
 ) -> None:
@@ -192,7 +201,7 @@ def test_the_keys_work_wherever_the_reader_is_and_bring_the_timeline_into_sight(
     expect(page.locator("#lanes")).to_be_in_viewport()
     assert view(page)[0] < 9.379e6 < view(page)[1] < 20e6
     page.keyboard.press("n")
-    expect(page.locator("#pinned")).to_contain_text("Epoch 1: n5 is the established leader")
+    expect(page.locator("#pinned")).to_contain_text("n5 is the leader of epoch 1")
     page.keyboard.press("Escape")
     expect(page.locator("#pinned")).to_be_hidden()
 
@@ -205,7 +214,7 @@ def test_keys_that_are_typed_into_a_field_or_held_with_control_are_no_commands(o
     page.keyboard.type("v0n")
     page.locator("#op-number").focus()
     page.keyboard.type("v")
-    page.locator("#copy").focus()
+    page.locator("[data-copy=next]").focus()
     page.keyboard.press("Control+v")
     assert view(page) == whole
     expect(page.locator("#find")).to_have_value("v0n")
@@ -263,7 +272,8 @@ def test_text_from_a_host_stays_text_wherever_it_stands(open_report: Open) -> No
     result = Result(HOSTILE, False, [violation], unknown=[Reason(HOSTILE, HOSTILE)], stats={HOSTILE: HOSTILE})
     page = open_report(story, Verdict("unknown", HOSTILE, result.unknown, [result], [HOSTILE], {}, {}))
     shown = HOSTILE.replace("\u202e", "\\u202e").replace("\x1b", "\\u001b")
-    expect(page.locator("#verdict")).to_have_text(shown)
+    expect(page.locator(".doubts")).to_contain_text(shown)
+    expect(page.locator(".system b")).to_have_text(shown)
     expect(page.locator("#elections")).to_contain_text(shown)
     expect(page.locator("#violation-1 .message span").last).to_have_text(shown)
     x, y = lane_point(page, 4, reason["time"] / 1e9 + 0.05)
