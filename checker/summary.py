@@ -94,7 +94,7 @@ class Summary(NamedTuple):
     text: str
     headline: str
     details: str
-    """What follows the headline, except for an invalid run's violations, which pages describe themselves."""
+    """What follows the headline, except for violations and the longest times, which pages show themselves."""
 
 
 def summarize(
@@ -126,7 +126,8 @@ def summarize(
             "The claimed promises held" if unclaimed else "Valid", _describe_held(results), unjudged, facts
         )
     untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
-    parts = [LongestTimes.of(results["convergence"]).sentence, untested and f"Not tested: {untested}."]
+    longest = LongestTimes.of(results["convergence"]).sentence
+    parts = [longest, untested and f"Not tested: {untested}."]
     if unclaimed:
         broken = f"{join_with_and([result.name for result in unclaimed])} broke (not claimed by the system)"
         first = f"{unclaimed[0].violations[0].message}."
@@ -135,7 +136,8 @@ def summarize(
             head = Summary(f"Valid only in part: {broken}: {first}", f"Valid only in part: {broken}", first)
         else:
             parts.append(f"Also, {broken}: {first}")
-    return append_sentences(head, *parts)
+    details = append_sentences(head, *(part for part in parts if part != longest)).details
+    return append_sentences(head, *parts)._replace(details=details)
 
 
 def append_sentences(head: Summary, *sentences: str) -> Summary:

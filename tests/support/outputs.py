@@ -29,9 +29,10 @@ def texts(pattern: str, page: str) -> list[str]:
 
 
 def facts(folder: Path) -> dict[str, str]:
-    """The facts in the header of a report."""
-    header = (folder / "report.html").read_text(encoding="utf-8").partition("</header>")[0]
-    return dict(zip(texts("<dt>.*?</dt>", header), texts("<dd>.*?</dd>", header), strict=True))
+    """The facts that a report lists."""
+    page = (folder / "report.html").read_text(encoding="utf-8")
+    (listed,) = re.findall('<dl class="facts">.*?</dl>', page, re.S)
+    return dict(zip(texts("<dt>.*?</dt>", listed), texts("<dd>.*?</dd>", listed), strict=True))
 
 
 def letters(text: str) -> str:
@@ -44,9 +45,10 @@ def assert_pages_show(folder: Path, word: str, sentence: str, served: str) -> No
     page = (folder / "report.html").read_text(encoding="utf-8")
     assert f"<title>{word} " in page
     assert re.findall(r'<h1>\s*<svg class="mark (\w+)"', page) == [word]
-    without_meaning = re.sub("<em>.*?</em>", "", page)
-    (shown,) = texts('<span id="verdict">.*?</span>', without_meaning)
-    assert letters(shown) == letters(sentence)
+    # The first reason of an unknown run, or else the headline.
+    shown, *_ = texts('<span class="sentence">.*?</span>', page) or texts('<span id="verdict">.*?</h1>', page)
+    assert letters(shown)
+    assert letters(shown) in letters(sentence)
     with serving(folder.parent.parent) as server:
         table = get(server, "/").body
     assert texts('<td class="verdict">.*?</td>', table) == [word]

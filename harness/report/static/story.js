@@ -59,7 +59,7 @@ export const drawStory = () => {
     if (isInView) drawLine(line, xs[n], places[n]);
     drawDot(places[n], top + RADIUS, RADIUS);
     ctx.fillStyle = isInView ? colors.sheet : colors.dim;
-    ctx.fillText(line.n, places[n], top + RADIUS + 0.5);
+    ctx.fillText(String(line.n), places[n], top + RADIUS + 0.5);
   });
   ctx.textAlign = 'left';
 };

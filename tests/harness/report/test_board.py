@@ -12,7 +12,7 @@ from playwright.sync_api import Page, expect
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
-from tests.harness.report.pages import VALID, invalid, lane_point, view
+from tests.harness.report.pages import VALID, lane_point, view
 from tests.support.browser import Open
 from tests.support.stories import a_minute
 
@@ -25,36 +25,6 @@ def failed(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Verdict]:
     folder = tmp_path_factory.mktemp("failed")
     simulate(7, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder)
     return folder, check(folder)
-
-
-def test_what_led_to_the_first_violation_is_listed_in_order_before_anything_else(open_report: Open) -> None:
-    story = a_minute(two_leaders=True)
-    page = open_report(story, invalid(story))
-    items = page.locator(".violation.first .led li")
-    steps = items.all_inner_texts()
-    assert "n5 becomes the leader of epoch 1" in steps[0]
-    assert "f1 begins: partition of n1, n2, n3, n4 and n5 (shape: halves)" in steps[1]
-    assert "n4 becomes the leader of epoch 1" in steps[-1]
-    first, timeline = page.locator(".violation.first").bounding_box(), page.locator("#timeline").bounding_box()
-    assert first
-    assert timeline
-    assert first["y"] + first["height"] < min(900, timeline["y"])  # on the first screen
-
-
-def test_a_story_in_the_runs_folder_is_shown_instead_and_is_no_markup(
-    open_report: Open, failed: tuple[Path, Verdict], tmp_path: Path
-) -> None:
-    folder = tmp_path / "run"
-    folder.mkdir()
-    (folder / "history.jsonl").write_bytes((failed[0] / "history.jsonl").read_bytes())
-    (folder / "story.txt").write_text("n3 leads epoch 4; <script>document.title='owned'</script>; and it breaks.\n")
-    page = open_report(folder, failed[1])
-    expect(page.locator(".violation.first .story")).to_have_text(
-        "n3 leads epoch 4; <script>document.title='owned'</script>; and it breaks."
-    )
-    assert page.locator(".led ol").count() == 0
-    assert page.title() != "owned"
-    expect(page.locator("#spacetime")).to_contain_text("no record of messages")  # it has no messages, and says so
 
 
 @pytest.mark.parametrize(

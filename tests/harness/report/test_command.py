@@ -18,7 +18,7 @@ from onethrone.harness.report.page import scripts
 from onethrone.harness.results import version
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
-from tests.support.outputs import letters, texts
+from tests.support.outputs import texts
 from tests.support.paths import HISTORIES
 
 
@@ -115,14 +115,16 @@ def test_a_report_says_what_was_tested_when_where_and_by_which_version(tmp_path:
     fine = tmp_path / "fine"
     fine.mkdir()
     simulate(1, settings=SimulatorSettings(duration_s=31.0), save_to=fine)
-    assert "planted bug" not in (fine / "report.html").read_text(encoding="utf-8").partition("<main>")[0]
+    assert "planted bug" not in (fine / "report.html").read_text(encoding="utf-8").partition("</header>")[0]
 
 
 @pytest.mark.parametrize("history", ["good-run", "bad-two-leaders-in-one-epoch"])
-def test_the_headline_states_the_fact_and_the_details_follow_in_small_type(history: str, tmp_path: Path) -> None:
+def test_the_headline_states_the_fact_once(history: str, tmp_path: Path) -> None:
     verdict = check(HISTORIES / f"{history}.jsonl")
     page = write_report(HISTORIES / f"{history}.jsonl", verdict, tmp_path / "report.html", "").read_text()
-    (details,) = texts('<span id="verdict">.*?(<small>.*?</small>)', page)
+    (header,) = texts("<header>.*?</header>", page)
     assert len(verdict.headline.split()) < 15
-    assert letters(verdict.headline + details) == letters(verdict.summary)
-    assert details[0].isupper()
+    assert texts("<h1>.*?(<span.*?)</h1>", page) == [verdict.headline]
+    assert header.count(verdict.headline.partition(": ")[2]) == 1
+    assert verdict.details in header
+    assert header.lower().count("longest time without a leader") <= 2  # the figure, and the title of its story
