@@ -21,6 +21,7 @@ EXPLANATIONS = {
     "slow-boot": ("A server took too long to start.", f"Read its log. {_QUIETER}"),
     "cut-off": ("The history ends before the run did.", "Wait for the run to end. If it was killed, run it again."),
     "ended-early": ("The run ended early.", "Remove what stopped it, and run it again."),
+    "harness-failed": ("The harness failed before the run was over.", "Fix what this says, and run it again."),
     "events-missing": ("Some reports of the servers are missing.", _CONNECTION),
     "late-ops": ("Some reports of the servers arrived too late.", _CONNECTION),
     "lines-missing": ("Lines of the history are missing.", "Use a complete copy of the history, or run it again."),
