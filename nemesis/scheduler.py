@@ -68,7 +68,7 @@ from onethrone.nemesis.targets import REPORTER, ClusterView, pick, rng_of
 from onethrone.nemesis.timeline import START as START  # noqa: PLC0414 - the steps of a `Dispatch`
 from onethrone.nemesis.timeline import STOP as STOP  # noqa: PLC0414
 from onethrone.nemesis.timeline import TimelineEntry as TimelineEntry  # noqa: PLC0414
-from onethrone.nemesis.timeline import entries
+from onethrone.nemesis.timeline import WAIT, entries
 
 UNDO_TRIES, UNDO_AGAIN_S = 3, 2.0
 """Maximum number of times that a stop is sent, and seconds between them."""
@@ -203,7 +203,7 @@ class NemesisScheduler:
         """The servers that counted against `max_down` when a fault began last, with those that it broke."""
 
     def timeline(self) -> list[TimelineEntry]:
-        """All phases, starts and stops of a schedule without conditions, in the order in which they are due."""
+        """All entries in the order in which they are due, if no wait takes any time."""
         return entries(self._schedule)
 
     @property
@@ -235,6 +235,8 @@ class NemesisScheduler:
 
     def on_due(self, entry: TimelineEntry, view: ClusterView) -> Commands:
         """The commands for an entry that is due.  `view` is what is known of the ensemble at this instant."""
+        if entry.step == WAIT:
+            return []
         if entry.fault is None:
             return [RecordOp("controller", "info", "phase", {"phase": entry.phase})]
         if entry.step == STOP:

@@ -25,8 +25,8 @@ The rules:
     shows how servers recover that have backed off.
 7.  A new kind changes what every seed draws.
 8.  If a system declares how long it takes to elect a leader after a start (`restart_s`), each storm that has the time
-    includes a single fault during which that happens (`Kind.restarting`).  It and the long fault follow the first
-    burst, so that a slow run does not leave them out.
+    includes a single fault during which that happens (`Kind.restarting`).  It and the long fault come early, so that
+    a slow run does not leave them out, but after the first held faults, which leave a later epoch on the disks.
 9.  Some faults of one server may wait for an event (`triggers`) and then hit the server that reported it.  They have a
     generator of their own, so the other faults are drawn as without them.
 10. The leader is isolated throughout majority recovery, if partitions are allowed.  A leader that is dead or paused
@@ -195,11 +195,11 @@ def _rounds(rng: random.Random, usable: Collection[str], singles: list[Fault], d
         if first:
             faults.insert(0, _timed(rng, first, rng.uniform(0, 0.3), fault_s, least_s=DETECTED * detect_s))
         yield _Round(faults, gap_s, burst=True)
-        if number == 0:
-            yield from (_Round([fault], gap_s, alone=True) for fault in singles)
         for target in targets:
             if template := held_pools[target].next():
                 yield _held(rng, template._replace(targets=target), detect_s)
+        if number == 0:
+            yield from (_Round([fault], gap_s, alone=True) for fault in singles)
 
 
 def _held(rng: random.Random, template: FaultTemplate, detect_s: float) -> _Round:

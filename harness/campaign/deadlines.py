@@ -11,10 +11,14 @@ from onethrone.harness.campaign.plan import CampaignPlan
 
 _OVERLAP = 256
 _CHUNK = 1 << 20
+_NEMESIS = b'"process":"nemesis"'
 
 
 class RunDeadlines:
-    """For a run on hosts, whose history shows its phase."""
+    """For a run on hosts, whose history shows its phase.
+
+    Each step of the nemesis renews the deadline, since a slow cluster prolongs a schedule that waits for it.
+    """
 
     def __init__(self, folder: Path, plan: CampaignPlan, length_s: float, child: ChildProcess) -> None:
         self._folder = folder
@@ -22,6 +26,7 @@ class RunDeadlines:
         self._history: Path | None = None
         self._offset = 0
         self._tail = b""
+        self._deadline: tuple[float, str] | None = None
         deadlines, time = plan.deadlines, plan.time
         phase = b'"f":"phase","value":{"phase":"%s"'
         if plan.hosts.max_down is not None:  # faults wait for servers to rejoin: see `harness.runs.nemesis_driver`
@@ -44,7 +49,8 @@ class RunDeadlines:
             marker, seconds, step = self._steps[0]
             if marker and not self._seen(marker):
                 return
-            self._child.allow(seconds, step)
+            self._deadline = seconds, step
+            self._child.allow(*self._deadline)
             self._steps.pop(0)
 
     def _seen(self, marker: bytes) -> bool:
@@ -56,6 +62,8 @@ class RunDeadlines:
                 while True:
                     chunk = file.read(_CHUNK)
                     text = self._tail + chunk
+                    if self._deadline is not None and _NEMESIS in chunk:
+                        self._child.allow(*self._deadline)
                     position = text.find(marker)
                     if position >= 0:
                         self._offset += len(chunk) - (len(text) - position - len(marker))

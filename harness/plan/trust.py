@@ -55,7 +55,7 @@ _DATA = {
     **dict.fromkeys(("hosts.ssh", "hosts.network", "hosts.addresses.*", "hosts.never", "simulator.search"), _ANY),
     **dict.fromkeys(("ensemble.observers", "ensemble.groups", "ensemble.bug"), _ANY),
     "hosts.unsupported_faults": _ANY,
-    **dict.fromkeys(("nemesis.kinds", "nemesis.schedule", "nemesis.never"), _ANY),
+    **dict.fromkeys(("nemesis.kinds", "nemesis.schedule", "nemesis.repeat", "nemesis.never"), _ANY),
 }
 """By key of a run's plan, a campaign's plan, or one of its settings: the texts that are plain data."""
 

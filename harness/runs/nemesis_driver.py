@@ -177,6 +177,8 @@ class NemesisDriver:
             self._scheduler.on_waited(entry, outcome)
         if outcome == BOUND and not entry.holds:
             self._progress.log("the cluster has not converged, and the bound has passed; going on")
+        if entry.begins_round:
+            self._await_servers()  # here it counts against the schedule's limit
         return max(0.0, time.monotonic() - due)
 
     def _await_servers(self) -> float:
