@@ -65,10 +65,7 @@ from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import REPORTER, ClusterView, pick, rng_of
-from onethrone.nemesis.timeline import START as START  # noqa: PLC0414 - the steps of a `Dispatch`
-from onethrone.nemesis.timeline import STOP as STOP  # noqa: PLC0414
-from onethrone.nemesis.timeline import TimelineEntry as TimelineEntry  # noqa: PLC0414
-from onethrone.nemesis.timeline import WAIT, entries
+from onethrone.nemesis.timeline import START, STOP, WAIT, TimelineEntry, entries
 
 UNDO_TRIES, UNDO_AGAIN_S = 3, 2.0
 """Maximum number of times that a stop is sent, and seconds between them."""

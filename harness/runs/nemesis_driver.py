@@ -82,9 +82,14 @@ class LiveWatch:
         self._ops: deque[Op] = deque()
         recorder.listener = self._ops.append
 
-    def outcome(self) -> str:
-        """Takes in the new ops, and returns `ConvergenceWatch.outcome` for this instant."""
+    def catch_up(self) -> None:
+        """Takes in the new ops."""
         self._watch.feed([self._ops.popleft() for _ in range(len(self._ops))])
+        self._watch.catch_up(self._recorder.now())
+
+    def outcome(self) -> str:
+        """`ConvergenceWatch.outcome` for this instant."""
+        self.catch_up()
         return self._watch.outcome(self._recorder.now())
 
 
@@ -165,7 +170,12 @@ class NemesisDriver:
 
     def _ends_within(self, wait_s: float) -> bool:
         """Waits this long, unless the schedule has to end early; returns whether it has to."""
-        return any(self._recorder.failed.wait(slice_s) or self.not_undone for slice_s in signals.slices(wait_s))
+        for slice_s in signals.slices(wait_s):
+            if self._recorder.failed.wait(slice_s) or self.not_undone:
+                return True
+            if self._watch is not None:
+                self._watch.catch_up()
+        return False
 
     def _await_condition(self, entry: TimelineEntry, due: float) -> float:
         """Waits until the cluster has answered; returns the seconds since the wait was `due`, by `time.monotonic`."""

@@ -33,18 +33,9 @@ from onethrone.harness.simulator.world import World
 from onethrone.harness.systems.interface import EventLines
 from onethrone.nemesis.faults import ResolvedFault, When
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.scheduler import (
-    START,
-    Arm,
-    Commands,
-    Dispatch,
-    HostAnswer,
-    NemesisScheduler,
-    RecordOp,
-    StopAfter,
-)
+from onethrone.nemesis.scheduler import Arm, Commands, Dispatch, HostAnswer, NemesisScheduler, RecordOp, StopAfter
 from onethrone.nemesis.targets import ClusterView
-from onethrone.nemesis.timeline import WAIT, Timeline, TimelineEntry
+from onethrone.nemesis.timeline import START, WAIT, Timeline, TimelineEntry
 
 POLL_MS = 50
 """Simulated milliseconds between two checks of a condition."""

@@ -12,8 +12,9 @@ from onethrone.nemesis.faults import KINDS, Fault, When, resolve
 from onethrone.nemesis.grudges import AIMED
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, within
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.scheduler import START, STOP, Dispatch, HostAnswer, NemesisScheduler, RecordOp, TimelineEntry
+from onethrone.nemesis.scheduler import Dispatch, HostAnswer, NemesisScheduler, RecordOp
 from onethrone.nemesis.targets import ClusterView, pick, rng_of
+from onethrone.nemesis.timeline import START, STOP, TimelineEntry
 
 FIVE = ("n1", "n2", "n3", "n4", "n5")
 

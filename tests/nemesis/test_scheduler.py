@@ -22,10 +22,10 @@ from onethrone.nemesis.scheduler import (
     RecordOp,
     Retry,
     StopAfter,
-    TimelineEntry,
 )
 from onethrone.nemesis.storm import draw
 from onethrone.nemesis.targets import ClusterView
+from onethrone.nemesis.timeline import TimelineEntry
 
 VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2")
 YES = HostAnswer(True, {"gone": True}, began=5)

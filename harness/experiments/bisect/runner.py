@@ -71,7 +71,7 @@ class BisectRunner:
         runs, (schedule, _) = self.bisection.runs_left(), load_schedule(plan)
         number = f"run {len(release.runs) + 1} of {self.bisection.runs_per_release}"
         work.text = f"trying {release.version}, {number}; up to {plural(runs, 'run')} to go"
-        work.expect(runs * statistics.fmean(self._took_s or [schedule.duration_s if schedule else 0.0]))
+        work.expect(runs * statistics.fmean(self._took_s or [schedule.expected_s if schedule else 0.0]))
 
     def _prepare(self, version: str) -> Plan:
         """Installs the version if there is a command for that, and returns the plan of its runs."""
