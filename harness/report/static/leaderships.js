@@ -1,10 +1,13 @@
 /* The lane above the servers': who was the established leader when, when nobody was, and when the leader could not
    lead (it was paused, it had no quorum, or a healthy majority was without it). */
-import { BAR, ROOM_MIN, ctx, drawLabel, size, widthOf } from './canvas.js';
+import { BAR, ROOM_MIN, THIN, ctx, drawLabel, size, widthOf } from './canvas.js';
 import { colors } from './colors.js';
 import { duration } from './formatting.js';
 import { run } from './run.js';
 import { view, xOf } from './view.js';
+
+const HALF = BAR / 2;
+const LABEL = 110;
 
 const drawOutages = (top, extent) => {
   for (const [a, b] of run.outages) {
@@ -25,11 +28,14 @@ const drawOutages = (top, extent) => {
 const titleOf = (r) => `${run.hosts[r.h].name} · ${run.words.epoch} ${r.e}`;
 
 /* Over a leadership, the times in which its leader could not lead. */
-const drawImpaired = (r, y, height) => {
+const drawImpaired = (r, top) => {
   for (const { a, b, why } of r.impaired) {
     const x0 = Math.max(xOf(a), size.gutter - 2);
     const x1 = Math.min(xOf(b), size.width + 2);
     if (x1 - x0 < 1) continue;
+    const y = a < r.joint ? top + HALF : top;
+    const height = a < r.joint ? HALF : BAR;
+    const middle = y + (b > r.rivaled ? HALF : height) / 2;
     ctx.globalAlpha = 0.35;
     ctx.fillStyle = colors.stripes;
     ctx.fillRect(x0, y, x1 - x0, height);
@@ -41,33 +47,48 @@ const drawImpaired = (r, y, height) => {
     const text = texts.find((choice) => widthOf(choice) + 18 < x1 - x0);
     if (!text) continue;
     ctx.fillStyle = colors.sheet;
-    ctx.fillRect(x0 + 4, y + height / 2 - 6, widthOf(text) + 8, 12);
-    drawLabel([text], x0 + 8, y + height / 2 + 0.5, x1 - x0, colors.ink);
+    ctx.fillRect(x0 + 4, middle - 6, widthOf(text) + 8, 12);
+    drawLabel([text], x0 + 8, middle + 0.5, x1 - x0, colors.ink);
   }
+};
+
+/* The name stands where the leader leads alone, or else in its half.  It ends where the leader is impaired. */
+const drawName = (r, x0, x1, top) => {
+  const joint = Math.max(xOf(r.joint), x0);
+  const isLower = joint > x0 && x1 - joint < Math.min(LABEL, joint - x0);
+  const x = isLower ? x0 : joint;
+  const impaired = r.impaired.find(({ b }) => xOf(b) > x);
+  const end = Math.min(x1, impaired ? xOf(impaired.a) : x1);
+  const isUpper = xOf(r.rivaled) < Math.min(end, x + LABEL);
+  const y = top + (isLower ? 1.5 * HALF : isUpper ? HALF / 2 : HALF) + 0.5;
+  drawLabel([titleOf(r), run.hosts[r.h].name], x + 5, y, end - x - 8, colors.sheet, true);
+};
+
+/* While the leader before it still leads, a leader has only the lower half of the row. */
+const drawLeadership = (r, x0, x1, top) => {
+  const joint = Math.min(Math.max(xOf(r.joint), x0), x1);
+  ctx.fillStyle = colors.sheet;
+  if (joint > x0) ctx.fillRect(x0 - 1, top + HALF - 1, joint - x0 + 1, HALF + 1);
+  ctx.fillStyle = r.shared ? colors.bad : colors.leader;
+  if (joint > x0) ctx.fillRect(x0, top + HALF, joint - x0, HALF);
+  ctx.fillRect(joint, top, Math.max(0, x1 - joint - 1), BAR);
+  drawImpaired(r, top);
+  if (x1 - x0 >= ROOM_MIN) drawName(r, x0, x1, top);
 };
 
 export const drawLeaderships = (top) => {
   const extent = (size.width - size.gutter) / (view.until - view.from);
   drawOutages(top, extent);
-  const pixels = [-1, -1];
+  let last = -1;
   for (const r of run.leaderships) {
     const x0 = Math.max(size.gutter + (r.a - view.from) * extent, size.gutter - 2);
     const x1 = Math.min(size.gutter + (r.b - view.from) * extent, size.width + 2);
     if (x1 < size.gutter || x0 > size.width) continue;
-    const narrow = x1 - x0 < 1;
-    const pixel = Math.floor(x0);
-    if (narrow && pixel === pixels[r.row] && !r.shared) continue;
-    pixels[r.row] = pixel;
-    const height = BAR * r.height;
-    const y = top + r.row * height;
-    const width = Math.max(x1 - x0, 1);
-    ctx.fillStyle = r.shared ? colors.bad : colors.leader;
-    ctx.fillRect(narrow ? pixel : x0, y, width > 3 ? width - 1 : width, r.height < 1 ? height - 0.5 : height);
-    drawImpaired(r, y, height);
-    if (width < ROOM_MIN) continue;
-    // As far as it leads: what it cannot is named there.
-    const first = r.impaired.find(({ b }) => b > view.from);
-    const room = first ? Math.max(0, Math.min(x1, xOf(first.a)) - x0) : width;
-    drawLabel([titleOf(r), run.hosts[r.h].name], x0 + 5, y + height / 2 + 0.5, room - 8, colors.sheet, true);
+    if (x1 - x0 > THIN) drawLeadership(r, x0, x1, top);
+    else if (Math.floor(x0) !== last || r.shared) {
+      last = Math.floor(x0);
+      ctx.fillStyle = r.shared ? colors.bad : colors.leader;
+      ctx.fillRect(last, top, Math.max(1, Math.round(x1 - x0)), BAR);
+    }
   }
 };

@@ -1,6 +1,6 @@
 /* The page's own links: to ops, times, violations; parts that are inserted later; buttons that copy. */
 import { focusTimeline } from './commands.js';
-import { byId } from './elements.js';
+import { byId, element } from './elements.js';
 import { showGroup } from './groups.js';
 import { showOp } from './history.js';
 import { goToStory, goToTime, goToViolation } from './navigation.js';
@@ -67,20 +67,23 @@ const openTarget = () => {
 };
 /* The commands name the run's folder as it was when the page was made.  If the page lies in that folder still, they
    get the path that it has now, so that they work from any directory and on any machine. */
-const locateCommands = () => {
+const UNQUOTED = /^[\w@%+=:,./-]+$/;
+const locate = (word) => {
   const { folder } = document.querySelector('main').dataset;
-  if (location.protocol !== 'file:' || !/^[\w@%+=:,./-]+$/.test(folder)) return;
+  if (location.protocol !== 'file:' || !UNQUOTED.test(folder) || !`${word}/`.startsWith(`${folder}/`)) return word;
   const here = decodeURIComponent(location.pathname).replace(/\/[^/]*$/, '');
-  if (here.split('/').pop() !== folder.split('/').pop()) return;
-  const quoted = /^[\w@%+=:,./-]+$/.test(here) ? here : `'${here.replaceAll("'", "'\\''")}'`;
-  const locate = (word) => (`${word}/`.startsWith(`${folder}/`) ? quoted + word.slice(folder.length) : word);
+  if (here.split('/').pop() !== folder.split('/').pop()) return word;
+  return (UNQUOTED.test(here) ? here : `'${here.replaceAll("'", "'\\''")}'`) + word.slice(folder.length);
+};
+/* Each word is an element, so that a line does not break at the hyphens of an option. */
+const layoutCommands = () => {
   for (const code of document.querySelectorAll('.command code')) {
-    const [program, command, ...words] = code.textContent.split(' ');
-    code.textContent = [program, command, ...words.map(locate)].join(' ');
+    const words = code.textContent.split(' ').map((word, n) => element('span', n < 2 ? word : locate(word)));
+    code.replaceChildren(...words.flatMap((word, n) => (n ? [' ', word] : [word])));
   }
 };
 export const bindLinks = () => {
-  locateCommands();
+  layoutCommands();
   document.addEventListener('click', follow);
   document.addEventListener('click', copy);
   window.addEventListener('hashchange', openTarget);

@@ -7,13 +7,12 @@ import { faultAt } from './faults.js';
 import { drawInstant, setInstant } from './instant.js';
 import { run } from './run.js';
 import { storyLineAt } from './story.js';
-import { isOnLeaders, leaderRowAt, spanRowAt } from './timeline.js';
+import { isOnLeaders, isOnUpperLeader, spanRowAt } from './timeline.js';
 import { pan, schedule, selection, setView, timeAt, view, xOf, zoom } from './view.js';
 
 const leadershipOrOutage = (y, t) => {
-  const row = leaderRowAt(y);
   const here = run.leaderships.filter((r) => r.a <= t && t <= r.b);
-  if (here.length) return { leadership: here.find((r) => r.row === row) || here[0] };
+  if (here.length) return { leadership: here.at(isOnUpperLeader(y) ? 0 : -1) };
   const gap = run.outages.find(([a, b]) => a <= t && t <= b);
   return gap ? { gap } : null;
 };

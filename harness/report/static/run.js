@@ -87,19 +87,12 @@ const readPhases = () => {
 /* Who was the established leader of which epoch (`e`), on which host (`h`), from when (`a`) to when (`b`). */
 const readLeaderships = ({ e, h, a, b }) => {
   const leaderships = (run.leaderships = e.map((epoch, i) => ({ e: epoch, h: h[i], a: a[i], b: b[i] })));
-  stacked(
-    leaderships,
-    (r) => r.a,
-    (r) => r.b,
-    2,
-  );
   const holders = new Map(); // of an epoch, the server; or a set of them, as soon as there is another
   let until = -1;
   leaderships.forEach((r, i) => {
-    // Two at once, mostly because the old one has not noticed yet, share the height; any other has it all.
-    const overlaps = r.a < until || (i + 1 < leaderships.length && leaderships[i + 1].a < r.b);
-    r.height = overlaps ? 0.5 : 1;
-    if (!overlaps) r.row = 0;
+    // Two lead at once, mostly because the old one has not noticed yet: until `joint`, and again from `rivaled` on.
+    r.joint = Math.min(Math.max(until, r.a), r.b);
+    r.rivaled = Math.min(leaderships[i + 1]?.a ?? r.b, r.b);
     until = Math.max(until, r.b);
     const held = holders.get(r.e);
     if (held === undefined) holders.set(r.e, r.h);

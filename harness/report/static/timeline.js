@@ -27,8 +27,8 @@ export const spanRowAt = (y) => {
   const row = Math.floor((y - SPANS_TOP) / SPAN);
   return row >= 0 && row < run.spanRows ? row : -1;
 };
-/* Which of the two rows of leaderships: there are two while the terms of two leaders overlap. */
-export const leaderRowAt = (y) => (y - leadersTop < BAR / 2 ? 0 : 1);
+/* While two servers lead, the older leader has the upper half of the row. */
+export const isOnUpperLeader = (y) => y - leadersTop < BAR / 2;
 
 export const layoutTimeline = () => {
   size.width = stage.clientWidth;
