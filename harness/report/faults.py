@@ -106,6 +106,7 @@ def fault_data(fault: InjectedFault, timeline: Timeline, lane_of: Mapping[str, i
     """What the timeline draws of a fault.  `t` has its four times in microseconds, and hosts are numbers of lanes."""
     starts = [fault.since if time is None else time for time in (fault.requested, fault.started)]
     stops = [timeline.now if time is None else time for time in (fault.stop_requested, fault.stopped)]
+    names = [summarize_fault(fault), fault_name(fault), fault_noun(fault)]  # the longest first
     return {
         "id": visible(fault.id),
         "kind": visible(fault.kind),

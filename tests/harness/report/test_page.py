@@ -272,7 +272,7 @@ def test_text_from_a_host_stays_text_wherever_it_stands(open_report: Open) -> No
     result = Result(HOSTILE, False, [violation], unknown=[Reason(HOSTILE, HOSTILE)], stats={HOSTILE: HOSTILE})
     page = open_report(story, Verdict("unknown", HOSTILE, result.unknown, [result], [HOSTILE], {}, {}))
     shown = HOSTILE.replace("\u202e", "\\u202e").replace("\x1b", "\\u001b")
-    expect(page.locator(".doubts")).to_contain_text(shown)
+    expect(page.locator(".doubt")).to_contain_text(shown)
     expect(page.locator(".system b")).to_have_text(shown)
     expect(page.locator("#elections")).to_contain_text(shown)
     expect(page.locator("#violation-1 .message span").last).to_have_text(shown)
