@@ -44,6 +44,7 @@ class LogFile:
         with files.open_below(folder, self.path) as file:
             self._scan(file, lines_max, bytes_max)
             self.is_complete = not file.read(1)
+        self.has_stamps = self.stamps.count(NO_STAMP) < len(self)
 
     def __len__(self) -> int:
         return len(self.levels)

@@ -9,7 +9,7 @@ The rules:
     above all on a line that has the op's own words.  It is chosen again when ops stop fitting, as after a clock fault.
 3.  Of several lines at the same time, the op gets the one that has most of its words.
 4.  In a log without timestamps, an op gets the next line that has its words.
-5.  An op that fits no line gets none.
+5.  An op that fits no line gets none.  If it fits several equally well, or only by a common word, that is doubtful.
 """
 
 from __future__ import annotations
@@ -26,9 +26,14 @@ from onethrone.harness.report.log_file import NO_STAMP, LogFile
 
 SLACK_NS = 2_000_000
 """How long a server may take from reading its clock for an op to reading it for the line."""
+SAME_TIME_NS = 20_000
+"""An op that was dated by a line's timestamp is this near to it."""
+QUOTED = 4
+"""The likeness of a line that has an op's own words.  Each keyword counts 1."""
 VOTING_OPS = 12
 LOOKAHEAD_LINES = 3_000
 """The number of ops that choose an offset, and the number of lines that they choose among."""
+NEXT_LINES = 5
 SEARCHES_MAX = 60
 """Maximum number of searches through LOOKAHEAD_LINES lines for one log."""
 CANDIDATES_MAX = 100
@@ -59,7 +64,7 @@ class ServerOp(NamedTuple):
 
     def likeness(self, line: bytes) -> int:
         """How many of its words a line in lower case has.  The quote counts for more than all others."""
-        return 4 * bool(self.quote and self.quote in line) + sum(word in line for word in self.keywords)
+        return QUOTED * bool(self.quote and self.quote in line) + sum(word in line for word in self.keywords)
 
 
 def server_op(op: Op) -> ServerOp | None:
@@ -89,24 +94,35 @@ class Matcher:
         self._scanned = 0
         """The lines before this one are too early for the next op."""
         self._searches = 0
+        self.doubtful: set[int] = set()
+        """The ops whose match is good enough to estimate a time, but not to name the line."""
 
     def matches(self) -> list[tuple[ServerOp, int]]:
         """The ops that have a line, each with its row.  Raises OSError."""
-        has_stamps = self._file.stamps.count(NO_STAMP) < len(self._file)
-        return list(self._by_time() if has_stamps else self._by_words())
+        return list(self._by_time() if self._file.has_stamps else self._by_words())
 
     def _by_time(self) -> Iterator[tuple[ServerOp, int]]:
-        offset, misses = None, 0
+        offset = None
+        misses = {False: 0, True: 0}  # of errors apart: they may be all that a log has
         for position, op in enumerate(self._ops):
             row = None if offset is None else self._line_at(op, offset)
-            # An op may have no line at all.  So search less often the longer it has been in vain.
-            if row is None and misses & (misses - 1) == 0 and (vote := self._vote(position, offset)) is not None:
+            # An op may have no line at all.  So search only after 0, 1, 2, 4, ... misses in a row.
+            is_due = row is None and misses[op.is_error].bit_count() <= 1
+            if is_due and (vote := self._vote(position, offset)) is not None:
                 offset, self._scanned = vote, self._row
                 row = self._line_at(op, offset)
-            misses = misses + 1 if row is None else 0
+            if row is None and offset is not None:
+                row = self._next_quote(op)
+            misses[op.is_error] = misses[op.is_error] + 1 if row is None else 0
             if row is not None:
                 self._row = row
                 yield op, row
+
+    def _next_quote(self, op: ServerOp) -> int | None:
+        """One of the very next lines, if it has the op's own words.  No offset holds while a clock runs fast."""
+        rows = range(self._row + 1, len(self._file) if op.quote else 0)[:NEXT_LINES]
+        lines = zip(rows, self._file.read(rows), strict=True)
+        return next((row for row, line in lines if op.quote in line.lower()), None)
 
     def _tolerance_ns(self, op: ServerOp) -> int:
         return op.error_ns + self._file.resolution_ns + SLACK_NS
@@ -117,16 +133,19 @@ class Matcher:
             self._scanned += 1
         first = max(self._row, self._scanned)
         nearby = range(first, min(len(stamps), first + CANDIDATES_MAX))
-        rows = [row for row in nearby if stamps[row] <= stamp + tolerance_ns and stamps[row] >= stamp - tolerance_ns]
+        rows = [row for row in nearby if abs(stamps[row] - stamp) <= tolerance_ns]
         if len(rows) < 2:
             return rows[0] if rows else None
         lines = dict(zip(rows, self._file.read(rows), strict=True))
 
-        def rank(row: int) -> tuple[bool, bool, int, bool]:
-            likeness, is_on_time = op.likeness(lines[row].lower()), abs(stamps[row] - stamp) < self._file.resolution_ns
-            return likeness >= 4, is_on_time, likeness, row != self._row
+        def rank(row: int) -> tuple[bool, bool, int, bool, int]:
+            likeness, distance_ns = op.likeness(lines[row].lower()), abs(stamps[row] - stamp)
+            return likeness >= QUOTED, distance_ns < SAME_TIME_NS, likeness, row != self._row, -distance_ns
 
-        return max(rows, key=rank)
+        best = max(rows, key=rank)
+        if not any(rank(best)[:3]):
+            self.doubtful.add(op.op)
+        return best
 
     def _lines_ahead(self) -> dict[int, bytes]:
         """The next lines in lower case, by row; none once the searches are used up."""
@@ -148,7 +167,7 @@ class Matcher:
         offsets = [times[index] - voters[0].clock for index in ranked[:CANDIDATES_MAX]]
         best = max(offsets, key=support, default=None)
         # A single op fits some line under any offset, so that proves nothing unless the line quotes it.
-        needed = 4 if current is None else 4 + support(current)
+        needed = QUOTED if current is None else QUOTED + support(current)
         return best if best is not None and support(best) > needed else None
 
     def _fit(self, op: ServerOp, offset: int, times: Sequence[int], likenesses: Sequence[int]) -> float:
@@ -161,13 +180,19 @@ class Matcher:
     def _by_words(self) -> Iterator[tuple[ServerOp, int]]:
         lines: dict[int, bytes] = {}
         start = 0
+
+        def is_new(row: int) -> bool:
+            return lines[row] != lines.get(row - 1)
+
         for op in self._ops:
             if not lines or (len(lines) == LOOKAHEAD_LINES and start - self._row > LOOKAHEAD_LINES // 2):
                 self._row = start
                 lines = self._lines_ahead()
-            needed = 4 if op.quote else max(1, min(2, len(op.keywords)))
+            needed = QUOTED if op.quote else max(1, min(2, len(op.keywords)))
             rows = range(start, self._row + len(lines))
-            row = next((row for row in rows if op.likeness(lines[row]) >= needed), None)
+            row = next((row for row in rows if op.likeness(lines[row]) >= needed and is_new(row)), None)
             if row is not None:
                 start = row + 1
+                if not op.quote:
+                    self.doubtful.add(op.op)
                 yield op, row

@@ -10,6 +10,7 @@ The rules:
 2.  A line's time is its timestamp less the offset at the last anchor, if that fits its window and the anchors.
 3.  Every other time is *estimated*: that of a line without a timestamp, with one of whole seconds, with one that does
     not fit, or under a clock fault.  It comes from the line's window, or else from its neighbors.
+4.  Without windows, a clock fault casts doubt on all lines between the two anchors around it.
 
 Example: an op at 5.000 s came from a line stamped 12:00:00.000.  A line stamped 12:00:00.250 is at 5.250 s.  If the
 next says 12:07:00 and appeared between 5.30 s and 5.32 s, the clock has jumped, and the line is at about 5.31 s.
@@ -18,7 +19,7 @@ next says 12:07:00 and appeared between 5.30 s and 5.32 s, the clock has jumped,
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise, repeat
 from typing import NamedTuple
 
@@ -41,60 +42,56 @@ class Window(NamedTuple):
     until: int
 
 
-def offset_of(file: LogFile, anchors: Mapping[int, int]) -> int | None:
-    """How far the timestamps are ahead of the run's clock at the first anchor that has one."""
-    return next((file.stamps[row] - anchors[row] for row in sorted(anchors) if file.stamps[row] != NO_STAMP), None)
+class Evidence(NamedTuple):
+    """What the run knows about the times of a log."""
+
+    anchors: Mapping[int, int]
+    """The times of lines, by row."""
+    windows: Sequence[Window]
+    """In order of their rows."""
+    skews: Sequence[Span]
+    """When its host was under a clock fault."""
+    run: Span
+    """From its server's first op to the end of the run."""
+
+    def is_skewed(self, time: int) -> bool:
+        """Whether a clock fault was in force at this time."""
+        return any(start <= time <= stop for start, stop in self.skews)
+
+    def true_offset(self, file: LogFile) -> int | None:
+        """How far the timestamps are ahead of the run's clock without a fault; None if no anchor shows it."""
+        rows = (row for row, time in self.anchors.items() if file.stamps[row] != NO_STAMP and not self.is_skewed(time))
+        return next((file.stamps[row] - self.anchors[row] for row in rows), None)
 
 
 class LogClock:
-    """Dates the lines of one file.
+    """Dates the lines of one file.  `usual_offset` is the true offset of another log, in case this one shows none."""
 
-    Args:
-        anchors: The times of lines, by row.
-        windows: In order of their rows.
-        skews: When the host was under a clock fault.
-        run: From the start of the server's first process to the end of the run.
-        usual_offset: The offset of another log, for one that has neither anchors nor windows.
-    """
-
-    def __init__(
-        self,
-        file: LogFile,
-        anchors: Mapping[int, int],
-        windows: Sequence[Window],
-        skews: Sequence[Span],
-        run: Span,
-        usual_offset: int | None,
-    ) -> None:
-        self._file, self._anchors, self._windows, self._skews, self._run = file, anchors, windows, skews, run
-        self._offset = offset_of(file, anchors)
-        self._is_sure = self._offset is not None
-        """Whether the offset is that of an anchor."""
-        first = next((stamp for stamp in file.stamps if stamp != NO_STAMP), None)
-        self._has_stamps = first is not None
-        if self._offset is None and first is not None and usual_offset is not None:
-            self._offset = nearest_day(usual_offset, first)
+    def __init__(self, file: LogFile, evidence: Evidence, usual_offset: int | None) -> None:
+        self._file, self._evidence = file, evidence
+        first_stamp = next((stamp for stamp in file.stamps if stamp != NO_STAMP), None)
+        self._true_offset = evidence.true_offset(file)
+        self._is_sure = self._true_offset is not None
+        """Whether the present offset is that of an anchor."""
+        if self._true_offset is None and first_stamp is not None and usual_offset is not None:
+            self._true_offset = nearest_day(usual_offset, first_stamp)
+        self._offset = self._true_offset
+        self._start = evidence.run[0]
+        """The time of the first line, as far as we know."""
+        if first_stamp is not None and self._offset is not None:
+            self._start = min(self._start, first_stamp - self._offset)
 
     def date_lines(self) -> None:
         """Sets the file's `times` and `estimated`."""
-        file = self._file
-        file.times, file.estimated = array("q"), bytearray()
-        windows = self._window_of_each_row()
-        for before, after in pairwise([-1, *sorted(self._anchors), len(file)]):
+        file, anchors = self._file, self._evidence.anchors
+        windows = _of_each_row(self._evidence.windows)
+        for before, after in pairwise([-1, *sorted(anchors), len(file)]):
             self._date_between(before, after, windows)
             if after < len(file):
                 next(windows)
-                self._append(self._anchors[after], estimated=False)
+                self._append(anchors[after], estimated=False)
                 if file.stamps[after] != NO_STAMP:
-                    self._offset, self._is_sure = file.stamps[after] - self._anchors[after], True
-
-    def _window_of_each_row(self) -> Iterator[Window | None]:
-        row = 0
-        for window in self._windows:
-            yield from repeat(None, window.row - row)
-            yield from repeat(window, window.end - window.row)
-            row = window.end
-        yield from repeat(None)
+                    self._offset, self._is_sure = file.stamps[after] - anchors[after], True
 
     def _append(self, time: int, *, estimated: bool) -> None:
         times = self._file.times
@@ -103,37 +100,47 @@ class LogClock:
 
     def _date_between(self, before: int, after: int, windows: Iterator[Window | None]) -> None:
         """Dates the lines between two anchors."""
-        file = self._file
-        since, until = self._anchors.get(before, self._run[0]), self._anchors.get(after, self._run[1])
-        skews = [(start, stop) for start, stop in self._skews if start <= until and stop >= since]
+        file, (anchors, _, skews, run) = self._file, self._evidence
+        since, until = anchors.get(before, self._start), anchors.get(after, run[1])
+        may_be_skewed = any(start <= until and stop >= since for start, stop in skews)
+        next_offset = file.stamps[after] - until if after in anchors else None
         is_coarse = file.resolution_ns >= SECOND_NS
         for row, window in zip(range(before + 1, after), windows, strict=False):
-            previous = file.times[-1] if row else 0
+            stamp, previous = file.stamps[row], file.times[-1] if row else 0
             latest = until if window is None else min(until, window.until)
-            if window is not None:
-                guess = (window.since + window.until) // 2
-            elif self._has_stamps:
-                guess = previous if row else since
-            else:
+            if window is None and not file.has_stamps:
                 guess = since + (until - since) * (row - before - 1) // (after - before)
-            if file.stamps[row] == NO_STAMP or (is_coarse and window is not None):
+            elif window is None:
+                guess = previous if row else since
+            elif stamp == NO_STAMP and not is_coarse:
+                guess = window.since  # so a stack trace stays with its first line
+            else:
+                guess = (window.since + latest) // 2
+            if stamp == NO_STAMP or (is_coarse and window is not None):
                 self._append(min(guess, latest), estimated=True)
                 continue
             # A server may write a line long after its timestamp, so only a doubtful one has to be in its window.
-            earliest = window.since if window is not None and (skews or not self._is_sure) else previous
-            time = self._fit(file.stamps[row], (earliest, latest), after if window is None else None, guess)
-            is_skewed = bool(skews) and any(start <= time <= stop for start, stop in skews)
+            earliest = window.since if window is not None and (may_be_skewed or not self._is_sure) else previous
+            time = self._fit(stamp, (earliest, latest), next_offset, guess)
+            is_skewed = may_be_skewed and (window is None or self._evidence.is_skewed(time))
             self._append(min(time, latest), estimated=is_coarse or is_skewed or not self._is_sure)
 
-    def _fit(self, stamp: int, bounds: Span, next_anchor: int | None, guess: int) -> int:
-        """The time of a timestamp, by the present offset, by that of the next anchor, or by a new one."""
+    def _fit(self, stamp: int, bounds: Span, next_offset: int | None, guess: int) -> int:
+        """The time of a timestamp, by the first known offset that fits, or by a new one that makes it `guess`."""
         slack_ns = SLACK_NS + self._file.resolution_ns
-        low, high = bounds[0] - slack_ns, bounds[1] + slack_ns
-        if self._offset is not None and low <= stamp - self._offset <= high:
-            return stamp - self._offset
-        time, self._is_sure = guess, False
-        if next_anchor is not None and next_anchor in self._anchors:
-            by_next = self._anchors[next_anchor] - (self._file.stamps[next_anchor] - stamp)
-            time = by_next if low <= by_next <= high else guess
-        self._offset = stamp - time
-        return time
+        for offset in (self._offset, next_offset, self._true_offset):
+            if offset is not None and bounds[0] - slack_ns <= stamp - offset <= bounds[1] + slack_ns:
+                self._is_sure &= offset == self._offset
+                self._offset = offset
+                return stamp - offset
+        self._offset, self._is_sure = stamp - guess, False
+        return guess
+
+
+def _of_each_row(windows: Iterable[Window]) -> Iterator[Window | None]:
+    row = 0
+    for window in windows:
+        yield from repeat(None, window.row - row)
+        yield from repeat(window, window.end - window.row)
+        row = window.end
+    yield from repeat(None)

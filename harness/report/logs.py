@@ -16,6 +16,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from heapq import merge
+from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
@@ -24,8 +25,9 @@ from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.formatting import thousands, visible
 from onethrone.harness.report.log_file import ERROR, LogFile
 from onethrone.harness.report.log_matching import Matcher, ServerOp, server_op
-from onethrone.harness.report.log_times import LogClock, Span, Window, offset_of
+from onethrone.harness.report.log_times import Evidence, LogClock, Span, Window
 from onethrone.harness.results import log_index
+from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.systems import log_layout
 from onethrone.harness.systems.log_layout import LEVELS, Level
 
@@ -36,6 +38,8 @@ FILES_MAX = 8
 LINES_MAX = 3_000_000
 BYTES_MAX = 2 << 30
 """Maximum number of lines, and of bytes, that are read of all logs together."""
+BATCHES_MAX = 1_000_000
+"""Maximum number of entries that are read of the run's index."""
 
 _EVENTS = "events.jsonl"
 """Where the servers that we bring report their state."""
@@ -109,23 +113,32 @@ class ServerLogs:
         if folder is None:
             return
         batches: defaultdict[tuple[str, str], list[log_index.Batch]] = defaultdict(list)
-        for batch in log_index.read(folder):
+        for batch in islice(log_index.read(folder), BATCHES_MAX):
             batches[batch.host, batch.file].append(batch)
         names = [(host, name) for host in timeline.transitions for name in self._names(folder, host, batches)]
-        evidence: dict[LogFile, _Evidence] = {}
+        evidence: dict[LogFile, Evidence] = {}
         for host, name in names:
             try:
                 file = LogFile(folder, host, name, LINES_MAX // len(names), BYTES_MAX // len(names))
                 if len(file) and not (name == _EVENTS and self._has_lines_for_its_ops(host)):
-                    evidence[file] = self._add(file, batches.get((host, name), []))
+                    evidence[file] = self._add(file, batches.get((host, name), []), timeline)
             except OSError as error:
                 self.notes.append(visible(f"{host}/{name} cannot be read: {error.strerror}."))
-        offsets = (offset_of(file, anchors) for file, (anchors, _) in evidence.items() if file.name != _EVENTS)
+        offsets = (known.true_offset(file) for file, known in evidence.items() if file.name != _EVENTS)
         usual_offset = next((offset for offset in offsets if offset is not None), None)
-        for file, (anchors, windows) in evidence.items():
-            run = (min((op.time for op in self._ops[file.host][:1]), default=0), timeline.now)
-            LogClock(file, anchors, windows, _skews(timeline, file.host), run, usual_offset).date_lines()
+        for file, known in evidence.items():
+            LogClock(file, known, usual_offset).date_lines()
+            if file in self.inferred and not file.has_stamps:
+                file.estimated = bytearray(b"\1" * len(file))
+        self._note_missing(folder, timeline)
         self._ops.clear()
+
+    def _note_missing(self, folder: Path, timeline: Timeline) -> None:
+        is_on_hosts = os.path.exists(RunFolder(folder, folder).log)
+        hosts = [host for host in timeline.transitions if all(file.host != host for file in self.files)]
+        if hosts and is_on_hosts:
+            reason = "nothing was logged, or the log was not fetched from the host"
+            self.notes.append(visible(f"There is no log of {', '.join(hosts)}: {reason}."))
 
     def _names(self, folder: Path, host: str, followed: Iterable[tuple[str, str]]) -> list[str]:
         """The names of a server's logs, with its events last."""
@@ -146,26 +159,23 @@ class ServerLogs:
         quotes = [op.op in self.sources for op in self._ops[host] if op.quote and not op.is_error]
         return bool(quotes) and all(quotes)
 
-    def _add(self, file: LogFile, batches: Sequence[log_index.Batch]) -> _Evidence:
+    def _add(self, file: LogFile, batches: Sequence[log_index.Batch], timeline: Timeline) -> Evidence:
         ops = self._ops[file.host]
         windows, rows = _recorded(file, batches)
-        matches = [(op, rows[op.op]) for op in ops if op.op in rows] if windows else Matcher(file, ops).matches()
-        for op, row in matches:
+        matcher = Matcher(file, ops)
+        matches = [(op, rows[op.op]) for op in ops if op.op in rows] if windows else matcher.matches()
+        for op, row in (match for match in matches if match[0].op not in matcher.doubtful):
             if windows or op.op not in self.sources or file.name == _EVENTS:
                 self.sources[op.op] = (file, row)
             if op.is_error:
                 file.levels[row] = ERROR
-        if matches and not windows:
+        if not windows:
             self.inferred.add(file)
         if not file.is_complete:
             self.notes.append(visible(f"Only the first {thousands(len(file))} lines of {file.path} were read."))
         self.files.append(file)
-        return _Evidence({row: op.time for op, row in matches}, windows)
-
-
-class _Evidence(NamedTuple):
-    anchors: Mapping[int, int]
-    windows: Sequence[Window]
+        run = (ops[0].time if ops else 0, timeline.now)
+        return Evidence({row: op.time for op, row in matches}, windows, _skews(timeline, file.host), run)
 
 
 def _recorded(file: LogFile, batches: Iterable[log_index.Batch]) -> tuple[list[Window], dict[int, int]]:
