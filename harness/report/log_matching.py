@@ -17,6 +17,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from itertools import islice
 from typing import NamedTuple
 
@@ -28,6 +29,8 @@ SLACK_NS = 2_000_000
 """How long a server may take from reading its clock for an op to reading it for the line."""
 SAME_TIME_NS = 20_000
 """An op that was dated by a line's timestamp is this near to it."""
+PRECISE_NS = 5_000_000
+"""An op with a larger error may have been dated by when its line was read."""
 QUOTED = 4
 """The likeness of a line that has an op's own words.  Each keyword counts 1."""
 VOTING_OPS = 12
@@ -41,7 +44,7 @@ CANDIDATES_MAX = 100
 
 _QUOTE = re.compile(r"[^\"'\\<>&:]{6,60}")
 """A part of a reason that no log escapes."""
-_ROLE_WORDS = {"LEADING": b"lead", "FOLLOWING": b"follow", "LOOKING": b"looking", "OBSERVING": b"observ"}
+_ROLE_WORDS = {"LEADING": "lead", "FOLLOWING": "follow", "LOOKING": "looking", "OBSERVING": "observ"}
 
 
 class ServerOp(NamedTuple):
@@ -72,15 +75,20 @@ def server_op(op: Op) -> ServerOp | None:
     value = as_dict(op.value)
     if op.f not in ("state", "started", "complaint") or "count" in value:  # errors found on the disk are counted
         return None
-    quote = _QUOTE.search(str(value.get("reason") or (value.get("signature") and value.get("line")) or "")[:500])
-    words = (_ROLE_WORDS.get(str(value.get("role")), b"start" if op.f == "started" else b""), value.get("phase"))
-    keywords = [word if isinstance(word, bytes) else _lower(word) for word in (*words, value.get("epoch")) if word]
-    text = _lower(quote[0].strip()) if quote else b""
-    return ServerOp(op.index, op.time, op.host_time, op.time_error or 0, text, tuple(keywords), op.f == "complaint")
+    quote = _QUOTE.search(str(value.get("line" if op.f == "complaint" else "reason") or "")[:500])
+    role = "start" if op.f == "started" else _ROLE_WORDS.get(str(value.get("role")))
+    words = (role, value.get("phase"), value.get("epoch") and f" {value['epoch']}")
+    text, keywords = _lower(quote[0].strip() if quote else ""), tuple(_lower(word) for word in words if word)
+    return ServerOp(op.index, op.time, op.host_time, op.time_error or 0, text, keywords, op.f == "complaint")
 
 
 def _lower(value: object) -> bytes:
-    return str(value)[:60].encode(errors="replace").lower()
+    return _encoded(str(value)[:60])
+
+
+@lru_cache(maxsize=1024)  # so that ops share their words
+def _encoded(text: str) -> bytes:
+    return text.encode(errors="replace").lower()
 
 
 class Matcher:
@@ -134,18 +142,17 @@ class Matcher:
         first = max(self._row, self._scanned)
         nearby = range(first, min(len(stamps), first + CANDIDATES_MAX))
         rows = [row for row in nearby if abs(stamps[row] - stamp) <= tolerance_ns]
-        if len(rows) < 2:
+        if not rows or (len(rows) == 1 and op.error_ns <= PRECISE_NS):
             return rows[0] if rows else None
-        lines = dict(zip(rows, self._file.read(rows), strict=True))
-
-        def rank(row: int) -> tuple[bool, bool, int, bool, int]:
-            likeness, distance_ns = op.likeness(lines[row].lower()), abs(stamps[row] - stamp)
-            return likeness >= QUOTED, distance_ns < SAME_TIME_NS, likeness, row != self._row, -distance_ns
-
-        best = max(rows, key=rank)
-        if not any(rank(best)[:3]):
+        ranks = []
+        for row, line in zip(rows, self._file.read(rows), strict=True):
+            likeness, distance_ns = op.likeness(line.lower()), abs(stamps[row] - stamp)
+            ranks.append((likeness >= QUOTED, distance_ns < SAME_TIME_NS, likeness, row != self._row, -distance_ns))
+        best = max(ranks)
+        _, is_same_time, likeness, *_ = best
+        if not is_same_time and likeness < (1 if op.error_ns <= PRECISE_NS else 2):
             self.doubtful.add(op.op)
-        return best
+        return rows[ranks.index(best)]
 
     def _lines_ahead(self) -> dict[int, bytes]:
         """The next lines in lower case, by row; none once the searches are used up."""

@@ -18,7 +18,6 @@ next says 12:07:00 and appeared between 5.30 s and 5.32 s, the clock has jumped,
 
 from __future__ import annotations
 
-from array import array
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise, repeat
 from typing import NamedTuple

@@ -110,7 +110,10 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("[[targets]]\nsystem.onethrone = {tick_ms = 0}", "tick_ms: above 0"),
         ("[[targets]]\nsystem = 'zookeeper'\non = ['simulator']", "zookeeper is not simulated"),
         ("fault_sets.x = ['clock']\n[[targets]]\nsystem = 'etcd'\nfault_sets = ['x']", "cannot be skewed"),
-        ("hosts.ensembles = ['lab:3']\ntargets = [{}, {name = 'b', on = ['hosts'], servers = [5]}]", "b would never run"),
+        (
+            "hosts.ensembles = ['lab:3']\ntargets = [{}, {name = 'b', on = ['hosts'], servers = [5]}]",
+            "b would never run",
+        ),
         ("hosts.ensembles = []\ntargets = [{}, {system = 'etcd'}]", "etcd would never run: it needs an ensemble of 3"),
         ("[[targets]]\nservers = [5]\n[hosts]\nensembles = ['lab:3']", "too small for every target"),
         ("[[targets]]\nensemble = {observers = ['n5']}", "n5 is not one of the servers"),
