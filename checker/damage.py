@@ -98,8 +98,8 @@ def _sentence(violations: Sequence[Violation], result: Result, words: Vocabulary
         in_epochs=_in_epochs(epochs, words),
         writes=_lost_writes(violations, result),
         values=plural(int(sum(violation.numbers.get("values", 1) for violation in violations)), "value"),
-        common="common " if worst.leader else "",
-        duration=f"{duration_s:,.0f} s" if duration_s >= 10 else f"{duration_s:.1f} s",
+        common="common " if worst.numbers.get("leaders") else "",
+        duration=f"{duration_s:,.0f} s" if round(duration_s, 1) >= 10 else f"{duration_s:.1f} s",
     )
     if worst.since is not None and len(violations) > 1:
         return f"{text} (the longest of {result.violation_count:,} times)."

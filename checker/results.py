@@ -47,7 +47,7 @@ class Violation(msgspec.Struct, omit_defaults=True):
     numbers: dict[str, int | float] = {}
     """The numbers in the message by name, such as `epoch`, `lost` or `duration_s`."""
     leader: str | None = None
-    """Which of `servers` leads, for `leader-behind`, and for a `no-leader` in which others do not follow it."""
+    """For `leader-behind`, which of `servers` leads."""
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):

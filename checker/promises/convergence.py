@@ -125,8 +125,8 @@ class LeaderlessPeriod(SuspectedViolation):
         """What ended it, for the message."""
         self.description = ""
         """What the members were doing, for the message."""
-        self.leader: str | None = None
-        """The member that led when the bound expired, if exactly one did."""
+        self.leaders = 0
+        """How many members led when the bound expired."""
         self.intervals: dict[str, list[RoleInterval]] = {}
         """The reported roles of each member; only in a run that is cross-checked."""
 
@@ -339,8 +339,7 @@ class Convergence:
         members = sorted(window.majority, key=cluster.run.sid)
         servers, suspect.faults = self._snapshot(window)
         suspect.ending, suspect.description = ending if until == now else ENDED, _describe_members(servers, members)
-        leaders = [host for host in servers.leading if host in members]
-        suspect.leader = leaders[0] if len(leaders) == 1 else None
+        suspect.leaders = sum(host in members for host in servers.leading)
         suspect.ops = [window.leaderless_op, *(servers.state_ops[h] for h in members if h in servers.state_ops)]
         suspect.ops += [] if op_index is None else [op_index]
         if cluster.run.complete_reports is False:
@@ -369,6 +368,8 @@ class Convergence:
                         f"{suspect.description}"
                     )
                     span, numbers = (wait.since, wait.until), wait.numbers(self.bound_ns)
+                    if suspect.leaders:
+                        numbers["leaders"] = suspect.leaders
                     if ending == RECOVERED:
                         numbers["recovered_s"] = seconds(wait.until)
                     violations.add(
@@ -379,7 +380,7 @@ class Convergence:
                         suspect.faults,
                         wait.overdue_at,
                         span,
-                        suspect.leader,
+                        None,
                         **numbers,
                     )
         violations.count += self.overflow if violations.listed else 0

@@ -307,7 +307,7 @@ class Durability:
             return
         if result != key:
             message = f"a read of {key} returned {result} (op {op.index})"
-            self._bad_read("garbage-read", message, op, 1)
+            self._bad_read("garbage-read", message, op, 1, result)
         elif status == UNTRIED:
             self._phantom(op, 1, [key])
         elif status < ABORTED:
@@ -356,10 +356,11 @@ class Durability:
         verb = "was" if len(values) == 1 else "were"
         sample = f"{format_ranges(values[:LISTED_MAX])}{', ...' if len(values) > LISTED_MAX else ''}"
         message = f"{sample} {verb} read although the write had definitely failed (op {op.index})"
-        self._bad_read("aborted-read", message, op, len(values))
+        self._bad_read("aborted-read", message, op, len(values), values[0])
 
-    def _bad_read(self, code: str, message: str, op: Op, count: int) -> None:
-        self.violations.add(code, message, [op.index], [op.server] if op.server else [], [], op.time, values=count)
+    def _bad_read(self, code: str, message: str, op: Op, count: int, first: int) -> None:
+        servers = [op.server] if op.server else []
+        self.violations.add(code, message, [op.index], servers, [], op.time, values=count, first=first)
 
     def _phantom(self, op: Op, count: int, sample: list[int]) -> None:
         if len(self.phantoms) < LISTED_MAX:
@@ -409,6 +410,7 @@ class Durability:
                 self.cluster.active_faults(),
                 read.op.time,
                 lost=read.missing,
+                first=read.sample[0],
                 only_read=read.only_read or None,
                 acknowledged=self.acknowledged,
             )
@@ -422,7 +424,7 @@ class Durability:
                 reasons.append(Reason("lines-missing", message))
             else:
                 message = f"a read returned values that no client wrote: {listing} (op {op.index})"
-                self._bad_read("garbage-read", message, op, count)
+                self._bad_read("garbage-read", message, op, count, sample[0])
         stats: dict[str, Any] = {
             "creates": self.tried,
             "acknowledged": self.acknowledged,

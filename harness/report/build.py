@@ -12,7 +12,6 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, get_args
 
 import msgspec
@@ -22,10 +21,9 @@ from onethrone.checker.results import Violation
 from onethrone.checker.schema import Role
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.report.causes import Cause, find_cause
+from onethrone.harness.report.causes.record import Record
 from onethrone.harness.report.clients import ClientRows
 from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.doubts import doubts_of
@@ -47,17 +45,17 @@ from onethrone.harness.report.history_lines import CUT_SHORT, HistoryLines
 from onethrone.harness.report.lanes import Lanes
 from onethrone.harness.report.log_excerpt import excerpt
 from onethrone.harness.report.logs import ServerLogs
-from onethrone.harness.report.messages import read_messages, undelivered
+from onethrone.harness.report.messages import Messages, read_messages, undelivered
 from onethrone.harness.report.next_steps import known_finding, next_steps
+from onethrone.harness.report.story import NO_STORY, Story, tell
 from onethrone.harness.report.violations import (
     FORMULA_0_1,
-    by_promise,
+    ViolationRow,
+    by_damage,
     headline,
     promise_row,
     span_of,
-    steps_to,
     violation_data,
-    violation_row,
 )
 from onethrone.harness.results import folder as folders
 
@@ -68,7 +66,6 @@ ROWS_MAX = 100
 """Maximum number of rows of a table.  The timeline shows everything."""
 UNDELIVERED_OF_MAX = 20
 """Maximum number of violations for which the page lists the messages that were lost."""
-STORY_BYTES_MAX = 6_000
 
 Row = dict[str, Any]
 
@@ -76,7 +73,9 @@ Row = dict[str, Any]
 class _Run:
     """What one pass over a history collects."""
 
-    def __init__(self, history: Path, group: str | None, proof_indexes: set[int]) -> None:
+    def __init__(self, history: Path, group: str | None, violations: Sequence[Violation]) -> None:
+        in_order = dict.fromkeys(index for violation in violations for index in violation.ops)
+        proof_indexes = set(list(in_order)[:PROOFS_MAX])
         self.folder = history if history.is_dir() else history.parent if history.name in FILE_NAMES else None
         self.ops = 0
         self.header: dict[str, Any] = {}
@@ -87,8 +86,9 @@ class _Run:
         self.logs = ServerLogs()
         reader = read(history)
         self.timeline = Timeline(group)
+        self.record = Record(self.timeline, violations)
         for op in ordered(self._collect(reader, proof_indexes)):
-            self.timeline.feed(op)
+            self.record.feed(op)
         self.logs.read(self.folder, self.timeline)
         self.reader_notes = reader.notes
         self.hosts = {host: self._host(host) for host in self.timeline.transitions}
@@ -105,7 +105,7 @@ class _Run:
                 self.header = as_dict(op.value)
             if isinstance(op.process, int):
                 self.clients.feed(op)
-                self.timeline.feed(op)
+                self.record.feed(op)
             else:
                 yield op
 
@@ -134,22 +134,16 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
     violations = verdict.worst_first
     preferred = [group, *(violation.group for violation in violations)]
     groups = ranked_groups(verdict, next((name for name in preferred if name is not None), None))
-    proof_indexes = list(dict.fromkeys(index for violation in violations for index in violation.ops))
-    run = _Run(history, groups[0] if groups else None, set(proof_indexes[:PROOFS_MAX]))
+    run = _Run(history, groups[0] if groups else None, violations)
     timeline, facts = run.timeline, _facts(run)
     links, account = connectivity(read(history), timeline)
     outages = account.outages
     lanes = Lanes(timeline)
     messages = read_messages(run.folder, list(run.hosts), [span_of(violation) for violation in violations])
-    causes = [find_cause(violation, timeline, run.proofs) for violation in violations]
-    rows = []
-    for number, (violation, cause) in enumerate(zip(violations, causes, strict=True), 1):
-        rows.append(violation_row(number, violation, cause, timeline, run.proofs))
-        if messages.exchange is not None and violation.since is not None and number <= UNDELIVERED_OF_MAX:
-            rows[-1]["undelivered"] = undelivered(messages.exchange, span_of(violation), cause.servers)
+    rows = _violation_rows(run, violations, messages)
     other_groups = {name: _other_group(name, ops, run, lanes) for name, ops in histories_of(history, groups[1:])}
     on_timeline = {name: index for index, name in enumerate([*groups[:1], *other_groups])}
-    opening = _placeholder(violations)
+    opening = rows[0].story if rows else NO_STORY
     return {
         "run": facts,
         "folder": str(folders.resolve(history)),
@@ -162,11 +156,9 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         "words": timeline.words,
         "verdict": headline(verdict),
         "damage": [damage._replace(text=visible(damage.text)) for damage in verdict.damage],
-        "violated": by_promise(rows, verdict),
+        "violated": by_damage(rows, verdict),
         "violation_count": len(violations),
-        "story": _story(run.folder),
-        "steps": steps_to(violations[0], causes[0], timeline) if violations else [],
-        "replay_command": _replay_command(run.folder, violations, causes),
+        "replay_command": _replay_command(run.folder, rows),
         "proofs": [_proof_row(op) for op in run.proofs.values()],
         "promises": [promise_row(result, facts["explanations"]) for result in verdict.results],
         "groups": group_rows(groups, verdict, timeline, violations),
@@ -184,11 +176,6 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         | {"messages": messages.columns, "groups": list(other_groups.values())},
         "logs": excerpt(run.logs, timeline, violations),  # last, since the other parts cite lines
     }
-
-
-def _placeholder(violations: Sequence[Violation]) -> Any:
-    lines = [SimpleNamespace(time=v.time, text=v.message, fault=None, inferred=False) for v in violations[:1]]
-    return SimpleNamespace(why="", lines=lines, focus=None)
 
 
 # ---- text and tables -----------------------------------------------------------------------------------------------
@@ -222,23 +209,26 @@ def _observed(timeline: Timeline) -> tuple[int, int]:
     return min((lane[0].time for lane in lanes), default=0), min(stops, default=timeline.now)
 
 
-def _story(folder: Path | None) -> str:
-    """The text of `story.txt`, which the folder of a shrunk run has."""
-    try:
-        if folder is not None:
-            with files.open_file(folder / "story.txt") as file:
-                return visible(file.read(STORY_BYTES_MAX).decode(errors="replace")).strip()
-    except OSError:
-        pass
-    return ""
+def _violation_rows(run: _Run, violations: Sequence[Violation], messages: Messages) -> list[ViolationRow]:
+    rows = []
+    for number, violation in enumerate(violations, 1):
+        story, lost = tell(run.record, violation), None
+        if messages.exchange is not None and violation.since is not None and number <= UNDELIVERED_OF_MAX:
+            lost = undelivered(messages.exchange, span_of(violation), story.servers)
+        for line in story.lines if number == 1 else ():
+            if line.op is not None and (source := run.logs.line_of(line.op)):
+                run.logs.cite(source)
+        ops = [(index, index in run.proofs) for index in violation.ops]
+        rows.append(ViolationRow(number, violation, visible(violation.message), story, ops, lost))
+    return rows
 
 
-def _replay_command(folder: Path | None, violations: Sequence[Violation], causes: Sequence[Cause]) -> str:
+def _replay_command(folder: Path | None, rows: Sequence[ViolationRow]) -> str:
     """The command that steps through the inputs of a server, up to its violation."""
-    for violation, cause in zip(violations, causes, strict=True):
-        for server in cause.servers:
+    for row in rows:
+        for server in row.story.servers:
             if folder is not None and (folder / server / "journal.jsonl").exists():
-                until = f"{violation.time / 1e9 + 0.001:.3f}s"
+                until = f"{row.violation.time / 1e9 + 0.001:.3f}s"
                 return shlex.join(["onethrone", "replay", str(folder), "--server", server, "--until", until, "--step"])
     return ""
 
@@ -330,7 +320,7 @@ def _words(words: Vocabulary) -> Row:
 
 
 def _data(
-    run: _Run, lanes: Lanes, opening: Any, violations: Sequence[Violation], on_timeline: Mapping[str, int]
+    run: _Run, lanes: Lanes, opening: Story, violations: Sequence[Violation], on_timeline: Mapping[str, int]
 ) -> Row:
     """What all groups share.  Times are whole microseconds, and a host is the number of its lane."""
     timeline = run.timeline
@@ -341,7 +331,7 @@ def _data(
         "observed": [time // US for time in _observed(timeline)],
         "focus": opening.focus and [time // US for time in opening.focus],
         "story": [
-            {"n": n, "t": line.time // US, "h": lane_of.get(getattr(line, "host", None) or ""), "text": line.text}
+            {"n": n, "t": line.time // US, "h": lane_of.get(line.host or ""), "text": line.text}
             for n, line in enumerate(opening.lines, 1)
         ],
         "words": _words(timeline.words),

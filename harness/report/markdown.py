@@ -18,8 +18,8 @@ from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.report.formatting import as_dict, visible
-from onethrone.harness.report.narrative import story
 from onethrone.harness.report.page import start_time
+from onethrone.harness.report.story import story_of
 from onethrone.harness.report.violations import PROMISES
 from onethrone.harness.results import packed_run, version
 from onethrone.nemesis.formatting import join_names
@@ -41,7 +41,7 @@ def run_markdown(path: Path, verdict: Verdict) -> str:
         _table([*_violation_facts(violation), *_run_facts(path, verdict, run)]),
     ]
     if violation is not None:
-        parts.append(f"**What happened:** {text(story(read(path), verdict, violation.promise))}")
+        parts.append(f"**What happened:** {text(str(story_of(read(path), verdict)))}")
         others = [f"{name} ({_how_often(verdict, name)})" for name in verdict.broken if name != violation.promise]
         parts += [f"**Also broken:** {text(join_names(others))}."] if others else []
     elif verdict.reasons:

@@ -1,65 +1,19 @@
-"""What happened in a run, in one paragraph: who led, which faults were injected, and how the promise broke.
-
-    n3 leads epoch 1; n3 is cut off from n1 and n2; n2 leads epoch 2; and the promise stepping-down is broken: ...
-
-The paragraph follows the run's timeline up to the first violation of the promise.  In a run with many groups, it names
-only the leaders of the group that broke the promise.
-"""
+"""One op of a history as a clause, for text that has to quote single events."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
-from onethrone.checker.history import Op, ordered
-from onethrone.checker.plural import plural
-from onethrone.checker.verdict import Verdict
+from onethrone.checker.history import Op
 from onethrone.harness.common.timeline import (
     PHASE_NAMES,
-    Event,
-    FaultStep,
-    LeadershipEnd,
-    LeadershipStart,
-    PhaseStart,
-    Timeline,
 )
 from onethrone.harness.report.formatting import as_dict
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.formatting import describe_trigger, join_names
 
-CLAUSES_MAX = 40
-"""Maximum number of events in a story.  A longer one keeps its beginning and its end."""
-
 _STEP_OUTCOMES = {"invoke": "requested", "ok": "done", "fail": "refused", "info": "in doubt"}
-
-
-def story(ops: Iterable[Op], verdict: Verdict, promise: str) -> str:
-    """The paragraph.  If the promise was not violated, it covers the whole run."""
-    violation = next((violation for violation in verdict.violations if violation.promise == promise), None)
-    group = violation.group if violation else None
-    timeline, clauses = Timeline(group), []
-    for op in ordered(ops):
-        if violation is not None and op.time > violation.time:
-            break
-        clauses += [clause for event in timeline.feed(op) if (clause := _clause(event, op, group))]
-    if len(clauses) > CLAUSES_MAX:
-        clauses[CLAUSES_MAX // 2 : -CLAUSES_MAX // 2] = [f"({plural(len(clauses) - CLAUSES_MAX, 'more event')})"]
-    if violation is not None:
-        clauses.append(f"and the promise {promise} is broken: {violation.message}")
-    return "; ".join(clauses) + "." if clauses else "Nothing happened."
-
-
-def _clause(event: Event, op: Op, group: str | None) -> str:
-    match event:
-        case FaultStep(fault, step, "ok") if step != "arm":
-            return _describe_step(fault.kind, op.value)
-        case PhaseStart("everyone"):
-            return "everything is healed"
-        case LeadershipStart(leadership) if leadership.group == group:
-            return f"{leadership.host} leads epoch {leadership.epoch}"
-        case LeadershipEnd(leadership, state) if leadership.group == group and state.is_report:
-            return "" if state.established else f"{leadership.host} stops leading epoch {leadership.epoch}"
-    return ""
 
 
 def describe_op(op: Op) -> str:

@@ -21,7 +21,7 @@ from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.plan.generator import recovery_phase_s
 from onethrone.harness.report import report_run
-from onethrone.harness.report.narrative import story
+from onethrone.harness.report.story import story_of
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.shrink import passes, test_template
 from onethrone.harness.shrink.case_file import SavedCase
@@ -148,7 +148,7 @@ def write(case: SavedCase, out: Path) -> tuple[str, Path]:
             raise HarnessError(f"{case.promise} did not break again: the simulator is not deterministic")
         narrative = result.verdict.summary
         with warn_on_error(f"{out}: the story cannot be written"):
-            narrative = story(result.ops, result.verdict, case.promise)
+            narrative = str(story_of(result.ops, result.verdict, case.promise))
         (out / STORY).write_text(narrative + "\n", encoding="utf-8")
         test = out / test_template.file_name(case)
         test.write_text(test_template.render(case, narrative), encoding="utf-8")

@@ -56,11 +56,9 @@ def render(case: SavedCase, story: str) -> str:
         )
     else:
         how = f"    pytest {file}      fails until the server is corrected"
-    wrapped_story = "\n".join(
-        textwrap.wrap(
-            "".join(c if c.isprintable() else " " for c in story).replace("\\", "/").replace('"""', "'''"), 116
-        )
-    )
+    lines = ("".join(c if c.isprintable() else " " for c in line) for line in story.splitlines())
+    wrapped = (textwrap.fill(line, 116, subsequent_indent=" " * 12) for line in lines)
+    wrapped_story = "\n".join(wrapped).replace("\\", "/").replace('"""', "'''")
     return _TEMPLATE.format(
         title=f"{promise} is broken" + (f" by the planted bug {bug}." if bug else "."),
         story=wrapped_story,

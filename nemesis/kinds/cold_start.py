@@ -41,7 +41,7 @@ class ColdStart(OnServers):
     restarting = (FaultTemplate(name, "all", low=1, variant=STALE_VOTER),)
     style = "down"
     request = {"do": "kill"}
-    start_verbs = ("is down", "are down")
+    start_verbs = ("is taken down", "are taken down")
 
     def check_params(self, fault: Fault) -> None:
         if fault.for_s is None:

@@ -1,0 +1,159 @@
+"""The lines of a story, and the phrases that all kinds of cause share."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from onethrone.checker.schema import Granted
+from onethrone.harness.common.timeline import InjectedFault, Leadership, Transition
+from onethrone.harness.report.causes.record import Group, Hit, Setback
+from onethrone.harness.report.faults import cut_off, fault_name, fault_noun, style
+from onethrone.harness.report.formatting import duration, truncate
+from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.formatting import join_names
+
+QUOTE_MAX = 90
+"""Maximum length of a server's own words in a line."""
+LATER_NS = 2_000_000_000
+"""From this delay on, a line says how long after a fault its outcome came."""
+
+
+class StoryLine(NamedTuple):
+    """One event in the story of a violation."""
+
+    time: int
+    """When it happened, in nanoseconds of the run.  For a fault, when it took effect."""
+    text: str
+    op: int | None = None
+    """The index of the op that shows it."""
+    host: str | None = None
+    """The server that it is about."""
+    fault: str | None = None
+    """The id of the fault that it names."""
+    inferred: bool = False
+    """Whether it is a conclusion, which the history suggests and does not show."""
+
+
+class Cause(NamedTuple):
+    """What one kind of reasoning found.  Its sentences have no period yet."""
+
+    why: str
+    lines: Sequence[StoryLine | None]
+    """The most important first.  There may be more than a story has room for."""
+    moment: tuple[int, int]
+    """When the harm was done, in nanoseconds of the run."""
+    inferred: bool = False
+    """Whether `why` is a conclusion."""
+    servers: Sequence[str] = ()
+    """The servers to inspect, if they are not those of the violation."""
+
+
+def fault_clause(fault: InjectedFault, begins: bool = True) -> str:
+    """The start or the end of a fault: "n2 is killed", "n3 is cut off from n1 and n2"."""
+    if fault.kind not in KINDS or (fault.links and not begins):
+        return f"the {fault_noun(fault) if fault.links else fault_name(fault)} {'begins' if begins else 'ends'}"
+    hosts = sorted(fault.links)
+    if style(fault) == "cut" and len(hosts) > 2 and all(len(fault.links[host]) == len(hosts) - 1 for host in hosts):
+        return f"{join_names(hosts)} are cut off from each other"
+    return cut_off(fault) or KINDS[fault.kind].describe(
+        begins, fault.targets, fault.parameters | {"grudge": fault.links}
+    )
+
+
+def subjects(fault: InjectedFault) -> list[str]:
+    """The servers that are the subject of a fault's clause."""
+    if not fault.links:
+        return sorted(fault.targets)
+    return sorted(fault.links[max(fault.links.values(), key=len)[0]]) if cut_off(fault) else []
+
+
+def fault_line(hit: Hit | None, hosts: Sequence[str] = (), outcome: str = "") -> StoryLine | None:
+    """The line for the start of a fault, and its outcome for these servers, such as "restarts"; None without a hit."""
+    if hit is None:
+        return None
+    fault, text = hit.fault, fault_clause(hit.fault)
+    if outcome:
+        text += f", and {outcome}" if subjects(fault) == list(hosts) else f"; {join_names(list(hosts))} {outcome}"
+    host = next(iter(subjects(fault) if len(subjects(fault)) == 1 else hosts), None)
+    return StoryLine(hit.since, text, fault.op, host, fault.id, not hit.hard or fault.outcome != "verified")
+
+
+def down_line(group: Group, down: Transition, outcome: str = "", hosts: Sequence[str] = ()) -> StoryLine:
+    """The line for a server that went down, with the fault that did it.  `outcome` is that for `hosts`, or for it."""
+    how = "is shut down at the end of the run" if group.is_over(down.time) else "stops by itself"
+    unprovoked = StoryLine(down.time, f"{down.host} {how}{f', and {outcome}' if outcome else ''}", down.op, down.host)
+    return fault_line(group.took_down(down), hosts or [down.host], outcome) or unprovoked
+
+
+def departure_line(group: Group, host: str, time: int) -> StoryLine | None:
+    """The line for what last cost a server its leader, or its leadership, up to `time`: a fault, or its own reason."""
+    departure = group.departure(host, time)
+    if departure is None:
+        return None
+    before, after = departure
+    if after.role == "down":
+        return down_line(group, after)
+    leader, hit = group.leader_of(before), group.cause_of(departure)
+    named = "" if leader is None or (hit and subjects(hit.fault) == [leader]) else f", {leader}"
+    event = "stops leading" if leader == host else f"loses its {group.words.leader}{named}"
+    later = f" {duration(after.time - hit.since)} later" if hit and after.time - hit.since >= LATER_NS else ""
+    return fault_line(hit, [host], event + later) or StoryLine(
+        after.time, f"{host} {event}{quote(after)}", after.op, host
+    )
+
+
+def elected_line(group: Group, leadership: Leadership, detail: str = "") -> StoryLine:
+    """The line for the start of a leadership."""
+    text = f"{leadership.host} becomes the {group.words.leader} of {group.words.epoch} {leadership.epoch}{detail}"
+    return StoryLine(leadership.since, text, leadership.op, leadership.host)
+
+
+def setback_lines(group: Group, setbacks: Iterable[Setback]) -> list[StoryLine]:
+    """A line for each server's first setback, in the same order.  Servers that one fault took down share a line."""
+    firsts: dict[str, Setback] = {}
+    for setback in setbacks:
+        firsts.setdefault(setback.after.host, setback)
+    together: dict[tuple[str, str], list[Setback]] = {}
+    for host, setback in firsts.items():
+        hit = group.took_down(setback.down) if setback.down else None
+        together.setdefault((hit.fault.id if hit else host, setback.what), []).append(setback)
+    return [_setback_line(group, shared) for shared in together.values()]
+
+
+def _setback_line(group: Group, setbacks: Sequence[Setback]) -> StoryLine:
+    (what, before, after, down), hosts = setbacks[0], sorted(setback.after.host for setback in setbacks)
+    its, epoch = "their" if len(hosts) > 1 else "its", group.words.epoch
+    if what == "log":
+        loss = f"{its} latest writes (at zxid {after.last_zxid or 0:#x})"
+    elif what == "epoch":
+        loss = f"{its} {epoch} ({after.accepted_epoch}, down from {before.accepted_epoch})"
+    else:
+        loss = describe_vote(group, before.granted, its) if len(hosts) == 1 else "their votes"
+    if down is None:
+        return StoryLine(after.time, f"{after.host} forgets {loss} while it runs", after.op, after.host)
+    outcome = f"{'restart' if len(hosts) > 1 else 'restarts'} without {loss}"
+    return down_line(group, down, outcome, hosts)._replace(op=after.op)
+
+
+def forgot(group: Group, setbacks: Sequence[Setback]) -> str:
+    """The first setback as a cause, with the servers that had the same: "n2 forgot its term when it restarted"."""
+    what, restarted = setbacks[0].what, setbacks[0].down is not None
+    hosts = sorted({other.after.host for other in setbacks if (other.what, bool(other.down)) == (what, restarted)})
+    its, it = ("their", "they") if len(hosts) > 1 else ("its", "it")
+    loss = {"epoch": f"forgot {its} {group.words.epoch}", "vote": f"forgot {its} vote", "log": "lost data"}
+    return f"{join_names(hosts)} {loss[what]} {f'when {it} restarted' if restarted else f'while {it} ran'}"
+
+
+def describe_vote(group: Group, vote: Granted | None, article: str = "a") -> str:
+    """Such as "a vote for n3 in term 5", or "no vote in term 5"."""
+    if vote is None:
+        return "no vote"
+    whom = "no vote" if isinstance(vote.to, str) else f"{article} vote for {group.run.host(vote.to)}"
+    return f"{whom} in {group.words.epoch} {vote.epoch}"
+
+
+def quote(state: Transition | None) -> str:
+    """A server's own reason for a state, in parentheses; empty if it gave none."""
+    reason = " ".join(state.reason.split()) if state and state.is_report else ""
+    return f' ("{truncate(reason, QUOTE_MAX)}")' if reason else ""

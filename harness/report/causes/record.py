@@ -1,0 +1,351 @@
+"""What the servers and the faults of a run did, arranged to answer questions about causes.
+
+A server is *settled* while it is an established leader, or follows one and has caught up.  Two kinds of event lead from
+a violation to a fault:
+
+*   A *departure*: a server ceases to be settled.  Its cause is a fault that came between the server and its leader, or
+    between a leader and its quorum, at that time or within the time that the system needs to notice.
+*   A *setback*: a server reports less than it did before, of what it must never forget: its epoch, its vote, or its
+    log.  If it was down in between, the cause is the fault that took it down.
+
+A fault that stops a server or cuts a link is *hard*.  The others only make things slower or less reliable.  One of
+those is blamed only if no hard fault fits, and always as an inference.
+
+All times are nanoseconds of the run.
+"""
+
+from __future__ import annotations
+
+import copy
+from bisect import bisect_left, bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
+from typing import Literal, NamedTuple
+
+from onethrone.checker.history import Op, ordered
+from onethrone.checker.promises.votes import may_succeed
+from onethrone.checker.results import Violation
+from onethrone.checker.schema import EnsembleSettings, Granted, RunOp
+from onethrone.harness.common.timeline import InjectedFault, Leadership, Timeline, Transition
+from onethrone.harness.report.fault_index import FaultIndex, Impact
+from onethrone.harness.report.outages import Stretches
+
+SLACK_NS = 100_000_000
+"""Two events that are this close may have happened in either order, or be two reports of one thing."""
+FOREVER = 1 << 62
+
+_HARD = ("down", "asked", "paused", "drops")
+_SOFT = ("disk", "degraded", "clock")
+_STRENGTH = {effect: -position for position, effect in enumerate(_HARD + _SOFT)}
+"""The effects of faults (`checker.fault_effects`).  A fault that lists none has only `asked` its servers to act."""
+
+
+class Hit(NamedTuple):
+    """One effect of a fault on a server, or on its link with `peer`."""
+
+    fault: InjectedFault
+    effect: str
+    peer: str | None
+    since: int
+    until: int
+
+    @property
+    def hard(self) -> bool:
+        """Whether it stops a server or cuts a link."""
+        return self.effect in _HARD
+
+
+class Setback(NamedTuple):
+    """A server reported less than before.  `down` is when it went down in between, if it did."""
+
+    what: Literal["epoch", "vote", "log"]
+    before: Transition
+    after: Transition
+    down: Transition | None
+
+
+class Departure(NamedTuple):
+    """A server's last settled state, and the one that followed."""
+
+    before: Transition
+    after: Transition
+
+
+def settled(state: Transition | None) -> bool:
+    """Whether the server is an established leader, or follows one and has caught up."""
+    if state is None or state.role not in ("FOLLOWING", "OBSERVING"):
+        return state is not None and state.established
+    return state.phase in ("broadcast", None)
+
+
+class Record:
+    """Collects what the causes of these violations need, while it feeds the ops of a history to `timeline`."""
+
+    def __init__(self, timeline: Timeline, violations: Sequence[Violation]) -> None:
+        self.timeline = timeline
+        self.violations = violations
+        self.ops: dict[int, Op] = {}
+        """The ops that prove the violations, by index."""
+        self.writes: defaultdict[int, dict[str, Op]] = defaultdict(dict)
+        """For the first value of each violation that has values: the ops of its `create`, by type."""
+        self._indexes = {index for violation in violations for index in violation.ops}
+        self._values = {violation.numbers["first"] for violation in violations if "first" in violation.numbers}
+        self._wanted = {violation.group for violation in violations}
+        self._transitions: list[Transition] = []
+        self._groups: dict[str | None, Group] = {}
+
+    @classmethod
+    def of(cls, ops: Iterable[Op], violations: Sequence[Violation]) -> Record:
+        """The record of a whole history, whose ops may be in the order of the file."""
+        record = cls(Timeline(), violations)
+        for op in ordered(ops):
+            record.feed(op)
+        return record
+
+    def feed(self, op: Op) -> None:
+        """Applies the next op.  Those of clients may come out of order."""
+        if op.index in self._indexes:
+            self.ops[op.index] = op
+        if self._values and op.f == "create" and type(op.value) is int and op.value in self._values:
+            self.writes[op.value][op.type] = op
+        for event in self.timeline.feed(op):
+            if self._wanted and isinstance(event, Transition) and event.group in (None, *self._wanted):
+                self._transitions.append(event)
+
+    def proof(self, violation: Violation) -> list[Op]:
+        """The ops that prove a violation, in the order of time."""
+        ops = (self.ops[index] for index in violation.ops if index in self.ops)
+        return sorted(ops, key=lambda op: (op.time, op.index))
+
+    def group(self, name: str | None) -> Group:
+        """What happened in one group.  In a run with groups, None has only the starts and stops of the servers."""
+        if name not in self._groups:
+            self._groups[name] = Group(
+                self, name, (state for state in self._transitions if state.group in (None, name))
+            )
+        return self._groups[name]
+
+    @cached_property
+    def faults(self) -> FaultIndex:
+        """Call it after the last op."""
+        return FaultIndex(self.timeline)
+
+
+def _hits(impact: Impact, host: str) -> Iterator[Hit]:
+    fault = impact.fault
+    on_disk = any("disk" in effect for effect in fault.effects)
+    on_server = {"down": impact.down, "paused": impact.paused, "disk" if on_disk else "clock": impact.impaired}
+    effects: list[tuple[str, str | None]] = [(effect, None) for effect, hosts in on_server.items() if host in hosts]
+    effects += [("asked", None)] if not fault.effects and host in fault.targets else []
+    for effect, links in (("drops", impact.cut), ("degraded", impact.degraded)):
+        effects += [(effect, peer) for end, peer in sorted(links) if end == host]
+    return (Hit(fault, effect, peer, fault.took_effect, impact.until) for effect, peer in effects)
+
+
+class Group:
+    """What the servers of one group did, and which faults hit them."""
+
+    def __init__(self, record: Record, name: str | None, transitions: Iterable[Transition]) -> None:
+        timeline = record.timeline
+        self.record = record
+        self.words = timeline.words
+        self.run = timeline.run or RunOp({}, EnsembleSettings())
+        self.voters = self.run.voters if name is None else timeline.members.get(name, self.run.voters)
+        self.leaderships = timeline.leaderships_of(name)
+        self.states: defaultdict[str, list[Transition]] = defaultdict(list)
+        for state in transitions:
+            self.states[state.host].append(state)
+        self.timeline = copy.copy(timeline)
+        """The run's timeline, with the transitions of this group."""
+        self.timeline.group, self.timeline.transitions = name, self.states
+
+    # ---- servers -------------------------------------------------------------------------------------------------
+
+    def state_at(self, host: str, time: int) -> Transition | None:
+        """The last transition of a server up to `time`."""
+        return self.timeline.state_at(host, time)
+
+    def between(self, host: str, since: int, until: int = FOREVER) -> Iterator[Transition]:
+        """The transitions of a server from `since` to `until`, both included."""
+        states = self.states[host]
+        for position in range(bisect_left(states, since, key=lambda state: state.time), len(states)):
+            if states[position].time > until:
+                break
+            yield states[position]
+
+    def leader_of(self, state: Transition | None) -> str | None:
+        """The server that leads in this state, or that it follows, as far as it says."""
+        if state is None or state.role == "LEADING":
+            return state.host if state else None
+        if state.role not in ("FOLLOWING", "OBSERVING"):
+            return None
+        if state.leader is not None:
+            return self.run.host(state.leader)
+        leadership = self.leadership_at(state.time + SLACK_NS)
+        return leadership.host if leadership and leadership.host != state.host else None
+
+    def leadership_at(self, time: int, host: str | None = None) -> Leadership | None:
+        """The last leadership that began up to `time`, of one server or of any."""
+        count = bisect_right(self.leaderships, time, key=lambda leadership: leadership.since)
+        latest_first = (self.leaderships[position] for position in reversed(range(count)))
+        return next((leadership for leadership in latest_first if host in (None, leadership.host)), None)
+
+    def is_over(self, time: int) -> bool:
+        """Whether the run had reached its last phase, in which it shuts the servers down."""
+        return any(phase.phase == "end" and phase.time <= time for phase in self.timeline.phases)
+
+    def is_quorum(self, hosts: Iterable[str]) -> bool:
+        """Whether these servers are a quorum of the group."""
+        voters = set(hosts).intersection(self.voters)
+        if self.timeline.group is not None:
+            return 2 * len(voters) > len(self.voters)
+        return self.run.quorums().is_quorum({self.run.sid(host) for host in voters})
+
+    @cached_property
+    def departures(self) -> dict[str, list[Departure]]:
+        """By host, in the order of time."""
+        return {host: list(_departures(states)) for host, states in self.states.items()}
+
+    def departure(self, host: str, time: int) -> Departure | None:
+        """The last time up to `time` that a server ceased to be settled."""
+        departures = self.departures.get(host, [])
+        count = bisect_right(departures, time, key=lambda departure: departure.after.time)
+        return departures[count - 1] if count else None
+
+    @cached_property
+    def _setbacks(self) -> list[Setback]:
+        setbacks = (setback for states in self.states.values() for setback in _setbacks(states))
+        return sorted(setbacks, key=lambda setback: setback.after.time)
+
+    def setbacks(self, since: int, until: int) -> list[Setback]:
+        """The setbacks of all servers that showed from `since` to `until`, in the order of time."""
+        first = bisect_left(self._setbacks, since, key=lambda setback: setback.after.time)
+        return self._setbacks[first : bisect_right(self._setbacks, until, key=lambda setback: setback.after.time)]
+
+    def went_down(self, host: str, since: int, until: int = FOREVER) -> Transition | None:
+        """The first time from `since` to `until` that a server went down."""
+        return next((state for state in self.between(host, since, until) if state.role == "down"), None)
+
+    # ---- faults --------------------------------------------------------------------------------------------------
+
+    @cached_property
+    def stretches(self) -> Stretches:
+        """What each server was doing, and waiting for."""
+        return Stretches(self.timeline)
+
+    def hits(self, host: str, since: int, until: int) -> list[Hit]:
+        """The effects on a server and its links at some time from `since` to `until`."""
+        impacts = self.record.faults.during(since, until)
+        return [hit for impact in impacts for hit in _hits(impact, host) if hit.since <= until]
+
+    def took_down(self, down: Transition) -> Hit | None:
+        """The fault that took a server down.  If several tried, the last one got there."""
+        latest = down.time + max(down.time_error, SLACK_NS // 20)
+        hits = [hit for hit in self.hits(down.host, down.time - SLACK_NS, latest) if hit.effect == "down"]
+        return max(hits, key=lambda hit: hit.since, default=None)
+
+    def kept_apart(self, host: str, leader: str, since: int, until: int) -> Hit | None:
+        """The fault that did the most to keep a server from its leader from `since` to `until`."""
+        hits = [hit for hit in self.hits(host, since, until) if hit.peer in (None, leader) and hit.effect != "asked"]
+        return strongest(hits + [hit for hit in self.hits(leader, since, until) if hit.peer is None], since, until)
+
+    def cut_from_quorum(self, leader: str, since: int, until: int) -> list[Hit]:
+        """The hard faults that together left a leader no quorum, the one that cost it the most voters first."""
+        by_voter = {
+            voter: strongest(self._hard_between(leader, voter, since, until), since, until)
+            for voter in self.voters
+            if voter != leader
+        }
+        if self.is_quorum([leader, *(voter for voter, hit in by_voter.items() if hit is None)]):
+            return []
+        hits = [hit for hit in by_voter.values() if hit]
+        voters = Counter(hit.fault.id for hit in hits)
+        by_fault = {hit.fault.id: hit for hit in hits}
+        return sorted(by_fault.values(), key=lambda hit: (-voters[hit.fault.id], -hit.since))
+
+    def _hard_between(self, leader: str, voter: str, since: int, until: int) -> list[Hit]:
+        hits = self.hits(voter, since, until)
+        return [hit for hit in hits if hit.hard and hit.effect != "asked" and hit.peer in (None, leader)]
+
+    def cause_of(self, departure: Departure | None) -> Hit | None:
+        """The fault that made a server lose its leader, or a leader its followers."""
+        if departure is None:
+            return None
+        host, leader, time = departure.after.host, self.leader_of(departure.before), departure.after.time
+        if departure.after.role == "down":
+            return self.took_down(departure.after)
+        # An attempt may wait much longer than a settled server does.
+        since = max(
+            time - 2 * self.run.detection_ns if settled(departure.before) else 0, departure.before.time - SLACK_NS
+        )
+        if leader == host:
+            return self._cause_of_fall(host, since, time)
+        hit = self.kept_apart(host, leader or host, since, time)
+        fall = self.departure(leader, time + SLACK_NS) if leader else None
+        if (hit is None or not hit.hard) and fall and fall.before.established and fall.after.time >= since:
+            return self.cause_of(fall) or hit
+        return hit
+
+    def _cause_of_fall(self, leader: str, since: int, until: int) -> Hit | None:
+        hits = self.hits(leader, since, until)
+        own = [hit for hit in hits if hit.peer is None and hit.hard]
+        if hard := own + self.cut_from_quorum(leader, since, until)[:1]:
+            return strongest(hard, since, until)
+        # A server that was away may depose the leader when it returns, and one more loss may cost a shaky quorum.
+        others = (hit for voter in self.voters for hit in self._hard_between(leader, voter, since, until))
+        return strongest([*hits, *others], since, until)
+
+    def interruption(self, state: Transition | None) -> Hit | None:
+        """The fault that ended the attempt to lead or to follow in which a server was in this state."""
+        if state is None or self.leader_of(state) is None:
+            return None
+        later = (other for other in self.between(state.host, state.time) if other.op > state.op)
+        end = next((other for other in later if other.role != state.role), None)
+        return self.cause_of(Departure(state, end)) if end else None
+
+
+def strongest(hits: Iterable[Hit], since: int, until: int) -> Hit | None:
+    """The likeliest cause of what happened at `until`: a hard fault, one that acts at once, or the longest one."""
+
+    def likelihood(hit: Hit) -> tuple[bool, bool, int, int, int]:
+        sudden = hit.effect in ("down", "asked") and until - hit.since < 3 * SLACK_NS
+        overlap_ns = min(hit.until, until) - max(hit.since, since)
+        return hit.hard, sudden, overlap_ns, _STRENGTH.get(hit.effect, -len(_STRENGTH)), -hit.since
+
+    return max(hits, key=likelihood, default=None)
+
+
+def _departures(states: Sequence[Transition]) -> Iterator[Departure]:
+    """`before` is the first report of the settled state, so that it says since when the server was in it."""
+    before: Transition | None = None
+    for state in states:
+        if before is not None and not (settled(state) and (state.role, state.leader) == (before.role, before.leader)):
+            yield Departure(before, state)
+            before = None
+        if before is None and settled(state):
+            before = state
+
+
+def _setbacks(states: Sequence[Transition]) -> Iterator[Setback]:
+    """A log may get shorter while its server runs, since a leader may truncate it."""
+    last: dict[str, tuple[Transition, int | Granted]] = {}
+    down: Transition | None = None
+    for state in states:
+        down = state if state.role == "down" else down
+        values: dict[Literal["epoch", "vote", "log"], int | Granted | None]
+        values = {"epoch": state.accepted_epoch, "vote": state.granted, "log": state.last_zxid}
+        for what, value in values.items():
+            if value is None:
+                continue
+            before, old = last.get(what, (state, value))
+            last[what] = state, value
+            restart = down if down is not None and before.time <= down.time and before.op < state.op else None
+            if value != old and _is_less(value, old) and (restart or what != "log"):
+                yield Setback(what, before, state, restart)
+
+
+def _is_less(value: int | Granted, old: int | Granted) -> bool:
+    if isinstance(value, Granted) and isinstance(old, Granted):
+        return not may_succeed(old, value)
+    return isinstance(value, int) and isinstance(old, int) and value < old

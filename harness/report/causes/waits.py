@@ -1,0 +1,178 @@
+"""The causes of a missed bound: a healthy majority without a leader, and a leader without a quorum.
+
+No fault is to blame while the majority is healthy: that is the promise.  So the story says which fault began the
+trouble, what it left behind when it ended, and what the servers that had no leader were doing.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from onethrone.checker.history import Op
+from onethrone.checker.plural import plural
+from onethrone.checker.results import Violation
+from onethrone.harness.common.timeline import InjectedFault, Transition
+from onethrone.harness.report.causes.lines import (
+    Cause,
+    StoryLine,
+    departure_line,
+    elected_line,
+    fault_clause,
+    fault_line,
+    quote,
+)
+from onethrone.harness.report.causes.record import SLACK_NS, Group, Hit, settled
+from onethrone.harness.report.election_text import describe_activity
+from onethrone.harness.report.faults import fault_noun
+from onethrone.harness.report.formatting import duration
+from onethrone.harness.report.outages import Activity
+from onethrone.nemesis.formatting import join_names
+
+
+class _Wait:
+    """The servers that kept a majority from having a common leader, and what they did until the bound ran out."""
+
+    def __init__(self, group: Group, violation: Violation, since: int) -> None:
+        self.group, self.violation, self.since = group, violation, since
+        states = {host: group.state_at(host, violation.time) for host in violation.servers}
+        self.leaders = [host for host, state in states.items() if state and state.established]
+        joined = [host for host, state in states.items() if settled(state) and group.leader_of(state) in self.leaders]
+        self.stuck = [host for host in states if host not in joined] or self.leaders or violation.servers
+        self.activities: dict[str, Activity] = {}
+        """What each of them did for the longest time."""
+        for host in self.stuck:
+            if activities := group.stretches.activities(host, since, violation.time):
+                self.activities[host] = max(activities, key=lambda activity: activity.duration_ns)
+        self.give_ups = group.stretches.give_ups(self.stuck[0], since + SLACK_NS, violation.time)
+
+    def absent_leader(self, host: str) -> Hit | None:
+        """The fault on the server outside the majority that this one kept following, or trying to."""
+        leader = self.awaited(host)
+        hit = self.group.kept_apart(host, leader, self.since, self.violation.time) if leader else None
+        return hit if hit is not None and hit.hard else None
+
+    def awaited(self, host: str) -> str | None:
+        """The leader that a server chose most often, if that is no member of the majority."""
+        group, deadline = self.group, self.violation.time
+        states = [group.state_at(host, deadline), *group.between(host, self.since, deadline)]
+        leaders = Counter(filter(None, map(group.leader_of, states))).most_common(1)
+        return leaders[0][0] if leaders and leaders[0][0] not in self.violation.servers else None
+
+    def healed(self) -> InjectedFault | None:
+        """The hard fault on these servers whose end began the wait, perhaps after a server had booted."""
+        hits = []
+        for host in self.stuck:
+            state = self.group.state_at(host, self.since - 1)
+            ended = self.since if state is None or state.is_report else state.time
+            during = self.group.hits(host, min(ended, self.since) - SLACK_NS, self.since)
+            hits += [hit for hit in during if hit.hard and hit.until <= self.since + SLACK_NS]
+        return max(hits, key=lambda hit: hit.until).fault if hits else None
+
+    @property
+    def backoff_ns(self) -> int:
+        """How long TCP kept their connections silent, if that lasted for most of the wait; else 0."""
+        return max((activity.backoff_ns for activity in self.activities.values()), default=0)
+
+    def why(self, healed: InjectedFault | None) -> str:
+        """The cause in one sentence."""
+        leader, hosts = self.group.words.leader, join_names(self.stuck)
+        if self.backoff_ns:
+            fault = f"the {fault_noun(healed)}" if healed else "a fault"
+            return (
+                f"TCP had backed off during {fault}, and {hosts} waited on old connections instead of opening new ones"
+            )
+        if len(self.leaders) > 1:
+            return f"{join_names(self.leaders)} went on leading at the same time, although they could reach each other"
+        if waiting := [host for host in self.stuck if self.absent_leader(host)]:
+            absent = self.awaited(waiting[0])
+            return (
+                f"{join_names(waiting)} kept waiting for {absent}, which was out of reach, and elected no new {leader}"
+            )
+        if self.leaders:
+            return f"{hosts} could reach the {leader}, {self.leaders[0]}, but did not join it"
+        return f"{hosts} could reach each other, but did not complete an election"
+
+    def overdue_line(self) -> StoryLine:
+        """The end of the bound: what the first of the servers had done, and who had done the same."""
+        host, text = self.stuck[0], f"The bound of {_bound(self.violation)} runs out"
+        activity = self.activities.get(host)
+        if activity is None:
+            return StoryLine(self.violation.time, text, host=host)
+        state: Transition = activity.state
+        if len(self.give_ups) > 1:
+            reason = Counter(report.reason for report in self.give_ups).most_common(1)[0][0]
+            state = next(report for report in self.give_ups if report.reason == reason)
+            doing = f"started over {plural(len(self.give_ups), 'time')}{quote(state)}"
+        else:
+            doing = describe_activity(activity._replace(faults=(), backoff_ns=0), self.group.words)
+        alike = [other for other, its in self.activities.items() if other != host and its.doing == activity.doing]
+        likewise = f"; likewise {join_names(alike)}" if alike else ""
+        return StoryLine(self.violation.time, f"{text}: {host} {doing}{likewise}", state.op, host)
+
+
+def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+    """A healthy majority that had no common leader for longer than the bound."""
+    if violation.since is None or violation.until is None:
+        return None
+    since, until = violation.since, violation.until
+    wait = _Wait(group, violation, since)
+    healed, healthy = wait.healed(), f"{join_names(violation.servers)} are a healthy majority"
+    start = StoryLine(since, f"From here on, {healthy}", _op_near(proof, since))
+    if healed is not None:
+        silence = f", but TCP's next retries are up to {duration(wait.backoff_ns)} away" if wait.backoff_ns else ""
+        start = start._replace(text=fault_clause(healed, begins=False) + (silence or f"; {healthy}"), fault=healed.id)
+    origins = [fault_line(wait.absent_leader(host)) for host in wait.stuck]
+    origins += [departure_line(group, host, violation.time) for host in wait.stuck]
+    origin, *others = [line for line in origins if line is not None] or [None]
+    lines = [wait.overdue_line(), origin, start, _ending(group, violation, until, _op_near(proof, until)), *others]
+    return Cause(wait.why(healed), lines, (since, until), bool(wait.backoff_ns), wait.stuck)
+
+
+def _bound(violation: Violation) -> str:
+    return f"{violation.numbers.get('bound_s', (violation.time - (violation.since or 0)) / 1e9):g} s"
+
+
+def _op_near(proof: list[Op], time: int) -> int | None:
+    nearest = min(proof, key=lambda op: abs(op.time - time))
+    return nearest.index if abs(nearest.time - time) <= SLACK_NS else None
+
+
+def _ending(group: Group, violation: Violation, until: int, op: int | None) -> StoryLine:
+    """The end of a wait is often no recovery: the majority changed, or the run was over."""
+    outcome = f"{_cut_short(group, until)}, still without a common {group.words.leader}"
+    if "recovered_s" in violation.numbers:
+        leadership = group.leadership_at(until)
+        outcome = f"they all follow {leadership.host if leadership else f'one {group.words.leader}'}"
+    return StoryLine(until, f"After {duration(until - (violation.since or 0))}, {outcome}", op)
+
+
+def _cut_short(group: Group, time: int) -> str:
+    over = group.is_over(time + SLACK_NS) or time >= group.timeline.now - SLACK_NS
+    return "the run ends" if over else "the measurement ends"
+
+
+def stale_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+    """A leader that had no quorum for longer than the bound."""
+    if violation.since is None or violation.until is None:
+        return None
+    host, since, until, words = violation.servers[0], violation.since, violation.until, group.words
+    leadership = group.leadership_at(since, host)
+    hits = group.cut_from_quorum(host, since, since + SLACK_NS)
+    cuts = [fault_line(hit, [host], "" if position else "has no quorum") for position, hit in enumerate(hits)]
+    start = StoryLine(since, f"From here on, {host} has no quorum", _op_near(proof, since), host)
+    overdue = StoryLine(violation.time, f"The bound of {_bound(violation)} runs out, and {host} still leads", host=host)
+    end = leadership.ended_by if leadership else None
+    stepped_down = end is not None and end.is_report and end.time <= until + SLACK_NS
+    outcome = f"{host} steps down{quote(end)}" if stepped_down else f"{_cut_short(group, until)}; {host} still leads"
+    ending = StoryLine(until, f"After {duration(until - since)}, {outcome}", _op_near(proof, until), host)
+    rivals = [other for other in group.leaderships if since <= other.since <= until and other.host != host]
+    lines = [
+        overdue,
+        *(cuts or [start]),
+        ending,
+        elected_line(group, rivals[0], f", while {host} still leads") if rivals else None,
+        elected_line(group, leadership) if leadership else None,
+    ]
+    why = f"{host} went on as {words.leader} after it had lost its quorum, and did not step down"
+    why += " in time" if stepped_down else ""
+    return Cause(why, lines, (since, until))

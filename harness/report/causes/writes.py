@@ -1,0 +1,302 @@
+"""The causes of lost writes, and of reads that should not have been possible.
+
+The story follows the first value that is lost.  The final read only discovers the loss, which happened earlier, in one
+of three ways:
+
+1.  A server that lacked the write became the leader, and the others adopted its log.  That must be impossible, so
+    something let it win: servers forgot their epoch or lost their log, or its own epoch was ahead of its log.
+2.  One server lost the write in a restart, or did not get it when it caught up.  The others still have it.
+3.  The write was never committed, and a server that still had it let a client read it.
+
+A history does not say which server has which write.  A server surely lacks it while its zxid is no higher than its
+leader's was before the write.  Without zxids, it is inferred to lack the write if it was away and has not been back.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from onethrone.checker.history import Op
+from onethrone.checker.plural import plural
+from onethrone.checker.results import Violation
+from onethrone.harness.common.timeline import Leadership, Transition
+from onethrone.harness.report.causes.lines import (
+    Cause,
+    StoryLine,
+    departure_line,
+    down_line,
+    elected_line,
+    fault_line,
+    forgot,
+    setback_lines,
+)
+from onethrone.harness.report.causes.record import SLACK_NS, Group, Setback, settled
+
+ELECTIONS_MAX = 200
+"""Maximum number of elections after a write in which its loss is looked for."""
+
+
+class _Write(NamedTuple):
+    """The first lost write."""
+
+    sent: int
+    committed: Op
+    """Its acknowledgement, or else the first read that returned it."""
+    leadership: Leadership | None
+    """The leader that took it."""
+    noun: str
+    """Either "the write" or "the writes"."""
+
+    @property
+    def done(self) -> int:
+        """From when a quorum had to have it."""
+        return self.committed.time if self.committed.f == "create" else self.sent
+
+
+def lost_write(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+    """Committed values that a final read lacks."""
+    if len(proof) < 2:
+        return None
+    host, lost = violation.servers[0], int(violation.numbers.get("lost", 1))
+    create = group.record.writes.get(int(violation.numbers.get("first", -1)), {})
+    committed = create.get("ok", proof[0])
+    invoked = create.get("invoke", committed)
+    leader = group.leader_of(group.state_at(invoked.server or host, committed.time if "ok" in create else invoked.time))
+    leadership = group.leadership_at(committed.time if "ok" in create else invoked.time, leader)
+    write = _Write(invoked.time, committed, leadership, "the writes" if lost > 1 else "the write")
+    final = StoryLine(proof[-1].time, f"The final read on {host} lacks {plural(lost, 'write')}", proof[-1].index, host)
+    lacking = {server for other in group.record.violations if other.code == "lost-write" for server in other.servers}
+    everywhere = lacking.issuperset(group.voters)
+    cause = (
+        _never_committed(group, write)
+        or _stale_winner(group, write, lacking)
+        or (_change_of_leader(group, write) if everywhere else None)
+        or _one_server(group, write, host)
+    )
+    return cause._replace(lines=[_commit_line(group, write, invoked.value, lost), final, *cause.lines])
+
+
+def _commit_line(group: Group, write: _Write, value: object, lost: int) -> StoryLine:
+    op, leadership = write.committed, write.leadership
+    subject = f"Write {value}" if type(value) is int else "A write"
+    subject += ", the first that is lost," if lost > 1 else ""
+    if op.f != "create":
+        text = f"{subject} was never acknowledged, but a client reads it{f' from {op.server}' if op.server else ''}"
+        return StoryLine(op.time, text, op.index, op.server)
+    leads = f" while {leadership.host} leads {group.words.epoch} {leadership.epoch}" if leadership else ""
+    return StoryLine(
+        op.time, f"{subject} is acknowledged{leads}", op.index, leadership.host if leadership else op.server
+    )
+
+
+def _later_leaderships(group: Group, write: _Write) -> list[Leadership]:
+    since = write.leadership.since if write.leadership else write.sent
+    later = [other for other in group.leaderships if other.since > since and (other.until or write.done) >= write.done]
+    return later[:ELECTIONS_MAX]
+
+
+# ---- a leader without the write --------------------------------------------------------------------------------------
+
+
+def _stale_winner(group: Group, write: _Write, lacking: set[str]) -> Cause | None:
+    """The first server that became the leader without the write, why it lacked it, and what let it win."""
+    for leadership in _later_leaderships(group, write):
+        host = leadership.host
+        state = group.state_at(host, leadership.elected)
+        if host not in lacking or state is None or not _lacks(group, write, state):
+            continue
+        inferred = state.last_zxid is None
+        detail = f" without {write.noun}" + ("" if inferred else f" (its log ends at zxid {state.last_zxid:#x})")
+        election = elected_line(group, leadership, detail)._replace(inferred=inferred)
+        absence = _absence_line(group, write, host)
+        since = absence.time if absence else write.sent
+        enabler, lines = _enabler(group, write, leadership, since)
+        why = f"{enabler}, so {host} could win an election with an outdated log"
+        if not enabler:
+            why = f"{host} won an election without {write.noun}, and the others adopted its log"
+        moment = leadership.elected, leadership.since
+        return Cause(why, [election, *lines[:1], absence, *lines[1:]], moment, inferred or not lines, [host])
+    return None
+
+
+def _lacks(group: Group, write: _Write, state: Transition) -> bool:
+    """Whether a server lacked the write in this state, in which it won an election."""
+    host, leadership = state.host, write.leadership
+    before = group.state_at(leadership.host, write.sent) if leadership else None
+    if state.last_zxid is not None and before is not None and before.last_zxid is not None:
+        if state.last_zxid <= before.last_zxid:
+            return True
+        if state.last_zxid >= _highest_zxid(group, write.done, state.time):
+            return False
+    return _was_away(group, write, host) and not _rejoined(group, write, host, state.time)
+
+
+def _highest_zxid(group: Group, since: int, until: int) -> int:
+    states = (state for host in group.voters for state in group.between(host, since, until))
+    return max((state.last_zxid or 0 for state in states), default=0)
+
+
+def _was_away(group: Group, write: _Write, host: str) -> bool:
+    """Whether a server was out of reach of the leader that took the write."""
+    state = group.state_at(host, write.done)
+    if write.leadership is None:
+        return state is not None and not state.is_report
+    if host == write.leadership.host:
+        return False
+    hit = group.kept_apart(host, write.leadership.host, write.sent, write.sent)
+    return not settled(state) or group.leader_of(state) != write.leadership.host or (hit is not None and hit.hard)
+
+
+def _rejoined(group: Group, write: _Write, host: str, until: int) -> Transition | None:
+    """When a server next caught up with a leader after the write was sent."""
+    states = group.between(host, write.sent, until)
+    return next((state for state in states if settled(state) and not state.established), None)
+
+
+def _absence_line(group: Group, write: _Write, host: str) -> StoryLine | None:
+    """Why a server missed the write; None if it did not."""
+    if not _was_away(group, write, host):
+        return None
+    hit = group.kept_apart(host, write.leadership.host if write.leadership else host, write.sent, write.done)
+    if hit is not None and hit.hard:
+        return fault_line(hit, [host], f"misses {write.noun}")
+    return departure_line(group, host, write.done)
+
+
+def _enabler(group: Group, write: _Write, winner: Leadership, since: int) -> tuple[str, list[StoryLine | None]]:
+    """What let a server win without the write, as a clause and its lines.  The clause is empty if nothing shows."""
+    host = winner.host
+    setbacks = [setback for setback in group.setbacks(since, winner.since) if setback.down or setback.what != "vote"]
+    setbacks.sort(key=lambda setback: (setback.after.host == host, setback.what == "vote"))
+    if setbacks:
+        return forgot(group, setbacks), [*setback_lines(group, setbacks)]
+    if early := _early_epoch(group, write, winner):
+        epoch = f"{group.words.epoch} {early.current_epoch}"
+        hit, outcome = group.interruption(early), f"has stored {epoch}, but has not caught up"
+        line = fault_line(hit if hit and hit.since >= early.time - SLACK_NS else None, [host], outcome)
+        line = (line or StoryLine(early.time, f"{host} {outcome}"))._replace(op=early.op, host=host)
+        return f"{host} stored {epoch} before it had caught up", [line]
+    holders = [voter for voter in group.voters if not _was_away(group, write, voter)]
+    if restarts := _restarts_without(group, write, holders, winner.elected):
+        return forgot(group, restarts), [*setback_lines(group, restarts)]
+    return "", [departure_line(group, host, winner.elected)] if write.leadership else []
+
+
+def _early_epoch(group: Group, write: _Write, winner: Leadership) -> Transition | None:
+    """The report in which a winner's current epoch became at least the write's, if it has not caught up since."""
+    departure = group.departure(winner.host, winner.elected)
+    known = group.state_at(winner.host, winner.elected)
+    if known is None or known.current_epoch is None or write.leadership is None:
+        return None
+    if known.current_epoch < write.leadership.epoch or (departure and departure.before.epoch == known.current_epoch):
+        return None
+    states = group.between(winner.host, departure.after.time if departure else 0, winner.elected - 1)
+    return next((state for state in states if state.current_epoch == known.current_epoch), None)
+
+
+def _restarts_without(group: Group, write: _Write, hosts: list[str], until: int) -> list[Setback]:
+    """The restarts after which one of these servers is known to have lacked the write."""
+    before = group.state_at(write.leadership.host, write.sent) if write.leadership else None
+    restarts = []
+    for host in hosts if before is not None and before.last_zxid is not None else ():
+        down = group.went_down(host, write.done, until)
+        states = group.between(host, down.time, until) if down else ()
+        after = next((state for state in states if state.last_zxid is not None), None)
+        if before and after and (after.last_zxid or 0) <= (before.last_zxid or 0):
+            restarts.append(Setback("log", before, after, down))
+    return restarts
+
+
+def _change_of_leader(group: Group, write: _Write) -> Cause | None:
+    """Every server lacks the write, and no leader is known to have lacked it: the next one is the suspect."""
+    winner = next(iter(_later_leaderships(group, write)), None)
+    if winner is None or write.leadership is None:
+        return None
+    old, moment = write.leadership.host, (winner.elected, winner.since)
+    election = elected_line(group, winner, f", probably without {write.noun}")._replace(inferred=True)
+    fall = departure_line(group, old if winner.host != old else winner.host, winner.elected)
+    if setbacks := group.setbacks(write.leadership.elected, winner.since):
+        why = f"{forgot(group, setbacks)}, and {write.noun} did not survive the next election"
+        return Cause(why, [election, *setback_lines(group, setbacks), fall], moment, True)
+    if down := group.went_down(winner.host, write.done, winner.elected):
+        why = f"{winner.host} restarted without {write.noun} on its disk, and then won an election"
+        return Cause(why, [election, down_line(group, down), fall], moment, True, [winner.host])
+    why = f"{old} acknowledged {write.noun} before a quorum had {'them' if write.noun.endswith('s') else 'it'}"
+    context = departure_line(group, winner.host, winner.elected)
+    return Cause(f"{why}, or {winner.host} dropped what it had", [election, context, fall], moment, True)
+
+
+# ---- other ways -----------------------------------------------------------------------------------------------------
+
+
+def _never_committed(group: Group, write: _Write) -> Cause | None:
+    """A write whose leader fell before anybody acknowledged or read it."""
+    leadership, read = write.leadership, write.committed
+    successor = next(iter(_later_leaderships(group, write)), None)
+    if read.f == "create" or leadership is None or successor is None or successor.since > read.time:
+        return None
+    reader = read.server or leadership.host
+    why = f"{reader} kept a write that was never committed, and let a client read it"
+    lines = [
+        elected_line(group, successor, ", without that write")._replace(inferred=True),
+        departure_line(group, successor.host, successor.elected),
+        StoryLine(write.sent, f"A client sends a write while {leadership.host} leads", host=leadership.host),
+    ]
+    return Cause(why, lines, (write.sent, successor.since), True, [reader])
+
+
+def _one_server(group: Group, write: _Write, host: str) -> Cause:
+    """A server lost the write in a restart, or did not get it when it caught up."""
+    final = max(op.time for op in group.record.ops.values())
+    setbacks = [setback for setback in group.setbacks(write.done, final) if setback.after.host == host]
+    setbacks = setbacks or group.setbacks(0, write.done)[-1:]
+    if setbacks and (setbacks[0].what == "log" or not group.words.zab):
+        moment = setbacks[0].after.time, setbacks[0].after.time
+        why = f"{forgot(group, setbacks)}, and {host}'s log no longer matched the others'"
+        return Cause(why, [*setback_lines(group, setbacks), _absence_line(group, write, host)], moment, True)
+    away = _was_away(group, write, host)
+    rejoined = _rejoined(group, write, host, final)
+    down = None if away else group.went_down(host, write.done, rejoined.time if rejoined else final)
+    if rejoined is not None:
+        text = f"{host} follows {group.leader_of(rejoined) or 'a ' + group.words.leader} again, as if it had caught up"
+        line = StoryLine(rejoined.time, text, rejoined.op, host)
+        cause = _absence_line(group, write, host) or departure_line(group, host, rejoined.time - 1)
+        why = f"{host} was away or still catching up, and never received {write.noun}"
+        if not away and rejoined.time > write.done:
+            why = f"{host} lost {write.noun} when it {'restarted or ' if down else ''}synchronized again"
+        return Cause(why, [line, cause], (rejoined.time, rejoined.time), True)
+    if down is not None and not group.is_over(down.time):
+        why = f"{host} lost {write.noun} when it restarted"
+        return Cause(why, [down_line(group, down)], (down.time, down.time), True)
+    why = f"{host} {'missed' if away else 'lost or never applied'} {write.noun}, and nothing shows that it caught up"
+    return Cause(why, [_absence_line(group, write, host)], (write.sent, write.done), True)
+
+
+def bad_read(group: Group, violation: Violation, proof: list[Op]) -> Cause:
+    """A read of a value whose write had failed, or that nobody wrote."""
+    op, value = proof[-1], violation.numbers.get("first")
+    create = group.record.writes.get(int(-1 if value is None else value), {})
+    host, subject = op.server or "a server", "a value" if value is None else f"the value {value}"
+    if violation.code == "garbage-read":
+        line = StoryLine(op.time, f"A client reads {subject} from {host}, which nobody wrote", op.index, op.server)
+        disk = [hit for hit in group.hits(host, 0, op.time) if hit.effect == "disk"][-1:]
+        why = f"{host} returned data that no client of this run sent: it is corrupt, or left from an earlier run"
+        return Cause(why, [line, *map(fault_line, disk)], (op.time, op.time), True)
+    failed = create.get("fail", op)
+    lines = [
+        StoryLine(failed.time, f"A client is told that its write of {subject} failed", failed.index, failed.server)
+    ]
+    if op.f != "create":
+        lines = [
+            *lines[: op is not failed],
+            StoryLine(op.time, f"A client reads {subject} from {host}", op.index, op.server),
+        ]
+    sent = create.get("invoke", failed).time
+    departure = group.departure(failed.server or host, failed.time + SLACK_NS)
+    context = (
+        departure_line(group, departure.after.host, departure.after.time)
+        if departure and departure.after.time >= sent
+        else None
+    )
+    why = "The write took effect although its client was told that it had definitely failed"
+    return Cause(why, [*lines, context], (sent, failed.time))

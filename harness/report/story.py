@@ -1,0 +1,150 @@
+"""The story of a violation: why it happened, in one sentence, and how, in at most five lines.
+
+    n2 and n3 forgot their term when they restarted, so n1 could win an election without the writes.
+    26.252 s  n1 is killed, and misses the writes. [f2]
+    26.410 s  Write 102, the first that is lost, is acknowledged while n2 leads term 4.
+    28.239 s  n2 and n3 are killed, and restart without their term (0, down from 4). [f3]
+    38.771 s  n1 becomes the leader of term 3 without the writes. (inferred)
+    63.732 s  The final read on n1 lacks 35 writes.
+
+`harness.report.causes` does the reasoning.  The rules of a story:
+
+1.  Its lines are in true order: a fault stands where it took effect, not where it was verified.
+2.  It names at most two faults.  If it names none, it says so.
+3.  What the history only suggests is marked as inferred.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+from onethrone.checker.history import Op
+from onethrone.checker.results import Violation
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.report.causes import elections, waits, writes
+from onethrone.harness.report.causes.lines import Cause, StoryLine
+from onethrone.harness.report.causes.record import Group, Record
+from onethrone.harness.report.formatting import timestamp, visible
+from onethrone.harness.report.narrative import describe_op
+
+LINES_MAX = 5
+FAULTS_MAX = 2
+NEAR_NS = 15_000_000_000
+"""A fault that took effect at most this long before the harm is shown together with it."""
+MARGIN_MIN_NS = 100_000_000
+
+REASONING: dict[str, Callable[[Group, Violation, list[Op]], Cause | None]] = {
+    "two-leaders": elections.second_leader,
+    "epoch-reused": elections.second_leader,
+    "epoch-decreased": elections.forgetting,
+    "epoch-not-accepted": elections.epoch_not_accepted,
+    "double-vote": elections.forgetting,
+    "vote-forgotten": elections.forgetting,
+    "epoch-not-stored": elections.not_stored,
+    "vote-not-stored": elections.not_stored,
+    "leader-behind": elections.leader_behind,
+    "lost-write": writes.lost_write,
+    "aborted-read": writes.bad_read,
+    "garbage-read": writes.bad_read,
+    "no-quorum": elections.without_quorum,
+    "no-evidence": elections.without_quorum,
+    "no-leader": waits.no_leader,
+    "stale-leader": waits.stale_leader,
+}
+"""For each code of `checker.catalog.CODES`: from the group, the violation and its ops to its cause, or else None."""
+
+
+class Story(NamedTuple):
+    """Why and how a promise broke.  All of its text is safe to print."""
+
+    why: str
+    lines: list[StoryLine]
+    """In the order of time."""
+    faults: list[str]
+    """The ids of the faults that it names, the likeliest cause first."""
+    servers: list[str]
+    """The servers to inspect."""
+    focus: tuple[int, int] | None
+    """The span that shows the harm and a fault that is near it, in nanoseconds of the run."""
+
+    def __str__(self) -> str:
+        """The story as plain text: `why`, and then a line of text for each line."""
+        return "\n".join([self.why, *map(_plain, self.lines)])
+
+
+NO_STORY = Story("", [], [], [], None)
+"""The story of a run that broke no promise."""
+
+
+def story_of(ops: Iterable[Op], verdict: Verdict, promise: str | None = None) -> Story | None:
+    """The story of the worst violation, or of the worst one of `promise`; None if there is none.
+
+    Args:
+        ops: The whole history, which may be in the order of the file.
+        verdict: The verdict on it.
+        promise: The name of a promise.
+
+    Raises:
+        HistoryError: `ops` reads a file, and cannot.
+    """
+    violations = verdict.worst_first
+    violation = next((violation for violation in violations if promise in (None, violation.promise)), None)
+    return None if violation is None else tell(Record.of(ops, violations), violation)
+
+
+def tell(record: Record, violation: Violation) -> Story:
+    """The story of one of the record's violations."""
+    proof, reasoning = record.proof(violation), REASONING.get(violation.code)
+    cause = reasoning(record.group(violation.group), violation, proof) if reasoning and proof else None
+    cause = cause or _only_the_proof(violation, proof)
+    lines = _most_important(cause.lines)
+    faults = list(dict.fromkeys(line.fault for line in lines if line.fault is not None))
+    why = f"{cause.why}{' (inferred)' if cause.inferred else ''}."
+    why += "" if faults or not proof else " No fault is implicated."
+    lines.sort(key=lambda line: (line.time, line.fault is None))
+    return Story(
+        _sentence(why, record),
+        [_printable(line, record) for line in lines],
+        faults,
+        list(cause.servers or violation.servers),
+        _focus(cause.moment, lines, record.timeline.now),
+    )
+
+
+def _only_the_proof(violation: Violation, proof: list[Op]) -> Cause:
+    lines = [StoryLine(op.time, describe_op(op), op.index) for op in proof]
+    since, until = (violation.time if time is None else time for time in (violation.since, violation.until))
+    return Cause("The history does not show why", lines, (since, until))
+
+
+def _most_important(candidates: Iterable[StoryLine | None]) -> list[StoryLine]:
+    """The first lines that fit.  Each event is told once."""
+    lines: dict[tuple[int, str], StoryLine] = {}
+    for line in filter(None, candidates):
+        faults = {other.fault for other in (*lines.values(), line)} - {None}
+        if len(lines) < LINES_MAX and len(faults) <= FAULTS_MAX:
+            lines.setdefault((line.time, line.fault or line.text), line)
+    return list(lines.values())
+
+
+def _focus(moment: tuple[int, int], lines: list[StoryLine], end: int) -> tuple[int, int]:
+    since, until = moment
+    since = min([since, *(line.time for line in lines if line.fault and line.time >= since - NEAR_NS)])
+    margin = max(MARGIN_MIN_NS, (until - since) // 8)
+    return max(0, since - margin), min(max(end, until), until + margin)
+
+
+def _sentence(text: str, record: Record) -> str:
+    """Begins with a capital, unless it begins with the name of a host."""
+    first = text.partition(" ")[0].removesuffix("'s").rstrip(",")
+    return visible(text if first in record.timeline.transitions else text[:1].upper() + text[1:])
+
+
+def _printable(line: StoryLine, record: Record) -> StoryLine:
+    return line._replace(text=_sentence(f"{line.text}.", record), fault=line.fault and visible(line.fault))
+
+
+def _plain(line: StoryLine) -> str:
+    marks = f"{f' [{line.fault}]' if line.fault else ''}{' (inferred)' if line.inferred else ''}"
+    return f"{timestamp(line.time):>10}  {line.text}{marks}"

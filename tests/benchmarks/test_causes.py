@@ -1,0 +1,82 @@
+"""Whether stories blame the right faults, among others that have nothing to do with the failure.
+
+Each smallest case of a planted bug that has a fault gets three more, drawn from other schedules and put at random
+times.  Where it still fails, the story should name a fault of the smallest case.
+
+    python -m tests.benchmarks.test_causes [FIRST_DRAW [DRAWS]]      prints the figure, and each story that missed
+"""
+
+from __future__ import annotations
+
+import random
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+from msgspec.structs import replace
+
+from onethrone.harness.report.story import Story, story_of
+from onethrone.harness.shrink.case_file import SavedCase, load
+from onethrone.nemesis.storm import draw
+
+CASES = Path(__file__).parents[1] / "bugs"
+ADDED = 3
+
+
+class Trial(NamedTuple):
+    case: SavedCase
+    number: int
+    story: Story
+
+    @property
+    def hit(self) -> bool:
+        """Whether the story names a fault of the smallest case."""
+        return any(fault.id in self.story.faults for fault in self.case.schedule.faults)
+
+
+def with_irrelevant_faults(case: SavedCase, number: int) -> SavedCase:
+    """The case with faults of any kind that begin during its storm, and end in time for its recovery."""
+    rng, schedule = random.Random(f"{case.bug} {number}"), case.schedule
+    drawn = draw(rng.randrange(1 << 30), schedule.servers).faults
+    timed = [fault for fault in drawn if fault.for_s and not (fault.when or fault.until)]
+    added = []
+    for position, fault in enumerate(rng.sample(timed, ADDED)):
+        for_s = min(fault.for_s or 0, (schedule.majority_at_s - schedule.calm_s) / 2)
+        at_s = rng.uniform(schedule.calm_s, schedule.majority_at_s - for_s)
+        added.append(replace(fault, id=f"x{position}", at_s=round(at_s, 3), for_s=max(0.01, for_s), after=""))
+    faults = sorted([*schedule.faults, *added], key=lambda fault: fault.at_s)
+    return replace(case, schedule=replace(schedule, faults=tuple(faults)))
+
+
+def trials(draws: range) -> Iterator[Trial]:
+    """The draws in which the case still breaks its promise, with the story that opens the report."""
+    for case in map(load, sorted(CASES.glob("*.json"))):
+        for number in draws if case.schedule.faults else ():
+            run = with_irrelevant_faults(case, number).run()
+            if case.promise in run.broken and (story := story_of(run.ops, run.verdict)):
+                yield Trial(case, number, story)
+
+
+def summary(failing: list[Trial]) -> str:
+    hits, most = sum(trial.hit for trial in failing), max(len(trial.story.faults) for trial in failing)
+    return (
+        f"{hits} of {len(failing)} stories ({hits / len(failing):.0%}) name a fault of the case; at most {most} faults"
+    )
+
+
+@pytest.mark.benchmark
+def test_four_of_five_stories_name_a_fault_of_the_smallest_case() -> None:
+    failing = list(trials(range(10)))
+    print(summary(failing))
+    assert all(len({line.fault for line in trial.story.lines} - {None}) <= 2 for trial in failing)
+    assert sum(trial.hit for trial in failing) >= 0.8 * len(failing)
+
+
+if __name__ == "__main__":
+    first, count = (int(argument) for argument in [*sys.argv[1:], *("0", "10")[len(sys.argv) - 1 :]])
+    results = list(trials(range(first, first + count)))
+    for miss in (trial for trial in results if not trial.hit):
+        print(f"{miss.case.bug}, draw {miss.number}: {miss.story}\n")
+    print(summary(results))
