@@ -103,6 +103,7 @@ class RabbitMQ:
             boot_bound_s=6 * BOOT_S,  # it reports no queue before it has reached a peer, which it tries every 30 s
             reports_from="RabbitMQ's debug log, whose wording may differ in this release",
             epoch_word="term",
+            group_word="queue",
             many_leaders=True,
             groups_prepared=True,
             settings={"queues": self._settings.queues, "net_ticktime_s": tick_s},

@@ -146,6 +146,13 @@ def test_groups_are_apart_and_forgotten_with_the_process_that_was_in_them() -> N
     assert (parsed[-1].role, parsed[-1].granted) == ("LOOKING", None)
 
 
+def test_a_group_is_labeled_with_its_stream() -> None:
+    created = "JetStream cluster creating raft group:&{Name:S-R3F-x Peers:[BXScrY9i] Storage:File}"
+    started = "Starting stream monitor for 'ACCOUNT > orders' [S-R3F-x]"
+    assert read(line(created), line(started))[-1] == GroupCreated("S-R3F-x", [N3], "stream orders")
+    assert read(line(started)) == [], "its members are unknown"
+
+
 def test_a_group_that_starts_with_its_size_is_known() -> None:
     """As 2.12.8 says it, and 2.15.1."""
     (created, *_) = read(*raft("Started (cluster size 2, quorum 2)", group="_meta_"))

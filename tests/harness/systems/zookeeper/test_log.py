@@ -52,6 +52,14 @@ def test_a_process_reports_nothing_of_itself_before_its_first_own_vote() -> None
     assert server.last.role == "LOOKING"
 
 
+def test_the_version_that_a_server_logs_goes_into_its_next_report_only() -> None:
+    environment = ("main:ZooKeeperServer", "Server environment:zookeeper.version=3.8.0-${mvngit.commit.id}, built on")
+    server = Server(1).logs(environment, *elected(1, 3, 1, 3))
+    versions = [report.extra.get("version") for report in server.reports if isinstance(report, StateReport)]
+    assert versions[0] == "3.8.0"
+    assert set(versions[1:]) == {None}
+
+
 def test_an_epoch_is_accepted_from_the_line_after_it_was_written() -> None:
     """LEADERINFO arrives up to 41 ms before the epoch is on disk; a kill between the two leaves the old one."""
     server = Server(1).logs(*elected(1, 3, 1, 3), (LEARNER, "i UNKNOWN17 500000000 null"))

@@ -1,0 +1,135 @@
+"""Known findings and next commands, on histories of real systems."""
+
+from __future__ import annotations
+
+import gzip
+import re
+import shlex
+from pathlib import Path
+
+import click
+import pytest
+
+from onethrone.checker.history import read
+from onethrone.checker.verdict import check
+from onethrone.harness import UsageError
+from onethrone.harness.cli.commands import onethrone
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.experiments.bisect.versions import select_releases
+from onethrone.harness.report.next_steps import KnownFinding, known_finding, next_steps
+from onethrone.harness.systems.findings import FINDINGS
+from tests.support.paths import HISTORIES, ROOT
+
+RECORDED = ROOT / "tests" / "findings" / "recorded"
+
+
+def run_folder(parent: Path, name: str, *edits: tuple[str, str]) -> Path:
+    """A run's folder with a recorded history, in which each edit has replaced a text."""
+    history = gzip.decompress((RECORDED / f"{name}.jsonl.gz").read_bytes()).decode()
+    for old, new in edits:
+        assert old in history
+        history = history.replace(old, new)
+    folder = parent / "run"
+    folder.mkdir(parents=True)
+    (folder / "history.jsonl").write_text(history)
+    (folder / "schedule.json").write_text("{}")
+    return folder
+
+
+def finding_of(folder: Path) -> KnownFinding | None:
+    return known_finding(check(folder), Timeline.of(read(folder)))
+
+
+def commands_of(folder: Path) -> list[str]:
+    steps = next_steps(folder, check(folder), Timeline.of(read(folder)))
+    for step in steps:
+        _, name, *arguments = shlex.split(step.command)
+        command = onethrone.get_command(click.Context(onethrone), name)
+        assert command is not None
+        command.make_parser(click.Context(command)).parse_args(arguments)
+    return [step.command.replace(str(folder), "RUN").removeprefix("onethrone ") for step in steps]
+
+
+@pytest.mark.parametrize(
+    ("name", "title", "fixed_in"),
+    [
+        ("forgets-term", "forgets its term", "0.3.16"),
+        ("nats-votes", "forgets votes", "2.12.4"),
+        ("stale-zxid", "stale zxid", ""),
+        ("backoff", "after a long partition", ""),
+        ("out-of-order", "out of order", "3.9.3"),
+    ],
+)
+def test_a_known_bug_is_recognized_with_its_fix(name: str, title: str, fixed_in: str, tmp_path: Path) -> None:
+    finding = finding_of(run_folder(tmp_path, name))
+    assert finding is not None
+    assert title in finding.title
+    assert finding.fixed_in == fixed_in
+
+
+@pytest.mark.parametrize(
+    ("name", "edit"),
+    [
+        pytest.param("forgets-term", ("0.3.14", "0.3.16"), id="a release that has the fix"),
+        pytest.param("nats-votes", ("2.12.3", "2.11.12"), id="an older branch that has the fix"),
+        pytest.param("forgets-term", ('"system":"pysyncobj"', '"system":"etcd"'), id="another system"),
+        pytest.param("stale-zxid", ('"synchronization"', '"discovery"'), id="lost writes with another cause"),
+    ],
+)
+def test_another_bug_with_the_same_damage_is_not_taken_for_it(name: str, edit: tuple[str, str], tmp_path: Path) -> None:
+    folder = run_folder(tmp_path, name, edit)
+    assert check(folder).valid is False
+    assert finding_of(folder) is None
+
+
+def test_a_wait_after_a_short_partition_is_not_put_down_to_tcp(tmp_path: Path) -> None:
+    folder = run_folder(tmp_path, "backoff")
+    timeline = Timeline.of(read(folder))
+    for fault in timeline.faults.values():
+        fault.requested = timeline.until(fault) - 2 * 10**9
+    assert known_finding(check(folder), timeline) is None
+
+
+def test_the_findings_are_those_of_the_docs_with_their_fixes() -> None:
+    sections = dict(re.findall(r"^## (.*)\n((?:(?!## ).*\n)*)", (ROOT / "docs/findings.md").read_text(), re.MULTILINE))
+    assert set(sections) == {finding.title for finding in FINDINGS}
+    for finding in FINDINGS:
+        assert all(fact in sections[finding.title] for fact in (*finding.fixed_in, finding.url))
+        assert f"({finding.page.removeprefix('docs/findings.md')})" in (ROOT / "docs/findings.md").read_text()
+
+
+def test_a_failure_is_shrunk_for_its_worst_damage_and_tried_with_the_fix(tmp_path: Path) -> None:
+    assert commands_of(run_folder(tmp_path, "forgets-term")) == [
+        "shrink RUN --promise durability",
+        "run --schedule RUN",
+        "run --schedule RUN --system pysyncobj@0.3.16",
+        "bisect RUN --versions 0.3.14..",
+        "report RUN --to md",
+        "pack RUN",
+    ]
+
+
+def test_a_shrunk_case_is_not_shrunk_again_and_a_system_without_releases_is_not_bisected(tmp_path: Path) -> None:
+    folder = run_folder(tmp_path / "runs" / "zookeeper", "stale-zxid")
+    assert commands_of(folder)[0] == "shrink RUN"
+    (tmp_path / "tried.jsonl").touch()
+    assert commands_of(folder) == ["run --schedule RUN", "report RUN --to md", "pack RUN"]
+
+
+def test_a_valid_run_offers_another_seed_only_if_the_seed_decides_its_faults(tmp_path: Path) -> None:
+    folder = run_folder(tmp_path, "out-of-order")
+    (folder / "plan.toml").write_text('[nemesis]\nschedule = ""\n')
+    assert commands_of(folder) == ["run --plan RUN/plan.toml --seed 2", "run --schedule RUN"]
+    (folder / "plan.toml").write_text('[nemesis]\nschedule = "schedule.json"\n')
+    assert commands_of(folder) == ["run --schedule RUN"]
+
+
+def test_a_bare_history_can_only_be_checked() -> None:
+    assert commands_of(HISTORIES / "bad-deaf-leader-stays.jsonl") == ["check RUN"]
+
+
+def test_a_range_of_releases_may_be_open() -> None:
+    assert select_releases("2..", ["1", "2", "3"]) == ["2", "3"]
+    assert select_releases("..2", ["1", "2", "3"]) == ["1", "2"]
+    with pytest.raises(UsageError, match=r"3 is the newest release.*give \.\.3"):
+        select_releases("3..", ["1", "2", "3"])
