@@ -1,6 +1,6 @@
 /* The axis above the lanes: times, the run's phases, and flags on the times of violations; below the phases, from when
    to when a promise about liveness was broken. */
-import { AXIS, PHASE, ctx, drawLabel, size } from './canvas.js';
+import { AXIS, PHASE, ctx, drawLabel, size, widthOf } from './canvas.js';
 import { colors } from './colors.js';
 import { duration, timestamp } from './formatting.js';
 import { run } from './run.js';
@@ -12,6 +12,8 @@ const STEPS_S = [
 ];
 const STEPS = STEPS_S.map((s) => s * 1e6);
 
+const FLAG = 70; // the room that the flag of a violation needs
+
 const drawPhase = (phase, i) => {
   const a = xOf(phase.t);
   const b = i + 1 < run.phases.length ? xOf(run.phases[i + 1].t) : xOf(run.end);
@@ -20,6 +22,8 @@ const drawPhase = (phase, i) => {
   const x1 = Math.min(b, size.width);
   ctx.fillStyle = colors.faint;
   ctx.fillRect(x0, AXIS, Math.max(0, x1 - x0 - 2), phase.isOurs ? size.height : PHASE - 3);
+  const end = x0 + widthOf(phase.name) + 8;
+  if (run.violations.some(({ t }) => xOf(t) > x0 - FLAG && xOf(t) < end)) return;
   drawLabel([phase.name], x0 + 5, AXIS + 8, x1 - x0 - 8, colors.dim);
 };
 
@@ -28,31 +32,33 @@ export const drawAxis = () => {
   const step = STEPS.find((s) => s * extent > 76) || STEPS[STEPS.length - 1];
   ctx.font = `11px ${size.font}`;
   ctx.textAlign = 'center';
-  const flags = run.violations.filter(({ t }) => t >= view.from && t <= view.until).map(({ t }) => xOf(t));
+  const flag = selection.marker === null ? -Infinity : xOf(selection.marker);
   for (let t = Math.ceil(view.from / step) * step; t <= view.until; t += step) {
     const x = xOf(t);
     ctx.fillStyle = colors.faint;
     ctx.fillRect(x, AXIS - 5, 1, size.height);
     ctx.fillStyle = colors.dim;
-    const covered = flags.some((flag) => x > flag - 22 && x < flag + 58);
+    const covered = x > flag - 26 && x < flag + 90;
     if (!covered && x > size.gutter + 16 && x < size.width - 22) ctx.fillText(timestamp(t, step), x, 11);
   }
   ctx.textAlign = 'left';
   run.phases.forEach(drawPhase);
 };
 
-/* `length`: that of its pole. */
-export const drawFlag = (t, text, color, length = size.height) => {
+const flagWidth = (text) => widthOf(text, true) + 10;
+const drawFlag = (x, y, text, color) => {
+  const left = Math.min(x - 1, size.width - flagWidth(text));
+  ctx.fillStyle = color;
+  ctx.fillRect(left, y, flagWidth(text), PHASE - 3);
+  drawLabel([text], left + 5, y + 8, Infinity, colors.sheet, true);
+};
+/* The time that the reader went to. */
+export const drawMarker = (t) => {
   const x = xOf(t);
   if (x < size.gutter || x > size.width) return;
-  ctx.fillStyle = color;
-  ctx.fillRect(x - 0.75, AXIS - 2, 1.5, length);
-  ctx.font = `600 11px ${size.font}`;
-  const width = ctx.measureText(text).width + 10;
-  const left = Math.min(x - 1, size.width - width);
-  ctx.fillRect(left, 2, width, 17);
-  ctx.fillStyle = colors.paper;
-  ctx.fillText(text, left + 5, 11);
+  ctx.fillStyle = colors.ink;
+  ctx.fillRect(x - 0.75, 3, 1.5, size.height);
+  drawFlag(x, 3, timestamp(t), colors.ink);
 };
 
 /* Violations of liveness, from when to when each lasted: a bar, and a tint over the lanes. */
@@ -89,14 +95,13 @@ const numbersOf = (numbers) => {
 };
 
 /* Flags that would cover each other become one: ✕ 2–5.  Only the violation that you visit has a line across. */
-const FLAG = 70;
 export const flagViolations = () => {
   let group = [];
   const drawGroup = () => {
     if (!group.length) return;
     ctx.fillStyle = colors.bad;
-    for (const v of group) ctx.fillRect(xOf(v.t) - 0.75, AXIS - 5, 1.5, v.n === selection.violation ? size.height : 10);
-    drawFlag(group[0].t, `✕ ${numbersOf(group.map(({ n }) => n))}`, colors.bad, 0);
+    for (const { t, n } of group) ctx.fillRect(xOf(t) - 1, AXIS, 2, n === selection.violation ? size.height : PHASE);
+    drawFlag(xOf(group[0].t), AXIS, `✕ ${numbersOf(group.map(({ n }) => n))}`, colors.bad);
   };
   for (const v of [...run.violations].sort((one, other) => one.t - other.t)) {
     const x = xOf(v.t);

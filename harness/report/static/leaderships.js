@@ -9,6 +9,16 @@ import { view, xOf } from './view.js';
 const HALF = BAR / 2;
 const LABEL = 110;
 
+/* The longest part of a span that no leadership covers.  A leader that is cut off is drawn over an outage. */
+const widestGap = (from, until) => {
+  let widest = [from, from];
+  let free = from;
+  for (const { a, b } of [...run.leaderships.filter((r) => r.a < until && r.b > from), { a: until, b: until }]) {
+    if (a - free > widest[1] - widest[0]) widest = [free, a];
+    free = Math.max(free, b);
+  }
+  return widest;
+};
 const drawOutages = (top, extent) => {
   for (const [a, b] of run.outages) {
     const x0 = size.gutter + (a - view.from) * extent;
@@ -17,11 +27,9 @@ const drawOutages = (top, extent) => {
     ctx.fillStyle = colors.leaderless;
     ctx.fillRect(x0, top, x1 - x0, BAR);
     if (x1 - x0 < 30) continue;
-    // A leader that is cut off is drawn over the beginning, until it steps down.
-    const stale = run.leaderships.find((r) => r.a <= a && a < r.b);
-    const start = Math.max(stale ? xOf(stale.b) : x0, size.gutter) + 5;
+    const [start, end] = widestGap(Math.max(a, view.from), Math.min(b, view.until)).map(xOf);
     const texts = [`no ${run.words.leader} for ${duration(b - a)}`, duration(b - a)];
-    drawLabel(texts, start, top + BAR / 2 + 0.5, Math.min(x1, size.width) - start - 3, colors.ink);
+    drawLabel(texts, start + 5, top + HALF + 0.5, end - start - 8, colors.ink);
   }
 };
 

@@ -29,7 +29,7 @@ const findAt = (x, y) => {
   const t = timeAt(x);
   const message = arrowAt(x, y);
   if (message >= 0) return { message };
-  const violation = y < AXIS && run.violations.find((v) => Math.abs(xOf(v.t) - x) < 14);
+  const violation = y < AXIS + PHASE && run.violations.find((v) => Math.abs(xOf(v.t) + 12 - x) < 18);
   if (violation) return { violation };
   const spanRow = spanRowAt(y);
   if (spanRow >= 0) {

@@ -1,6 +1,6 @@
 /* The timeline: all lanes on one canvas, laid out and drawn. */
 import { drawArrows } from './arrows.js';
-import { SPAN, drawAxis, drawFlag, drawSpans, flagViolations } from './axis.js';
+import { SPAN, drawAxis, drawMarker, drawSpans, flagViolations } from './axis.js';
 import { BAR_ROWS } from './bars.js';
 import { AXIS, BAR, GAP, PHASE, canvas, ctx, size, stage } from './canvas.js';
 import { drawClients } from './clients.js';
@@ -101,7 +101,7 @@ const drawSelection = () => {
     ctx.globalAlpha = 1;
   }
   flagViolations();
-  if (marker !== null) drawFlag(marker, timestamp(marker), colors.ink);
+  if (marker !== null) drawMarker(marker);
   else if (isInView(instant)) drawInstantMark(instant);
   if (!isInView(cursor)) return;
   ctx.fillStyle = colors.ink;

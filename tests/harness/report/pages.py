@@ -42,3 +42,21 @@ def lane_point(page: Page, host: int, second: float) -> tuple[float, float]:
     from_, until = view(page)
     share = (second * 1e6 - from_) / (until - from_)
     return box["x"] + data["gutter"] + share * (box["width"] - data["gutter"]), box["y"] + data["lanes"][host] + 10
+
+
+def drawn_labels(page: Page, key: str = "Escape") -> set[str]:
+    """The texts on the timeline after this key is pressed."""
+    view(page)
+    page.evaluate(
+        """() => {
+          window.labels = [];
+          const context = document.getElementById('lanes').getContext('2d');
+          context.fillText = (text, ...place) => {
+            window.labels.push(text);
+            CanvasRenderingContext2D.prototype.fillText.call(context, text, ...place);
+          };
+        }"""
+    )
+    page.keyboard.press(key)
+    view(page)
+    return set(page.evaluate("() => window.labels"))

@@ -11,7 +11,7 @@ from playwright.sync_api import expect
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from tests.checker.story import Story, cut
-from tests.harness.report.pages import lane_point, view
+from tests.harness.report.pages import drawn_labels, lane_point, view
 from tests.support.browser import Open
 from tests.support.group_histories import led, together
 from tests.support.stories import S, a_minute
@@ -62,16 +62,6 @@ def test_hovering_the_bar_of_a_violation_of_liveness_shows_it(open_report: Open)
     expect(page.locator("#tip")).to_be_hidden()
 
 
-RECORD_LABELS = """
-window.labels = [];
-const fillText = CanvasRenderingContext2D.prototype.fillText;
-CanvasRenderingContext2D.prototype.fillText = function (words, ...place) {
-  window.labels.push(words);
-  fillText.call(this, words, ...place);
-};
-"""
-
-
 @pytest.mark.parametrize(
     ("kind", "effects", "until_s", "why"),
     [
@@ -89,10 +79,7 @@ def test_a_leader_that_cannot_lead_is_drawn_as_such(
     story.fault("f1", kind, effects, begin=2, end=until_s)
     story.end(at=until_s + 1)
     page = open_report(tmp_path, story.check(tmp_path))
-    page.add_init_script(RECORD_LABELS)
-    page.reload()
-    page.wait_for_function("() => window.labels.includes('n3 · epoch 1')")
-    labels = {label for label in page.evaluate("() => window.labels") if label.startswith("n3 · epoch 1, ")}
+    labels = {label for label in drawn_labels(page, "0") if label.startswith("n3 · epoch 1, ")}
     assert labels == ({f"n3 · epoch 1, {why}"} if why else set())
 
 
