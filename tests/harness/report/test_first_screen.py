@@ -45,7 +45,8 @@ def test_it_has_the_damage_the_story_the_next_command_and_all_lanes_at_that_mome
     for part in ("h1", "#story", "#next", "#lanes"):
         expect(page.locator(part)).to_be_in_viewport(ratio=1)
     opened = view(page)
-    assert 20e6 < opened[0] < 30e6 < 31e6 < opened[1] < 40e6
+    assert 20e6 < opened[0] < 30e6
+    assert 31e6 < opened[1] < 40e6
     lines = page.locator("#story li").count()
     assert 2 <= lines <= 5
     labels = drawn_labels(page)
