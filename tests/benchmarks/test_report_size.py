@@ -29,6 +29,7 @@ from onethrone.harness.replay.messages import Exchange
 from onethrone.harness.report.build import build
 from onethrone.harness.report.messages import MESSAGES_MAX, columns
 from onethrone.harness.report.page import render
+from tests.support.browser import chromium as chromium  # noqa: PLC0414 - a fixture
 from tests.support.paths import ROOT
 from tests.support.server_logs import write_logs
 from tests.support.stories import S, an_hour
@@ -161,7 +162,7 @@ def test_the_report_of_a_hundred_thousand_transitions_is_small_opens_fast_and_zo
     size = report.stat().st_size
     [timing] = timings(chromium, report)
     print(
-        f"\n{TRANSITIONS:,} transitions, {MESSAGES_MAX:,} messages: written in {written_s:.1f} s, {size / 1e6:.2f} MB"
+        f"\n{TRANSITIONS:,} transitions, {MESSAGES_MAX:,} messages: {written_s:.1f} s to write, {size / 1e6:.2f} MB"
     )
     print(timing)
     assert size < 10e6
@@ -191,7 +192,7 @@ def test_fifty_megabytes_of_logs_leave_the_report_small_and_fast(chromium: Brows
     run.mkdir()
     story = an_hour(TRANSITIONS)
     story.write(run / "history.jsonl")
-    write_logs(story, run, routine_lines=300_000)
+    write_logs(story, run, routine_lines=310_000)
     del story  # a child's peak of memory begins at ours
     log_bytes = sum(log.stat().st_size for log in run.glob("*/server.log"))
     print(f"\n{TRANSITIONS:,} transitions, {log_bytes / 1e6:.0f} MB of logs")
