@@ -146,6 +146,8 @@ def run(
       onethrone run --schedule results/latest --hosts lab:5 --kinds kill,pause
     """
     from onethrone.harness.common.progress import Progress
+    from onethrone.harness.report.next_steps import briefing
+    from onethrone.harness.results.best_effort import warn_on_error
     from onethrone.harness.runs.run import execute
 
     schedule = folders.resolve(schedule) if schedule is not None else None  # `latest` may move while we read
@@ -178,6 +180,9 @@ def run(
         progress.log(line)
     outcome = execute(plan, results, progress, keep=keep)
     click.echo(json.dumps(outcome.to_json()) if as_json else outcome.summary)
+    if outcome.valid is False and not (as_json or quiet or outcome.failure or outcome.repair):
+        with warn_on_error(f"{outcome.folder.path}: the story cannot be told"):
+            click.echo(f"\n{briefing(outcome.folder.path, outcome.verdict)}", err=True)
     if as_json and outcome.repair:
         click.echo(f"onethrone: {outcome.repair}", err=True)
     return outcome.exit_code

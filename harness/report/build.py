@@ -154,6 +154,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         "finding": known_finding(verdict, timeline),
         "next_steps": next_steps(folders.resolve(history), verdict, timeline),
         "words": timeline.words,
+        "server_logs": run.logs,
         "verdict": headline(verdict),
         "damage": [damage._replace(text=visible(damage.text)) for damage in verdict.damage],
         "violated": by_damage(rows, verdict),

@@ -1,4 +1,7 @@
-"""A run as Markdown, to be pasted into an issue: what broke, when, on which servers, why, and how to see it again.
+"""A run as Markdown: a bug report for the maintainers of the system under test.
+
+It follows the order of the page: the damage, the story, a known bug that it resembles, and the commands.  Then come the
+servers' own lines, the other violations, the set-up, and the ops of the proof.  Its reader may not know Onethrone.
 
 Text from hosts is escaped: it makes no heading and no link, and mentions nobody by `@name`.
 """
@@ -7,106 +10,139 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterable, Sequence
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from onethrone.checker.history import read
-from onethrone.checker.results import Violation
+from onethrone.checker.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import rerun_command
-from onethrone.harness.report.formatting import as_dict, visible
-from onethrone.harness.report.page import start_time
-from onethrone.harness.report.story import story_of
-from onethrone.harness.report.violations import PROMISES
+from onethrone.harness.report.build import build
+from onethrone.harness.report.formatting import duration, timestamp, truncate, visible
+from onethrone.harness.report.logs import LogLine, ServerLogs
+from onethrone.harness.report.page import start_time, system_and_version
+from onethrone.harness.report.story import Story
+from onethrone.harness.report.violations import DamageCard
 from onethrone.harness.results import packed_run, version
-from onethrone.nemesis.formatting import join_names
 
 PROOFS_MAX = 10
 """Maximum number of ops that are quoted."""
 LINE_MAX = 1000
-"""Maximum length of a quoted op."""
+LOG_LINE_MAX = 300
+"""Maximum lengths of a quoted op, and of a quoted line of a log."""
+CONTEXT_LINES = 3
+CONTEXT_NS = 500_000_000
+"""Before each line of a log that the story rests on, this many lines are quoted, from at most this long before."""
 
 
 def run_markdown(path: Path, verdict: Verdict) -> str:
     """The Markdown of a run's folder, or of a bare history.  Raises HistoryError."""
-    violation = next(iter(verdict.worst_first), None)
-    run, proofs = _quoted(path, violation.ops if violation else ())
+    view, system = build(path, verdict), system_and_version(path)
+    story: Story = view["opening"]
     parts = [
-        f"## {text(violation.promise)} broken: {text(violation.message)}"
-        if violation
-        else f"## {text(verdict.summary)}",
-        _table([*_violation_facts(violation), *_run_facts(path, verdict, run)]),
+        *_headline(system, verdict, view),
+        *_story(story),
+        *_finding(view),
+        *_commands(path, verdict),
+        *_log_lines(story, view["server_logs"]),
+        *_violations(view["violated"]),
+        "### Set-up",
+        _table((name, value) for name, value in _set_up(path, system, verdict, view) if value),
+        *_proof(path, verdict),
     ]
-    if violation is not None:
-        parts.append(f"**What happened:** {text(str(story_of(read(path), verdict)))}")
-        others = [f"{name} ({_how_often(verdict, name)})" for name in verdict.broken if name != violation.promise]
-        parts += [f"**Also broken:** {text(join_names(others))}."] if others else []
-    elif verdict.reasons:
-        parts.append("\n".join(f"- {text(reason)}" for reason in verdict.reasons))
-    parts.append(again(path))
-    if proofs:
-        parts.append(f"<details><summary>The events that prove it</summary>\n\n{fenced(proofs, 'json')}\n\n</details>")
     return "\n\n".join(parts) + "\n"
 
 
-def again(path: Path) -> str:
-    """How to run it again, and how to pack it for somebody who has no copy."""
+def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterator[str]:
+    damage = [damage.text for damage in verdict.damage]
+    subject = f"{system}: " if system else ""
+    if damage:
+        yield f"## {text(subject + damage[0])}"
+        yield text(" ".join([*damage[1:], verdict.longest.sentence]))
+    elif doubts := view["doubts"]:
+        yield f"## {text(subject)}Unknown: {text(doubts[0].title)}"
+        yield "\n".join(f"- {text(message)}" for doubt in doubts for message in doubt.messages)
+    else:
+        yield f"## {text(subject + (verdict.headline or verdict.summary))}"
+        yield from filter(None, [text(verdict.details)])
+
+
+def _story(story: Story) -> Iterator[str]:
+    if story.lines:
+        yield "### What happened"
+        yield from filter(None, [text(story.why)])
+        yield "\n".join(
+            f"{number}. **{timestamp(line.time)}** {text(line.text)}{' *(inferred)*' if line.inferred else ''}"
+            for number, line in enumerate(story.lines, 1)
+        )
+
+
+def _finding(view: Mapping[str, Any]) -> Iterator[str]:
+    if finding := view["finding"]:
+        upstream = f" Upstream: {finding.url}" if finding.url else ""
+        yield f"{text(finding.sentence)} See `{finding.page}` in Onethrone.{upstream}"
+
+
+def _commands(path: Path, verdict: Verdict) -> Iterator[str]:
+    """The commands name the run's pack, since the reader does not have its folder."""
+    yield "### How to reproduce it" if verdict.valid is False else "### How to run it again"
     if not path.is_dir():
-        return f"**See it again:**\n\n{fenced([f'$ {rerun_command(path)}'], 'console')}"
-    folder = path.resolve()
-    name = packed_run.name_of(folder)
-    return (
-        f"**Run it again** with the attached file, which `onethrone pack` makes of the run's folder:\n\n"
-        f"{fenced([f'$ {rerun_command(folder, name)}', f'$ onethrone report {shlex.quote(name)}'], 'console')}"
-    )
+        yield fenced([f"$ {rerun_command(path)}"], "console")
+        return
+    name = packed_run.name_of(path.resolve())
+    yield "The attached file, which `onethrone pack` makes of the run, holds its faults, its settings and all logs."
+    yield fenced([f"$ {rerun_command(path.resolve(), name)}", f"$ onethrone report {shlex.quote(name)}"], "console")
 
 
-def _violation_facts(violation: Violation | None) -> list[tuple[str, str]]:
-    if violation is None:
-        return []
-    faults = [f"{fault['f']} of {join_names([str(host) for host in fault['hosts']])}" for fault in violation.faults]
-    return [
-        ("Promise", PROMISES.get(violation.promise, "")),
-        ("When", f"{violation.time / 1e9:.3f} s after the run began"),
-        ("Servers", join_names(violation.servers)),
-        *([("Faults in force", "; ".join(faults))] if faults else []),
-    ]
+def _log_lines(story: Story, logs: ServerLogs) -> Iterator[str]:
+    """The servers' lines from which the story's ops came, each after the few that precede it."""
+    quoted: dict[str, LogLine] = {}
+    for source in filter(None, (logs.line_of(line.op) for line in story.lines if line.op is not None)):
+        earlier = logs.between(source.host, source.time - CONTEXT_NS, source.time)
+        context = deque((line for line in earlier if line.place != source.place), CONTEXT_LINES)
+        quoted |= {line.place: line for line in (*context, source)}
+    if quoted:
+        lines = sorted(quoted.values(), key=lambda line: (line.time, line.file, line.number))
+        yield "### From the servers' logs"
+        yield fenced(
+            (f"{timestamp(line.time)}  {line.place}  {truncate(line.message, LOG_LINE_MAX)}" for line in lines), "text"
+        )
 
 
-def _run_facts(path: Path, verdict: Verdict, run: dict[str, Any]) -> list[tuple[str, str]]:
-    settings = [f"{name} {value}" for name, value in as_dict(run.get("settings")).items()]
-    bug = f", with the planted bug {run['bug']}" if run.get("bug") else ""
-    where = " in the simulator" if run.get("simulated") else ""
-    started = "" if run.get("simulated") else start_time(path)
-    return [
-        ("System", f"{verdict.run.get('system')}{bug}"),
-        *([("Settings", ", ".join(settings))] if settings else []),
-        ("Run", f"{len(as_dict(run.get('ensemble')))} servers, seed {verdict.run.get('seed')}{where}"),
-        *([("Started", started)] if started else []),
-        ("Judged by", f"Onethrone {version.full()}"),
-    ]
+def _violations(cards: Sequence[DamageCard]) -> Iterator[str]:
+    if cards:
+        yield "### What broke"
+        yield "\n".join(
+            f"- **{text(card.damage)}** Promised (`{card.promise}`): {text(card.statement)} "
+            f"At {timestamp(card.rows[0].violation.time)}: {text(card.rows[0].message)}."
+            for card in cards
+        )
 
 
-def _quoted(path: Path, indexes: Sequence[int]) -> tuple[dict[str, Any], list[str]]:
-    """The value of the history's first op, and the lines of these ops."""
-    quoted, run, lines = set(indexes[:PROOFS_MAX]), {}, []
-    for op in read(path):
-        if op.index == 0:
-            run = as_dict(op.value)
-        if op.index in quoted:
-            line = msgspec.json.encode(op).decode()
-            lines.append(line if len(line) <= LINE_MAX else f"{line[:LINE_MAX]} ...")
-        if len(lines) == len(quoted):
-            break
-    return run, lines
+def _set_up(path: Path, system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    run, faults = view["run"], view["faults"]
+    yield "System", system + (f", with the planted bug {run['bug']}" if run["bug"] else "")
+    yield "Settings", ", ".join(" ".join(setting) for setting in run["settings"] if setting[0] != "version")
+    where = ["simulated"] if run["simulated"] else []
+    seed = [f"seed {run['seed']}"] if run["seed"] else []
+    yield "Run", ", ".join([plural(len(view["hosts"]), "server"), *where, duration(run["end"]), *seed])
+    kinds = verdict.counts.get("faults_verified", {})
+    yield "Faults", f"{faults['verified']} verified: {', '.join(kinds)}" if kinds else ""
+    yield "Server errors", "; ".join(error.description for error in verdict.reported_errors[:PROOFS_MAX])
+    yield "Started", "" if run["simulated"] else start_time(path)
+    yield "Judged by", f"Onethrone {version.full()}"
 
 
-def _how_often(verdict: Verdict, promise: str) -> str:
-    count = next(result.violation_count for result in verdict.results if result.name == promise)
-    return "once" if count == 1 else f"{count} times"
+def _proof(path: Path, verdict: Verdict) -> Iterator[str]:
+    ops = [index for violation in verdict.worst_first[:1] for index in violation.ops]
+    indexes = {*ops[: PROOFS_MAX - 1], *ops[-1:]}  # the last one shows the harm
+    if indexes:
+        lines = (truncate(msgspec.json.encode(op).decode(), LINE_MAX) for op in read(path) if op.index in indexes)
+        yield f"<details><summary>The events that prove it</summary>\n\n{fenced(lines, 'json')}\n\n</details>"
 
 
 # ---- Markdown --------------------------------------------------------------------------------------------------------

@@ -15,11 +15,14 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.causes.record import Record
 from onethrone.harness.report.formatting import as_dict
+from onethrone.harness.report.story import tell
 from onethrone.harness.systems import findings, registry
 from onethrone.nemesis.schedule import SEED_MAX
 
@@ -64,22 +67,14 @@ def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
     return KnownFinding(finding.title, fixed_in, finding.url, finding.page, verdict.valid is False)
 
 
-def next_steps(path: Path, verdict: Verdict, timeline: Timeline, name: str = "") -> list[NextStep]:
-    """The commands for a run.
-
-    Args:
-        path: The run's folder, or a bare history.
-        verdict: Its verdict.
-        timeline: Its timeline.
-        name: What the commands call the folder, such as the name of its pack.  Default: its path.
-    """
+def next_steps(path: Path, verdict: Verdict, timeline: Timeline) -> list[NextStep]:
+    """The commands for a run, at least one.  `path` is its folder, or a bare history."""
     folder = path if path.is_dir() else path.parent
-    simulated, name = (folder / "simulated.json").exists(), name or str(folder)
-    again = rerun_command(path, name)
+    simulated, again = (folder / "simulated.json").exists(), rerun_command(path)
     if not simulated and not (folder / "schedule.json").exists():
         return [NextStep("Check it again", again)]
     if verdict.valid is False:
-        return list(_after_failure(folder, name, verdict, timeline, NextStep("Run it again", again)))
+        return list(_after_failure(folder, verdict, timeline, NextStep("Run it again", again)))
     if not simulated and {reason.code for reason in verdict.unknown} & _STARVED:
         return [NextStep("Run it again on a less busy machine", again)]
     return [*([] if simulated else _with_other_faults(folder, verdict)), NextStep("Run it again", again)]
@@ -105,10 +100,8 @@ def _draws_faults(plan: Path) -> bool:
         return False
 
 
-def _after_failure(
-    folder: Path, name: str, verdict: Verdict, timeline: Timeline, again: NextStep
-) -> Iterator[NextStep]:
-    system, version = verdict.run.get("system", ""), timeline.version
+def _after_failure(folder: Path, verdict: Verdict, timeline: Timeline, again: NextStep) -> Iterator[NextStep]:
+    name, system, version = str(folder), verdict.run.get("system", ""), timeline.version
     worst = ["--promise", verdict.worst_first[0].promise] if len(verdict.broken) > 1 else []
     if verdict.counts.get("faults_verified") and not is_shrunk(folder):
         yield _step("Find the fewest faults that break it", "shrink", name, *worst)
@@ -119,6 +112,18 @@ def _after_failure(
         yield _step("Find the release that fixes it", "bisect", name, "--versions", f"{version}..")
     yield _step("Write a bug report", "report", name, "--to", "md")
     yield _step("Pack it for a colleague", "pack", name)
+
+
+def briefing(folder: Path, verdict: Verdict) -> str:
+    """For a terminal, below the verdict of a failed run: its story, a known bug, and the next command.
+
+    Raises:
+        HistoryError: The history cannot be read.
+    """
+    record = Record.of(read(folder), verdict.worst_first)
+    finding, step = known_finding(verdict, record.timeline), next_steps(folder, verdict, record.timeline)[0]
+    story = str(tell(record, verdict.worst_first[0])).replace("\n", "\n  ")
+    return "\n\n".join(filter(None, [story, finding and finding.sentence, f"{step.label}:\n  {step.command}"]))
 
 
 def is_shrunk(folder: Path) -> bool:

@@ -6,3 +6,5 @@ ROOT = Path(__file__).resolve().parents[2]
 TESTS = ROOT / "tests"
 HISTORIES = TESTS / "histories"
 SCHEDULES = TESTS / "schedules"
+RECORDED = ROOT / "tests" / "findings" / "recorded"
+"""Histories of real systems that show the bugs of docs/findings.md."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import re
 from pathlib import Path
 
@@ -9,8 +10,9 @@ import pytest
 
 from onethrone.harness.cli.commands import main
 from onethrone.harness.report.markdown import fenced, text
+from onethrone.harness.shrink import case_file
 from tests.support.campaign_folders import fake_campaign, make_failure
-from tests.support.paths import HISTORIES
+from tests.support.paths import HISTORIES, RECORDED, TESTS
 
 
 def markdown(path: Path, capsys: pytest.CaptureFixture[str]) -> str:
@@ -20,28 +22,40 @@ def markdown(path: Path, capsys: pytest.CaptureFixture[str]) -> str:
     return capsys.readouterr().out
 
 
-def test_a_violation_says_what_when_who_why_and_how_to_see_it_again(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_bug_report_has_the_order_of_the_page(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     folder = tmp_path / "nightly" / "20261221T073620Z"
     folder.mkdir(parents=True)
-    (folder / "history.jsonl").write_bytes((HISTORIES / "bad-deaf-leader-stays.jsonl").read_bytes())
+    (folder / "history.jsonl").write_bytes(gzip.decompress((RECORDED / "forgets-term.jsonl.gz").read_bytes()))
     (folder / "schedule.json").write_text("{}")
     output = markdown(folder, capsys)
-    assert output.startswith("## stepping-down broken: n3 led epoch 1 without a quorum for 1.93 s")
-    assert "| When | 3.720 s after the run began |" in output
-    assert "| Servers | n3 |" in output
-    assert "| Faults in force | partition of n3 |" in output
-    assert "| Started | 2026-12-21 07:36:20 UTC |" in output
-    assert "**What happened:** n3 leads epoch 1;" in output
-    assert "| Judged by | Onethrone " in output
-    assert "$ onethrone run --schedule 20261221T073620Z-nightly.zip" in output
-    assert re.findall(r'^\{"index":(\d+)', output, re.MULTILINE) == ["10", "21", "24"]
+    parts = [
+        "## pysyncobj 0.3.14: Lost 35 of 186 acknowledged writes.\n\nTwo leaders in term 1.",
+        "forgot their term",
+        "\n1. **",
+        "Release 0.3.16 fixes it.",
+        "$ onethrone run --schedule 20261221T073620Z-nightly.zip",
+        "### What broke",
+        "| Started | 2026-12-21 07:36:20 UTC |",
+        '"f":"read-all"',
+    ]
+    assert sorted(parts, key=output.index) == parts
+    assert "\n6. " not in output
+    assert "logs\n" not in output, "it has none, so no such section"
+    assert str(tmp_path) not in output
+
+
+def test_a_bug_report_quotes_the_servers_lines(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert case_file.load(TESTS / "bugs" / "forgets-epoch.json").run(save_to=tmp_path).broken
+    quoted = markdown(tmp_path, capsys).split("### From the servers' logs")[1].split("###")[0]
+    places = re.findall(r" s  (n\d/server\.log):(\d+)  (.*)", quoted)
+    assert places
+    for file, number, message in places:
+        assert message[:40] in (tmp_path / file).read_text().splitlines()[int(number) - 1]
 
 
 def test_a_run_that_proves_nothing_says_why(capsys: pytest.CaptureFixture[str]) -> None:
     output = markdown(HISTORIES / "unknown-no-fault-verified.jsonl", capsys)
-    assert output.startswith("## Unknown: ")
+    assert re.match(r"## (\w+: )?Unknown: ", output)
     assert "\n- " in output
 
 

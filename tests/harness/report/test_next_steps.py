@@ -16,11 +16,9 @@ from onethrone.harness import UsageError
 from onethrone.harness.cli.commands import onethrone
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.experiments.bisect.versions import select_releases
-from onethrone.harness.report.next_steps import KnownFinding, known_finding, next_steps
+from onethrone.harness.report.next_steps import KnownFinding, briefing, known_finding, next_steps
 from onethrone.harness.systems.findings import FINDINGS
-from tests.support.paths import HISTORIES, ROOT
-
-RECORDED = ROOT / "tests" / "findings" / "recorded"
+from tests.support.paths import HISTORIES, RECORDED, ROOT
 
 
 def run_folder(parent: Path, name: str, *edits: tuple[str, str]) -> Path:
@@ -122,6 +120,14 @@ def test_a_valid_run_offers_another_seed_only_if_the_seed_decides_its_faults(tmp
     assert commands_of(folder) == ["run --plan RUN/plan.toml --seed 2", "run --schedule RUN"]
     (folder / "plan.toml").write_text('[nemesis]\nschedule = "schedule.json"\n')
     assert commands_of(folder) == ["run --schedule RUN"]
+
+
+def test_the_terminal_gets_the_story_the_finding_and_the_next_command(tmp_path: Path) -> None:
+    folder = run_folder(tmp_path, "forgets-term")
+    story, finding, step = briefing(folder, check(folder)).split("\n\n")
+    assert "forgot their term" in story
+    assert "0.3.16" in finding
+    assert step.endswith(f"onethrone shrink {folder} --promise durability")
 
 
 def test_a_bare_history_can_only_be_checked() -> None:
