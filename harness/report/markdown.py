@@ -64,7 +64,7 @@ def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterato
         yield f"## {text(subject + damage[0])}"
         yield text(" ".join([*damage[1:], verdict.longest.sentence]))
     elif doubts := view["doubts"]:
-        yield f"## {text(subject)}Unknown: {text(doubts[0].title)}"
+        yield f"## {text(f'{subject}Unknown: {doubts[0].title}')}"
         yield "\n".join(f"- {text(message)}" for doubt in doubts for message in doubt.messages)
     else:
         yield f"## {text(subject + (verdict.headline or verdict.summary))}"

@@ -161,9 +161,7 @@ def test_the_report_of_a_hundred_thousand_transitions_is_small_opens_fast_and_zo
     written_s = time.perf_counter() - began
     size = report.stat().st_size
     [timing] = timings(chromium, report)
-    print(
-        f"\n{TRANSITIONS:,} transitions, {MESSAGES_MAX:,} messages: {written_s:.1f} s to write, {size / 1e6:.2f} MB"
-    )
+    print(f"\n{TRANSITIONS:,} transitions, {MESSAGES_MAX:,} messages: {written_s:.1f} s to write, {size / 1e6:.2f} MB")
     print(timing)
     assert size < 10e6
     assert timing.drawn < 1_000

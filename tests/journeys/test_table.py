@@ -81,7 +81,7 @@ def writes_a_page(result: CommandResult, run: Run) -> None:
 
 def prints_markdown(result: CommandResult, run: Run) -> None:
     headline = result.expect(0).stdout.partition("\n")[0]
-    assert re.match(("## Valid", "## (Invalid|.*broken)", "## Unknown")[run.code], headline)
+    assert re.match(("## (.*: )?Valid", "## (?!.*(Valid|Unknown))", "## (.*: )?Unknown")[run.code], headline)
 
 
 def keeps_the_verdict_when_unpacked(result: CommandResult, run: Run) -> None:

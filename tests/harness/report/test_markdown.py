@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import gzip
 import re
+import tarfile
 from pathlib import Path
 
 import pytest
 
 from onethrone.harness.cli.commands import main
 from onethrone.harness.report.markdown import fenced, text
-from onethrone.harness.shrink import case_file
 from tests.support.campaign_folders import fake_campaign, make_failure
 from tests.support.paths import HISTORIES, RECORDED, TESTS
 
@@ -45,12 +45,14 @@ def test_a_bug_report_has_the_order_of_the_page(tmp_path: Path, capsys: pytest.C
 
 
 def test_a_bug_report_quotes_the_servers_lines(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert case_file.load(TESTS / "bugs" / "forgets-epoch.json").run(save_to=tmp_path).broken
-    quoted = markdown(tmp_path, capsys).split("### From the servers' logs")[1].split("###")[0]
+    with tarfile.open(TESTS / "journeys" / "recorded" / "real-system.tar.xz") as archive:
+        archive.extractall(tmp_path)
+    folder = next(tmp_path.rglob("history.jsonl")).parent
+    quoted = markdown(folder, capsys).split("### From the servers' logs")[1].split("###")[0]
     places = re.findall(r" s  (n\d/server\.log):(\d+)  (.*)", quoted)
     assert places
     for file, number, message in places:
-        assert message[:40] in (tmp_path / file).read_text().splitlines()[int(number) - 1]
+        assert message[:40] in (folder / file).read_text().splitlines()[int(number) - 1]
 
 
 def test_a_run_that_proves_nothing_says_why(capsys: pytest.CaptureFixture[str]) -> None:
