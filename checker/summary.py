@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -27,7 +27,12 @@ STAT_LABELS = {
     "votes": {"votes": "votes checked"},
     "leader-history": {"leaders_judged": "leaders checked"},
     "evidence": {"leaderships": "leaders checked"},
-    "durability": {"creates": "writes sent", "acknowledged": "writes acknowledged"},
+    "durability": {
+        "creates": "writes sent",
+        "acknowledged": "writes acknowledged",
+        "longest_without_write_s": "longest time without an acknowledged write",
+        "without_write_from_s": "that time began at",
+    },
     "convergence": {
         "bound_s": "time bound",
         "windows": "periods with a connected majority",
@@ -57,30 +62,46 @@ STAT_LABELS = {
 
 
 class LongestTimes(msgspec.Struct, frozen=True):
-    """The two times that every summary gives, in seconds, for one run or for many."""
+    """The times that every summary gives, in seconds, for one run or for many."""
 
     leaderless_s: Bound = 0.0
     """The longest real time without a leader, whatever caused it."""
     wait_s: Bound | None = None
     """The longest wait that `convergence` judged; None where it is not judged."""
+    without_write_s: Bound | None = None
+    """The longest time in which clients tried to write, and no write was acknowledged; None if none tried."""
 
     @classmethod
-    def of(cls, convergence: Result) -> LongestTimes:
-        """Reads the times from the result of `convergence`."""
-        stats = convergence.stats
-        wait_s = stats.get("longest_without_leader_s") if convergence.judged else None
-        return cls(stats.get("longest_leaderless_s", 0.0), wait_s)
+    def of(cls, results: Collection[Result]) -> LongestTimes:
+        """Reads the times from the results of `convergence` and `durability`."""
+        judged = {result.name: result.stats for result in results if result.judged}
+        measured = {result.name: result.stats for result in results}
+        return cls(
+            measured.get("convergence", {}).get("longest_leaderless_s", 0.0),
+            judged.get("convergence", {}).get("longest_without_leader_s"),
+            measured.get("durability", {}).get("longest_without_write_s"),
+        )
 
     def __or__(self, other: LongestTimes) -> LongestTimes:
         """Returns the maximum of each time."""
-        waits = [wait_s for wait_s in (self.wait_s, other.wait_s) if wait_s is not None]
-        return LongestTimes(max(self.leaderless_s, other.leaderless_s), max(waits, default=None))
+        return LongestTimes(
+            max(self.leaderless_s, other.leaderless_s),
+            _longer(self.wait_s, other.wait_s),
+            _longer(self.without_write_s, other.without_write_s),
+        )
 
     @property
     def sentence(self) -> str:
-        """Both times as a sentence; empty if nothing was measured."""
+        """The times as a sentence or two; empty if nothing was measured."""
         judged = "" if self.wait_s is None else f"; longest wait of a healthy majority: {self.wait_s} s"
-        return f"Longest time without a leader: {self.leaderless_s} s{judged}." if self != LongestTimes() else ""
+        text = f"Longest time without a leader: {self.leaderless_s} s{judged}."
+        if self.without_write_s is not None:
+            text += f" Longest time without an acknowledged write: {self.without_write_s} s."
+        return text if self != LongestTimes() else ""
+
+
+def _longer(one_s: float | None, other_s: float | None) -> float | None:
+    return max((time_s for time_s in (one_s, other_s) if time_s is not None), default=None)
 
 
 def label(promise: str, key: str) -> str:
@@ -126,7 +147,7 @@ def summarize(
             "The claimed promises held" if unclaimed else "Valid", _describe_held(results), unjudged, facts
         )
     untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
-    longest = LongestTimes.of(results["convergence"]).sentence
+    longest = LongestTimes.of(results.values()).sentence
     parts = [longest, untested and f"Not tested: {untested}."]
     if unclaimed:
         broken = f"{join_with_and([result.name for result in unclaimed])} broke (not claimed by the system)"

@@ -74,8 +74,17 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def longest(self) -> LongestTimes:
-        """The longest real time without a leader, and the longest wait of a healthy majority."""
-        return next((LongestTimes.of(r) for r in self.results if r.name == "convergence"), LongestTimes())
+        """The longest times without a leader and without an acknowledged write, and the longest judged wait."""
+        return LongestTimes.of(self.results)
+
+    @property
+    def without_write(self) -> tuple[int, int] | None:
+        """When the longest time without an acknowledged write began and ended, in ns; None if no client wrote."""
+        stats = next((result.stats for result in self.results if "without_write_from_s" in result.stats), None)
+        if stats is None:
+            return None
+        since = round(stats["without_write_from_s"] * 1e9)
+        return since, since + round(stats["longest_without_write_s"] * 1e9)
 
     @property
     def violations(self) -> list[Violation]:

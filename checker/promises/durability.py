@@ -22,6 +22,11 @@ The controller runs all clients, so their ops have one clock, and the order of t
 It is unknown when no write was acknowledged, or when a voter has no final read.  Where lines are missing from the
 history, a value that nobody tried to create is no violation but a reason for `unknown`: its create may be in them.
 
+It also measures the longest time without an acknowledged write, which no promise judges.  The clock starts when a write
+is sent or a request goes wrong, and stops at the next acknowledgement; it restarts at once if another write is under
+way.  A client whose request went wrong keeps trying to connect, which the history does not show.  So only the end of the
+load stops the clock otherwise: the first final read, or the phase `end`.
+
 Memory: one byte for each value that was tried, in pages (10 million values: 10 MB).  No op is kept.
 """
 
@@ -34,7 +39,8 @@ import msgspec
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.results import Reason, Result, Violations
+from onethrone.checker.intervals import FOREVER
+from onethrone.checker.results import Reason, Result, Violations, seconds
 from onethrone.checker.schema import InvalidValue
 
 UNTRIED, TRIED, FAILED, ABORTED, READ, ACKNOWLEDGED = range(6)
@@ -164,6 +170,13 @@ class Durability:
         self.acknowledged = 0
         self.tried = 0
         self.reads = 0
+        self.unanswered = 0
+        """The number of writes that are under way."""
+        self.waiting_since = FOREVER
+        """Since when clients have been trying to write without an acknowledgement, in ns; FOREVER if they have not."""
+        self.longest_wait = (0, 0)
+        """The longest such time so far: its start and its length, in ns."""
+        self._last_attempt = 0
         self.open_reads: dict[tuple[Process, str | None], tuple[str | None, list[int]]] = {}
         """(client, server) -> the phase in which it invoked a read-all, and the values that were committed since."""
         self.final_reads: set[str] = set()
@@ -200,6 +213,8 @@ class Durability:
             for op in ops:
                 if type(op.process) is not int:
                     if op.process == "controller":
+                        if op.f == "phase" and type(op.value) is dict and op.value.get("phase") == "end":
+                            self._stop_waiting(op.time)
                         return op
                     others.append(op)
                     continue
@@ -213,14 +228,18 @@ class Durability:
                             if page[at] == UNTRIED:
                                 page[at] = TRIED
                                 tried += 1
+                                self.unanswered += 1
+                                if self.waiting_since == FOREVER:
+                                    self.waiting_since = op.time
                                 continue
                         elif op.type == "ok" and page[at] == TRIED and not open_reads:
                             page[at] = ACKNOWLEDGED
                             acknowledged += 1
+                            self._time_acknowledgement(op.time)
                             continue
-                elif op.f == "read":
-                    if op.type != "ok":
-                        continue
+                elif op.f == "read" and op.type == "invoke":
+                    continue
+                elif op.f == "read" and op.type == "ok":
                     try:
                         key, result = op.value
                         if type(key) is type(result) is int and key == result:  # noqa: SIM102 - too long for a line
@@ -251,10 +270,33 @@ class Durability:
                 self._read(op)
             elif op.f == "read-all":
                 self._read_all(op, phase)
+            self._time_request(op, phase)
         except InvalidValue as error:
             error.index = op.index
             raise
         return op.f in ("create", "read", "read-all")
+
+    def _time_request(self, op: Op, phase: str | None) -> None:
+        """Runs the clock of the time without an acknowledged write."""
+        if op.f == "create" and op.type == "ok":
+            self._time_acknowledgement(op.time)
+        elif op.f == "create" or (op.f == "read" and op.type != "ok" and op.type != "invoke"):
+            if op.f == "create":
+                self.unanswered = self.unanswered + 1 if op.type == "invoke" else max(0, self.unanswered - 1)
+            self.waiting_since, self._last_attempt = min(self.waiting_since, op.time), op.time
+        elif op.f == "read-all" and op.type == "invoke" and phase in ("everyone", "end") and not self.unanswered:
+            self._stop_waiting(op.time)
+
+    def _time_acknowledgement(self, time: int) -> None:
+        self._stop_waiting(time)
+        if self.unanswered > 1:
+            self.waiting_since = time
+        self.unanswered = max(0, self.unanswered - 1)
+
+    def _stop_waiting(self, time: int) -> None:
+        if time - self.waiting_since > self.longest_wait[1]:
+            self.longest_wait = (self.waiting_since, time - self.waiting_since)
+        self.waiting_since = FOREVER
 
     def _create(self, op: Op) -> None:
         value = op.value
@@ -431,6 +473,10 @@ class Durability:
             "reads": self.reads,
             "servers_read_at_the_end": sorted(self.final_reads),
         }
+        if self.tried:
+            self._stop_waiting(self._last_attempt)
+            since, length_ns = self.longest_wait
+            stats |= {"longest_without_write_s": seconds(length_ns), "without_write_from_s": seconds(since)}
         return self.violations.result(stats, reasons)
 
 

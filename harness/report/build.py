@@ -24,7 +24,7 @@ from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.causes.record import Record
-from onethrone.harness.report.clients import ClientRows
+from onethrone.harness.report.clients import ClientRequests
 from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.doubts import doubts_of
 from onethrone.harness.report.election_view import election_view
@@ -81,7 +81,7 @@ class _Run:
         self.header: dict[str, Any] = {}
         """The value of the first op, including the fields that the checker's type lacks."""
         self.proofs: dict[int, Op] = {}
-        self.clients = ClientRows()
+        self.clients = ClientRequests()
         self.lines = HistoryLines(proof_indexes)
         self.logs = ServerLogs()
         reader = read(history)
@@ -165,8 +165,8 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         "groups": group_rows(groups, verdict, timeline, violations),
         "hosts": list(run.hosts.values()),
         "faults": _fault_table(timeline),
-        "clients": run.clients.table(),
-        "client_errors": [(visible(error), count) for error, count in run.clients.errors.most_common(8)],
+        "clients": run.clients.view(),
+        "longest_without_write": verdict.without_write,
         "leaders": _leader_metrics(timeline, outages, verdict),
         "elections": election_view(timeline, account, run.logs, violations),
         "reported_errors": _reported_errors(verdict),
@@ -174,6 +174,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         "explanation": read_explanation(run.folder, timeline.now),
         "data": _data(run, lanes, opening, violations, on_timeline)
         | _group_data(timeline, list(run.hosts), lanes, links, outages)
+        | {"clients": run.clients.columns(verdict.without_write)}
         | {"messages": messages.columns, "groups": list(other_groups.values())},
         "logs": excerpt(run.logs, timeline, violations),  # last, since the other parts cite lines
     }
@@ -357,7 +358,6 @@ def _data(
             | {"g": None if violation.group is None else on_timeline.get(violation.group, -1)}
             for number, violation in enumerate(violations, 1)
         ],
-        "clients": run.clients.columns(),
         "ops": run.lines.columns(),
     }
 

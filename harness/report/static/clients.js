@@ -1,46 +1,189 @@
-/* The lane below the servers': the clients' writes, those that were acknowledged upwards, the others downwards. */
-import { ctx, size } from './canvas.js';
+/* What clients saw, below the servers' lanes and on their axis: the latency of requests, and how many were answered a
+   second, by outcome.  report/clients.py describes the columns. */
+import { ctx, drawIfFits, size } from './canvas.js';
 import { colors } from './colors.js';
-import { lastAtMost } from './columns.js';
+import { lastAtMost, sum } from './columns.js';
+import { duration } from './formatting.js';
 import { run } from './run.js';
 import { view, xOf } from './view.js';
 
-export const drawClients = (top) => {
-  if (!run.hasClients) return;
-  const { clients } = run;
-  const bin = clients.bin_us;
-  const per = Math.max(1, Math.ceil((3 * (view.until - view.from)) / (size.width - size.gutter) / bin));
-  const groups = [];
-  let most = 1;
-  let k = Math.max(0, lastAtMost(clients.n, view.from / bin - 1));
-  for (; k < clients.n.length && clients.n[k] * bin <= view.until; k++) {
-    const at = Math.floor(clients.n[k] / per);
-    if (!groups.length || groups[groups.length - 1][0] !== at) groups.push([at, 0, 0, 0]);
-    const group = groups[groups.length - 1];
-    group[1] += clients.ok[k];
-    group[2] += clients.fail[k];
-    group[3] += clients.unknown[k];
-    most = Math.max(most, group[1], group[2] + group[3]);
-  }
-  const middle = top + 24;
-  const up = 20 / most;
-  const down = 12 / most;
+/* Heights. */
+const KEY = 16;
+const LATENCY = 60;
+const BETWEEN = 12;
+const THROUGHPUT = 40;
+/* A bar of throughput is at least this many pixels wide, and holds this many requests on average if there is room. */
+const BAR_MIN = 5;
+const REQUESTS_MIN = 4;
+
+/* In the order of report/clients.py.  The shapes tell them apart without color. */
+const dot = (x, y, width, height) => ctx.rect(x, y, width, height);
+const box = (x, y, width, height) => ctx.rect(x - 1, y - 1, width + 2, height + 2);
+const cross = (x, y, width, height) => {
+  ctx.moveTo(x - 1.5, y - 1.5);
+  ctx.lineTo(x + width + 1.5, y + height + 1.5);
+  ctx.moveTo(x + width + 1.5, y - 1.5);
+  ctx.lineTo(x - 1.5, y + height + 1.5);
+};
+const SERIES = [
+  { name: 'write ok', color: 'good', shape: dot },
+  { name: 'read ok', color: 'looking', shape: dot },
+  { name: 'unknown', color: 'fault', shape: box },
+  { name: 'failed', color: 'bad', shape: cross },
+];
+const MARK = 2.5;
+
+let plots = null;
+let top = 0;
+const latencyTop = () => top + KEY;
+const throughputTop = () => latencyTop() + LATENCY + BETWEEN;
+let rateMax = 1;
+
+const read = ({ latency, throughput, bins_per_decade: perDecade, without_write: withoutWrite }) => {
+  const series = latency.map((s) => ({ bin: s.bin_us, bins: sum(s.bins), low: sum(s.low), high: sum(s.high) }));
+  const extreme = (pick, name, start) => series.reduce((a, s) => s[name].reduce((b, c) => pick(b, c), a), start);
+  const high = Math.ceil((extreme(Math.max, 'high', 0) + 1) / perDecade);
+  const low = Math.min(high - 2, Math.floor(extreme(Math.min, 'low', Infinity) / perDecade));
+  const [bins, kinds, counts] = [throughput.bins, throughput.series, throughput.counts].map(sum);
+  const bin = throughput.bin_us;
+  const between = ((bins.at(-1) - bins[0] + 1) * bin) / counts.reduce((a, b) => a + b);
+  return { series, perDecade, low, high, withoutWrite, answers: { bin, bins, kinds, counts, between } };
+};
+
+/* Returns the bottom of the plots. */
+export const layoutClients = (y) => {
+  top = y;
+  if (run.clients) plots ||= read(run.clients);
+  return plots ? throughputTop() + THROUGHPUT + 6 : y;
+};
+
+const paint = ({ color, shape }) => {
+  ctx.fillStyle = ctx.strokeStyle = colors[color];
+  ctx.lineWidth = 1.2;
+  if (shape === dot) ctx.fill();
+  else ctx.stroke();
+};
+const drawRule = (y) => {
   ctx.fillStyle = colors.line;
-  ctx.fillRect(size.gutter, middle, size.width - size.gutter, 1);
-  for (const [at, ok, fail, unknown] of groups) {
-    const x = xOf(at * per * bin);
-    const width = Math.max(1, xOf((at + 1) * per * bin) - x - 0.6);
+  ctx.fillRect(size.gutter, Math.round(y), size.width - size.gutter, 1);
+};
+const drawKey = () => {
+  ctx.font = `11px ${size.font}`;
+  let x = size.gutter + 10;
+  SERIES.forEach((series, i) => {
+    if (!plots.series[i].bins.length) return;
+    ctx.beginPath();
+    series.shape(x, top + 4, 4, 4);
+    paint(series);
     ctx.fillStyle = colors.dim;
-    ctx.globalAlpha = 0.6;
-    ctx.fillRect(x, middle - ok * up, width, ok * up);
-    ctx.globalAlpha = 1;
-    if (fail) {
-      ctx.fillStyle = colors.bad;
-      ctx.fillRect(x, middle + 1, width, fail * down);
-    }
-    if (unknown) {
-      ctx.fillStyle = colors.fault;
-      ctx.fillRect(x, middle + 1 + fail * down, width, unknown * down);
+    ctx.fillText(series.name, x + 10, top + 6.5);
+    x += ctx.measureText(series.name).width + 24;
+  });
+};
+
+/* `decades`: the logarithm of a latency in microseconds. */
+const yOfLatency = (decades) => latencyTop() + (LATENCY * (plots.high - decades)) / (plots.high - plots.low);
+const drawLatencies = (i) => {
+  const { bin, bins, low, high } = plots.series[i];
+  const width = Math.max(MARK, xOf(bin) - xOf(0));
+  const shape = width > 2 * MARK && SERIES[i].shape === cross ? box : SERIES[i].shape;
+  const drawnAt = []; // by level: marks that would cover each other are drawn once
+  ctx.beginPath();
+  for (let k = lastAtMost(bins, view.from / bin - 1) + 1; k < bins.length && bins[k] * bin <= view.until; k++) {
+    const x = xOf((bins[k] + 0.5) * bin) - width / 2;
+    const level = low[k] * 256 + high[k];
+    if (x - drawnAt[level] < MARK) continue;
+    drawnAt[level] = x;
+    const y = yOfLatency((high[k] + 0.5) / plots.perDecade);
+    shape(x, y - MARK / 2, width, yOfLatency((low[k] + 0.5) / plots.perDecade) - y + MARK);
+  }
+  paint(SERIES[i]);
+};
+
+/* The bars in view, as [their number, a count for each series], and the microseconds in each. */
+const barsInView = () => {
+  const { bin, bins, kinds, counts, between } = plots.answers;
+  const span = view.until - view.from;
+  const wanted = Math.max((BAR_MIN * span) / (size.width - size.gutter), Math.min(REQUESTS_MIN * between, span / 30));
+  const per = 2 ** Math.max(0, Math.ceil(Math.log2(wanted / bin)));
+  const last = Math.floor(view.until / bin / per);
+  const bars = [];
+  for (let k = lastAtMost(bins, Math.floor(view.from / bin / per) * per - 1) + 1; k < bins.length; k++) {
+    const number = Math.floor(bins[k] / per);
+    if (number > last) break;
+    if (bars.at(-1)?.[0] !== number) bars.push([number, [0, 0, 0, 0]]);
+    bars.at(-1)[1][kinds[k]] += counts[k];
+  }
+  return [bars, per * bin];
+};
+const roundUp = (rate) => {
+  const power = 10 ** Math.floor(Math.log10(rate));
+  return power * [1, 1.5, 2, 3, 5, 10].find((step) => step * power >= rate);
+};
+const drawThroughput = () => {
+  const [bars, step] = barsInView();
+  const peak = bars.reduce((most, [, counts]) => Math.max(most, counts[0] + counts[1] + counts[2] + counts[3]), 1);
+  rateMax = roundUp((peak * 1e6) / step);
+  const scale = (THROUGHPUT * 1e6) / step / rateMax;
+  const width = xOf(step) - xOf(0) - 1;
+  for (const [number, counts] of bars) {
+    let y = throughputTop() + THROUGHPUT;
+    for (const i of [0, 2, 3, 1]) {
+      const height = counts[i] && Math.max(1, counts[i] * scale);
+      ctx.fillStyle = colors[SERIES[i].color];
+      ctx.globalAlpha = i === 1 ? 0.45 : 1;
+      if (height) ctx.fillRect(xOf(number * step), (y -= height), width, height);
     }
   }
+  ctx.globalAlpha = 1;
+};
+
+/* The longest time without an acknowledged write, as a bracket above the bars. */
+const drawWithoutWrite = () => {
+  if (!plots.withoutWrite) return;
+  const [since, until] = plots.withoutWrite;
+  const [x0, x1] = [Math.max(xOf(since), size.gutter), Math.min(xOf(until), size.width)];
+  if (x1 - x0 < 6) return;
+  const y = throughputTop();
+  ctx.fillStyle = colors.ink;
+  ctx.fillRect(x0, y, x1 - x0, 1);
+  for (const x of [xOf(since), xOf(until) - 1]) ctx.fillRect(x, y - 2, 1, 6);
+  const write = (text) => drawIfFits(text, x0 + 4, y - 5, x1 - x0 - 4, colors.ink);
+  if (!write(`no write acknowledged for ${duration(until - since)}`)) write(duration(until - since));
+};
+
+export const drawClients = () => {
+  if (!plots) return;
+  for (let decade = plots.low; decade <= plots.high; decade++) drawRule(yOfLatency(decade));
+  drawRule(throughputTop());
+  drawRule(throughputTop() + THROUGHPUT);
+  drawKey();
+  for (const i of [1, 0, 2, 3]) drawLatencies(i);
+  drawThroughput();
+  drawWithoutWrite();
+};
+
+const latencyLabel = (decade) => {
+  const unit = Math.max(0, Math.min(2, Math.floor(decade / 3)));
+  return `${10 ** (decade - 3 * unit)} ${['µs', 'ms', 's'][unit]}`;
+};
+
+/* The names of the plots, and their axes. */
+export const drawClientsGutter = () => {
+  if (!plots) return;
+  const right = size.gutter - 5;
+  ctx.fillStyle = colors.dim;
+  ctx.font = `11px ${size.font}`;
+  const left = size.gutter > 70 ? 12 : 4;
+  ctx.fillText('latency', left, top + 4);
+  ctx.fillText('requests', left, throughputTop() + THROUGHPUT / 2 + 2);
+  ctx.font = `10px ${size.font}`;
+  ctx.textAlign = 'right';
+  const every = Math.ceil((11 * (plots.high - plots.low)) / LATENCY);
+  for (let decade = plots.high; decade >= plots.low; decade -= every) {
+    ctx.fillText(latencyLabel(decade), right, yOfLatency(decade));
+  }
+  ctx.fillText(`${Number(rateMax.toPrecision(2)).toLocaleString('en')}/s`, right, throughputTop() + 2);
+  ctx.fillText('0', right, throughputTop() + THROUGHPUT);
+  ctx.textAlign = 'left';
 };

@@ -41,7 +41,6 @@ export const run = {
   sharedEpochs: new Set(),
   connectivity: null,
   clients: null,
-  hasClients: false,
   transitions: 0,
   rest: null, // what cards and the history's lines need, once it is read
 };
@@ -209,7 +208,6 @@ export const readTimeline = async () => {
   const { violations, ...read } = await unpack('timeline');
   Object.assign(run, read, { allViolations: violations });
   run.end = Math.max(run.end, 1000);
-  run.hasClients = run.clients.n.length > 0;
   readPhases();
   readGroup();
   run.transitions = run.lanes.reduce((n, lane) => n + lane.n, 0);

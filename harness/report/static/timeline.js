@@ -3,7 +3,7 @@ import { drawArrows } from './arrows.js';
 import { SPAN, drawAxis, drawMarker, drawSpans, flagViolations } from './axis.js';
 import { BAR_ROWS } from './bars.js';
 import { AXIS, BAR, GAP, PHASE, canvas, ctx, size, stage } from './canvas.js';
-import { drawClients } from './clients.js';
+import { drawClients, drawClientsGutter, layoutClients } from './clients.js';
 import { colors } from './colors.js';
 import { byId } from './elements.js';
 import { duration, timestamp } from './formatting.js';
@@ -18,8 +18,6 @@ import { drawWith, selection, view, xOf } from './view.js';
 
 const SPANS_TOP = AXIS + PHASE;
 let leadersTop = 0;
-const CLIENTS = 44;
-let clientsTop = 0;
 
 export const isOnLeaders = (y) => y >= leadersTop && y < leadersTop + BAR;
 /* The row of spans of violations at `y`; -1: none. */
@@ -37,9 +35,7 @@ export const layoutTimeline = () => {
   leadersTop = layoutFaults(layoutStory(SPANS_TOP + run.spanRows * SPAN + 3));
   let y = leadersTop + BAR + 2 * GAP + 2;
   for (const lane of run.lanes) y = layoutLane(lane, y) + GAP;
-  clientsTop = y;
-  if (run.hasClients) y += CLIENTS;
-  size.height = y + 4;
+  size.height = layoutClients(y) + 4;
   size.scale = window.devicePixelRatio || 1;
   canvas.dataset.gutter = size.gutter;
   canvas.dataset.lanes = run.lanes.map((lane) => lane.y).join(' ');
@@ -75,9 +71,7 @@ const drawGutter = () => {
     ctx.fillStyle = colors.ink;
     ctx.fillRect(4, lane.y, 3, BAR);
   }
-  if (!run.hasClients) return;
-  drawName('writes', clientsTop + 14, colors.ink, 12, true);
-  if (size.gutter > 70) drawName('ok ↑ failed ↓', clientsTop + 29, colors.dim, 10.5);
+  drawClientsGutter();
 };
 
 const drawInstantMark = (t) => {
@@ -123,7 +117,7 @@ export const drawTimeline = () => {
   drawFaults();
   drawLeaderships(leadersTop);
   drawSpans(SPANS_TOP);
-  drawClients(clientsTop);
+  drawClients();
   const leftOut = drawArrows();
   drawSelection();
   drawStory();
