@@ -131,13 +131,14 @@ class TimeAccount:
         """The stretch that is in progress."""
         self.elections: list[tuple[int, int]] = []
         """Of each of those that a healthy majority ended by electing a leader, the part since it had that majority."""
+        self.electing_since: int | None = None
+        """The start of the election that is in progress, if they are recorded."""
         self.stretches: list[WaitingStretch] = []
         """The finished stretches that were longer than the bound."""
         self.slow_boots: dict[str, int] = {}
         """The longest boot, in ns, of each server that exceeded the bound for it."""
         self._bound_ns = bound_ns
         self._record = record
-        self._electing_since: int | None = None
         self._opened_at: int | None = None
         self._is_open = False
         self._state_since = 0
@@ -192,7 +193,7 @@ class TimeAccount:
         if self._is_open:
             now = max(now, self._state_since)
             self._enter(None, now)
-            self._electing_since = None
+            self.electing_since = None
             self._count_leaderless(now, True)
             for host in self.cluster.effects.hosts_in(self._booting):
                 self._stop_boot_clock(host, now)
@@ -267,11 +268,11 @@ class TimeAccount:
                 self.outages.append((since, now))
 
     def _time_election(self, now: int, has_leader: bool) -> None:
-        since, has_majority = self._electing_since, self.cluster.majority is not None
+        since, has_majority = self.electing_since, self.cluster.majority is not None
         if has_majority and not has_leader:
-            self._electing_since = now if since is None else since
+            self.electing_since = now if since is None else since
             return
-        self._electing_since = None
+        self.electing_since = None
         if has_majority and since is not None:
             self.elections.append((since, now))
 

@@ -24,8 +24,8 @@ history, a value that nobody tried to create is no violation but a reason for `u
 
 It also measures the longest time without an acknowledged write, which no promise judges.  The clock starts when a write
 is sent or a request goes wrong, and stops at the next acknowledgement; it restarts at once if another write is under
-way.  A client whose request went wrong keeps trying to connect, which the history does not show.  So only the end of the
-load stops the clock otherwise: the first final read, or the phase `end`.
+way.  A client whose request went wrong keeps trying to connect, which the history does not show.  So only the end of
+the load stops the clock otherwise: the first final read, or the phase `end`.
 
 Memory: one byte for each value that was tried, in pages (10 million values: 10 MB).  No op is kept.
 """
@@ -280,9 +280,10 @@ class Durability:
         """Runs the clock of the time without an acknowledged write."""
         if op.f == "create" and op.type == "ok":
             self._time_acknowledgement(op.time)
-        elif op.f == "create" or (op.f == "read" and op.type != "ok" and op.type != "invoke"):
-            if op.f == "create":
-                self.unanswered = self.unanswered + 1 if op.type == "invoke" else max(0, self.unanswered - 1)
+        elif op.f == "create":
+            self.unanswered = self.unanswered + 1 if op.type == "invoke" else max(0, self.unanswered - 1)
+            self.waiting_since, self._last_attempt = min(self.waiting_since, op.time), op.time
+        elif op.f == "read" and op.type in ("fail", "info"):
             self.waiting_since, self._last_attempt = min(self.waiting_since, op.time), op.time
         elif op.f == "read-all" and op.type == "invoke" and phase in ("everyone", "end") and not self.unanswered:
             self._stop_waiting(op.time)

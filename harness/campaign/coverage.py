@@ -195,8 +195,9 @@ class _CoverageReader:
         self._requested: dict[str, tuple[list[str], str]] = {}
         """Fault -> the states of its victims when it was requested, and the leader's side of a partition."""
         self._after = self._verified = "start"
-        self._leaderless: tuple[int, str] | None = None
-        """Since when a healthy majority has had no leader, and after which action of the nemesis."""
+        self._electing = False
+        self._election_after = ""
+        """The action of the nemesis after which the last election began."""
         self._state = ""
         self._links: tuple[int, str] = (-1, "")
         self._established: dict[str, int] = {}
@@ -213,7 +214,7 @@ class _CoverageReader:
         if isinstance(op.value, RunOp):
             self.run = op.value
             self.cluster = ClusterState(op.value)
-            self._account = TimeAccount(self.cluster)
+            self._account = TimeAccount(self.cluster, record=True)
             return
         cluster = self.cluster
         assert cluster is not None
@@ -227,7 +228,7 @@ class _CoverageReader:
             self._count_epoch(str(op.process), op.value)
         elif not isinstance(op.value, Started | Stopped):
             return
-        self._track_election(op)
+        self._track_election()
         state = self._abstract()
         if state != self._state:
             self._state = state
@@ -321,18 +322,14 @@ class _CoverageReader:
             self.coverage.epochs += self._established.get(host) != state.epoch
             self._established[host] = state.epoch
 
-    def _track_election(self, op: Op) -> None:
+    def _track_election(self) -> None:
         account = self._account
-        running = account.cluster.majority is not None and account.state is not None
-        led = running and account.leaderless_since is None
-        if running and not led:
-            if self._leaderless is None:
-                self._leaderless = (op.time, self._after)
-        elif self._leaderless is not None:
-            since, after = self._leaderless
-            self._leaderless = None
-            if led:  # a majority that was broken up before it had one says nothing about election times
-                self._record_election((op.time - since) / 1e6, after, since / 1e9)
+        if account.elections:
+            since, until = account.elections.pop()
+            self._record_election((until - since) / 1e6, self._election_after, since / 1e9)
+        if account.electing_since is not None and not self._electing:
+            self._election_after = self._after
+        self._electing = account.electing_since is not None
 
     def _record_election(self, ms: float, after: str, at_s: float) -> None:
         self.coverage.elections.setdefault(after, Histogram()).record(ms)

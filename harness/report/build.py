@@ -8,56 +8,70 @@ as text and tables, and `data`, the columns that the page's script draws.
 """
 
 from __future__ import annotations
-
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable
+from collections.abc import Iterable
+from collections.abc import Iterator
+from collections.abc import Mapping
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, get_args
-
+from typing import Any
+from typing import get_args
 import msgspec
-
-from onethrone.checker.history import FILE_NAMES, Op, ordered, read
+from onethrone.checker.history import FILE_NAMES
+from onethrone.checker.history import Op
+from onethrone.checker.history import ordered
+from onethrone.checker.history import read
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import Role
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.report.causes.record import Record
 from onethrone.harness.report.clients import ClientRequests
 from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.doubts import doubts_of
+from onethrone.harness.report.election_view import ElectionView
 from onethrone.harness.report.election_view import election_view
 from onethrone.harness.report.explanation import read_explanation
-from onethrone.harness.report.faults import fault_data, fault_row, kind_descriptions
-from onethrone.harness.report.formatting import (
-    US,
-    as_dict,
-    compact,
-    format_field,
-    format_value,
-    pretty,
-    truncate,
-    visible,
-)
-from onethrone.harness.report.groups import group_rows, histories_of, ranked_groups
-from onethrone.harness.report.history_lines import CUT_SHORT, HistoryLines
+from onethrone.harness.report.faults import fault_data
+from onethrone.harness.report.faults import fault_row
+from onethrone.harness.report.faults import kind_descriptions
+from onethrone.harness.report.formatting import US
+from onethrone.harness.report.formatting import as_dict
+from onethrone.harness.report.formatting import compact
+from onethrone.harness.report.formatting import format_field
+from onethrone.harness.report.formatting import format_value
+from onethrone.harness.report.formatting import pretty
+from onethrone.harness.report.formatting import truncate
+from onethrone.harness.report.formatting import visible
+from onethrone.harness.report.groups import ELECTIONS_MAX
+from onethrone.harness.report.groups import GROUPS_MAX
+from onethrone.harness.report.groups import group_rows
+from onethrone.harness.report.groups import histories_of
+from onethrone.harness.report.groups import ranked_groups
+from onethrone.harness.report.history_lines import CUT_SHORT
+from onethrone.harness.report.history_lines import HistoryLines
 from onethrone.harness.report.lanes import Lanes
 from onethrone.harness.report.log_excerpt import excerpt
 from onethrone.harness.report.logs import ServerLogs
-from onethrone.harness.report.messages import Messages, read_messages, undelivered
-from onethrone.harness.report.next_steps import known_finding, next_steps
-from onethrone.harness.report.story import NO_STORY, Story, tell
-from onethrone.harness.report.violations import (
-    FORMULA_0_1,
-    ViolationRow,
-    by_damage,
-    headline,
-    promise_row,
-    span_of,
-    violation_data,
-)
+from onethrone.harness.report.messages import read_messages
+from onethrone.harness.report.messages import undelivered
+from onethrone.harness.report.next_steps import known_finding
+from onethrone.harness.report.next_steps import next_steps
+from onethrone.harness.report.violations import FORMULA_0_1
+from onethrone.harness.report.violations import headline
+from onethrone.harness.report.violations import promise_row
+from onethrone.harness.report.violations import span_of
+from onethrone.harness.report.violations import violation_data
 from onethrone.harness.results import folder as folders
+from onethrone.harness.report.causes.record import Record
+from onethrone.harness.report.messages import Messages
+from onethrone.harness.report.story import NO_STORY
+from onethrone.harness.report.story import Story
+from onethrone.harness.report.story import tell
+from onethrone.harness.report.violations import ViolationRow
+from onethrone.harness.report.violations import by_damage
 
 PROOFS_MAX = 120
 """Maximum number of ops that are quoted as proof.  A run may violate a promise in every second of an hour."""
@@ -141,9 +155,14 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
     lanes = Lanes(timeline)
     messages = read_messages(run.folder, list(run.hosts), [span_of(violation) for violation in violations])
     rows = _violation_rows(run, violations, messages)
-    other_groups = {name: _other_group(name, ops, run, lanes) for name, ops in histories_of(history, groups[1:])}
+    rows_max = min(ROWS_MAX, ELECTIONS_MAX // min(len(groups) or 1, GROUPS_MAX))
+    other_groups = {
+        name: _other_group(name, ops, run, lanes, violations, rows_max)
+        for name, ops in histories_of(history, groups[1:])
+    }
     on_timeline = {name: index for index, name in enumerate([*groups[:1], *other_groups])}
-    opening = rows[0].story if rows else NO_STORY
+    elections = election_view(timeline, account, run.logs, violations)
+    opening = rows[0].story if rows else elections.story
     return {
         "run": facts,
         "folder": str(folders.resolve(history)),
@@ -168,14 +187,15 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         "clients": run.clients.view(),
         "longest_without_write": verdict.without_write,
         "leaders": _leader_metrics(timeline, outages, verdict),
-        "elections": election_view(timeline, account, run.logs, violations),
+        "elections": elections,
+        "group_elections": {name: view for name, (_, view) in other_groups.items()},
         "reported_errors": _reported_errors(verdict),
         "notes": [*_notes(run, lanes, verdict), *messages.notes, *run.logs.notes],
         "explanation": read_explanation(run.folder, timeline.now),
         "data": _data(run, lanes, opening, violations, on_timeline)
         | _group_data(timeline, list(run.hosts), lanes, links, outages)
         | {"clients": run.clients.columns(verdict.without_write)}
-        | {"messages": messages.columns, "groups": list(other_groups.values())},
+        | {"messages": messages.columns, "groups": [data for data, _ in other_groups.values()]},
         "logs": excerpt(run.logs, timeline, violations),  # last, since the other parts cite lines
     }
 
@@ -382,11 +402,15 @@ def _group_data(
     }
 
 
-def _other_group(name: str, ops: list[Op], run: _Run, lanes: Lanes) -> Row:
+def _other_group(
+    name: str, ops: list[Op], run: _Run, lanes: Lanes, violations: Sequence[Violation], rows_max: int
+) -> tuple[Row, ElectionView]:
+    """What the script draws of a group, and its elections."""
     timeline = Timeline(name)
     timeline.transitions = {host: [] for host in run.hosts}
     for op in ordered(ops):
         timeline.feed(op)
     timeline.now = run.timeline.now
     links, account = connectivity(ops, timeline)
-    return _group_data(timeline, list(run.hosts), lanes, links, account.outages)
+    data = _group_data(timeline, list(run.hosts), lanes, links, account.outages)
+    return data, election_view(timeline, account, run.logs, violations, rows_max)

@@ -37,8 +37,6 @@ from onethrone.harness.report.outages import Activity, Stretches
 
 ROWS_MAX = 100
 """Maximum number of elections in the table."""
-STRETCHES_MAX = 10
-"""Maximum number of stretches that are explained: of those that broke `convergence`, and of the others."""
 LONG_NS = 3_000_000_000
 """A stretch without a leader is long if it lasts this long, or as long as the system's bound."""
 CHART_MIN = 10
@@ -142,7 +140,11 @@ class ElectionView(NamedTuple):
 
 
 def election_view(
-    timeline: Timeline, account: TimeAccount, logs: ServerLogs, violations: Sequence[Violation] = ()
+    timeline: Timeline,
+    account: TimeAccount,
+    logs: ServerLogs,
+    violations: Sequence[Violation] = (),
+    rows_max: int = ROWS_MAX,
 ) -> ElectionView:
     """The view of the timeline's group.
 
@@ -151,6 +153,7 @@ def election_view(
         account: That group's closed account of time, with `record` set.
         logs: Where the quotes come from.
         violations: All violations of the run, in the order of their numbers.
+        rows_max: Maximum number of rows.  A tenth as many stretches are explained.
     """
     words, elections, stretches = timeline.words, elections_of(timeline, account), Stretches(timeline)
     shared = shared_epochs(timeline.leaderships_of(timeline.group))
@@ -160,7 +163,7 @@ def election_view(
         is_shared = election.winner is not None and election.winner.epoch in shared
         return notable is not None and election.fall is notable.fall, is_shared, election.leaderless_ns
 
-    shown = {id(election) for election in sorted(elections, key=importance, reverse=True)[:ROWS_MAX]}
+    shown = {id(election) for election in sorted(elections, key=importance, reverse=True)[:rows_max]}
     story = sorted(_story(notable, stretches, logs, words), key=lambda line: line.time) if notable else []
     return ElectionView(
         [_row(election, shared, logs, account.cluster.run) for election in elections if id(election) in shown],
@@ -168,7 +171,7 @@ def election_view(
         Counter(cause_label(election.fall.cause, words) for election in elections if election.fall).most_common(),
         [
             Stretch(since, until, number, _server_accounts(stretches, since, until, logs, words))
-            for since, until, number in _long_stretches(account, violations, timeline.group)
+            for since, until, number in _long_stretches(account, violations, timeline.group, math.ceil(rows_max / 10))
         ],
         _chart(elections, words),
         story,
@@ -201,7 +204,7 @@ def _no_majority_ns(election: Election) -> int:
 
 
 def _long_stretches(
-    account: TimeAccount, violations: Sequence[Violation], group: str | None
+    account: TimeAccount, violations: Sequence[Violation], group: str | None, count_max: int
 ) -> list[tuple[int, int, int | None]]:
     """Since and until when each lasted, and the number of its violation."""
     broken = [
@@ -209,9 +212,9 @@ def _long_stretches(
         for number, violation in enumerate(violations, 1)
         if violation.promise == "convergence" and violation.group == group
         if violation.since is not None and violation.until is not None
-    ][:STRETCHES_MAX]
+    ][:count_max]
     long_ns = min(LONG_NS, bound_ns(account.cluster.run))
-    longest = sorted(account.outages, key=lambda outage: outage[0] - outage[1])[:STRETCHES_MAX]
+    longest = sorted(account.outages, key=lambda outage: outage[0] - outage[1])[:count_max]
     others = [
         (since, until, None)
         for since, until in longest

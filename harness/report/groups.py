@@ -19,7 +19,7 @@ import msgspec
 from onethrone.checker.history import Op, read
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.common.timeline import Leadership, Timeline, shared_epochs
+from onethrone.harness.common.timeline import Leadership, Timeline
 from onethrone.harness.report.formatting import as_dict, format_value, visible
 
 GROUPS_MAX = 200
@@ -82,8 +82,6 @@ def group_rows(
                 for number, violation in enumerate(violations, 1)
                 if violation.group == row["key"]
             ],
-            "elections": _elections(leaderships, end, ELECTIONS_MAX // len(detailed)),
-            "all_elections": len(leaderships),
         }
     return rows
 
@@ -118,24 +116,3 @@ def _bars(leaderships: Sequence[Leadership], end: int, bars_max: int) -> list[Ro
             )
         at += width
     return bars
-
-
-def _elections(leaderships: Sequence[Leadership], end: int, rows_max: int) -> list[Row]:
-    """If there are too many: those of shared epochs, then those after the longest times without a leader."""
-    shared, rows = shared_epochs(leaderships), list[Row]()
-    led_until = leaderships[0].since if leaderships else 0  # earlier, the group may not have existed
-    for leadership in leaderships:
-        rows.append(
-            {
-                "epoch": leadership.epoch,
-                "shared": leadership.epoch in shared,
-                "host": visible(leadership.host),
-                "leaderless_ns": max(0, leadership.since - led_until),
-                "since": leadership.since,
-                "until": leadership.until,
-                "index": leadership.op,
-            }
-        )
-        led_until = max(led_until, end if leadership.until is None else leadership.until)
-    rows.sort(key=lambda row: (not row["shared"], -row["leaderless_ns"]))
-    return sorted(rows[:rows_max], key=lambda row: row["since"])

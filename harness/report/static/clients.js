@@ -1,6 +1,6 @@
 /* What clients saw, below the servers' lanes and on their axis: the latency of requests, and how many were answered a
    second, by outcome.  report/clients.py describes the columns. */
-import { ctx, drawIfFits, size } from './canvas.js';
+import { ctx, drawLabel, size } from './canvas.js';
 import { colors } from './colors.js';
 import { lastAtMost, sum } from './columns.js';
 import { duration } from './formatting.js';
@@ -39,6 +39,17 @@ const latencyTop = () => top + KEY;
 const throughputTop = () => latencyTop() + LATENCY + BETWEEN;
 let rateMax = 1;
 
+/* The spans of time in which some fault may have been in force. */
+const faultedSpans = () => {
+  const spans = [];
+  for (const { t } of [...run.faults].sort((one, other) => one.t[0] - other.t[0])) {
+    const last = spans.at(-1);
+    if (last && t[0] <= last[1]) last[1] = Math.max(last[1], t[3]);
+    else spans.push([t[0], t[3]]);
+  }
+  return spans;
+};
+
 const read = ({ latency, throughput, bins_per_decade: perDecade, without_write: withoutWrite }) => {
   const series = latency.map((s) => ({ bin: s.bin_us, bins: sum(s.bins), low: sum(s.low), high: sum(s.high) }));
   const extreme = (pick, name, start) => series.reduce((a, s) => s[name].reduce((b, c) => pick(b, c), a), start);
@@ -47,7 +58,8 @@ const read = ({ latency, throughput, bins_per_decade: perDecade, without_write: 
   const [bins, kinds, counts] = [throughput.bins, throughput.series, throughput.counts].map(sum);
   const bin = throughput.bin_us;
   const between = ((bins.at(-1) - bins[0] + 1) * bin) / counts.reduce((a, b) => a + b);
-  return { series, perDecade, low, high, withoutWrite, answers: { bin, bins, kinds, counts, between } };
+  const answers = { bin, bins, kinds, counts, between };
+  return { series, perDecade, low, high, withoutWrite, answers, faulted: faultedSpans() };
 };
 
 /* Returns the bottom of the plots. */
@@ -148,12 +160,25 @@ const drawWithoutWrite = () => {
   ctx.fillStyle = colors.ink;
   ctx.fillRect(x0, y, x1 - x0, 1);
   for (const x of [xOf(since), xOf(until) - 1]) ctx.fillRect(x, y - 2, 1, 6);
-  const write = (text) => drawIfFits(text, x0 + 4, y - 5, x1 - x0 - 4, colors.ink);
-  if (!write(`no write acknowledged for ${duration(until - since)}`)) write(duration(until - since));
+  const length = duration(until - since);
+  const texts = [`no write acknowledged for ${length}`, `no write for ${length}`, length];
+  drawLabel(texts, x0 + 3, y - 5, x1 - x0, colors.ink);
+};
+
+const shadeFaults = () => {
+  ctx.fillStyle = colors.fault;
+  ctx.globalAlpha = 0.09;
+  for (const [since, until] of plots.faulted) {
+    if (until < view.from || since > view.until) continue;
+    const x = Math.max(xOf(since), size.gutter);
+    ctx.fillRect(x, latencyTop(), Math.min(xOf(until), size.width) - x, LATENCY + BETWEEN + THROUGHPUT);
+  }
+  ctx.globalAlpha = 1;
 };
 
 export const drawClients = () => {
   if (!plots) return;
+  shadeFaults();
   for (let decade = plots.low; decade <= plots.high; decade++) drawRule(yOfLatency(decade));
   drawRule(throughputTop());
   drawRule(throughputTop() + THROUGHPUT);

@@ -31,10 +31,15 @@ def test_each_group_has_its_own_leaders_until_they_step_down_or_die(tmp_path: Pa
     story = together(orders=led(("n1", 1, 1.0)), users=users)
     story.stopped("n1", at=8.0)
     story.fault("f1", "host-kill", [{"down": ["n3"]}], begin=8.98, hosts=["n3"])
-    rows = {row["key"]: row for row in view_of(story, tmp_path)["groups"]}
+    view = view_of(story, tmp_path, "orders")
+    rows = {row["key"]: row for row in view["groups"]}
     bars = {name: [tuple(bar.values()) for bar in row["bars"]] for name, row in rows.items()}
     assert bars == {"orders": [("n1", 1, 10, 70)], "users": [("n2", 1, 20, 20), ("n3", 2, 50, 40)]}
-    assert [(row["host"], row["leaderless_ns"]) for row in rows["users"]["elections"]] == [("n2", 0), ("n3", 1e9)]
+    assert [row.why for row in view["group_elections"]["users"].rows] == [
+        "",
+        "n2 stepped down by itself.",
+        "n3 was killed (host crash f1).",
+    ]
 
 
 def test_the_timeline_shows_the_violation_at_the_top_and_explains_no_other_group(tmp_path: Path) -> None:
