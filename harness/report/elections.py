@@ -257,9 +257,9 @@ class _Group:
         fall = Fall(leadership, time, "unknown", report=own or noticed)
         impacts = self._faults.during(max(leadership.since, time - self._timeout_ns), decided)
         by_faults = [(impact, cause) for impact in impacts if (cause := self._by_fault(fall, impact, impacts))]
-        for still_in_force in (decided, time):
+        for still_in_force in (noticed.time if noticed else decided, time):
             for impact, cause in by_faults:
-                if impact.until >= still_in_force:
+                if impact.until >= still_in_force or leadership.host in impact.down:
                     return cause._replace(report=noticed) if cause.cause == "paused" and noticed else cause
         if ended_by and not ended_by.is_report and ended_by.time - decided < self._timeout_ns:
             takers = [i for i in self._faults.during(decided, ended_by.time) if leadership.host in i.down]

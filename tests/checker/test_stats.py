@@ -25,7 +25,14 @@ def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None
         "votes": {},
         "stored": {},
         "leader-history": {"leaders_judged": 2},
-        "durability": {"creates": 5, "acknowledged": 4, "reads": 3, "servers_read_at_the_end": ["n1", "n2", "n3"]},
+        "durability": {
+            "creates": 5,
+            "acknowledged": 4,
+            "reads": 3,
+            "servers_read_at_the_end": ["n1", "n2", "n3"],
+            "longest_without_write_s": 0.61,
+            "without_write_from_s": 2.4,
+        },
         "evidence": {"leaderships": 2},
         "convergence": {
             "bound_s": 3.2,

@@ -22,7 +22,6 @@ from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.replay.messages import Exchange, RefusedDial
 from onethrone.harness.report import history_lines, messages
 from onethrone.harness.report.build import ROWS_MAX, build
-from onethrone.harness.report.clients import ClientRows
 from onethrone.harness.report.columns import column
 from onethrone.harness.report.page import render, write_report
 from onethrone.harness.report.violations import FORMULA_0_1
@@ -169,28 +168,6 @@ def test_the_order_of_a_hosts_own_clock_beats_the_jitter_of_its_mapping(tmp_path
             out.write(json.dumps(op) + "\n")
     view = build(tmp_path / "history.jsonl", VALID)
     assert lane(view, 0, "i")[-2:] == [early, late]
-
-
-def test_writes_are_counted_and_what_was_never_answered_is_unknown(tmp_path: Path) -> None:
-    story = a_minute()
-    story.op(59 * S, 55, "invoke", "create", 99_999, server="n1")
-    view = view_of(story, tmp_path)
-    ops = [op for op in story.ops if op["f"] == "create"]
-    row = next(row for row in view["clients"] if row["f"] == "create")
-    assert row["sent"] == sum(op["type"] == "invoke" for op in ops)
-    assert row["ok"] == sum(op["type"] == "ok" for op in ops) == sum(view["data"]["clients"]["ok"])
-    assert row["unknown"] == sum(op["type"] == "info" for op in ops) + 1
-    assert row["sent"] == row["ok"] + row["fail"] + row["unknown"]
-
-
-def test_clients_bins_stay_few_however_long_the_run(tmp_path: Path) -> None:
-    clients = ClientRows()
-    for op in read(an_hour(240).write(tmp_path / "history.jsonl")):
-        if isinstance(op.process, int):
-            clients.feed(op)
-    columns = clients.columns()
-    assert len(columns["n"]) <= 2_000
-    assert sum(columns["ok"]) > 5_000
 
 
 def test_the_convergence_bound_is_stated_as_the_checker_computes_it() -> None:

@@ -93,9 +93,9 @@ def test_many_groups_with_many_elections_make_a_bounded_page(tmp_path: Path) -> 
     page = render(view, "")
     assert page.count('<details class="group">') == GROUPS_MAX
     assert BARS_MAX / 2 < page.count("n1 leads epoch") <= BARS_MAX
-    assert page.count("<td><bdi>n1</bdi></td>") == ELECTIONS_MAX
+    assert ELECTIONS_MAX <= page.count("<b><bdi>n1</bdi></b>, epoch") <= ELECTIONS_MAX + 30
     assert "200 of 201 groups" in page
-    assert "5 of 30 elections" in page
+    assert "5 most notable of 30 elections" in page
     assert len(page) < 1_500_000
 
 

@@ -72,6 +72,25 @@ def test_only_a_leaders_term_counts_as_stored() -> None:
     assert leads.extra["accepted_epoch"] == 5
 
 
+def test_each_campaign_is_reported_with_its_term_and_a_pre_vote_is_none() -> None:
+    messages = ["became pre-candidate at term 2", "became candidate at term 3", "became candidate at term 4"]
+    reports = read(*(line(f"{N2} {message}") for message in [*messages, "became follower at term 5"]))
+    assert [report.extra.get("candidate_epoch") for report in reports if isinstance(report, StateReport)] == [
+        None,
+        3,
+        4,
+    ]
+
+
+def test_a_leader_reports_whose_higher_term_deposed_it() -> None:
+    higher = f"{N1} [term: 2] received a MsgAppResp message with higher term from {N2} [term: 8]"
+    messages = [higher, f"{N1} became leader at term 2", f"{N1} became follower at term 2"]
+    messages += [f"{N1} became leader at term 3", higher, f"{N1} became follower at term 8"]
+    values = [r.value(1, {N1: 1, N2: 2}) for r in read(*map(line, messages)) if isinstance(r, StateReport)]
+    assert [value.get("deposed_by") for value in values] == [None, None, None, {"epoch": 8, "sid": 2}]
+    assert values[-1]["reason"] == higher
+
+
 def test_a_line_is_dated_within_its_millisecond() -> None:
     (started,) = read(line("starting an etcd server"))
     assert isinstance(started, ProcessStarted)

@@ -1,0 +1,100 @@
+"""What clients saw: the counts, the data of the plots, and the longest time without an acknowledged write."""
+
+from __future__ import annotations
+
+import random
+from itertools import accumulate
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.history import Op
+from onethrone.checker.verdict import check
+from onethrone.harness.report import clients
+from onethrone.harness.report.build import build
+from onethrone.harness.report.clients import ClientRequests, RequestRow
+from onethrone.harness.report.page import render
+from tests.checker.story import Story
+from tests.harness.report.test_build import expand
+
+Request = tuple[str, str | None, float, float]
+"""Its `f`, its outcome or None, and the seconds at which it was sent and answered."""
+
+
+def story_of(*requests: Request) -> Story:
+    story = Story(3)
+    story.elect("n1", epoch=1, at=0.5)
+    for number, (f, outcome, sent, answered) in enumerate(requests):
+        value = {"create": number, "read": [0, None], "read-all": []}[f]
+        story.add(number, "invoke", f, value, at=sent, server="n1")
+        if outcome:
+            story.add(number, outcome, f, value, at=answered, server="n1")
+    story.phase("everyone", at=25)
+    story.phase("end", at=30)
+    story.end(at=40)
+    return story
+
+
+def write(outcome: str | None, sent: float, answered: float = 0) -> Request:
+    return "create", outcome, sent, answered or sent + 0.1
+
+
+@pytest.mark.parametrize(
+    ("requests", "span_s"),
+    [
+        pytest.param([write("ok", 2), write("ok", 20, 20.3)], (20, 20.3), id="nobody tried in between"),
+        pytest.param([write("ok", 2), ("read", "ok", 5, 6), write("ok", 9, 9.3)], (9, 9.3), id="they only read"),
+        pytest.param([write("ok", 2), write("info", 3, 5), write("fail", 6), write("ok", 9)], (3, 9.1), id="retries"),
+        pytest.param([write("ok", 2), ("read", "fail", 3, 4), write("ok", 9)], (4, 9.1), id="a read lost its session"),
+        pytest.param([write("ok", 2, 9), write("ok", 3, 4)], (4, 9), id="another write was under way"),
+        pytest.param([write("ok", 2), write("info", 3, 5)], (3, 30), id="until the end of the load"),
+        pytest.param([write("fail", 3), ("read-all", "ok", 26, 27)], (3, 26), id="until the final reads"),
+        pytest.param([write("ok", 2), write(None, 3)], (3, 30), id="never answered"),
+    ],
+)
+def test_the_longest_time_without_a_write(tmp_path: Path, requests: list[Request], span_s: tuple[float, float]) -> None:
+    verdict, length_s = story_of(*requests).check(tmp_path), round(span_s[1] - span_s[0], 3)
+    assert verdict.without_write == tuple(round(time * 1e9) for time in span_s)
+    assert verdict.longest.without_write_s == length_s
+    assert f"Longest time without an acknowledged write: {float(length_s)} s." in verdict.summary
+
+
+def view_of(story: Story, folder: Path) -> dict[str, Any]:
+    return build(folder, check(story.write(folder / "history.jsonl")))
+
+
+def test_a_run_without_clients_says_nothing_about_them(tmp_path: Path) -> None:
+    view = view_of(story_of(), tmp_path)
+    assert view["data"]["clients"] is None
+    page = render(view, "").partition("<script")[0]
+    assert 'id="clients"' not in page
+    assert "acknowledged write" not in page
+
+
+def test_requests_are_counted_and_plotted_by_outcome(tmp_path: Path) -> None:
+    story = story_of(write("ok", 2), write("fail", 3, 3.001), write("info", 4, 6), write(None, 7), ("read", "ok", 8, 9))
+    view = view_of(story, tmp_path)
+    assert view["clients"].rows == [RequestRow("writes", 4, 1, 1, 2), RequestRow("reads", 1, 1, 0, 0)]
+    data = view["data"]["clients"]
+    points = [(*expand(series["bins"]), *expand(series["low"])) for series in data["latency"]]
+    assert [sent_ms for sent_ms, _ in points] == [2000, 8000, 4000, 3000]
+    latencies_us = [10 ** ((level + 0.5) / clients.BINS_PER_DECADE) for _, level in points]
+    assert latencies_us == pytest.approx([1e5, 1e6, 2e6, 1e3], rel=0.11)
+    assert expand(data["throughput"]["bins"]) == [2100, 3001, 6000, 9000]
+
+
+def test_many_requests_take_bounded_room_and_a_rare_failure_keeps_its_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(clients, "CELLS_MAX", 500)
+    requests, draw = ClientRequests(), random.Random(1)
+    for number, sent in enumerate(accumulate([10_000_000] * 10_000)):
+        requests.feed(Op(0, sent, 1, "invoke", "create", number))
+        requests.feed(Op(0, sent + draw.randrange(10**7), 1, "fail" if number == 7_000 else "ok", "create", number))
+    data = requests.columns(None)
+    assert data
+    assert all(len(expand(plot["bins"])) <= 500 for plot in (*data["latency"], data["throughput"]))
+    assert sum(expand(data["throughput"]["counts"])) == 10_000
+    assert (data["latency"][clients.FAILED]["bin_us"], expand(data["latency"][clients.FAILED]["bins"])) == (
+        1000,
+        [70_010],
+    )
