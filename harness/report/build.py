@@ -8,70 +8,56 @@ as text and tables, and `data`, the columns that the page's script draws.
 """
 
 from __future__ import annotations
+
 import shlex
-from collections.abc import Callable
-from collections.abc import Iterable
-from collections.abc import Iterator
-from collections.abc import Mapping
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
-from typing import get_args
+from typing import Any, get_args
+
 import msgspec
-from onethrone.checker.history import FILE_NAMES
-from onethrone.checker.history import Op
-from onethrone.checker.history import ordered
-from onethrone.checker.history import read
+
+from onethrone.checker.history import FILE_NAMES, Op, ordered, read
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import Role
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.causes.record import Record
 from onethrone.harness.report.clients import ClientRequests
 from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.doubts import doubts_of
-from onethrone.harness.report.election_view import ElectionView
-from onethrone.harness.report.election_view import election_view
+from onethrone.harness.report.election_view import ElectionView, election_view
 from onethrone.harness.report.explanation import read_explanation
-from onethrone.harness.report.faults import fault_data
-from onethrone.harness.report.faults import fault_row
-from onethrone.harness.report.faults import kind_descriptions
-from onethrone.harness.report.formatting import US
-from onethrone.harness.report.formatting import as_dict
-from onethrone.harness.report.formatting import compact
-from onethrone.harness.report.formatting import format_field
-from onethrone.harness.report.formatting import format_value
-from onethrone.harness.report.formatting import pretty
-from onethrone.harness.report.formatting import truncate
-from onethrone.harness.report.formatting import visible
-from onethrone.harness.report.groups import ELECTIONS_MAX
-from onethrone.harness.report.groups import GROUPS_MAX
-from onethrone.harness.report.groups import group_rows
-from onethrone.harness.report.groups import histories_of
-from onethrone.harness.report.groups import ranked_groups
-from onethrone.harness.report.history_lines import CUT_SHORT
-from onethrone.harness.report.history_lines import HistoryLines
+from onethrone.harness.report.faults import fault_data, fault_row, kind_descriptions
+from onethrone.harness.report.formatting import (
+    US,
+    as_dict,
+    compact,
+    format_field,
+    format_value,
+    pretty,
+    truncate,
+    visible,
+)
+from onethrone.harness.report.groups import ELECTIONS_MAX, GROUPS_MAX, group_rows, histories_of, ranked_groups
+from onethrone.harness.report.history_lines import CUT_SHORT, HistoryLines
 from onethrone.harness.report.lanes import Lanes
 from onethrone.harness.report.log_excerpt import excerpt
 from onethrone.harness.report.logs import ServerLogs
-from onethrone.harness.report.messages import read_messages
-from onethrone.harness.report.messages import undelivered
-from onethrone.harness.report.next_steps import known_finding
-from onethrone.harness.report.next_steps import next_steps
-from onethrone.harness.report.violations import FORMULA_0_1
-from onethrone.harness.report.violations import headline
-from onethrone.harness.report.violations import promise_row
-from onethrone.harness.report.violations import span_of
-from onethrone.harness.report.violations import violation_data
+from onethrone.harness.report.messages import Messages, read_messages, undelivered
+from onethrone.harness.report.next_steps import known_finding, next_steps
+from onethrone.harness.report.story import Story, tell
+from onethrone.harness.report.violations import (
+    FORMULA_0_1,
+    ViolationRow,
+    by_damage,
+    headline,
+    promise_row,
+    span_of,
+    violation_data,
+)
 from onethrone.harness.results import folder as folders
-from onethrone.harness.report.causes.record import Record
-from onethrone.harness.report.messages import Messages
-from onethrone.harness.report.story import NO_STORY
-from onethrone.harness.report.story import Story
-from onethrone.harness.report.story import tell
-from onethrone.harness.report.violations import ViolationRow
-from onethrone.harness.report.violations import by_damage
 
 PROOFS_MAX = 120
 """Maximum number of ops that are quoted as proof.  A run may violate a promise in every second of an hour."""

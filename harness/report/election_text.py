@@ -11,7 +11,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.common.timeline import InjectedFault, Leadership, Transition
+from onethrone.harness.common.timeline import InjectedFault, Transition
 from onethrone.harness.report.elections import NO_EPOCH, Cause, Fall
 from onethrone.harness.report.faults import fault_noun
 from onethrone.harness.report.formatting import duration, truncate, visible
@@ -57,30 +57,33 @@ def cause_label(cause: Cause, words: Vocabulary) -> str:
     }.get(cause, cause)
 
 
-def leader_name(leadership: Leadership, words: Vocabulary) -> str:
-    """`n1, the leader of term 2,` or `n1, the leader,` as the subject of a sentence."""
-    epoch = "" if leadership.epoch == NO_EPOCH else f" of {words.epoch} {leadership.epoch}"
-    return visible(f"{leadership.host}, the {words.leader}{epoch},")
-
-
-def describe_fall(fall: Fall, words: Vocabulary, subject: str = "") -> str:
-    """Such as `n1 was cut off from n2 and n3 (partition f2).`  `subject` replaces the leader's name."""
-    servers, was = join_names(list(fall.servers)), "was probably" if fall.inferred else "was"
+def describe_fall(fall: Fall, words: Vocabulary, in_story: bool = False) -> str:
+    """Such as `n1 was cut off from n2 and n3 (partition f2).`  A story is in the present, and links its faults."""
+    was, had, lost, crashed, gave, stepped = (
+        ("is", "has", "loses", "crashes", "gives" if len(fall.servers) == 1 else "give", "steps")
+        if in_story
+        else ("was", "had", "lost", "crashed", "gave", "stepped")
+    )
+    servers, leadership = join_names(list(fall.servers)), fall.leadership
+    hit = f"{had} just been" if fall.inferred else was
     higher = f"higher {words.epoch}" + ("" if fall.epoch is None else f" {fall.epoch}")
     event = {
-        "killed": "was killed",
-        "stopped": "was stopped",
-        "paused": "had just been paused" if fall.inferred else "was paused",
-        "asked": "had just been asked to step down" if fall.inferred else "was asked to step down",
-        "cut-off": f"{'had just been' if fall.inferred else 'was'} cut off from {servers}",
-        "lost-quorum": f"{'had just ' if fall.inferred else ''}lost its quorum, without {servers}",
-        "crashed": "crashed, although no fault had taken it down",
-        "deposed": f"{was} deposed by {servers}'s {higher}",
-        "abandoned": f"lost its quorum when {servers} gave up on it",
-        "resigned": "stepped down by itself",
-        "unknown": "was replaced, and the history does not show why",
+        "killed": f"{was} killed",
+        "stopped": f"{was} stopped",
+        "paused": f"{hit} paused",
+        "asked": f"{hit} asked to step down",
+        "cut-off": f"{hit} cut off from {servers}",
+        "lost-quorum": f"{f'{had} just lost' if fall.inferred else lost} its quorum, without {servers}",
+        "crashed": f"{crashed}, although no fault {had} taken it down",
+        "deposed": f"{was} {'probably ' if fall.inferred else ''}deposed by {servers}'s {higher}",
+        "abandoned": f"{lost} its quorum when {servers} {gave} up on it",
+        "resigned": f"{stepped} down by itself",
+        "unknown": f"{was} replaced, and the history does not show why",
     }[fall.cause]
-    return visible(f"{subject or fall.leadership.host} {event}{_circumstances(fall)}.")
+    if in_story:
+        epoch = "" if leadership.epoch == NO_EPOCH else f" of {words.epoch} {leadership.epoch}"
+        return visible(f"{leadership.host}, the {words.leader}{epoch}, {event}.")
+    return visible(f"{leadership.host} {event}{_circumstances(fall)}.")
 
 
 def _circumstances(fall: Fall) -> str:
@@ -104,22 +107,22 @@ def _names(faults: Sequence[InjectedFault]) -> str:
     return ", ".join([*map(_name, faults[:FAULTS_MAX]), *(["..."] if len(faults) > FAULTS_MAX else [])])
 
 
-def describe_activity(activity: Activity, words: Vocabulary) -> str:
+def describe_activity(activity: Activity, words: Vocabulary, in_story: bool = False) -> str:
     """What follows a server's name: `campaigned up to term 9 for 8.70 s, with no answers from n2 (partition f1)`."""
-    leader = activity.leader or f"a {words.leader}"
+    leader, (was, ed) = activity.leader or f"a {words.leader}", ("is", "s") if in_story else ("was", "ed")
     action = {
-        "down": "was down",
-        "paused": "was paused",
-        "starting": "was starting",
-        "looking": f"was {words.looking}",
-        "campaigning": f"campaigned up to {words.epoch} {activity.epoch}",
-        "joining": f"was joining {leader}",
-        "following": f"followed {leader}",
-        "elected": f"was the elected {words.leader}",
-        "leading": f"acted as the {words.leader}" + (f" of {words.epoch} {activity.epoch}" if activity.epoch else ""),
+        "down": f"{was} down",
+        "paused": f"{was} paused",
+        "starting": f"{was} starting",
+        "looking": f"{was} {words.looking}",
+        "campaigning": f"campaign{ed} up to {words.epoch} {activity.epoch}",
+        "joining": f"{was} joining {leader}",
+        "following": f"follow{ed} {leader}",
+        "elected": f"{was} the elected {words.leader}",
+        "leading": f"act{ed} as the {words.leader}" + (f" of {words.epoch} {activity.epoch}" if activity.epoch else ""),
     }[activity.doing]
     text = f"{action} for {duration(activity.duration_ns)}{_obstacle(activity, words)}"
-    if activity.faults:
+    if activity.faults and not in_story:
         stopped_by_them = activity.unreachable or activity.doing in ("down", "paused")
         text += f" ({_names(activity.faults)})" if stopped_by_them else f", during {_names(activity.faults)}"
     return visible(text)

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from itertools import islice
+from collections.abc import Sequence
 from statistics import median
 from typing import NamedTuple
 
@@ -19,21 +18,21 @@ from onethrone.checker.results import Violation
 from onethrone.checker.schema import RunOp
 from onethrone.checker.time_account import TimeAccount
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.common.timeline import InjectedFault, Leadership, Timeline, shared_epochs
+from onethrone.harness.common.timeline import Timeline, shared_epochs
+from onethrone.harness.report.election_story import election_story, most_notable
 from onethrone.harness.report.election_text import (
     Quote,
     cause_label,
     describe_activities,
     describe_fall,
-    leader_name,
     quote_of,
     quote_reason,
 )
-from onethrone.harness.report.elections import NO_EPOCH, Election, Fall, elections_of
-from onethrone.harness.report.faults import cut_off, fault_name, fault_noun
-from onethrone.harness.report.formatting import duration, truncate, visible
+from onethrone.harness.report.elections import NO_EPOCH, Election, elections_of
+from onethrone.harness.report.formatting import visible
 from onethrone.harness.report.logs import ServerLogs
-from onethrone.harness.report.outages import Activity, Stretches
+from onethrone.harness.report.outages import Stretches
+from onethrone.harness.report.story import NO_STORY, Story
 
 ROWS_MAX = 100
 """Maximum number of elections in the table."""
@@ -45,17 +44,6 @@ MEDIAN_MIN = 3
 P90_MIN = 20
 """Minimum numbers of elections for a median, and for a 90th percentile."""
 BINS = 60
-STORY_QUOTE_MAX = 140
-
-
-class StoryLine(NamedTuple):
-    """One line of a story."""
-
-    time: int
-    text: str
-    op: int | None
-    fault: str | None
-    inferred: bool
 
 
 class ElectionRow(NamedTuple):
@@ -73,8 +61,6 @@ class ElectionRow(NamedTuple):
     """Who voted for the winner, if it says so."""
     shared: bool
     """Whether another server led the winner's epoch, too."""
-    no_majority_ns: int
-    """For how long of it there was no healthy majority, if that is worth mentioning."""
 
 
 class ServerAccount(NamedTuple):
@@ -133,10 +119,8 @@ class ElectionView(NamedTuple):
     """How often leaders fell for each cause, the most frequent first."""
     stretches: list[Stretch]
     chart: Chart | None
-    story: list[StoryLine]
-    """At most five lines about the most notable election; none if no leader fell."""
-    focus: tuple[int, int] | None
-    """The span of that story."""
+    story: Story
+    """Of the most notable election; without lines if no leader fell."""
 
 
 def election_view(
@@ -157,14 +141,15 @@ def election_view(
     """
     words, elections, stretches = timeline.words, elections_of(timeline, account), Stretches(timeline)
     shared = shared_epochs(timeline.leaderships_of(timeline.group))
-    notable = _most_notable(elections, bound_ns(account.cluster.run))
+    notable = most_notable(elections, bound_ns(account.cluster.run))
 
     def importance(election: Election) -> tuple[bool, bool, int]:
         is_shared = election.winner is not None and election.winner.epoch in shared
         return notable is not None and election.fall is notable.fall, is_shared, election.leaderless_ns
 
     shown = {id(election) for election in sorted(elections, key=importance, reverse=True)[:rows_max]}
-    story = sorted(_story(notable, stretches, logs, words), key=lambda line: line.time) if notable else []
+    fall = notable.fall if notable else None
+    story = election_story(notable, quote_of(fall, logs), stretches, words) if notable and fall else NO_STORY
     return ElectionView(
         [_row(election, shared, logs, account.cluster.run) for election in elections if id(election) in shown],
         len(elections),
@@ -175,7 +160,6 @@ def election_view(
         ],
         _chart(elections, words),
         story,
-        (story[0].time, max(story[-1].time, notable.until)) if notable else None,
     )
 
 
@@ -190,14 +174,7 @@ def _row(election: Election, shared: set[int], logs: ServerLogs, run: RunOp) -> 
         winner.epoch if winner and winner.epoch != NO_EPOCH else None,
         [visible(host) for host, server in run.ensemble.items() if winner and str(server.sid) in winner.votes],
         winner is not None and winner.epoch in shared,
-        _no_majority_ns(election),
     )
-
-
-def _no_majority_ns(election: Election) -> int:
-    """The time until a healthy majority existed; 0 if that is no longer than it takes to verify a fault."""
-    ns = (election.majority_since or election.since) - election.since
-    return ns if ns > max(election.leaderless_ns / 10, 100e6) else 0
 
 
 # ---- stretches without a leader ------------------------------------------------------------------------------------
@@ -237,98 +214,6 @@ def _server_accounts(
             quote = quote_reason(max(give_ups, key=lambda report: reasons[report.reason]), logs)
         accounts.append(ServerAccount(text, quote))
     return accounts
-
-
-# ---- the story -----------------------------------------------------------------------------------------------------
-
-
-def _most_notable(elections: Sequence[Election], long_ns: int) -> Election | None:
-    """One that took longer than the bound; or else a leader that a returning server deposed; or else the longest."""
-
-    def rank(election: Election) -> tuple[bool, bool, int]:
-        return election.leaderless_ns > long_ns, _returned(election.fall) is not None, election.leaderless_ns
-
-    whole: list[Election] = []
-    for election in elections:
-        if whole and not whole[-1].served:  # one time without a leader, however many winners fell in it
-            before = whole.pop()
-            whole.append(election._replace(fall=before.fall, since=before.since, noticed=before.noticed))
-        else:
-            whole.append(election)
-    return max((election for election in whole if election.fall), key=rank, default=None)
-
-
-def _returned(fall: Fall | None) -> int | None:
-    """If a server deposed the leader after a fault had ended, when that was."""
-    return min(fall.fault.until or fall.time, fall.time) if fall and fall.fault and fall.returned else None
-
-
-def _story(election: Election, stretches: Stretches, logs: ServerLogs, words: Vocabulary) -> Iterator[StoryLine]:
-    fall = election.fall
-    assert fall is not None
-    fault, returned = fall.fault, _returned(fall)
-    if fault and fall.is_suspect:
-        yield _line(fault.since, _beginning(fault), fault.op, fault)
-    if fault and returned is not None:
-        host = fall.servers[0]
-        if activities := stretches.activities(host, fault.since, returned):
-            yield _activity_line(max(activities, key=lambda a: a.duration_ns), fault.since, words)
-        yield _line(returned, f"{_sentence(fault_noun(fault))} {fault.id} ended, and {host} was back.", None, fault)
-    text, quote = describe_fall(fall, words, leader_name(fall.leadership, words)), quote_of(fall, logs)
-    if quote and quote.host == fall.leadership.host and fall.is_suspect:
-        text += f' It logged: "{truncate(quote.text, STORY_QUOTE_MAX)}"'
-    yield _line(fall.time, text, fall.report.op if fall.report else None, fault, fall.inferred)
-    if returned is None:
-        yield from islice(_wait(election, stretches, words), 2 if fault and fall.is_suspect else 3)
-    yield _outcome(election.winner, election, words)
-
-
-def _beginning(fault: InjectedFault) -> str:
-    if sides := cut_off(fault):
-        return f"{_sentence(fault_noun(fault))} {fault.id} began: {sides}."
-    return f"{_sentence(fault_name(fault))} began ({fault.id})."
-
-
-def _wait(election: Election, stretches: Stretches, words: Vocabulary) -> Iterator[StoryLine]:
-    """Where the time went, the most telling first."""
-    noticed, since = election.noticed, election.since + (election.detection_ns or 0)
-    if noticed and election.detection_ns:
-        text = f"{noticed.host} was the first to notice, after {duration(election.detection_ns)}."
-        yield _line(noticed.time, text, noticed.op)
-    if election.majority_since is not None and _no_majority_ns(election):
-        text = f"A healthy majority existed again, {duration(_no_majority_ns(election))} after the fall."
-        yield _line(election.majority_since, text)
-        since = max(since, election.majority_since)
-    hosts = [election.winner.host] if election.winner else stretches.voters
-    activities = [activity for host in hosts for activity in stretches.activities(host, since, election.until)]
-    longest = max(activities, key=lambda activity: activity.duration_ns, default=None)
-    if longest and 10 * longest.duration_ns > election.leaderless_ns:
-        yield _activity_line(longest, since, words)
-
-
-def _activity_line(activity: Activity, since: int, words: Vocabulary) -> StoryLine:
-    state = activity.state
-    text = describe_activities(state.host, [activity], words)
-    return _line(max(since, state.time), text, state.op, inferred=bool(activity.backoff_ns))
-
-
-def _outcome(winner: Leadership | None, election: Election, words: Vocabulary) -> StoryLine:
-    without = f"{duration(election.leaderless_ns)} without a {words.leader}"
-    if winner is None:
-        return _line(election.until, f"The run ended after {without}.")
-    epoch = "" if winner.epoch == NO_EPOCH else f" of {words.epoch} {winner.epoch}"
-    outcome = f"after {without}" if election.served else "but fell before a quorum followed it"
-    return _line(election.until, f"{winner.host} became the {words.leader}{epoch}, {outcome}.", winner.op)
-
-
-def _line(
-    time: int, text: str, op: int | None = None, fault: InjectedFault | None = None, inferred: bool = False
-) -> StoryLine:
-    return StoryLine(time, visible(text), op, visible(fault.id) if fault else None, inferred)
-
-
-def _sentence(text: str) -> str:
-    return text[:1].upper() + text[1:]
 
 
 # ---- the chart -----------------------------------------------------------------------------------------------------

@@ -92,6 +92,12 @@ class Election(NamedTuple):
         return self.until - self.since
 
     @property
+    def no_majority_ns(self) -> int:
+        """The time until a healthy majority existed; 0 if that is little more than it takes to verify a fault."""
+        ns = (self.majority_since or self.since) - self.since
+        return ns if ns > max(self.leaderless_ns / 10, 100e6) else 0
+
+    @property
     def won(self) -> int:
         """When the winner had the votes."""
         return self.until if self.winner is None else min(max(self.winner.elected, self.since), self.until)

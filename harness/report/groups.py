@@ -36,9 +36,16 @@ Row = dict[str, Any]
 
 
 def ranked_groups(verdict: Verdict, first: str | None) -> list[str]:
-    """The names of the groups: `first`, the invalid ones, the unknown ones, and the valid ones."""
+    """The names of the groups: `first`, then invalid, unknown and valid ones, each by their longest outage."""
     order = (False, "unknown", True)
-    return sorted(verdict.groups, key=lambda name: (name != first, order.index(verdict.groups[name].valid)))
+    return sorted(
+        verdict.groups,
+        key=lambda name: (
+            name != first,
+            order.index(verdict.groups[name].valid),
+            -verdict.groups[name].longest_leaderless_s,
+        ),
+    )
 
 
 def histories_of(history: Path, names: Sequence[str]) -> Iterator[tuple[str, list[Op]]]:

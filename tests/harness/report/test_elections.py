@@ -24,7 +24,12 @@ class Raft(Story):
 
     def __init__(self, n: int = 3) -> None:
         words = {"epoch": "term", "looking": "looking for a leader"}
-        super().__init__(n, vocabulary=words, bounds={"detection_s": 1, "convergence_s": 10, "stepping_down_s": 10})
+        super().__init__(
+            n,
+            vocabulary=words,
+            unjudged=["evidence"],
+            bounds={"detection_s": 1, "convergence_s": 10, "stepping_down_s": 10},
+        )
         self.wins("n1", 2, at=1)
 
     def says(self, host: str, role: str, at: float, **fields: Any) -> None:
@@ -172,12 +177,11 @@ def test_a_returning_follower_is_named_with_its_term_its_partition_and_the_leade
     assert row.why == "n1 was deposed by n3's higher term 8, 30 ms after partition a ended."
     assert (row.fault, row.quote.text, row.election.fall.inferred) == ("a", line, False)
     assert [line.text for line in view["opening"].lines] == [
-        "Partition a began: n3 is cut off from n1 and n2.",
-        "n3 campaigned up to term 8 for 8.52 s, with no answers from n1 and n2 (partition a, pause b).",
-        "Partition a ended, and n3 was back.",
-        "n1, the leader of term 2, was deposed by n3's higher term 8, 30 ms after partition a ended. "
-        f'It logged: "{line}"',
-        "n1 became the leader of term 10, after 1.46 s without a leader.",
+        "n3 is cut off from n1 and n2.",
+        "n3 campaigns up to term 8 for 8.52 s, with no answers from n1 and n2.",
+        "The partition ends.",
+        f'n1, the leader of term 2, is deposed by n3\'s higher term 8. It logs: "{line}"',
+        "n1 becomes the leader of term 10, after 1.46 s without a leader.",
     ]
     assert view["opening"].focus == (3_000 * MS, 14_510 * MS)
 
@@ -203,7 +207,7 @@ def test_the_shutdown_is_no_fall_and_a_run_without_one_has_no_story(tmp_path: Pa
     story.wins("n2", 3, at=20.2)
     story.stopped("n1", at=20.3)
     view = elections(story, tmp_path)
-    assert ([row.winner for row in view.rows], view.story, view.focus) == (["n1"], [], None)
+    assert ([row.winner for row in view.rows], view.story.lines) == (["n1"], [])
 
 
 def test_a_failed_poll_is_no_election(tmp_path: Path) -> None:
@@ -225,7 +229,7 @@ def test_leaders_without_epochs_fall_too(tmp_path: Path) -> None:
         ("", "n1", None),
         ("n1 was killed (kill f1).", "n2", None),
     ]
-    assert view.story[-1].text == "n2 became the leader, after 990 ms without a leader."
+    assert view.story.lines[-1].text == "n2 becomes the leader, after 990 ms without a leader."
 
 
 def test_a_long_stretch_says_what_each_server_waited_for(tmp_path: Path) -> None:

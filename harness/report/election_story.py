@@ -1,0 +1,128 @@
+"""The story of a group's most notable election, which opens the report of a run without a violation.
+
+    A server that came back from a fault deposed a healthy leader.
+     5.922 s  n3 is cut off from n1 and n2. [a]
+     7.301 s  n3 campaigns up to term 8 for 8.66 s, with no answers from n1 and n2.
+    15.965 s  The partition ends. [a]
+    15.999 s  n1, the leader of term 2, is deposed by n3's higher term 8. It logs: "..."
+    17.501 s  n1 becomes the leader of term 10, after 1.50 s without a leader.
+
+The most notable is one that took longer than the bound; or else one that a returning server forced on a healthy leader;
+or else the longest.  The first election of a run is not notable.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.report.causes.lines import StoryLine, fault_clause
+from onethrone.harness.report.election_text import Quote, describe_activity, describe_fall
+from onethrone.harness.report.elections import NO_EPOCH, Election, Fall
+from onethrone.harness.report.formatting import duration, truncate, visible
+from onethrone.harness.report.outages import Activity, Stretches
+from onethrone.harness.report.story import LINES_MAX, Story
+
+QUOTE_MAX = 140
+"""Maximum length of the leader's own words."""
+
+
+def most_notable(elections: Sequence[Election], bound_ns: int) -> Election | None:
+    """It spans a whole time without a leader, however many winners fell in that.  None if no leader fell."""
+    whole: list[Election] = []
+    for election in elections:
+        if whole and not whole[-1].served:
+            before = whole.pop()
+            whole.append(election._replace(fall=before.fall, since=before.since, noticed=before.noticed))
+        else:
+            whole.append(election)
+
+    def rank(election: Election) -> tuple[bool, bool, int]:
+        returned = election.fall is not None and election.fall.returned
+        return election.leaderless_ns > bound_ns, returned, election.leaderless_ns
+
+    return max((election for election in whole if election.fall), key=rank, default=None)
+
+
+def election_story(election: Election, quote: Quote | None, stretches: Stretches, words: Vocabulary) -> Story:
+    """The story of an election that follows a fall.  `quote` is what a server said about that fall."""
+    fall = election.fall
+    assert fall is not None
+    lines = [*_prelude(fall, stretches, words), _fall_line(fall, quote, words), _outcome(election, words)]
+    lines[-1:-1] = islice(_wait(election, stretches, words), LINES_MAX - len(lines))
+    lines = sorted((_as_sentence(line) for line in lines), key=lambda line: line.time)
+    why = f"The longest time without a {words.leader} after a fall was {duration(election.leaderless_ns)}."
+    if fall.returned:
+        deposed = "probably deposed" if fall.inferred else "deposed"
+        why = f"{fall.servers[0]} came back from a fault, and {deposed} a healthy {words.leader}."
+    faults = [visible(fall.fault.id)] if fall.fault else []
+    servers = [visible(host) for host in (fall.leadership.host, *fall.servers)]
+    return Story(visible(why), lines, faults, servers, (lines[0].time, lines[-1].time))
+
+
+def _as_sentence(line: StoryLine) -> StoryLine:
+    return line._replace(text=visible(line.text), fault=line.fault and visible(line.fault))
+
+
+def _prelude(fall: Fall, stretches: Stretches, words: Vocabulary) -> Iterator[StoryLine]:
+    """A fault that was not enough by itself, and what the server did that came back from it."""
+    fault = fall.fault
+    if fault is None or not fall.is_suspect:
+        return
+    yield StoryLine(fault.since, _clause(fault_clause(fault)), fault.op, fault=fault.id, inferred=not fall.returned)
+    if fall.returned:
+        host, ended = fall.servers[0], min(fault.until or fall.time, fall.time)
+        if activities := stretches.activities(host, fault.since, ended):
+            yield _activity_line(activities, fault.since, words)
+        yield StoryLine(ended, _clause(fault_clause(fault, begins=False)), host=host, fault=fault.id)
+
+
+def _clause(text: str) -> str:
+    """As a sentence.  The name of a host keeps its case."""
+    return f"T{text[1:]}." if text.startswith("the ") else f"{text}."
+
+
+def _fall_line(fall: Fall, quote: Quote | None, words: Vocabulary) -> StoryLine:
+    text, host = describe_fall(fall, words, in_story=True), fall.leadership.host
+    if quote and quote.host == visible(host) and fall.is_suspect:
+        text += f' It logs: "{truncate(quote.text, QUOTE_MAX)}"'
+    fault = None if fall.is_suspect else fall.fault
+    op = fault.op if fault else fall.report.op if fall.report else None
+    return StoryLine(fall.time, text, op, host, fault.id if fault else None, fall.inferred)
+
+
+def _wait(election: Election, stretches: Stretches, words: Vocabulary) -> Iterator[StoryLine]:
+    """Where the time went."""
+    noticed, since = election.noticed, election.since + (election.detection_ns or 0)
+    if noticed and election.detection_ns:
+        text = f"{noticed.host} is the first to notice, after {duration(election.detection_ns)}."
+        yield StoryLine(noticed.time, text, noticed.op, noticed.host)
+    if election.no_majority_ns:
+        since = max(since, election.since + election.no_majority_ns)
+        text = f"There is a healthy majority again, {duration(election.no_majority_ns)} after the fall."
+        yield StoryLine(election.since + election.no_majority_ns, text)
+    hosts = [election.winner.host] if election.winner else stretches.voters
+    activities = [activity for host in hosts for activity in stretches.activities(host, since, election.until)]
+    telling = [a for a in activities if a.doing != "following" and 10 * a.duration_ns > election.leaderless_ns]
+    if telling:
+        yield _activity_line(telling, since, words)
+
+
+def _activity_line(activities: Sequence[Activity], since: int, words: Vocabulary) -> StoryLine:
+    longest = max(activities, key=lambda activity: activity.duration_ns)
+    state, text = longest.state, describe_activity(longest, words, in_story=True)
+    return StoryLine(
+        max(since, state.time), f"{state.host} {text}.", state.op, state.host, None, bool(longest.backoff_ns)
+    )
+
+
+def _outcome(election: Election, words: Vocabulary) -> StoryLine:
+    winner, without = election.winner, f"{duration(election.leaderless_ns)} without a {words.leader}"
+    if winner is None:
+        return StoryLine(election.until, f"The run ends after {without}.")
+    epoch = "" if winner.epoch == NO_EPOCH else f" of {words.epoch} {winner.epoch}"
+    outcome = f"after {without}" if election.served else "but no quorum follows it"
+    return StoryLine(
+        election.until, f"{winner.host} becomes the {words.leader}{epoch}, {outcome}.", winner.op, winner.host
+    )
