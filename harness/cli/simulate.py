@@ -21,7 +21,7 @@ from onethrone.checker.catalog import CODES
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.cli.compile import LONG_RUNS, LONG_S, suggest_compiling
-from onethrone.harness.cli.options import RESULTS, Duration, RunPath, dask_workers
+from onethrone.harness.cli.options import REPEAT, RESULTS, Duration, RunPath, dask_workers
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.progress import Progress, time_left
@@ -69,6 +69,7 @@ class _Options:
     weights: str | None
     time_limit: float | None
     schedule: Path | None
+    repeat: str | None
     bug: str | None
     search: str | None
     branches: str | None
@@ -106,6 +107,8 @@ class _Options:
             )
         if self.guided and self.schedule is not None:
             raise UsageError("a guided search makes its own schedules", remedy="Leave out --schedule.")
+        if self.repeat is not None and self.schedule is None:
+            raise UsageError("there is no schedule to repeat", where="--repeat", remedy="Give a run with --schedule.")
 
 
 @click.command("simulate")
@@ -124,7 +127,7 @@ class _Options:
     "--time-limit",
     metavar="60s",
     type=Duration(20, 86_400),
-    help="Length of each run, in simulated time. Default: 60 s.",
+    help="Time limit of each run, in simulated time. Default: 60 s.",
 )
 @click.option(
     "--schedule",
@@ -132,6 +135,7 @@ class _Options:
     type=RunPath(),
     help="Inject these faults: a schedule, or a run's folder.",
 )
+@REPEAT
 @click.option(
     "--bug",
     metavar="NAME|all|none",
@@ -177,13 +181,13 @@ def simulate_command(**values: Any) -> int:
     options = _Options(**values)
     options.check()
     schedule = folders.resolve(options.schedule) if options.schedule else None  # saving a run moves `latest`
-    source = load_source_run(schedule) if schedule is not None else SourceRun()
+    source = load_source_run(schedule, options.repeat) if schedule is not None else SourceRun()
     seed = source.seed if options.seed is None and not options.many else options.seed
     spec = _sweep_spec(options, source, seed)
     for difference in source.differences(spec.bug):
         click.echo(f"onethrone: {schedule}: {difference}", err=True)
     branches, explain_jobs = _parse_branches(options.branches or ""), options.workers if options.explain else 0
-    saver = _RunSaver(spec, source, options.results, options.name, schedule, branches, explain_jobs)
+    saver = _RunSaver(spec, source, options.results, options.name, schedule, options.repeat, branches, explain_jobs)
     fixed_size = options.servers or source.schedule or spec.settings != source.settings
     sizes = (spec.servers,) if fixed_size else SIZES
     try:
@@ -297,6 +301,7 @@ class _RunSaver:
         results: Path,
         name: str,
         schedule_path: Path | None,
+        repeat: str | None,
         branches: tuple[Branch, ...],
         explain_jobs: int,
     ) -> None:
@@ -305,6 +310,7 @@ class _RunSaver:
         self._results = results
         self._name = name
         self._schedule_path = schedule_path
+        self._repeat = repeat
         self._source = source
         self._branches = branches
         self._explain_jobs = explain_jobs
@@ -353,9 +359,10 @@ class _RunSaver:
         spec, source, path = self.spec, self._source, self._schedule_path
         if spec.guided and folder is not None:
             return rerun_command(folder)
-        return _repeat_command(
+        command = _repeat_command(
             seed, spec.servers, spec.bug, spec.settings, path, source.settings, source.bug, self._branches, spec.guided
         )
+        return f"{command} --repeat {self._repeat}" if self._repeat else command
 
 
 def _repeat_command(

@@ -14,6 +14,7 @@ from onethrone.harness import UsageError
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, default_kinds
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.timeline import timed
 
 
 def draw(
@@ -63,6 +64,17 @@ def recovery_phase_s(run: Mapping[str, Any]) -> float:
     run_op = msgspec.convert(run, schema.RunOp)
     stepping_down_ns = 0 if "stepping-down" in run_op.unjudged else stepping_down.bound_ns(run_op)
     return round(PAST_BOUND * max(convergence.bound_ns(run_op), stepping_down_ns) / 1e9, 3)
+
+
+def by_times(schedule: Schedule, where: str) -> Schedule:
+    """The schedule for `--repeat times`.  Raises UsageError if no run has recorded how long its conditions took."""
+    if not schedule.waited_s and any(fault.after or fault.until for fault in schedule.faults):
+        raise UsageError(
+            "it has conditions, but no recorded times to repeat",
+            where=where,
+            remedy="Give the folder of a run that used it, or leave out --repeat times.",
+        )
+    return timed(schedule)
 
 
 def check_events(schedule: Schedule, events: Collection[str], where: str) -> None:

@@ -27,7 +27,6 @@ from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, conflicts
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
-from onethrone.nemesis.timeline import timed
 
 Capabilities = Mapping[str, Mapping[str, str]]
 """By host and capability: "", or why it is not there."""
@@ -57,7 +56,7 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
     except ScheduleError as error:
         raise UsageError(str(error)) from None
     if plan.nemesis.repeat == "times":
-        schedule = _by_times(schedule, plan.nemesis.schedule)
+        schedule = generator.by_times(schedule, plan.nemesis.schedule)
     kinds = plan.nemesis.kinds or tuple(KINDS)
     faults = tuple(fault for fault in schedule.faults if fault.kind in kinds)
     if schedule.faults and not faults:
@@ -76,17 +75,6 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
             remedy="Leave these faults out, or change the limits (--max-down, --never).",
         )
     return schedule, left_out
-
-
-def _by_times(schedule: Schedule, where: str) -> Schedule:
-    """Raises UsageError if its faults have conditions, and no run has recorded how long they took."""
-    if not schedule.waited_s and any(fault.after or fault.until for fault in schedule.faults):
-        raise UsageError(
-            "it has conditions, but no recorded times to repeat",
-            where=where,
-            remedy="Give the folder of a run that used it, or leave out --repeat times.",
-        )
-    return timed(schedule)
 
 
 def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dict[str, str]]:

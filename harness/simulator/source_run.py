@@ -19,7 +19,7 @@ from onethrone.harness.common import files, toml
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.checks import voter_problems
-from onethrone.harness.plan.generator import check_events
+from onethrone.harness.plan.generator import by_times, check_events
 from onethrone.harness.results import run_op
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatorSettings
@@ -72,8 +72,11 @@ def _describe_server(bug: str) -> str:
     return {"": "the correct server", "all": "each planted bug"}.get(bug, f"the planted bug {bug}")
 
 
-def load_source_run(path: Path) -> SourceRun:
-    """Read a schedule file or a run folder. Raises UsageError, also if the run tested another system."""
+def load_source_run(path: Path, repeat: str | None = None) -> SourceRun:
+    """Read a schedule file or a run folder. Raises UsageError, also if the run tested another system.
+
+    If `repeat` is "times", the times that the run recorded replace the conditions of its faults.
+    """
     file = path / "schedule.json" if path.is_dir() else path
     if not file.is_file():
         raise UsageError(f"{path}: there is no schedule; give a schedule.json, or the folder of a run")
@@ -83,6 +86,8 @@ def load_source_run(path: Path) -> SourceRun:
         replayable = any(file.parent.glob("*/journal.jsonl"))  # such as a run of `explore --servers 2`
         remedy = f"`onethrone replay {shlex.quote(str(file.parent))}` repeats the run from its journals."
         raise UsageError(str(error), remedy=remedy if replayable else "") from None
+    if repeat == "times":
+        schedule = by_times(schedule, str(file))
     source = _read_folder(file.parent, schedule)
     if schedule.duration_s > DURATION_MAX_S:
         raise UsageError(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import msgspec
@@ -17,6 +18,7 @@ from onethrone.harness.simulator.simulated_run import SimulatedRun
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule, load
 from onethrone.nemesis.timeline import timed
+from tests.support import simulations
 
 CUT = Fault("cut", "partition", 1.0, 0.1, "leader", "isolate", after="converged", until="converged")
 KILL = Fault("kill", "kill", 1.2, 0.1, "leader", after="converged", until="converged")
@@ -61,6 +63,20 @@ def test_conditions_and_recorded_times_both_repeat_a_run(seed: int, schedule: Sc
     assert (by_conditions.history(), by_conditions.schedule) == (run.history(), run.schedule)
     by_times = simulate(seed, servers=3, schedule=timed(run.schedule), bug=bug)
     assert by_times.history() == without_outcomes(run.history())
+
+
+def test_the_command_repeats_a_saved_run_by_its_times_also_with_another_seed(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    first = RECIPE.run(save_to=tmp_path)
+    arguments = ("--seed", 2, "--json", "--results", tmp_path / "results", "--schedule")
+    assert simulations.simulate(*arguments, tmp_path, "--repeat", "times") == 0
+    output = json.loads(capsys.readouterr().out)
+    assert load(Path(output["run"], "schedule.json")).faults == timed(first.schedule).faults != SCHEDULE.faults
+    assert output["repeat"].endswith(" --repeat times")
+    SCHEDULE.save(tmp_path / "schedule.json")
+    assert simulations.simulate(*arguments, tmp_path, "--repeat", "times") == 254
+    assert "no recorded times" in capsys.readouterr().err
 
 
 def test_background_noise_lasts_as_long_as_the_storm_with_its_waits() -> None:
