@@ -13,7 +13,7 @@ The rules:
     and the starts.
 2.  A *round* lasts from one fault with `after` to the next.  In a schedule with `limit_s`, the storm ends before the
     first round that would not leave time for the rest.  The first round always runs.
-3.  The waits that are still to come are expected to be as long as the four longest so far.  So a run exceeds its limit
+3.  The waits that are still to come are expected to be as long as the five longest so far.  So a run exceeds its limit
     only if the cluster is slower at the end than it ever was before.
 
 Example: a kill is held 1.5 s longer than its minimum, and the recovery phases move with it.
@@ -46,8 +46,8 @@ PHASE, WAIT, START, STOP = "phase", "wait", "start", "stop"
 _PROLONG, _STOP, _PHASE, _BEFORE_START, _START = range(5)
 """The order at one instant."""
 
-WAITS_TO_COME = 4
-"""The waits after a round has begun: its hold, the one after its heal, and those of the two recovery phases."""
+WAITS_TO_COME = 5
+"""The waits from a round on: before it, its hold, after its heal, and those of the two recovery phases."""
 
 
 class TimelineEntry(NamedTuple):
@@ -85,7 +85,7 @@ def entries(schedule: Schedule) -> list[TimelineEntry]:
         listed.append(TimelineEntry(schedule.duration_s, WAIT, wait="everyone"))
     if not schedule.conditional:
         return sorted(listed, key=lambda entry: (entry.at_s, _rank(entry)))
-    return sorted(listed, key=_position)
+    return sorted(listed, key=lambda entry: (_position(entry), entry.fault.at_s if entry.fault else 0.0))
 
 
 def _rank(entry: TimelineEntry) -> int:
@@ -108,28 +108,24 @@ class Timeline:
         self._index = 0
         self._delay_s = 0.0
         self._waited_s: dict[str, float] = {}
+        self._longest_waits_s: list[float] = []
+        self._permanent_at_s = [fault.at_s for fault in schedule.faults if fault.for_s is None]
         self._rounds = 0
-
-    @property
-    def next(self) -> TimelineEntry | None:
+        self.next = self._delayed()
         """The next entry, delayed by the waits so far; None at the end."""
-        if self._index == len(self._entries):
-            return None
-        entry = self._entries[self._index]
-        return entry._replace(at_s=entry.at_s + self._delay_s)
 
     def advance(self, waited_s: float = 0.0) -> None:
         """Moves past `next`.  `waited_s` is how long it took, if it is a wait."""
         entry = self._entries[self._index]
         self._index += 1
-        if entry.step != WAIT:
-            return
-        self._waited_s[entry.wait] = round(waited_s, 3)
-        self._delay_s += self._waited_s[entry.wait]
-        if entry.begins_round and entry.fault is not None and entry.fault.for_s is not None:
-            if self._rounds and not self._has_time_for_round(entry.at_s):
-                self._end_storm(entry)
-            self._rounds += 1
+        if entry.step == WAIT:
+            waited_s = self._waited_s[entry.wait] = round(waited_s, 3)
+            self._delay_s += waited_s
+            self._longest_waits_s = heapq.nlargest(WAITS_TO_COME, [*self._longest_waits_s, waited_s])
+            self._rounds += entry.begins_round
+        if self._rounds and self._index < len(self._entries) and not self._has_time():
+            self._end_storm()
+        self.next = self._delayed()
 
     def recorded(self) -> Schedule:
         """The schedule as it ran: without the rounds that had no time, and with the length of each wait so far."""
@@ -138,42 +134,42 @@ class Timeline:
         limit_s = 0.0 if self.next is None else self._schedule.limit_s
         return replace(self._schedule, limit_s=limit_s, waited_s=dict(self._waited_s))
 
-    def _has_time_for_round(self, at_s: float) -> bool:
-        schedule = self._schedule
-        if not schedule.limit_s:
-            return True
-        storm_end_s = _storm_end_s(schedule, at_s)
-        later = (self._entries[index] for index in range(self._index, len(self._entries)))
-        end_s = next((entry.at_s for entry in later if entry.begins_round), storm_end_s)
-        waits_s = sum(heapq.nlargest(WAITS_TO_COME, self._waited_s.values()))
-        return self._delay_s + end_s + schedule.duration_s - storm_end_s + waits_s <= schedule.limit_s
+    def _delayed(self) -> TimelineEntry | None:
+        if self._index == len(self._entries):
+            return None
+        entry = self._entries[self._index]
+        return TimelineEntry(entry.at_s + self._delay_s, entry.step, entry.phase, entry.fault, entry.wait)
 
-    def _end_storm(self, wait: TimelineEntry) -> None:
-        """Leaves out the faults from this wait on.  Its time counts for the permanent fault that comes instead."""
+    def _has_time(self) -> bool:
+        """False if the next entry begins a round that has no time to run.  The permanent faults always run."""
+        schedule, wait = self._schedule, self._entries[self._index]
+        if not (schedule.limit_s and wait.begins_round) or wait.fault is None or wait.fault.for_s is None:
+            return True
+        storm_end_s = self._storm_end_s(wait.at_s)
+        later = (self._entries[index] for index in range(self._index + 1, len(self._entries)))
+        end_s = next((entry.at_s for entry in later if entry.begins_round), storm_end_s)
+        rest_s = schedule.duration_s - storm_end_s + sum(self._longest_waits_s)
+        return self._delay_s + end_s + rest_s <= schedule.limit_s
+
+    def _storm_end_s(self, after_s: float) -> float:
+        """When the storm's last round is over: at the first permanent fault after this time."""
+        return min([self._schedule.majority_at_s, *(at_s for at_s in self._permanent_at_s if at_s >= after_s)])
+
+    def _end_storm(self) -> None:
+        """Leaves out the next round and all later ones.  Its wait has not begun, so `recorded` is what happens."""
         done = {_identity(entry) for entry in self._entries[: self._index]}
-        self._schedule = _cut(self._schedule, wait.at_s)
+        at_s = self._entries[self._index].at_s
+        self._schedule = _cut(self._schedule, at_s, self._storm_end_s(at_s) - at_s)
         self._entries = [entry for entry in entries(self._schedule) if _identity(entry) not in done]
         self._index = 0
-        waited_s = self._waited_s.pop(wait.wait)
-        heir = next((entry for entry in self._entries if entry.begins_round), None)
-        if heir is not None:
-            self._entries.remove(heir)
-            self._waited_s[heir.wait] = waited_s
 
 
 def _identity(entry: TimelineEntry) -> tuple[str, str, str]:
     return entry.step, entry.wait or entry.phase, entry.fault.id if entry.fault else ""
 
 
-def _storm_end_s(schedule: Schedule, after_s: float) -> float:
-    """When the storm's last round is over: at the first permanent fault after this time."""
-    permanent = [fault.at_s for fault in schedule.faults if fault.for_s is None and fault.at_s >= after_s]
-    return min([schedule.majority_at_s, *permanent])
-
-
-def _cut(schedule: Schedule, at_s: float) -> Schedule:
-    """The schedule with its storm ended at this time.  Permanent faults and the recovery phases move up."""
-    saved_s = _storm_end_s(schedule, at_s) - at_s
+def _cut(schedule: Schedule, at_s: float, saved_s: float) -> Schedule:
+    """The schedule with its storm ended at `at_s`.  Permanent faults and the recovery phases move up by `saved_s`."""
     faults = []
     for fault in schedule.faults:
         if fault.for_s is None:

@@ -204,8 +204,8 @@ def test_interrupted_it_saves_the_best_so_far(number: signal.Signals, run: Path,
     )
     try:
         assert shrinking.stderr is not None
-        for line in shrinking.stderr:  # the first that is smaller
-            if " left: " in line and "nothing smaller" not in line:
+        for line in shrinking.stderr:  # the first with fewer faults
+            if " left: with" in line:
                 break
         shrinking.send_signal(number)
         out, err = shrinking.communicate(timeout=120)

@@ -409,5 +409,5 @@ def test_a_run_with_two_branches_at_one_instant_is_repeated_and_branched_again(t
 
 def test_a_branch_after_the_end_of_the_run_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert simulate("--seed", 1, "--servers", 3, "--branches", "5:1,500:7", "--results", tmp_path) == 254
-    assert re.search(r"--branches: the run ends at 6\d\.\d+ s, before 500 s", capsys.readouterr().err)
+    assert re.search(r"--branches: the run ends at \d\d\.\d+ s, before 500 s", capsys.readouterr().err)
     assert not list(tmp_path.iterdir())
