@@ -24,7 +24,6 @@ Example: the leader is cut off, `detect_s` is 1.5 s, and the bound for stepping 
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Iterable
 from typing import Final
 
@@ -47,6 +46,8 @@ DETECTED: Final = 1.2
 """The times of rules 1 and 2, as multiples of `detect_s`."""
 WRITE_WAIT_NS: Final = 2_500_000_000
 """Longer than a client waits for a server that does not answer."""
+
+_copy: Final = Op.__copy__  # type: ignore[attr-defined]  # what `copy.copy` calls once it has found it
 
 
 class ConvergenceWatch:
@@ -82,7 +83,7 @@ class ConvergenceWatch:
                 if op.type == "invoke":
                     self._started_ns = op.time if op.value["step"] == "start" else None
             if op.f != "stored":  # no promise about time reads it
-                self._held_back.append(copy.copy(op))
+                self._held_back.append(_copy(op))
 
     def catch_up(self, now_ns: int) -> None:
         """Processes the ops that are older than the lag.  Call it now and then between waits, to free their memory."""

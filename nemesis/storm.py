@@ -46,7 +46,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from onethrone.nemesis.faults import KINDS, default_kinds
-from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, Params, When, log_uniform
+from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When, log_uniform
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.targets import REPORTER
 
@@ -301,7 +301,7 @@ def _timed(rng: random.Random, template: FaultTemplate, at_s: float, fault_s: fl
         for_s=round(for_s, 3),
         targets=template.targets,
         shape=template.shape,
-        params=_params(rng, template),
+        params=KINDS[template.kind].draw(rng, template.variant),
     )
 
 
@@ -364,16 +364,6 @@ def _triggered(rng: random.Random, fault: Fault, until_s: float, probability: fl
         return fault
     when = When(rng.choice(events), rng.choice(("", "voter")), after_ms=float(after_ms), within_s=within_s)
     return replace(fault, for_s=for_s, targets=REPORTER, when=when)
-
-
-def _params(rng: random.Random, template: FaultTemplate) -> Params:
-    """The parameters of the template's kind.
-
-    Every kind draws, and only the result of the template's kind is used.  So the rest of the storm does not depend on
-    which template was drawn.  Kinds of servers draw first; seeds depend on it.
-    """
-    ordered = sorted(KINDS.values(), key=lambda kind: kind.shaped)
-    return {kind.name: kind.draw(rng, template.variant) for kind in ordered}[template.kind]
 
 
 def _permanent(

@@ -57,5 +57,4 @@ class HostClockFault(OnServers):
         return {"runs_ordinarily": params["change"] == JUMP}
 
     def draw(self, rng: random.Random, variant: str) -> Params:
-        """Does not use `rng`, so that seeds draw the same schedules as before this kind existed."""
         return _DRAWN.get(variant, {})

@@ -17,7 +17,6 @@ Most kinds derive from `OnServers` or `OnLinks` and only set attributes.  The ru
 2.  No code outside a kind's file compares kinds by name.  The simulator registers a fault model under the kind's name.
     On a host, the request (`do`) selects an action of `nemesis.injector.actions`.
 3.  `effects` uses the terms of the history (`docs/history.md`); `checker` defines what they mean.
-4.  `draw` makes the same calls of its `rng` for every variant.  `nemesis.storm` says why.
 
 Example: `nemesis/kinds/loss.py` is a complete kind.
 """
@@ -280,8 +279,8 @@ class Kind:
         """Draw the parameters of a fault.
 
         Args:
-            rng: The storm's generator.  Make the same calls of it for every variant (rule 4).
-            variant: The `variant` of a template, which may be of another kind.
+            rng: The storm's generator.
+            variant: The `variant` of one of this kind's templates.
 
         Returns:
             Values for `params`.
