@@ -20,6 +20,7 @@ from onethrone.checker.catalog import MEASURED_ONLY
 from onethrone.checker.results import Result, Valid
 from onethrone.checker.summary import LongestTimes
 from onethrone.checker.verdict import Verdict
+from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.progress import Progress
@@ -28,7 +29,7 @@ from onethrone.harness.experiments.failover.rounds import Outcome, Round, read_r
 from onethrone.harness.experiments.failover.schedules import workload
 from onethrone.harness.plan import generator
 from onethrone.harness.plan.schema import Plan, host_names
-from onethrone.harness.report.violations import PROMISES
+from onethrone.harness.report.violations import statement_of
 from onethrone.harness.runs.dry_run import RUN, locate_system
 from onethrone.harness.runs.run import RunOutcome, execute
 from onethrone.harness.runs.run_schedule import limits_of, run_op_value
@@ -160,7 +161,7 @@ def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run
     costs = [_cost(name, by_fault.get(name), prepared.left_out.get(name, "")) for name in FAULTS]
     doubtful = [cost for cost in costs if cost.outcome not in ("led", "left out")]
     valid: Valid = "unknown" if verdict.valid is True and doubtful else verdict.valid
-    promises = [_held(result) for result in verdict.results if result.name not in MEASURED_ONLY]
+    promises = [_held(result, verdict.words) for result in verdict.results if result.name not in MEASURED_ONLY]
     untested = [promise.promise for promise in promises if promise.held == "not tested"]
     if valid is True and untested:
         summary = f"Every promise that was tested held; not tested: {join_names(untested)}"
@@ -183,14 +184,15 @@ def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run
     )
 
 
-def _held(result: Result) -> PromiseOutcome:
+def _held(result: Result, words: Vocabulary) -> PromiseOutcome:
+    statement = statement_of(result.name, words)
     if not result.judged:
-        return PromiseOutcome(result.name, "not promised", PROMISES[result.name])
+        return PromiseOutcome(result.name, "not promised", statement)
     if result.status == "not tested":
         return PromiseOutcome(result.name, "not tested", "; ".join(result.reasons))
     held: dict[Valid, Held] = {True: "yes", False: "no", "unknown": "unknown"}
     first = result.violations[0].message if result.violations else "; ".join(result.reasons)
-    return PromiseOutcome(result.name, held[result.valid], PROMISES[result.name] if result.valid is True else first)
+    return PromiseOutcome(result.name, held[result.valid], statement if result.valid is True else first)
 
 
 def _cost(name: str, round_: Round | None, left_out: str) -> FaultCost:

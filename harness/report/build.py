@@ -10,15 +10,12 @@ as text and tables, and `data`, the columns that the page's script draws.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, get_args
-
-import msgspec
+from typing import Any
 
 from onethrone.checker.history import FILE_NAMES, Op, ordered, read
 from onethrone.checker.results import Violation
-from onethrone.checker.schema import Role
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.rerun import rerun_command
@@ -27,11 +24,11 @@ from onethrone.harness.report.causes.record import Record
 from onethrone.harness.report.clients import ClientRequests
 from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.doubts import doubts_of
+from onethrone.harness.report.drawing import group_data, observed, run_data
 from onethrone.harness.report.election_view import ElectionView, election_view
 from onethrone.harness.report.explanation import read_explanation
-from onethrone.harness.report.faults import fault_data, fault_row, kind_descriptions
+from onethrone.harness.report.faults import fault_row, kind_descriptions
 from onethrone.harness.report.formatting import (
-    US,
     as_dict,
     compact,
     format_field,
@@ -47,7 +44,7 @@ from onethrone.harness.report.log_excerpt import excerpt
 from onethrone.harness.report.logs import ServerLogs
 from onethrone.harness.report.messages import Messages, read_messages, undelivered
 from onethrone.harness.report.next_steps import known_finding, next_steps
-from onethrone.harness.report.story import Story, tell
+from onethrone.harness.report.story import NO_STORY, tell
 from onethrone.harness.report.violations import (
     FORMULA_0_1,
     ViolationRow,
@@ -55,7 +52,6 @@ from onethrone.harness.report.violations import (
     headline,
     promise_row,
     span_of,
-    violation_data,
 )
 from onethrone.harness.results import folder as folders
 
@@ -148,7 +144,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
     }
     on_timeline = {name: index for index, name in enumerate([*groups[:1], *other_groups])}
     elections = election_view(timeline, account, run.logs, violations)
-    opening = rows[0].story if rows else elections.story
+    opening = rows[0].story if rows else elections.story if verdict.valid is True else NO_STORY
     return {
         "run": facts,
         "folder": str(folders.resolve(history)),
@@ -165,8 +161,8 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         "violated": by_damage(rows, verdict),
         "violation_count": len(violations),
         "replay_command": _replay_command(run.folder, rows),
-        "proofs": [_proof_row(op) for op in run.proofs.values()],
-        "promises": [promise_row(result, facts["explanations"]) for result in verdict.results],
+        "proofs": [_proof_row(op, timeline.words) for op in run.proofs.values()],
+        "promises": [promise_row(result, facts["explanations"], timeline.words) for result in verdict.results],
         "groups": group_rows(groups, verdict, timeline, violations),
         "hosts": list(run.hosts.values()),
         "faults": _fault_table(timeline),
@@ -178,8 +174,9 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         "reported_errors": _reported_errors(verdict),
         "notes": [*_notes(run, lanes, verdict), *messages.notes, *run.logs.notes],
         "explanation": read_explanation(run.folder, timeline.now),
-        "data": _data(run, lanes, opening, violations, on_timeline)
-        | _group_data(timeline, list(run.hosts), lanes, links, outages)
+        "data": run_data(timeline, lanes, opening, violations, on_timeline)
+        | group_data(timeline, list(run.hosts), lanes, links, outages)
+        | {"hosts": list(run.hosts.values()), "ops": run.lines.columns()}
         | {"clients": run.clients.columns(verdict.without_write)}
         | {"messages": messages.columns, "groups": [data for data, _ in other_groups.values()]},
         "logs": excerpt(run.logs, timeline, violations),  # last, since the other parts cite lines
@@ -204,17 +201,9 @@ def _facts(run: _Run) -> dict[str, Any]:
         "bounds": [format_field(*bound) for bound in bounds.items()],
         "explanations": {promise: format_value(text) for promise, text in explanations.items()},
         "end": run.timeline.now,
-        "observed": _observed(run.timeline),
+        "observed": observed(run.timeline),
         "ops": run.ops,
     }
-
-
-def _observed(timeline: Timeline) -> tuple[int, int]:
-    """From the first start of a server until the run shuts the servers down.  The rest is the harness's own time."""
-    lanes = [transitions for transitions in timeline.transitions.values() if transitions]
-    end = next((phase.time for phase in timeline.phases if phase.phase == "end"), timeline.now)
-    stops = [lane[-1].time for lane in lanes if lane[-1].role == "down" and lane[-1].time >= end]
-    return min((lane[0].time for lane in lanes), default=0), min(stops, default=timeline.now)
 
 
 def _violation_rows(run: _Run, violations: Sequence[Violation], messages: Messages) -> list[ViolationRow]:
@@ -241,7 +230,7 @@ def _replay_command(folder: Path | None, rows: Sequence[ViolationRow]) -> str:
     return ""
 
 
-def _proof_row(op: Op) -> Row:
+def _proof_row(op: Op, words: Vocabulary) -> Row:
     return {
         "index": op.index,
         "time": op.time,
@@ -249,17 +238,18 @@ def _proof_row(op: Op) -> Row:
         "process": visible(str(op.process)),
         "type": op.type,
         "f": visible(op.f),
-        "summary": _summary(op),
+        "summary": _summary(op, words),
         "json": truncate(pretty(op.value), PROOF_LENGTH_MAX, CUT_SHORT),
         "error": visible(op.error or ""),
     }
 
 
-def _summary(op: Op) -> str:
+def _summary(op: Op, words: Vocabulary) -> str:
     value = as_dict(op.value)
     if op.f == "state":
         epoch = value.get("epoch")
-        parts = (value.get("role"), value.get("phase"), epoch is not None and f"epoch {epoch}")
+        phase = words.zab and value.get("phase")
+        parts = (words.role(str(value.get("role"))), phase, epoch is not None and f"{words.epoch} {epoch}")
         role = " ".join(str(part) for part in parts if part) + (", established" if value.get("established") else "")
         return visible(f"{role}: {value['reason']}" if value.get("reason") else role)
     if op.process == "nemesis":
@@ -285,11 +275,18 @@ def _table(rows: list[Row], importance: Callable[[Row], Any]) -> dict[str, Any]:
 
 
 def _leader_metrics(timeline: Timeline, outages: Sequence[tuple[int, int]], verdict: Verdict) -> Row:
+    """Those of the timeline's group, and the longest time without a leader of another group if that is longer."""
+    longest = max(outages, key=lambda outage: outage[1] - outage[0], default=(0, 0))
+    longest_ns = longest[1] - longest[0]
+    of_all_ns = round(verdict.longest.leaderless_s * 1e9)
+    is_elsewhere = bool(verdict.groups) and of_all_ns > longest_ns + 1_000_000  # the verdict rounds to milliseconds
     return {
         "epochs": len({leadership.epoch for leadership in timeline.leaderships_of(timeline.group)}),
         "leaderless_ns": sum(until - since for since, until in outages),
         "longest_wait_ns": round((verdict.longest.wait_s or 0) * 1e9),
-        "longest_ns": max((until - since for since, until in outages), default=0),
+        "longest_ns": longest_ns,
+        "longest": longest,
+        "longer_elsewhere_ns": of_all_ns if is_elsewhere else 0,
     }
 
 
@@ -319,75 +316,6 @@ def _notes(run: _Run, lanes: Lanes, verdict: Verdict) -> list[str]:
     return [visible(note) for note in notes]
 
 
-# ---- what the script draws -----------------------------------------------------------------------------------------
-
-
-def _words(words: Vocabulary) -> Row:
-    roles = {role: words.role(role) for role in get_args(Role)}
-    return msgspec.structs.asdict(words) | {"zab": words.zab, "roles": roles}
-
-
-def _data(
-    run: _Run, lanes: Lanes, opening: Story, violations: Sequence[Violation], on_timeline: Mapping[str, int]
-) -> Row:
-    """What all groups share.  Times are whole microseconds, and a host is the number of its lane."""
-    timeline = run.timeline
-    lane_of = {host: lane for lane, host in enumerate(run.hosts)}
-    blamed = {line.fault for line in opening.lines}
-    return {
-        "end": timeline.now // US,
-        "observed": [time // US for time in _observed(timeline)],
-        "focus": opening.focus and [time // US for time in opening.focus],
-        "story": [
-            {"n": n, "t": line.time // US, "h": lane_of.get(line.host or ""), "text": line.text}
-            for n, line in enumerate(opening.lines, 1)
-        ],
-        "words": _words(timeline.words),
-        "hosts": list(run.hosts.values()),
-        "texts": lanes.texts.texts,
-        "evidence": lanes.evidence.texts,
-        "phases": [
-            {
-                "t": phase.time // US,
-                "name": phase.name,
-                "details": visible(", ".join(f"{name} {compact(value)}" for name, value in phase.details.items())),
-            }
-            for phase in timeline.phases
-        ],
-        "faults": [
-            fault_data(fault, timeline, lane_of) | {"blamed": fault.id in blamed}
-            for fault in timeline.faults.values()
-            if fault.happened and fault.requested is not None
-        ],
-        "violations": [
-            violation_data(number, violation)
-            | {"g": None if violation.group is None else on_timeline.get(violation.group, -1)}
-            for number, violation in enumerate(violations, 1)
-        ],
-        "ops": run.lines.columns(),
-    }
-
-
-def _group_data(
-    timeline: Timeline, hosts: list[str], lanes: Lanes, links: Row, outages: Sequence[tuple[int, int]]
-) -> Row:
-    """What differs between groups: that of the timeline's group, or of the whole cluster."""
-    leaderships = timeline.leaderships_of(timeline.group)
-    members = timeline.members.get(timeline.group or "", hosts)
-    return {
-        "members": [lane for lane, host in enumerate(hosts) if host in members],
-        "lanes": lanes.columns(timeline, hosts),
-        "leaderships": {
-            "e": [leadership.epoch for leadership in leaderships],
-            "h": [hosts.index(leadership.host) for leadership in leaderships],
-            "a": [leadership.since // US for leadership in leaderships],
-            "b": [timeline.until(leadership) // US for leadership in leaderships],
-        },
-        "outages": [[since // US, until // US] for since, until in outages],
-        "connectivity": links,
-    }
-
-
 def _other_group(
     name: str, ops: list[Op], run: _Run, lanes: Lanes, violations: Sequence[Violation], rows_max: int
 ) -> tuple[Row, ElectionView]:
@@ -398,5 +326,5 @@ def _other_group(
         timeline.feed(op)
     timeline.now = run.timeline.now
     links, account = connectivity(ops, timeline)
-    data = _group_data(timeline, list(run.hosts), lanes, links, account.outages)
+    data = group_data(timeline, list(run.hosts), lanes, links, account.outages)
     return data, election_view(timeline, account, run.logs, violations, rows_max)

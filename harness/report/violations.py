@@ -8,23 +8,24 @@ from typing import Any, NamedTuple
 from onethrone.checker.results import Result, Violation
 from onethrone.checker.summary import STAT_LABELS
 from onethrone.checker.verdict import Verdict
+from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report.formatting import US, as_dict, format_field, visible
 from onethrone.harness.report.story import Story
 
-PROMISES = {
-    "unique-leader": "No two servers become the leader of the same epoch (term).",
-    "epochs": "A server's epochs never decrease, and its current epoch never exceeds the last one that it accepted.",
-    "votes": "A server votes for one leader in each epoch, and never forgets that vote.",
-    "stored": "When a server dies, its disk holds every epoch and the last vote that it reported.",
-    "leader-history": "A new leader's log is at least as up to date as the logs of a quorum.",
+_STATEMENTS = {
+    "unique-leader": "No two servers become the {leader} of the same {epoch}.",
+    "epochs": "A server's {epoch} never decreases, and it enters no {epoch} that it has not accepted.",
+    "votes": "A server votes for one {leader} in each {epoch}, and never forgets that vote.",
+    "stored": "When a server dies, its disk holds every {epoch} and the last vote that it reported.",
+    "leader-history": "A new {leader}'s log is at least as up to date as the logs of a quorum.",
     "durability": "Every value that was acknowledged or read is still there at the end of the run.",
-    "evidence": "Every leader can show that a quorum voted for it and acknowledged its epoch.",
-    "convergence": "A majority that is up, not paused and fully connected agrees on a leader within the time bound.",
-    "stepping-down": "A leader that loses its quorum steps down within the time bound.",
-    "partial-connectivity": "Only measured: how long a majority with some of its links cut went without a leader.",
+    "evidence": "Every {leader} can show that a quorum voted for it and acknowledged its {epoch}.",
+    "convergence": "A majority that is up, not paused and fully connected agrees on a {leader} within the time bound.",
+    "stepping-down": "A {leader} that loses its quorum steps down within the time bound.",
+    "partial-connectivity": "Only measured: how long a majority with some of its links cut went without a {leader}.",
 }
 
-_CONDITIONS = {"convergence": "no common leader", "stepping-down": "a leader without a quorum"}
+_CONDITIONS = {"convergence": "no common {leader}", "stepping-down": "a {leader} without a quorum"}
 """For each promise of liveness, what lasts during a violation."""
 
 FORMULA_0_1 = {"convergence": "3 * init_limit * tick + sync_limit * tick + max_notification_interval + 1 s"}
@@ -55,6 +56,16 @@ class DamageCard(NamedTuple):
     """On the last card of a promise, the number of its violations that were only counted."""
 
 
+def statement_of(promise: str, words: Vocabulary) -> str:
+    """What a promise says, in the system's words; empty for one that this version does not know."""
+    return _STATEMENTS.get(promise, "").format(leader=words.leader, epoch=words.epoch)
+
+
+def in_own_words(name: str, words: Vocabulary) -> str:
+    """The name of a promise or of a count as the page shows it: for Raft, `epochs` is "terms"."""
+    return f"{words.epoch}s" if name == "epochs" else visible(name)
+
+
 def span_of(violation: Violation) -> tuple[int, int]:
     """The span of a violation of liveness, or else its instant twice, in nanoseconds."""
     if violation.since is None or violation.until is None:
@@ -71,12 +82,11 @@ def headline(verdict: Verdict) -> dict[str, Any]:
         "status": {True: "valid", False: "invalid", "unknown": "unknown"}[verdict.valid],
         "headline": visible(verdict.headline or verdict.summary),
         "details": visible(verdict.details),
-        "names_first": verdict.valid is False and bool(verdict.headline),
         "reasons": [visible(reason) for reason in verdict.reasons],
     }
 
 
-def promise_row(result: Result, explanations: Mapping[str, str]) -> dict[str, Any]:
+def promise_row(result: Result, explanations: Mapping[str, str], words: Vocabulary) -> dict[str, Any]:
     """`explanations` has, for each promise, where its bound comes from or why it is not judged."""
     metrics = dict(result.stats)
     metrics |= {f"{state}_s": length_s for state, length_s in as_dict(metrics.pop("account_s", None)).items()}
@@ -84,7 +94,7 @@ def promise_row(result: Result, explanations: Mapping[str, str]) -> dict[str, An
     for name, value in metrics.items():
         if value is not None:
             label, text = format_field(name, value)
-            stats.append((labels.get(name, label), text))
+            stats.append((labels.get(name, in_own_words(label, words)), text))
     reasons = [visible(reason) for reason in result.reasons]
     if (explanation := explanations.get(result.name)) and result.judged:
         stats.append(("the time bound is", explanation))
@@ -92,8 +102,8 @@ def promise_row(result: Result, explanations: Mapping[str, str]) -> dict[str, An
         reasons.insert(0, f"not judged: {explanation}")
     undecided = "unknown" if result.tested or result.name == "convergence" else "not tested"
     return {
-        "name": visible(result.name),
-        "statement": PROMISES.get(result.name, ""),
+        "name": in_own_words(result.name, words),
+        "statement": statement_of(result.name, words),
         "status": {True: "held", False: "broken", "unknown": undecided}[result.valid],
         "violations": result.violation_count,
         "judged": result.judged,
@@ -102,15 +112,15 @@ def promise_row(result: Result, explanations: Mapping[str, str]) -> dict[str, An
     }
 
 
-def violation_data(number: int, violation: Violation) -> dict[str, Any]:
+def violation_data(number: int, violation: Violation, words: Vocabulary) -> dict[str, Any]:
     """What the timeline draws of a violation, in microseconds: its instant `t`, and its span from `a` to `b`."""
     return {
         "n": number,
         "t": violation.time // US,
         "a": None if violation.since is None else violation.since // US,
         "b": None if violation.until is None else violation.until // US,
-        "condition": _CONDITIONS.get(violation.promise, ""),
-        "promise": visible(violation.promise),
+        "condition": _CONDITIONS.get(violation.promise, "").format(leader=words.leader),
+        "promise": in_own_words(violation.promise, words),
         "message": visible(violation.message),
         "op": violation.ops[0] if violation.ops else 0,
         **({"quorumless": list(map(visible, violation.servers))} if violation.promise == "stepping-down" else {}),
@@ -124,6 +134,6 @@ def by_damage(rows: Sequence[ViolationRow], verdict: Verdict) -> list[DamageCard
     for damage in reversed(verdict.damage):
         of_type, end = list(rows[damage.violation - 1 : end]), damage.violation - 1
         promise = of_type[0].violation.promise
-        statement = PROMISES.get(promise, "")
-        cards.append(DamageCard(visible(damage.text), visible(promise), statement, of_type, unlisted.pop(promise, 0)))
+        name, statement = in_own_words(promise, verdict.words), statement_of(promise, verdict.words)
+        cards.append(DamageCard(visible(damage.text), name, statement, of_type, unlisted.pop(promise, 0)))
     return cards[::-1]

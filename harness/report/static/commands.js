@@ -27,7 +27,7 @@ const next = () => changeLeadership(1);
 const previous = () => changeLeadership(-1);
 
 const showStory = () => {
-  showGroup(0);
+  showGroup(run.storyGroup);
   selection.marker = null;
   showFocus();
 };

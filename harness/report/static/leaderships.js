@@ -69,7 +69,9 @@ const drawName = (r, x0, x1, top) => {
   const end = Math.min(x1, impaired ? xOf(impaired.a) : x1);
   const isUpper = xOf(r.rivaled) < Math.min(end, x + LABEL);
   const y = top + (isLower ? 1.5 * HALF : isUpper ? HALF / 2 : HALF) + 0.5;
-  drawLabel([titleOf(r), run.hosts[r.h].name], x + 5, y, end - x - 8, colors.sheet, true);
+  const others = (r.shared || []).filter((h) => h !== r.h).map((h) => run.hosts[h].name);
+  const shared = others.length ? [`${titleOf(r)}, also led by ${others.join(', ')}`] : [];
+  drawLabel([...shared, titleOf(r), run.hosts[r.h].name], x + 5, y, end - x - 8, colors.sheet, true);
 };
 
 /* While the leader before it still leads, a leader has only the lower half of the row. */

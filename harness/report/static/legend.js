@@ -12,6 +12,7 @@ const OCCURS = {
   blamed: () => run.faults.some((fault) => fault.blamed),
   blocked: () => run.lanes.some((lane) => lane.blocked.length),
   violation: () => run.violations.length > 0,
+  shared: () => run.sharedEpochs.size > 0,
 };
 
 export const showLegend = () => {

@@ -4,16 +4,11 @@ import { byId, element } from './elements.js';
 import { showGroup } from './groups.js';
 import { showOp } from './history.js';
 import { goToStory, goToTime, goToViolation } from './navigation.js';
-import { run } from './run.js';
 
 const COPIED_MS = 1500;
 
-/* The group that a link is about: that of the violation or the row around it, or else the one the page opens with. */
-const groupOf = (link) => {
-  const violation = link.closest('[id^="violation-"]');
-  const group = violation ? run.allViolations[Number(violation.id.split('-')[1]) - 1]?.g : undefined;
-  return group ?? Number(link.closest('[data-group]')?.dataset.group ?? 0);
-};
+/* The group that a link is about: that of the element around it, or else the one that the page opens with. */
+const groupOf = (link) => Number(link.closest('[data-group]')?.dataset.group ?? 0);
 const follow = (event) => {
   const line = event.target.closest('a[data-op]');
   if (line) {

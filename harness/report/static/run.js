@@ -28,7 +28,9 @@ export const run = {
   outages: [],
   words: null, // the system's own (checker/vocabulary.py)
   observed: [0, 0], // from the first start of a server to the end of the last quorum
-  story: [], // its lines that have a time: the number `n`, the time `t`, the host `h` or null, and `text`
+  wholeStory: [], // its lines: the number `n`, the time `t`, the host `h` or null, and `text`
+  storyGroup: 0,
+  story: [], // the same, but empty while another group is shown
   focus: null, // the span that the page opens on
   group: 0, // the index of the group that is shown
   allViolations: [], // worst first; `g` is the index of a violation's group, or null if it concerns all
@@ -189,6 +191,7 @@ const OF_GROUP = [
 const groups = [];
 const readGroup = () => {
   run.violations = run.allViolations.filter(({ g }) => g === null || g === run.group);
+  run.story = run.group === run.storyGroup ? run.wholeStory : [];
   run.lanes = run.lanes.map(laneOf);
   readLeaderships(run.leaderships);
   readConnectivity();
@@ -199,7 +202,7 @@ const readGroup = () => {
 /* Makes `run` that of another group.  Returns false if the page does not have it, or has not read it yet. */
 export const enterGroup = (index) => {
   if (!groups[index]) return false;
-  Object.assign(run, { group: index, story: [] }, groups[index]);
+  Object.assign(run, { group: index }, groups[index]);
   if (!groups[index].violations) readGroup();
   return true;
 };

@@ -1,0 +1,95 @@
+"""What the page's script draws on the timeline (`static/run.js` reads it).
+
+Times are whole microseconds, a host is the number of its lane, and a group is its place in the page's list of groups.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, get_args
+
+import msgspec
+
+from onethrone.checker.results import Violation
+from onethrone.checker.schema import Role
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.faults import fault_data
+from onethrone.harness.report.formatting import US, compact, visible
+from onethrone.harness.report.lanes import Lanes
+from onethrone.harness.report.story import Story
+from onethrone.harness.report.violations import violation_data
+
+Row = dict[str, Any]
+
+
+def observed(timeline: Timeline) -> tuple[int, int]:
+    """From the first start of a server until the run shuts the servers down.  The rest is the harness's own time."""
+    lanes = [transitions for transitions in timeline.transitions.values() if transitions]
+    end = next((phase.time for phase in timeline.phases if phase.phase == "end"), timeline.now)
+    stops = [lane[-1].time for lane in lanes if lane[-1].role == "down" and lane[-1].time >= end]
+    return min((lane[0].time for lane in lanes), default=0), min(stops, default=timeline.now)
+
+
+def run_data(
+    timeline: Timeline, lanes: Lanes, opening: Story, violations: Sequence[Violation], on_timeline: Mapping[str, int]
+) -> Row:
+    """What all groups share.  `on_timeline` has the groups that the page can show; any other is group -1."""
+    lane_of = {host: lane for lane, host in enumerate(timeline.transitions)}
+    groups = [None if violation.group is None else on_timeline.get(violation.group, -1) for violation in violations]
+    blamed = {line.fault for line in opening.lines}
+    return {
+        "end": timeline.now // US,
+        "observed": [time // US for time in observed(timeline)],
+        "focus": opening.focus and [time // US for time in opening.focus],
+        "wholeStory": [
+            {"n": n, "t": line.time // US, "h": lane_of.get(line.host or ""), "text": line.text}
+            for n, line in enumerate(opening.lines, 1)
+        ],
+        "storyGroup": next(iter(groups), None) or 0,
+        "words": _words(timeline.words),
+        "texts": lanes.texts.texts,
+        "evidence": lanes.evidence.texts,
+        "phases": [
+            {
+                "t": phase.time // US,
+                "name": phase.name,
+                "details": visible(", ".join(f"{name} {compact(value)}" for name, value in phase.details.items())),
+            }
+            for phase in timeline.phases
+        ],
+        "faults": [
+            fault_data(fault, timeline, lane_of) | {"blamed": fault.id in blamed}
+            for fault in timeline.faults.values()
+            if fault.happened and fault.requested is not None
+        ],
+        "violations": [
+            violation_data(number, violation, timeline.words) | {"g": group}
+            for number, (violation, group) in enumerate(zip(violations, groups, strict=True), 1)
+        ],
+    }
+
+
+def group_data(
+    timeline: Timeline, hosts: list[str], lanes: Lanes, links: Row, outages: Sequence[tuple[int, int]]
+) -> Row:
+    """What differs between groups, for the group of `timeline` or else for the whole cluster."""
+    leaderships = timeline.leaderships_of(timeline.group)
+    members = timeline.members.get(timeline.group or "", hosts)
+    return {
+        "members": [lane for lane, host in enumerate(hosts) if host in members],
+        "lanes": lanes.columns(timeline, hosts),
+        "leaderships": {
+            "e": [leadership.epoch for leadership in leaderships],
+            "h": [hosts.index(leadership.host) for leadership in leaderships],
+            "a": [leadership.since // US for leadership in leaderships],
+            "b": [timeline.until(leadership) // US for leadership in leaderships],
+        },
+        "outages": [[since // US, until // US] for since, until in outages],
+        "connectivity": links,
+    }
+
+
+def _words(words: Vocabulary) -> Row:
+    roles = {role: words.role(role) for role in get_args(Role)}
+    return msgspec.structs.asdict(words) | {"zab": words.zab, "roles": roles}
