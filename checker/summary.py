@@ -144,7 +144,7 @@ def summarize(
         head = _one_part(f"Unknown: {reasons[0].message}{more}.")
     else:
         head = _summarize_valid(
-            "The claimed promises held" if unclaimed else "Valid", _describe_held(results), unjudged, facts
+            "The claimed promises held" if unclaimed else "Valid", _describe_held(results, words), unjudged, facts
         )
     untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
     longest = LongestTimes.of(results.values()).sentence
@@ -192,13 +192,14 @@ def _broken_unclaimed(results: Mapping[str, Result]) -> list[Result]:
     return [r for r in results.values() if not r.judged and r.valid is False and r.name not in ignored]
 
 
-def _describe_held(results: Mapping[str, Result]) -> list[str]:
+def _describe_held(results: Mapping[str, Result], words: Vocabulary) -> list[str]:
     """Returns a phrase for each of the main promises that was judged."""
     phrases = []
     if results["unique-leader"].judged:
-        phrases.append(f"{plural(results['unique-leader'].stats['epochs'], 'epoch')} had one leader each")
+        phrases.append(f"{plural(results['unique-leader'].stats['epochs'], words.epoch)} had one {words.leader} each")
     if results["convergence"].judged:
-        phrases.append(f"no healthy majority waited more than {results['convergence'].stats['bound_s']} s for a leader")
+        bound_s = results["convergence"].stats["bound_s"]
+        phrases.append(f"no healthy majority waited more than {bound_s} s for a {words.leader}")
     if results["durability"].judged:
         phrases.append(f"none of {plural(results['durability'].stats['acknowledged'], 'acknowledged value')} was lost")
     return phrases

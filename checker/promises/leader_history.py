@@ -106,8 +106,8 @@ class LeaderHistory:
         """Returns the result, after the last op."""
         reasons = []
         if self.leaders and not self.judged:
-            reasons.append(Reason("not-reported", "no leader showed its own (current epoch, last zxid)"))
-        untested = "" if self.leaders else "no established leader showed its epoch acks"
+            reasons.append(Reason("not-reported", "no leader showed how far its own log goes"))
+        untested = "" if self.leaders else "no established leader showed the logs of its quorum"
         return self.violations.result({"leaders_judged": len(self.judged)}, reasons, untested)
 
 

@@ -108,5 +108,5 @@ class Votes:
     def finish(self) -> Result:
         """Returns the result, after the last op."""
         if not (self.reported or self.on_disk):
-            return not_reported(self.name, "no server reported its vote in an epoch")
+            return not_reported(self.name, "no server reported a vote")
         return self.violations.result({"votes": self.votes_cast})

@@ -5,8 +5,8 @@
    thin; what never arrived ends half-way in a cross. */
 import { BAR, canvas, ctx, size } from './canvas.js';
 import { colors } from './colors.js';
-import { byId } from './elements.js';
 import { plural } from './formatting.js';
+import { used } from './legend.js';
 import { arrival, arrived, isRoutine, isVote, messageLabel, messages, messagesIn } from './messages.js';
 import { run } from './run.js';
 import { view, xOf } from './view.js';
@@ -59,6 +59,7 @@ const drawCross = (x, y) => {
 const drawArrow = (m, { x0, y0, x1, y1 }) => {
   const plain = isRoutine(m);
   const vote = isVote(m);
+  used.add(!arrived(m) ? 'lost' : plain ? 'routine' : vote ? 'vote' : 'packet');
   ctx.strokeStyle = ctx.fillStyle = arrived(m) ? (plain ? colors.dim : colors.ink) : colors.bad;
   ctx.globalAlpha = plain ? 0.5 : 0.85;
   ctx.lineWidth = plain ? 0.8 : 1.3;
@@ -88,7 +89,6 @@ export const drawArrows = () => {
   if (!messages.sent.length) return '';
   const [arrows, note] = choose();
   shown = arrows;
-  byId('legend').classList.toggle('with-messages', arrows.length > 0);
   canvas.dataset.messages = arrows.length;
   ctx.save();
   ctx.beginPath();

@@ -3,6 +3,7 @@
 import { AXIS, PHASE, ctx, drawLabel, size, widthOf } from './canvas.js';
 import { colors } from './colors.js';
 import { duration, timestamp } from './formatting.js';
+import { used } from './legend.js';
 import { run } from './run.js';
 import { selection, view, xOf } from './view.js';
 
@@ -99,6 +100,7 @@ export const flagViolations = () => {
   let group = [];
   const drawGroup = () => {
     if (!group.length) return;
+    used.add('violation');
     ctx.fillStyle = colors.bad;
     for (const { t, n } of group) ctx.fillRect(xOf(t) - 1, AXIS, 2, n === selection.violation ? size.height : PHASE);
     drawFlag(xOf(group[0].t), AXIS, `✕ ${numbersOf(group.map(({ n }) => n))}`, colors.bad);

@@ -8,6 +8,7 @@
 import { BAR, ROOM_MIN, THIN, ctx, drawCrown, drawLabel, size } from './canvas.js';
 import { colors, pixels } from './colors.js';
 import { firstFrom, highest, lastAtMost } from './columns.js';
+import { used } from './legend.js';
 import { claim, drawRow, flushPicture, picture } from './picture.js';
 import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, PHASES, STARTING } from './run.js';
 import { hostOf, isEstablished, phaseOf, roleOf, run } from './run.js';
@@ -22,6 +23,7 @@ const heightOf = (state) => {
   return role >= FOLLOWING && phaseOf(state) < BROADCAST ? 2 : 3;
 };
 const COLORS = ['dim', 'leaderless', 'leaderless', 'follower', 'elected', 'follower'];
+const ENTRIES = ['down', 'looking', 'looking', 'follower', 'leader', 'follower'];
 const colorOf = (state) => (isEstablished(state) ? 'leader' : COLORS[roleOf(state)]);
 
 const paintThin = ({ s, y }) => {
@@ -90,6 +92,7 @@ const drawBar = (lane, k, left, right) => {
   const x1 = Math.min(size.width + 2, right);
   if (x1 < size.gutter || x1 <= x0) return;
   const width = Math.max(x1 - x0, 1);
+  used.add(ENTRIES[roleOf(lane.s[k])]);
   if (width <= THIN) {
     claim(lane.ranks, k, x0, x1);
     return;

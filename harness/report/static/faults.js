@@ -2,8 +2,9 @@
 
    A name is never cut.  It stands in its bar, or else beside it, and a shorter one is used where the next fault is too
    near.  The faults that the story blames are solid. */
-import { STRIP, ctx, size, widthOf } from './canvas.js';
+import { STRIP, ctx, drawLabel, size, widthOf } from './canvas.js';
 import { colors } from './colors.js';
+import { used } from './legend.js';
 import { run } from './run.js';
 import { xOf } from './view.js';
 
@@ -68,9 +69,8 @@ const drawName = ({ names, blamed }, [left, x0, x1, right], y) => {
     const isInside = width <= Math.min(x1, right) - x0;
     const x = isInside ? x0 + 1 : x1 + width <= right ? x1 : x0 - width;
     if (!isInside && x < left) continue;
-    ctx.font = `${blamed ? '600 ' : ''}11px ${size.font}`;
-    ctx.fillStyle = blamed && isInside ? colors.sheet : blamed ? colors.fault : colors.ink;
-    ctx.fillText(name, x + PADDING, y + STRIP / 2 + 0.5);
+    const color = blamed && isInside ? colors.sheet : blamed ? colors.fault : colors.ink;
+    drawLabel([name], x + PADDING, y + STRIP / 2 + 0.5, width, color, blamed);
     return Math.max(x1, x + width);
   }
   return x1;
@@ -86,8 +86,13 @@ const drawRow = (faults, y) => {
     const x1 = Math.min(Math.max(b, a + 2), size.width);
     if (x1 < left + 1 && !fault.blamed) return; // these pixels have a fault already
     const right = n + 1 < faults.length ? Math.min(size.width, xOf(faults[n + 1].t[0])) : size.width;
+    used.add(fault.blamed ? 'blamed' : 'fault');
     drawBar(fault, x0, x1, y);
     left = Math.max(left, right - left < 20 ? x1 : drawName(fault, [left, x0, x1, right], y));
   });
 };
-export const drawFaults = () => rows.forEach((faults, row) => drawRow(faults, top + row * ROW));
+export const drawFaults = () => {
+  rows.forEach((faults, row) => drawRow(faults, top + row * ROW));
+  if (!rows.length || used.has('fault') || used.has('blamed')) return;
+  drawLabel(['none in this window'], size.gutter + PADDING, top + STRIP / 2, size.width, colors.dim);
+};

@@ -2,7 +2,6 @@
 import { pin } from './cards.js';
 import { byId } from './elements.js';
 import { redrawInstant } from './instant.js';
-import { showLegend } from './legend.js';
 import { enterGroup, run } from './run.js';
 import { layoutTimeline } from './timeline.js';
 import { schedule, selection } from './view.js';
@@ -16,7 +15,6 @@ export const showGroup = (index) => {
   Object.assign(selection, { chosen: null, marker: null });
   pin(null);
   layoutTimeline();
-  showLegend();
   redrawInstant();
   schedule();
 };

@@ -2,6 +2,7 @@
 import { drawBars } from './bars.js';
 import { BAR, THIN, ctx, drawLabel, size } from './canvas.js';
 import { POSSIBLY, colors, pixels } from './colors.js';
+import { used } from './legend.js';
 import { LINES, drawRow, flushPicture, picture } from './picture.js';
 import { run } from './run.js';
 import { selection, view, xOf } from './view.js';
@@ -32,6 +33,7 @@ const drawBlocked = (lane) => {
     const x0 = Math.max(gutter + (a - view.from) * extent, gutter);
     const x1 = Math.min(gutter + (b - view.from) * extent, width);
     if (x1 < gutter || x0 > width) continue;
+    used.add('blocked');
     const row = Math.floor(((peer > lane.index ? peer - 1 : peer) * rows) / most);
     if (x1 - x0 > THIN) {
       ctx.globalAlpha = level > 1 ? 1 : POSSIBLY;
@@ -57,7 +59,9 @@ const drawPauses = (lane) => {
     if (style !== 'paused') continue;
     const x0 = Math.max(xOf(t[1]), size.gutter);
     const x1 = Math.min(xOf(t[2]), size.width);
-    if (x1 - x0 > THIN) ctx.fillRect(x0, lane.y, x1 - x0, BAR);
+    if (x1 - x0 <= THIN) continue;
+    used.add('impaired');
+    ctx.fillRect(x0, lane.y, x1 - x0, BAR);
   }
   ctx.globalAlpha = 1;
 };

@@ -3,6 +3,7 @@
 import { BAR, ROOM_MIN, THIN, ctx, drawLabel, size, widthOf } from './canvas.js';
 import { colors } from './colors.js';
 import { duration } from './formatting.js';
+import { used } from './legend.js';
 import { run } from './run.js';
 import { view, xOf } from './view.js';
 
@@ -41,6 +42,7 @@ const drawImpaired = (r, top) => {
     const x0 = Math.max(xOf(a), size.gutter - 2);
     const x1 = Math.min(xOf(b), size.width + 2);
     if (x1 - x0 < 1) continue;
+    used.add('impaired');
     const y = a < r.joint ? top + HALF : top;
     const height = a < r.joint ? HALF : BAR;
     const middle = y + (b > r.rivaled ? HALF : height) / 2;
@@ -94,6 +96,7 @@ export const drawLeaderships = (top) => {
     const x0 = Math.max(size.gutter + (r.a - view.from) * extent, size.gutter - 2);
     const x1 = Math.min(size.gutter + (r.b - view.from) * extent, size.width + 2);
     if (x1 < size.gutter || x0 > size.width) continue;
+    if (r.shared) used.add('shared');
     if (x1 - x0 > THIN) drawLeadership(r, x0, x1, top);
     else if (Math.floor(x0) !== last || r.shared) {
       last = Math.floor(x0);

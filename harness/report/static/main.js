@@ -8,7 +8,6 @@ import { bindFind } from './find.js';
 import { initGroups } from './groups.js';
 import { initHistory } from './history.js';
 import { drawInstant } from './instant.js';
-import { showLegend } from './legend.js';
 import { bindLinks, insertDeferred } from './links.js';
 import { initLogs } from './logs.js';
 import { readMessages } from './messages.js';
@@ -54,7 +53,6 @@ const load = async () => {
   const times = [...run.violations.slice(0, 1), ...[...run.story].reverse()].map(({ t }) => t);
   const [leadership] = run.leaderships;
   selection.instant = times.find((t) => view.from <= t && t <= view.until) ?? leadership?.a ?? view.from;
-  showLegend();
   redraw();
   drawInstant(selection.instant);
   bindResize();

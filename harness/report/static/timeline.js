@@ -10,6 +10,7 @@ import { duration, timestamp } from './formatting.js';
 import { drawFaults, faultsTop, layoutFaults } from './faults.js';
 import { drawLane, layoutLane } from './lanes.js';
 import { drawLeaderships } from './leaderships.js';
+import { showLegend } from './legend.js';
 import { drawOverview, layoutOverview } from './overview.js';
 import { layoutPicture } from './picture.js';
 import { run } from './run.js';
@@ -35,7 +36,7 @@ export const layoutTimeline = () => {
   leadersTop = layoutFaults(layoutStory(SPANS_TOP + run.spanRows * SPAN + 3));
   let y = leadersTop + BAR + 2 * GAP + 2;
   for (const lane of run.lanes) y = layoutLane(lane, y) + GAP;
-  size.height = layoutClients(y) + 4;
+  size.height = layoutClients(y + 4) + 4;
   size.scale = window.devicePixelRatio || 1;
   canvas.dataset.gutter = size.gutter;
   canvas.dataset.lanes = run.lanes.map((lane) => lane.y).join(' ');
@@ -123,6 +124,7 @@ export const drawTimeline = () => {
   drawStory();
   drawGutter();
   drawOverview();
+  showLegend();
   canvas.dataset.from = view.from;
   canvas.dataset.until = view.until;
   const { from, until } = view;

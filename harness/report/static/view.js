@@ -58,7 +58,7 @@ export const pan = (share) => {
 /* The window that the page opens with: the story's, or else the time in which servers ran. */
 export const showFocus = () => {
   const [from, until] = run.focus || run.observed;
-  const margin = run.focus ? 0 : (until - from) * 0.02;
+  const margin = (until - from) * 0.03;
   if (!run.focus && until - from > run.end * 0.9) setView(0, run.end);
   else setView(from - margin, until + margin);
 };
