@@ -2,7 +2,8 @@
 
     plan               the campaign's TOML file (`plan_template` has an example)
     rotation           which target, size and fault set a worker runs next
-    host_check         checks every ensemble of hosts before the campaign starts
+    forecast           how many runs each target will get, for `--dry-run` and to refuse a night that is too short
+    host_check         checks every ensemble of hosts, and that each system starts, before the campaign does
     controller         assigns jobs to workers, and stops children that hang
     child, deadlines   a child process, and the deadline of each of its phases
     journal            `campaign.jsonl`: what was planned, started, finished and counted; all that `--resume` needs
@@ -11,6 +12,7 @@
     batch, host_run    what a child does: simulate a batch of seeds, or judge a run on hosts
     outcome, coverage  what a job leaves to be counted
     follow_up          replays and shrinks the first failure of each group
+    host_shrink        which failures of real systems are run again and shrunk on hosts, and for how long
     verdict            valid, invalid or unknown
     metrics            coverage and election times of the whole campaign
     report, junit, markdown, webhook    the outputs

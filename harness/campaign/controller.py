@@ -5,7 +5,8 @@ polls every worker a few times a second. It never blocks, and keeps no history o
 
 A run on hosts takes two children: the run itself (`onethrone run`), and then its judge, which also handles a run that
 hung or was killed. A batch of seeds is one child, which resumes when it is restarted. The follow-ups of a failure
-(replay, shrink) run on the simulator's workers, before their next batch.
+(replay, shrink) run on the simulator's workers, before their next batch. A failure of a real system is shrunk by the
+ensemble that found it, before its next run (`harness.campaign.host_shrink`).
 
 The rules:
 
@@ -33,7 +34,7 @@ from types import FrameType
 import msgspec
 
 from onethrone.harness import HarnessError
-from onethrone.harness.campaign import follow_up
+from onethrone.harness.campaign import follow_up, host_shrink
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.batch import abandon
 from onethrone.harness.campaign.child import ChildProcess, stop_orphans
@@ -46,7 +47,7 @@ from onethrone.harness.campaign.plan import CampaignPlan, hosts_of, run_lengths_
 from onethrone.harness.campaign.state import BALLAST_BYTES, MB, CampaignState
 from onethrone.harness.campaign.totals import TIME_UP, PendingJob, Totals, quantity
 from onethrone.harness.campaign.webhook import Notifier
-from onethrone.harness.common import exit_codes, signals
+from onethrone.harness.common import durations, exit_codes, signals
 from onethrone.harness.plan import trust
 
 POLL_S = 0.1
@@ -77,6 +78,9 @@ class Worker:
     started_at: float = 0.0
     took_s: dict[str, float] = field(default_factory=dict)
     """By target, how long its last run or batch took here."""
+    budget_s: float = 0.0
+    shrinking_s: float = 0.0
+    """The time that its present shrink on hosts may take, and the time that all of them took in this session."""
     out_of_time: bool = False
     """Its next run would not finish in time."""
     backoff_until: float = 0.0
@@ -123,6 +127,7 @@ class Controller:
                 self._recover()
                 while self._poll():
                     time.sleep(POLL_S)
+                self._give_up_shrinking()
             except BaseException:  # Ctrl-C, too: no run may outlive us
                 self._kill_all()
                 raise
@@ -201,7 +206,36 @@ class Controller:
             self.state.waiting.remove(waiting)
             self._start(worker, waiting)
         elif not self._stop_reason and now >= worker.backoff_until and worker.kind != "follow":
-            self._start_next_run(worker)
+            shrinks = [each for each in self._waiting_shrinks() if each.job.worker == worker.name]
+            if shrinks and not self.state.in_first_round(worker.name):
+                self._start_shrinking(worker, shrinks)
+            else:
+                self._start_next_run(worker)
+
+    def _waiting_shrinks(self) -> list[PendingJob]:
+        return [pending for pending in self.state.waiting if pending.job.shrinks_on_hosts]
+
+    def _start_shrinking(self, worker: Worker, waiting: list[PendingJob]) -> None:
+        """Shrink the most urgent of these failures on the worker's hosts, or record why not."""
+        totals = self.state.totals
+        pending = min(waiting, key=lambda each: host_shrink.urgency(each.job, totals))
+        self.state.waiting.remove(pending)
+        share_s = self.plan.shrink.share * self._length_s - worker.shrinking_s
+        targets = len({each.job.target for each in waiting})
+        budget_s = host_shrink.budget_s(pending.job, totals, self.plan, min(share_s, self._left_s()), targets)
+        if skipped := host_shrink.reason_to_skip(pending.job, totals, self.plan, budget_s):
+            self.state.count_host_shrink(pending.job, skipped)
+        else:
+            self._log(f"{pending.job.id}  running it again and shrinking it, for up to {durations.text(budget_s)}")
+            worker.budget_s = budget_s
+            self._start(worker, pending)
+
+    def _give_up_shrinking(self) -> None:
+        """Record that no time was left for the failures that still wait.  After any other end, they go on waiting."""
+        for pending in self._waiting_shrinks() if self._stop_reason == TIME_UP else ():
+            skipped = host_shrink.reason_to_skip(pending.job, self.state.totals, self.plan, 0.0)
+            assert skipped is not None
+            self.state.count_host_shrink(pending.job, skipped)
 
     def _start_next_run(self, worker: Worker) -> None:
         target = self.state.next_target(worker.kind, worker.name)
@@ -235,11 +269,12 @@ class Controller:
             return worker.kind == "simulate" and (
                 not self._stop_reason or (self._stop_reason == TIME_UP and pending.started)
             )
-        return worker.kind != "hosts" and self._stop_reason in ("", TIME_UP)
+        return worker.kind != "hosts" and not job.shrinks_on_hosts and self._stop_reason in ("", TIME_UP)
 
     def _follow_ups_left(self) -> bool:
         return self._is_overtime() and any(
-            pending.job.repeats or not pending.job.is_run for pending in self.state.waiting
+            pending.job.repeats or not (pending.job.is_run or pending.job.shrinks_on_hosts)
+            for pending in self.state.waiting
         )
 
     def _is_overtime(self) -> bool:
@@ -258,7 +293,7 @@ class Controller:
         folder = self.folder / "runs" / job.id if job.is_run else self.folder / "failures" / job.group / job.kind
         try:
             folder.mkdir(parents=True, exist_ok=True)
-            argv = self._judge_arguments(pending, folder) if worker.judging else self._prepare(job, folder)
+            argv = self._judge_arguments(pending, folder) if worker.judging else self._prepare(worker, job, folder)
             worker.child = ChildProcess(argv, folder, self.plan.deadlines.end_s, JUDGE_OUT if worker.judging else "out")
         except OSError as error:
             self._failed_to_start(worker, pending, error)
@@ -267,15 +302,17 @@ class Controller:
             worker.child.allow(self.plan.deadlines.judge_s, "judging")
         else:
             self.state.append("begin", id=job.id, pid=worker.child.pid)
-            worker.deadlines = self._set_deadlines(job, folder, worker.child)
+            worker.deadlines = self._set_deadlines(worker, job, folder, worker.child)
 
     def _judge_arguments(self, pending: PendingJob, folder: Path) -> list[str]:
         ending = _ending(pending)
         why = follow_up.exit_reason(pending.code, folder) if ending == "failed" else pending.why
         return ["judge", str(self.folder), pending.job.id, ending, why]
 
-    def _prepare(self, job: Job, folder: Path) -> list[str]:
+    def _prepare(self, worker: Worker, job: Job, folder: Path) -> list[str]:
         """Write the files that the job's child needs, and return its arguments.  Raises OSError."""
+        if job.shrinks_on_hosts:
+            return follow_up.arguments(job, self.folder, worker.budget_s - host_shrink.RUN_MIN_S)
         if not job.is_run:
             shutil.rmtree(follow_up.shrunk_folder(self.folder, job), ignore_errors=True)
             return follow_up.arguments(job, self.folder, self.plan.deadlines.shrink_s)
@@ -289,14 +326,22 @@ class Controller:
             return
         pending.exited, pending.code = True, exit_codes.HARNESS_FAILED
         pending.why = f"no process could be started: {error.strerror}"
-        self._count(worker, JobOutcome(unknown=1, harness=[self._problem(pending.job, pending.why)]))
+        if pending.job.shrinks_on_hosts:
+            self._count_shrink(worker, pending.job, pending.why)
+        else:
+            self._count(worker, JobOutcome(unknown=1, harness=[self._problem(pending.job, pending.why)]))
 
-    def _set_deadlines(self, job: Job, folder: Path, child: ChildProcess) -> RunDeadlines | BatchDeadlines | None:
+    def _set_deadlines(
+        self, worker: Worker, job: Job, folder: Path, child: ChildProcess
+    ) -> RunDeadlines | BatchDeadlines | None:
         """Set the child's first deadline, and return the object that sets its later ones, if it has any."""
         if job.kind == "hosts":
             return RunDeadlines(folder, self.plan, self._run_lengths_s[job.target], child)
         if job.kind == "simulate":
             return BatchDeadlines(folder, self.plan, child)
+        if job.shrinks_on_hosts:
+            child.allow(worker.budget_s - host_shrink.HEALING_S, "shrinking")
+            return None
         limits = self.plan.deadlines
         # After its search, `shrink` still has to explain and save the result.
         child.allow(limits.replay_s if job.kind == "replay" else limits.shrink_s + 2 * limits.slack_s, job.kind)
@@ -333,10 +378,10 @@ class Controller:
             self._count(worker, outcome)
         elif job.kind == "hosts":
             self.state.append("end", id=job.id, code=code, why=why)
-            if code < 0 and not spec_of(self.plan, job.worker).provisioned:
-                # Its injectors heal their hosts when the lease is over, and stop the servers after a second one.
-                worker.backoff_until = time.monotonic() + 2 * self.plan.lease_s + BACKOFF_S
+            self._wait_if_killed(worker, code)
             self._start(worker, pending, judge=True)
+        elif job.shrinks_on_hosts:
+            self._on_shrink_exit(worker, job, code, why)
         elif job.kind == "simulate":
             self._on_batch_exit(worker, pending, folder, code, why)
         else:
@@ -344,6 +389,26 @@ class Controller:
             worker.pending = None
             if why != INTERRUPTED:  # otherwise the next session starts it again
                 self.state.count_follow_up(job, code, why)
+
+    def _wait_if_killed(self, worker: Worker, code: int) -> None:
+        """The injectors of a killed run heal their hosts when the lease is over, and stop the servers after another."""
+        if code < 0 and not spec_of(self.plan, worker.name).provisioned:
+            worker.backoff_until = time.monotonic() + 2 * self.plan.lease_s + BACKOFF_S
+
+    def _on_shrink_exit(self, worker: Worker, job: Job, code: int, why: str) -> None:
+        self.state.append("end", id=job.id, code=code, why=why)
+        self._wait_if_killed(worker, code)
+        if why == INTERRUPTED:
+            worker.pending = None  # the next session continues it
+            return
+        failed = not why and code not in exit_codes.JUDGED
+        logs = self.folder / "failures" / job.group / job.kind
+        self._count_shrink(worker, job, follow_up.exit_reason(code, logs) if failed else "")
+
+    def _count_shrink(self, worker: Worker, job: Job, error: str) -> None:
+        took_s, worker.pending = time.monotonic() - worker.started_at, None
+        worker.shrinking_s += took_s
+        self.state.count_host_shrink(job, host_shrink.result_of(job, self.state.totals, self.folder, took_s, error))
 
     def _on_batch_exit(self, worker: Worker, pending: PendingJob, folder: Path, code: int, why: str) -> None:
         outcome = outcomes.load(folder) if code == 0 else None
@@ -403,10 +468,10 @@ class Controller:
             self._log(f"{quantity(orphans, 'process', 'processes')} of the previous controller stopped")
         for pending in list(self.state.totals.pending.values()):
             self._recover_job(pending)
-        for group in self.state.totals.groups.values():  # killed before the follow-ups were planned
-            if not group.follow_ups and not any(
-                pending.job.group == group.id for pending in self.state.totals.pending.values()
-            ):
+        for group in self.state.totals.groups.values():
+            if group.follow_ups:
+                self.state.continue_shrinking(group)
+            elif not self.state.totals.has_pending(group):  # killed before the follow-ups were planned
                 self.state.follow_up(group)
         self.state.plan_repeats()
 
@@ -426,6 +491,10 @@ class Controller:
                     self._wait_for_healing(job, run)
             elif run is not None:
                 shutil.rmtree(folder, ignore_errors=True)  # nothing had happened yet
+        if job.shrinks_on_hosts and pending.started and not pending.exited:
+            for worker in self.workers:
+                if worker.name == job.worker:
+                    self._wait_if_killed(worker, -1)
         self.state.waiting.append(pending)
 
     def _wait_for_healing(self, job: Job, run: Path) -> None:

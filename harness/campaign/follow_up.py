@@ -1,4 +1,4 @@
-"""The follow-ups of a failure: the run is replayed, and then shrunk.
+"""The follow-ups of a failure: the run is replayed, and then shrunk.  For real systems, see `host_shrink`.
 
 Each is an `onethrone` command in a child process, which prints its result as JSON.
 """

@@ -63,7 +63,7 @@ _decoder = msgspec.json.Decoder(dict[str, Any])
 
 # A journal may come from anybody, and we create and remove folders with these names.
 _Name = Annotated[str, msgspec.Meta(pattern=r"\A[\w-]*\Z")]
-_RelativePath = Annotated[str, msgspec.Meta(pattern=r"\A(\w[\w.-]*(/\w[\w.-]*)*)?\Z")]
+RelativePath = Annotated[str, msgspec.Meta(pattern=r"\A(\w[\w.-]*(/\w[\w.-]*)*)?\Z")]
 
 
 class Job(msgspec.Struct, omit_defaults=True):
@@ -73,7 +73,7 @@ class Job(msgspec.Struct, omit_defaults=True):
     kind: _Name
     """Runs are "hosts" or "simulate". The follow-ups of a failure are "replay" or "shrink"."""
     worker: str = msgspec.field(name="place")
-    """An ensemble of hosts, or "simulator"."""
+    """An ensemble of hosts, or "simulator".  A failure of a real system is shrunk on the ensemble that found it."""
     target: str = msgspec.field(default="", name="setting")
     servers: int = 0
     fault_set: str = msgspec.field(default="", name="mix")
@@ -86,7 +86,7 @@ class Job(msgspec.Struct, omit_defaults=True):
     canary: bool = False
     group: _Name = ""
     """For a follow-up: the id of the failure group."""
-    run: _RelativePath = ""
+    run: RelativePath = ""
     """For a follow-up: the folder of the failing run, relative to the campaign."""
     guided: bool = False
     """The batch is a guided search."""
@@ -96,6 +96,10 @@ class Job(msgspec.Struct, omit_defaults=True):
     @property
     def is_run(self) -> bool:
         return self.kind in ("hosts", "simulate")
+
+    @property
+    def shrinks_on_hosts(self) -> bool:
+        return self.kind == "shrink" and self.worker != SIMULATOR
 
     @property
     def backend(self) -> str:

@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.campaign import follow_up, journal
+from onethrone.harness.campaign import follow_up, host_shrink, journal
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.host_run import run_folder
 from onethrone.harness.campaign.journal import HOSTS, SIMULATOR, CampaignJournal, Job
@@ -26,6 +26,7 @@ from onethrone.harness.campaign.rotation import Combination, combinations, nth_c
 from onethrone.harness.campaign.totals import (
     CanaryStats,
     FailureGroup,
+    FollowUp,
     PendingJob,
     RunCounts,
     Totals,
@@ -196,6 +197,9 @@ class CampaignState:
             group = groups.get(failure.signature.key)
             if group is not None:
                 self.follow_up(group)
+        for key, folders in runs.saved.items():
+            if key in groups and host_shrink.wants_other_run(groups[key], job, self.plan):
+                self._plan_host_shrink(groups[key], folders[0])
         self.plan_repeats()
         self.apply_retention()
 
@@ -204,9 +208,7 @@ class CampaignState:
         planned = {pending.job.repeats for pending in self.totals.pending.values()}
         for name, repeat in self.totals.repeats.items():
             if not repeat.word and name not in planned:
-                job = msgspec.structs.replace(repeat.job, id=f"h{self.totals.jobs['hosts'] + 1:05}", repeats=name)
-                self.append("plan", job=msgspec.to_builtins(job))
-                self.waiting.append(self.totals.pending[job.id])
+                self._plan(msgspec.structs.replace(repeat.job, id=f"h{self.totals.jobs['hosts'] + 1:05}", repeats=name))
 
     def _log_outcome(self, job: Job, outcome: JobOutcome) -> None:
         label = f"{job.target}, {job.servers} servers, {job.fault_set}"
@@ -235,12 +237,31 @@ class CampaignState:
         planted = f" (planted: {group.failure.signature.bug})" if group.failure.signature.bug else ""
         self._log(f"{group.id}  a new failure{planted}: {group.failure.signature.promise}: {group.failure.message}")
         run = group.failure.folder
-        if not run or not registry.is_simulated(group.failure.signature.system):
-            return
-        for kind in follow_up.KINDS:
-            job = Job(f"{group.id}-{kind}", kind, SIMULATOR, group=group.id, run=run)
-            self.append("plan", job=msgspec.to_builtins(job))
-            self.waiting.append(self.totals.pending[job.id])
+        if run and registry.is_simulated(group.failure.signature.system):
+            for kind in follow_up.KINDS:
+                self._plan(Job(f"{group.id}-{kind}", kind, SIMULATOR, group=group.id, run=run))
+        elif run:
+            self._plan_host_shrink(group, run)
+
+    def continue_shrinking(self, group: FailureGroup) -> None:
+        """Plan the rest of a search on hosts for which the last session had no more time."""
+        if host_shrink.is_unfinished(group, self.plan):
+            self._plan_host_shrink(group, host_shrink.last_result(group).source)
+
+    def _plan_host_shrink(self, group: FailureGroup, run: str) -> None:
+        if group.worker in self.plan.hosts.ensembles and not self.totals.has_pending(group):
+            attempt = host_shrink.last_result(group).attempts + 1
+            name = f"{group.id}-shrink" + (f"-{attempt}" if attempt > 1 else "")
+            self._plan(Job(name, "shrink", group.worker, target=group.target, group=group.id, run=run))
+
+    def _plan(self, job: Job) -> None:
+        self.append("plan", job=msgspec.to_builtins(job))
+        self.waiting.append(self.totals.pending[job.id])
+
+    def count_host_shrink(self, job: Job, result: FollowUp) -> None:
+        self.append("count", id=job.id, said=msgspec.to_builtins(result))
+        self.counted = True
+        self._log(f"{job.id}  {result.message}")
 
     def count_follow_up(self, job: Job, code: int, why: str) -> None:
         """Count the result of a replay or a shrink."""
@@ -255,10 +276,7 @@ class CampaignState:
             # A failure on hosts may not reproduce in the simulator, but another run of its group may.
             other = next((folder for folder in group.folders if folder != job.run), None)
             if other is not None:
-                self.append(
-                    "plan", job=msgspec.to_builtins(Job(retry_id, "shrink", SIMULATOR, group=job.group, run=other))
-                )
-                self.waiting.append(self.totals.pending[retry_id])
+                self._plan(Job(retry_id, "shrink", SIMULATOR, group=job.group, run=other))
 
     # ---- retention -------------------------------------------------------------------------------------------------
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
@@ -82,7 +82,9 @@ class FailureGroup(msgspec.Struct):
     folders: list[str] = []
     """The first of them."""
     follow_ups: dict[str, dict[str, Any]] = {}
-    """The results of replay and shrink."""
+    """The results of replay and shrink: see `FollowUp`."""
+    worker: str = ""
+    """Where the first failure happened."""
 
 
 class PendingJob(msgspec.Struct):
@@ -138,8 +140,11 @@ class WorkerStats(msgspec.Struct):
     harness: int = 0
 
 
-class _FollowUp(msgspec.Struct):
-    """The fields of `harness.campaign.follow_up.result_of` that reports show."""
+Status = Literal["shrunk", "not-smaller", "not-reproduced", "out-of-time", "covered", "off", "failed"]
+
+
+class FollowUp(msgspec.Struct):
+    """The result of a replay or a shrink.  The fields from `status` on are for a shrink on hosts."""
 
     ok: bool
     message: str = msgspec.field(default="", name="words")
@@ -150,6 +155,27 @@ class _FollowUp(msgspec.Struct):
     faults: Amount = 0
     faults_before: Amount = 0
     servers: Amount = 0
+    status: Status | None = None
+    promise: str = ""
+    reruns: Amount = 0
+    reproduced: Amount = 0
+    """Runs of the failing schedule, and those of them that broke the promise again."""
+    case_runs: Amount = 0
+    case_failures: Amount = 0
+    """The same for the smallest case."""
+    run: str = ""
+    """The folder of a failing run of the smallest case."""
+    source: journal.RelativePath = ""
+    """The folder of the run that was shrunk."""
+    covered_by: str = ""
+    """The group that was shrunk in its place."""
+    complete: bool = False
+    """Whether the search finished."""
+    attempts: Amount = 0
+    runs: Amount = 0
+    took_s: Measure = 0.0
+    bytes: Amount = 0
+    """These four are sums over all attempts."""
 
 
 class _EntryFields(msgspec.Struct):
@@ -162,7 +188,7 @@ class _EntryFields(msgspec.Struct):
     why: str = ""
     bytes: Measure = 0
     rss_mb: Measure = 0
-    result: _FollowUp | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="said")
+    result: FollowUp | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="said")
 
 
 class JournalError(ValueError):
@@ -240,6 +266,7 @@ class Totals:
             if job.is_run:
                 self._count(job, msgspec.convert(entry["runs"], RunCounts), at)
             elif group := self.group(job.group):
+                self.overall.bytes += entry["said"].get("bytes", 0) - group.follow_ups.get(job.kind, {}).get("bytes", 0)
                 group.follow_ups[job.kind] = entry["said"]
         elif kind == "thin":
             if entry["id"] not in self.passing:
@@ -293,7 +320,7 @@ class Totals:
         for failure in runs.new:
             if len(self.groups) < GROUPS_MAX:
                 self.groups[failure.signature.key] = FailureGroup(
-                    f"g{len(self.groups) + 1}", failure, job.target, job.servers, job.fault_set, at
+                    f"g{len(self.groups) + 1}", failure, job.target, job.servers, job.fault_set, at, worker=job.worker
                 )
         for key, count in runs.groups.items():
             if group := self.groups.get(key):
@@ -311,6 +338,10 @@ class Totals:
         for counts in (self.overall, self.by_target[HOSTS, repeat.job.target, repeat.job.fault_set]):
             counts.unknown -= repeat.first.unknown
             counts.harness -= repeat.first.harness
+
+    def has_pending(self, group: FailureGroup) -> bool:
+        """Whether a follow-up of this group is waiting or in progress."""
+        return any(pending.job.group == group.id for pending in self.pending.values())
 
     def group(self, name: str) -> FailureGroup | None:
         return next((group for group in self.groups.values() if group.id == name), None)

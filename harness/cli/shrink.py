@@ -34,6 +34,7 @@ from onethrone.harness.runs import consent
 from onethrone.nemesis import schedule as schedules
 
 if TYPE_CHECKING:
+    from onethrone.harness.experiments.suspects import Suspects
     from onethrone.harness.results.folder import RunFolder
     from onethrone.harness.shrink import ShrinkResult
 
@@ -76,7 +77,8 @@ class _Options:
     metavar="NAME",
     default="",
     show_default=False,
-    help="The promise that the smaller run must still break. Default: the first one that was broken.",
+    help="The promise that the smaller run must still break. Default: the first one that was broken; on hosts, "
+    "the worst.",
 )
 @click.option("--bug", metavar="NAME|none", help="The planted bug. Default: the run's.")
 @click.option("--budget", metavar="10m", type=Duration(), default="10m", help="Search for at most this long.")
@@ -262,34 +264,47 @@ def _with_limits(plan: Plan | None, run: Path, max_down: int | None, never: tupl
 
 
 def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
-    from onethrone.harness.experiments.shrink import shrink_on_hosts
-    from onethrone.harness.simulator.source_run import broken_promises
+    from onethrone.harness.experiments.shrink import Effort, shrink_on_hosts
 
-    run, promise = options.run, options.promise
-    schedule = schedules.load(schedule_file(run))
-    broken = broken_promises((run if run.is_dir() else run.parent) / "results.json") or ()
-    if not (promise or broken):
-        raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --promise.")
-    (promise_name, *_) = current_names([promise or broken[0]])
-    shrunk = shrink_on_hosts(
-        plan,
-        schedule,
-        promise_name,
-        folder,
-        tries=options.tries,
-        failures=options.failures,
-        budget_s=options.budget,
-        runs_max=options.runs_max,
-        log=Progress(quiet=options.quiet).log,
-    )
+    schedule = schedules.load(schedule_file(options.run))
+    promises, suspects = _what_broke(options, schedule)
+    effort = Effort(options.tries, options.failures, options.budget, options.runs_max)
+    progress = Progress(quiet=options.quiet)
+    with signals.handled(signals.TERMINATING, _Interrupt()), progress.as_current():
+        shrunk = shrink_on_hosts(plan, schedule, promises, suspects, folder, effort, progress.log)
     if options.as_json:
-        click.echo(json.dumps({**msgspec.to_builtins(shrunk, enc_hook=str), "schedule": str(folder / "schedule.json")}))
+        paths = {"folder": str(folder), "schedule": str(folder / "schedule.json")}
+        click.echo(json.dumps(msgspec.to_builtins(shrunk) | paths))
     else:
         faults, runs = plural(shrunk.faults_before, "fault"), plural(shrunk.runs, "run")
         click.echo(f"{faults} -> {shrunk.faults}: {shrunk.promise} is broken, after {runs} in {shrunk.took_s:g} s")
+        click.echo(shrunk.rates)
         click.echo(report_in(folder / "failing") or folder / "failing")
         click.echo(f"again: onethrone run --schedule {shlex.quote(str(folder))}")
     return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.VALID
+
+
+def _what_broke(options: _Options, schedule: schedules.Schedule) -> tuple[tuple[str, ...], Suspects]:
+    """The promises to keep broken, worst first, and the suspects if the run has a history.  Raises UsageError."""
+    from onethrone.checker.history import HistoryError
+    from onethrone.checker.schema import InvalidValue
+    from onethrone.checker.verdict import check
+    from onethrone.harness.experiments.suspects import Suspects, find_suspects
+    from onethrone.harness.simulator.source_run import broken_promises
+
+    run = options.run if options.run.is_dir() else options.run.parent
+    named = current_names([options.promise])[:1] if options.promise else ()
+    if schedule_file(options.run).name == "schedule.json":  # the history beside another file is of other faults
+        with contextlib.suppress(HistoryError, InvalidValue):
+            verdict = check(run)
+            if promises := named or tuple(dict.fromkeys(violation.promise for violation in verdict.worst_first)):
+                return promises, find_suspects(run, verdict, schedule, promises[0])
+    promises = named or current_names(broken_promises(run / "results.json") or ())
+    if not promises:
+        raise UsageError(
+            f"{options.run}: no verdict beside it names a broken promise", remedy="Name one with --promise."
+        )
+    return promises, Suspects()
 
 
 class _Interrupt:

@@ -4,10 +4,15 @@ The search is the simulator's (`harness.shrink.search`), but each trial is a rea
 fail every time. So:
 
 1.  A case fails if `failures` of `tries` runs break the promise. An unknown verdict is not a failure.
-2.  Faults are removed or simplified. Times are not shortened one by one, which would take hundreds of runs.
-3.  Each trial is saved in `tried.jsonl` at once. A search that resumes in the same folder repeats none.
+2.  The schedule is first run again, up to the violation. Then come the suspects (`harness.experiments.suspects`).
+3.  The search makes a quick pass, in which each case has no idle time and no second try, and then a thorough one.
+    Faults are removed or simplified. Times are not shortened one by one, which would take hundreds of runs.
+4.  Of several broken promises, the search keeps the worst one broken that comes back at all. If that leaves more than
+    half of the faults, and a smaller case has broken a lesser one of them, the smaller case is the result.
+5.  Each trial is saved in `tried.jsonl` at once. A search that resumes in the same folder repeats none.
 
     schedule.json   plan.toml    the smallest case: `onethrone run --schedule FOLDER` runs it again
+    search.json                  the result so far (`harness.results.shrink_file`)
     tried.jsonl     runs/        the trials
     failing                      a link to a failing run of the smallest case
 """
@@ -16,29 +21,36 @@ from __future__ import annotations
 
 import hashlib
 import time
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.checker.plural import plural
+from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import files
-from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.progress import Progress, working
 from onethrone.harness.experiments.bisect.bisection import Outcome, outcome_of
+from onethrone.harness.experiments.suspects import Suspects, condensed
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results import shrink_file
+from onethrone.harness.results.shrink_file import ShrunkOnHosts
 from onethrone.harness.runs.run import execute
 from onethrone.harness.runs.run_schedule import over_limits
 from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.run import NotReproduced
-from onethrone.harness.shrink.search import BudgetSpent, Case, Search, Seeds
+from onethrone.harness.shrink.search import BudgetSpent, Case, Search, size
 from onethrone.harness.simulator.parameters import SimulationParameters
-from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 
 PLAN, SCHEDULE, TRYING = "plan.toml", "schedule.json", "trying.json"
 TRIED, RUNS, FAILING = "tried.jsonl", "runs", "failing"
+CONFIRMATIONS = 3
+"""Number of runs that the smallest case gets in the end, to show how reliably it fails."""
 
 
 class Trial(msgspec.Struct, frozen=True):
@@ -51,46 +63,50 @@ class Trial(msgspec.Struct, frozen=True):
     """Its folder, in the search's."""
     program: str = ""
     """A digest of what was tested; "" in a file of an earlier version."""
+    broken: tuple[str, ...] | None = None
+    """Every promise that it broke; None in a file of an earlier version, which knows only of `promise`."""
+
+    def broke(self, promise: str) -> bool | None:
+        """Whether it broke the promise; None if that was not recorded."""
+        if self.broken is not None:
+            return promise in self.broken
+        return self.outcome == "broken" if promise == self.promise else None
 
 
-class ShrunkOnHosts(msgspec.Struct, frozen=True):
-    """The result of the search."""
+class Effort(NamedTuple):
+    """How hard to try."""
 
-    folder: Path
-    promise: str
-    system: str
-    faults: int
-    faults_before: int
-    runs: int
-    """Number of trials, including those of earlier searches in the same folder."""
-    took_s: float
-    whole: bool
-    """The search finished: neither the budget nor an interruption ended it."""
-    interrupted: bool
+    tries: int = 2
+    failures: int = 1
+    """A case fails if this many of its `tries` do."""
+    budget_s: float = 600.0
+    runs_max: int = 2000
+    """No run starts after this many seconds, or this many runs."""
 
 
-class HostTrials:
-    """The predicate: runs a case on the plan's hosts, unless that was done before."""
+class HostSearch:
+    """One search on the plan's hosts, with the trials of earlier ones in the same folder."""
 
     def __init__(
         self,
         plan: Plan,
-        promise: str,
+        schedule: Schedule,
+        promises: Sequence[str],
+        suspects: Suspects,
         folder: Path,
-        *,
-        tries: int,
-        failures: int,
-        budget_s: float,
-        runs_max: int,
+        effort: Effort,
         log: Callable[[str], None],
     ) -> None:
-        """Raises UsageError for a folder that holds something else."""
-        self._plan, self._promise, self._folder, self._log = plan, promise, folder, log
-        self._tries, self._failures, self._deadline = tries, failures, time.monotonic() + budget_s
-        self.trials = _load(folder)
-        self._trials_max = len(self.trials) + runs_max
+        """See `shrink_on_hosts`.  Raises UsageError for a folder that holds something else."""
+        self._plan, self._original, self._promises, self._folder = plan, schedule, promises, folder
+        self._effort, self._log, self._started = effort, log, time.monotonic()
+        cut = [] if suspects.before is None else [self._reduced(suspects.before)]
+        self._reruns = [*cut, schedule]
+        self._guesses = [self._reduced(guess) for guess in suspects.guesses]
+        self._trials = _load(folder)
+        self._trials_max = len(self._trials) + effort.runs_max
         self._program = _program(plan)
-        if any(trial.program not in ("", self._program) for trial in self.trials):
+        if any(trial.program not in ("", self._program) for trial in self._trials):
             raise UsageError(
                 "its runs tested another system, or other settings", where=str(folder), remedy="Choose another folder."
             )
@@ -100,107 +116,179 @@ class HostTrials:
         except OSError as error:
             raise UsageError(f"{folder}: no run can be saved there: {error.strerror}") from None
 
-    def __call__(self, case: Case) -> Seeds:
-        """See `harness.shrink.search.Fails`.  Hosts have no seeds, so 0 stands for a failure."""
-        if over_limits(self._plan, case.schedule):
-            return ()  # a simpler fault may hit more servers
-        schedule = case.schedule.to_json()
-        results = [trial for trial in self.trials if (trial.schedule, trial.promise) == (schedule, self._promise)]
-        while (missing := self._failures - sum(trial.outcome == "broken" for trial in results)) > 0:
-            if len(results) + missing > self._tries:
-                return ()
-            results.append(self._run(case.schedule))
-        failing = next(trial for trial in results if trial.outcome == "broken")
-        self._save(case.schedule, failing)
-        return (0,)
+    def run(self) -> None:
+        """Search until nothing smaller fails, or nothing fails at all.  Raises BudgetSpent and HarnessError."""
+        worst, quick, thorough = self._promises[0], self._effort.failures, self._effort.tries
+        self._fails(self._reruns[0], worst, quick)
+        if not any(self._fails(guess, worst, quick) for guess in self._guesses) and not self._smallest(worst):
+            any(self._fails(rerun, worst, thorough) for rerun in self._reruns)
+        promise = next((promise for promise in self._promises if self._smallest(promise)), None)
+        if promise is None:
+            return
+        self._shrink(promise, lambda schedule: self._fails(condensed(schedule), promise, quick))
+        self._shrink(promise, lambda schedule: self._fails(schedule, promise, thorough))
+        promise, smallest = self._best()
+        while smallest and len(self._results(smallest, promise)) < CONFIRMATIONS:
+            self._run(smallest, promise)
 
-    def _run(self, schedule: Schedule) -> Trial:
-        if time.monotonic() > self._deadline or len(self.trials) >= self._trials_max:
+    def _shrink(self, promise: str, fails: Callable[[Schedule], bool]) -> None:
+        smallest = self._smallest(promise)
+        assert smallest is not None
+        # Hosts have no seeds, so 0 stands for a failure.
+        search = Search(_case(smallest), lambda case: (0,) * fails(case.schedule), servers_min=smallest.servers)
+        search.run(passes.choose(slow=True))
+        if not search.complete:
+            raise BudgetSpent
+
+    def _reduced(self, ids: Collection[str]) -> Schedule:
+        return condensed(self._original.only(fault for fault in self._original.faults if fault.id in ids))
+
+    # ---- trials ------------------------------------------------------------------------------------------------------
+
+    def _fails(self, schedule: Schedule, promise: str, tries: int) -> bool:
+        """Run a schedule until that is decided, unless earlier trials have decided it."""
+        if over_limits(self._plan, schedule):
+            return False  # a simpler fault may hit more servers
+        while (missing := self._effort.failures - sum(results := self._results(schedule, promise))) > 0:
+            if len(results) + missing > tries:
+                return False
+            self._run(schedule, promise)
+        return True
+
+    def _results(self, schedule: Schedule, promise: str) -> list[bool]:
+        """For each run of the schedule, whether it broke the promise."""
+        text = schedule.to_json()
+        results = (trial.broke(promise) for trial in self._trials if trial.schedule == text)
+        return [broke for broke in results if broke is not None]
+
+    def _run(self, schedule: Schedule, promise: str) -> None:
+        left_s = self._started + self._effort.budget_s - time.monotonic()
+        if left_s < 0 or len(self._trials) >= self._trials_max:
             raise BudgetSpent
         trying = self._folder / TRYING
         files.write_atomically(trying, schedule.to_json().encode())
         plan = _with_schedule(self._plan, str(trying.resolve()))
-        outcome = execute(plan, self._folder / RUNS, Progress(quiet=True))
+        label = f"run {len(self._trials) + 1}, {plural(len(schedule.faults), 'fault')}"
+        with working(label, at_most_s=left_s + schedule.expected_s):  # the last run may begin just in time
+            outcome = execute(plan, self._folder / RUNS, Progress(quiet=True))
         if outcome.repair:
             raise HarnessError(outcome.repair)
         if outcome.interrupted:
             raise KeyboardInterrupt(outcome.failure)
-        trial = Trial(
-            schedule.to_json(),
-            self._promise,
-            outcome_of(outcome.verdict, self._promise),
-            str(outcome.folder.path.relative_to(self._folder)),
-            self._program,
-        )
-        self.trials.append(trial)
-        files.write_atomically(
-            self._folder / TRIED, b"".join(msgspec.json.encode(trial) + b"\n" for trial in self.trials)
-        )
-        messages = {"broken": f"{self._promise} is broken", "held": f"{self._promise} holds", "unknown": "unknown"}
-        self._log(f"run {len(self.trials)}, {plural(len(schedule.faults), 'fault')}: {messages[trial.outcome]}")
-        return trial
+        run, broken = str(outcome.folder.path.relative_to(self._folder)), tuple(outcome.verdict.broken)
+        trial = Trial(schedule.to_json(), promise, outcome_of(outcome.verdict, promise), run, self._program, broken)
+        self._trials.append(trial)
+        files.write_atomically(self._folder / TRIED, b"".join(msgspec.json.encode(t) + b"\n" for t in self._trials))
+        self.save()
+        messages = {"broken": f"{promise} is broken", "held": f"{promise} holds", "unknown": "unknown"}
+        others = [name for name in broken if name != promise]
+        self._log(f"{label}: {messages[trial.outcome]}" + (f"; it broke {join_with_and(others)}" if others else ""))
 
-    def _save(self, schedule: Schedule, failing: Trial) -> None:
-        """Save the smallest case so far."""
-        files.write_atomically(self._folder / SCHEDULE, schedule.to_json().encode())
-        save(_with_schedule(self._plan, SCHEDULE), self._folder / PLAN)
-        link = self._folder / FAILING
-        link.unlink(missing_ok=True)
-        link.symlink_to(failing.run)
+    # ---- the result --------------------------------------------------------------------------------------------------
+
+    def _smallest(self, promise: str) -> Schedule | None:
+        """The smallest schedule that has broken the promise often enough, of those that stem from the original."""
+        failures = Counter(trial.schedule for trial in self._trials if trial.broke(promise))
+        failing = [_parsed(text, self._folder) for text, count in failures.items() if count >= self._effort.failures]
+        related = [schedule for schedule in failing if schedule.seed == self._original.seed]
+        return min(related, key=lambda schedule: size(_case(schedule)), default=None)
+
+    def _best(self) -> tuple[str, Schedule | None]:
+        """The promise and the case to report: see rule 4."""
+        cases = [(promise, case) for promise in self._promises if (case := self._smallest(promise))]
+        halved = [(promise, case) for promise, case in cases if 2 * len(case.faults) <= len(self._original.faults)]
+        return next(iter(halved or cases), (self._promises[0], None))
+
+    def save(self, *, whole: bool = False, interrupted: bool = False) -> ShrunkOnHosts:
+        """Save the smallest case so far, and the result.  Raises OSError."""
+        promise, smallest = self._best()
+        failing = ""
+        if smallest is not None:
+            text = smallest.to_json()
+            failing = next(trial.run for trial in self._trials if trial.schedule == text and trial.broke(promise))
+            files.write_atomically(self._folder / SCHEDULE, text.encode())
+            save(_with_schedule(self._plan, SCHEDULE), self._folder / PLAN)
+            (self._folder / FAILING).unlink(missing_ok=True)
+            (self._folder / FAILING).symlink_to(failing)
+        case = smallest or self._original
+        distinct = {rerun.to_json(): rerun for rerun in self._reruns}.values()
+        reruns = [broke for rerun in distinct for broke in self._results(rerun, promise)]
+        of_case = self._results(case, promise)
+        result = ShrunkOnHosts(
+            promise=promise,
+            system=self._plan.system,
+            servers=case.servers,
+            faults=len(case.faults),
+            faults_before=len(self._original.faults),
+            kinds=[fault.kind for fault in case.faults],
+            failing=failing,
+            reruns=len(reruns),
+            reproduced=sum(reruns),
+            case_runs=len(of_case),
+            case_failures=sum(of_case),
+            runs=len(self._trials),
+            took_s=round(time.monotonic() - self._started, 1),
+            whole=whole,
+            interrupted=interrupted,
+        )
+        shrink_file.save(result, self._folder)
+        return result
 
 
 def shrink_on_hosts(
     plan: Plan,
     schedule: Schedule,
-    promise: str,
+    promises: Sequence[str],
+    suspects: Suspects,
     out: Path,
-    *,
-    tries: int,
-    failures: int,
-    budget_s: float,
-    runs_max: int,
+    effort: Effort,
     log: Callable[[str], None],
 ) -> ShrunkOnHosts:
-    """The smallest schedule that breaks the promise on the plan's hosts, saved in `out` with all runs.
+    """Find the smallest schedule that breaks a promise on the plan's hosts, and save it in `out` with all runs.
 
-    Interrupted (KeyboardInterrupt), it keeps the best so far.  Raises UsageError, NotReproduced and HarnessError.
+    Args:
+        promises: Those that the schedule broke, worst first.
+        suspects: For the first of them.
+
+    Raises:
+        NotReproduced: No run broke any of the promises.
+        KeyboardInterrupt: It came before one did.  A later one only ends the search, which keeps its best case.
+        UsageError: The folder holds something else, or the plan cannot run.
+        HarnessError: A fault could not be undone.
     """
-    started = time.monotonic()
-    fails = HostTrials(
-        plan, promise, out, tries=tries, failures=failures, budget_s=budget_s, runs_max=runs_max, log=log
-    )
-    case = Case(schedule, (0,), SimulationParameters())
+    search = HostSearch(plan, schedule, promises, suspects, out, effort, log)
     try:
-        reproduced = bool(fails(case))
+        search.save()
+        search.run()
+        result = search.save(whole=True)
     except BudgetSpent:
-        reproduced = False
+        result = search.save()
+    except KeyboardInterrupt:
+        result = search.save(interrupted=True)
+        if not result.failing:
+            raise
+        log("interrupted: the smallest case so far is saved")
     finally:
         (out / TRYING).unlink(missing_ok=True)
-    if not reproduced:
-        faults, runs = plural(len(schedule.faults), "fault"), plural(len(fails.trials), "run")
-        often = "again" if failures == 1 else f"{failures} times"
+    if not result.failing:
+        often = "again" if effort.failures == 1 else f"{effort.failures} times"
         raise NotReproduced(
-            f"{faults} did not break {promise} {often} in {runs}",
+            f"{plural(len(schedule.faults), 'fault')} did not break {promises[0]} {often} in "
+            f"{plural(result.runs, 'run')}",
             remedy="To continue, give the same --out with more --tries, more --runs or a larger --budget.",
         )
-    search = Search(case, fails, servers_min=schedule.servers)
+    return result
+
+
+def _case(schedule: Schedule) -> Case:
+    return Case(schedule, (0,), SimulationParameters())
+
+
+def _parsed(text: str, folder: Path) -> Schedule:
     try:
-        search.run(passes.choose(slow=True))
-    except KeyboardInterrupt:
-        log("interrupted: the smallest case so far is saved")
-        search.interrupted = True
-    (out / TRYING).unlink(missing_ok=True)
-    return ShrunkOnHosts(
-        folder=out,
-        promise=promise,
-        system=plan.system,
-        faults=len(search.best.faults),
-        faults_before=len(schedule.faults),
-        runs=len(fails.trials),
-        took_s=round(time.monotonic() - started, 1),
-        whole=search.complete,
-        interrupted=search.interrupted,
-    )
+        return parse(text)
+    except ScheduleError as error:
+        raise UsageError(f"{folder / TRIED}: it is damaged, so choose another folder: {error}") from None
 
 
 def _program(plan: Plan) -> str:

@@ -82,6 +82,7 @@ def browse(server: subprocess.Popen[str], runs: set[Path]) -> None:
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         with direct.open(server.stderr.readline().split()[-1], timeout=60) as response:
             page = response.read().decode()
+        assert runs
         assert all(run.name in page for run in runs)
     finally:
         server.send_signal(signal.SIGINT)

@@ -1,0 +1,179 @@
+"""Which failures of real systems a campaign runs again and shrinks on hosts, for how long, and what it records.
+
+The work itself is `onethrone shrink` in a child process (`harness.experiments.shrink`), on the ensemble that found the
+failure. It takes that ensemble's time from ordinary runs, so:
+
+1.  It waits until every target has had its first run there.
+2.  A target of which nothing was shrunk yet goes first, and then the worst failure.
+3.  One bug breaks several promises, in varying order. A failure is *covered*, and not shrunk, if the run of one that
+    was shrunk broke the same promise and was at least as bad.
+4.  The time is limited for each failure, and for all together (`plan.Shrink`). Targets that wait share what is left.
+    Nothing goes on past the end of the campaign. A resumed campaign continues the searches that were cut short.
+5.  A failure that did not come back is tried again with the next run that has it, within the same limits.
+6.  Every failure gets a result: what was found, or why nothing was.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import get_args
+
+import msgspec
+from msgspec.structs import replace
+
+from onethrone.checker.catalog import CODES, Severity
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.harness.campaign.follow_up import shrunk_folder
+from onethrone.harness.campaign.journal import Job
+from onethrone.harness.campaign.outcome import size_of
+from onethrone.harness.campaign.plan import CampaignPlan
+from onethrone.harness.campaign.totals import FailureGroup, FollowUp, Status, Totals
+from onethrone.harness.results import shrink_file
+from onethrone.harness.results.shrink_file import ShrunkOnHosts
+
+RUN_MIN_S = 20.0
+"""Seconds that even a short run takes.  The search starts none when less time is left."""
+HEALING_S = 5.0
+"""Seconds before the end of its time at which a search is stopped, so that its last run can heal the hosts."""
+KINDS_LISTED = 6
+
+_SKIPPED: dict[Status, str] = {
+    "off": "Not shrunk: the plan gives no time to that ([shrink] share).",
+    "out-of-time": "Not shrunk: there was no time left for it.",
+}
+
+
+def last_result(group: FailureGroup) -> FollowUp:
+    """The result of the group's last attempt; an empty one if there was none."""
+    return msgspec.convert(group.follow_ups.get("shrink", {"ok": False}), FollowUp)
+
+
+def is_unfinished(group: FailureGroup, plan: CampaignPlan) -> bool:
+    """Whether its search was cut short, and has time left of its own."""
+    last = last_result(group)
+    return last.status in ("shrunk", "not-smaller", "out-of-time") and not last.complete and _has_time(last, plan)
+
+
+def wants_other_run(group: FailureGroup, job: Job, plan: CampaignPlan) -> bool:
+    """Whether to shrink this job's failing run, since the group's first one did not fail again."""
+    last = last_result(group)
+    same_setup = (job.target, job.worker) == (group.target, group.worker)
+    return last.status == "not-reproduced" and same_setup and _has_time(last, plan)
+
+
+def _has_time(last: FollowUp, plan: CampaignPlan) -> bool:
+    return plan.shrink.limit_s - last.took_s >= 2 * RUN_MIN_S
+
+
+def urgency(job: Job, totals: Totals) -> tuple[bool, int]:
+    """A sort key: the lowest goes first."""
+    group = _group(job, totals)
+    return bool(_shrunk_siblings(group, totals)), _severity(group)
+
+
+def budget_s(job: Job, totals: Totals, plan: CampaignPlan, left_s: float, targets: int) -> float:
+    """The seconds that a job may take, if `left_s` are left for the failures of this many targets."""
+    own_s = plan.shrink.limit_s - last_result(_group(job, totals)).took_s
+    return min(own_s, left_s, max(left_s / targets, 4 * RUN_MIN_S))
+
+
+def reason_to_skip(job: Job, totals: Totals, plan: CampaignPlan, budget: float) -> FollowUp | None:
+    """The result of a job that is not to run with this many seconds; None if it is."""
+    group = _group(job, totals)
+    last = last_result(group)
+    skipped = replace(last, attempts=last.attempts + 1, source=job.run)
+    for other in _shrunk_siblings(group, totals) if not last.ok else ():
+        if group.failure.signature.promise in _promises(other) and _severity(other) <= _severity(group):
+            message = f"Not shrunk: the run of {other.id} broke the same promise, and was shrunk."
+            return replace(skipped, status="covered", covered_by=other.id, message=message)
+    if budget >= 2 * RUN_MIN_S:
+        return None
+    if last.runs:
+        return skipped
+    status: Status = "out-of-time" if plan.shrink.share else "off"
+    return replace(skipped, status=status, message=_SKIPPED[status])
+
+
+def result_of(job: Job, totals: Totals, campaign: Path, took_s: float, error: str) -> FollowUp:
+    """The result of a job that ran for `took_s` seconds.  `error` says why it failed, if it did."""
+    last, folder = last_result(_group(job, totals)), shrunk_folder(campaign, job)
+    result = FollowUp(
+        ok=False,
+        source=job.run,
+        attempts=last.attempts + 1,
+        took_s=round(last.took_s + took_s, 1),
+        bytes=size_of(folder),
+    )
+    search = shrink_file.load(folder)
+    if search is None or (error and not search.failing):
+        reason = error.replace(f"{campaign}/", "").rstrip(".")
+        if reason:
+            return replace(result, status="failed", message=f"Not shrunk, because the search failed: {reason}.")
+        return replace(result, status="out-of-time", message=_SKIPPED["out-of-time"])
+    status, relative = _status(search), folder.relative_to(campaign)
+    return replace(
+        result,
+        ok=status == "shrunk",
+        status=status,
+        message=_describe(search, status, error),
+        narrative=_narrative(search) if status == "shrunk" else "",
+        folder=str(relative) if search.failing else "",
+        run=str(relative / search.failing) if search.failing else "",
+        complete=search.whole,
+        **{name: getattr(search, name) for name in _COPIED},
+    )
+
+
+_COPIED = (
+    *("promise", "servers", "faults", "faults_before"),
+    *("reruns", "reproduced", "case_runs", "case_failures", "runs"),
+)
+
+
+def _status(search: ShrunkOnHosts) -> Status:
+    if search.failing:
+        return "shrunk" if search.faults < search.faults_before else "not-smaller"
+    return "not-reproduced" if search.whole else "out-of-time"
+
+
+def _describe(search: ShrunkOnHosts, status: Status, error: str) -> str:
+    if not search.runs:
+        return _SKIPPED["out-of-time"]
+    if not search.failing:
+        ending = "" if search.whole else ", and then the time ran out"
+        return f"Not shrunk: it did not fail again in {plural(search.runs, 'run')}{ending}."
+    before = plural(search.faults_before, "fault")
+    found = (
+        f"Shrunk from {before} to {search.faults}" if status == "shrunk" else f"Nothing smaller than {before} failed"
+    )
+    ending = "" if search.whole else " before the search failed" if error else " before the time ran out"
+    return f"{found}{ending}. {search.rates}"
+
+
+def _narrative(search: ShrunkOnHosts) -> str:
+    if len(search.kinds) > KINDS_LISTED:
+        return ""
+    return f"{join_with_and(search.kinds) or 'no fault at all'}: {search.promise} is broken"
+
+
+def _group(job: Job, totals: Totals) -> FailureGroup:
+    group = totals.group(job.group)
+    assert group is not None
+    return group
+
+
+def _shrunk_siblings(group: FailureGroup, totals: Totals) -> list[FailureGroup]:
+    """The other failures of the same target that were shrunk."""
+    others = (other for other in totals.groups.values() if other is not group and other.target == group.target)
+    return [other for other in others if last_result(other).ok]
+
+
+def _promises(group: FailureGroup) -> set[str]:
+    """Those that the group's first run broke."""
+    return {group.failure.signature.promise, *group.failure.also}
+
+
+def _severity(group: FailureGroup) -> int:
+    """Of the worst promise that the group's first run broke; 0 is the worst."""
+    order, promises = get_args(Severity), _promises(group)
+    return min((order.index(kind.severity) for kind in CODES.values() if kind.promise in promises), default=len(order))

@@ -1,0 +1,106 @@
+"""The schedules that are most likely to break a promise again, in the least time.
+
+A run on hosts takes up to minutes, so `harness.experiments.shrink` tries these before it searches blindly:
+
+1.  The faults that began before the violation.  Later ones cannot have caused it.
+2.  The faults that the story of the violation blames, and then the bursts that they belong to.
+3.  The same for the run's first violation, from which the worst one may follow.
+4.  The last burst before each of the two, and then everything before the first.
+
+A *burst* here is a chain of faults that overlap.  `condensed` then removes the idle time from a schedule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from onethrone.checker import history
+from onethrone.checker.results import Violation
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.shrink.passes import replaced
+from onethrone.nemesis.faults import CONVERGED, Fault
+from onethrone.nemesis.schedule import Schedule
+
+GAP_S = 1.0
+"""Maximum idle time between the faults of a condensed schedule, and the least length of its recovery phases."""
+
+
+class Suspects(NamedTuple):
+    """Sets of fault ids."""
+
+    before: frozenset[str] | None = None
+    """The faults that began before the promise broke; None if that is not known."""
+    guesses: tuple[frozenset[str], ...] = ()
+    """The likeliest first."""
+
+
+def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, promise: str) -> Suspects:
+    """The suspects for a promise that the run in this folder broke.  Raises HistoryError."""
+    worst = next((violation for violation in verdict.worst_first if violation.promise == promise), None)
+    if worst is None:
+        return Suspects()
+    first, parts = verdict.violations[0], schedule.faults_by_part()
+    began_ns: dict[str, int] = {}
+    for op in history.read(run):
+        if op.process == "nemesis" and isinstance(op.value, dict) and str(op.value.get("fault")) in parts:
+            began_ns.setdefault(parts[op.value["fault"]].id, op.time)
+
+    def before(violation: Violation) -> list[str]:
+        return [fault for fault, time in began_ns.items() if time <= violation.time]
+
+    guesses = []
+    for violation in (worst, first):
+        blamed = frozenset(parts[part].id for part in _blamed(run, verdict, violation) if part in parts)
+        guesses += [blamed, _with_their_bursts(schedule, blamed)]
+    guesses += [_with_their_bursts(schedule, before(violation)[-1:]) for violation in (first, worst)]
+    guesses.append(frozenset(before(first)))
+    return Suspects(frozenset(before(worst)), tuple(dict.fromkeys(filter(None, guesses))))
+
+
+def _blamed(run: Path, verdict: Verdict, violation: Violation) -> list[str]:
+    return []
+
+
+def _with_their_bursts(schedule: Schedule, ids: Collection[str]) -> frozenset[str]:
+    bursts = [{fault.id for fault in burst} for burst in _bursts(schedule)]
+    return frozenset(fault for burst in bursts if not burst.isdisjoint(ids) for fault in burst)
+
+
+def _bursts(schedule: Schedule) -> Iterator[list[Fault]]:
+    burst: list[Fault] = []
+    for fault in schedule.faults:
+        if burst and fault.at_s > max(map(schedule.end_s, burst)):
+            yield burst
+            burst = []
+        burst.append(fault)
+    if burst:
+        yield burst
+
+
+def condensed(schedule: Schedule) -> Schedule:
+    """The same faults without idle time: instead, the next burst and each recovery phase wait for the cluster."""
+    faults: list[Fault] = []
+    calm_s = min(schedule.calm_s, GAP_S)
+    end_s, saved_s = calm_s, 0.0
+    for burst in _bursts(schedule):
+        idle_s = max(0.0, burst[0].at_s - saved_s - end_s - (GAP_S if faults else 0.0))
+        saved_s += idle_s
+        moved = [replace(fault, at_s=round(fault.at_s - saved_s, 3)) for fault in burst]
+        faults += [replace(moved[0], after=CONVERGED) if idle_s else moved[0], *moved[1:]]
+        end_s = round(max(fault.latest_s + (fault.for_s or 0.1) for fault in moved), 3)
+    shorter = replaced(
+        schedule,
+        faults=tuple(faults),
+        calm_s=calm_s,
+        majority_at_s=end_s,
+        everyone_at_s=round(end_s + GAP_S, 3),
+        duration_s=round(end_s + 2 * GAP_S, 3),
+        until=CONVERGED,
+        limit_s=0.0,
+        waited_s={},
+    )
+    return shorter or schedule

@@ -1,0 +1,61 @@
+"""`search.json`: how far a search on hosts has come.  It is saved after each run, so a kill loses nothing."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+
+from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.plural import plural
+from onethrone.harness.common import files
+
+FILE = "search.json"
+
+
+class ShrunkOnHosts(msgspec.Struct, frozen=True):
+    """The result of the search so far."""
+
+    promise: str
+    """The promise that the smallest case breaks."""
+    system: str
+    servers: int
+    faults: int
+    faults_before: int
+    kinds: list[str]
+    """Of the smallest case's faults, in order."""
+    failing: str
+    """The folder of a failing run of the smallest case, in the search's; empty if no run failed."""
+    reruns: int
+    reproduced: int
+    """Runs of the original schedule, whole or up to the violation, and those of them that broke the promise."""
+    case_runs: int
+    case_failures: int
+    """The same for the smallest case."""
+    runs: int
+    """Number of trials, including those of earlier searches in the same folder."""
+    took_s: float
+    whole: bool
+    """The search finished: neither the budget nor an interruption ended it."""
+    interrupted: bool = False
+
+    @property
+    def rates(self) -> str:
+        """How often the failure came back, in one or two sentences."""
+        again = f"It failed again in {self.reproduced} of {plural(self.reruns, 'rerun')}."
+        if not self.failing or self.faults == self.faults_before:
+            return again
+        return f"{again} The smallest case failed in {self.case_failures} of {plural(self.case_runs, 'run')}."
+
+
+def save(result: ShrunkOnHosts, folder: Path) -> None:
+    """Raises OSError."""
+    files.write_atomically(folder / FILE, msgspec.json.encode(result))
+
+
+def load(folder: Path) -> ShrunkOnHosts | None:
+    """The result in a search's folder; None if it is missing or unreadable."""
+    try:
+        return msgspec.json.decode(files.read(folder / FILE), type=ShrunkOnHosts)
+    except (OSError, *JSON_ERRORS):
+        return None
