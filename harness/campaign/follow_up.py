@@ -81,7 +81,7 @@ def exit_reason(code: int, folder: Path, out_name: str = "out") -> str:
         return f"its process was killed by {_signal_name(-code)}"
     result = json_output(folder, out_name)
     error = str(result.get("error") or result.get("failure") or "")
-    return (error.partition("\n")[0] or _last_line(folder / "log") or f"its process exited with code {code}")[:500]
+    return (error.partition("\n")[0] or last_line(folder / "log") or f"its process exited with code {code}")[:500]
 
 
 def _signal_name(number: int) -> str:
@@ -91,7 +91,8 @@ def _signal_name(number: int) -> str:
         return f"signal {number}"
 
 
-def _last_line(log: Path) -> str:
+def last_line(log: Path) -> str:
+    """Empty if the file is empty or unreadable."""
     try:
         with log.open("rb") as file:
             size = file.seek(0, 2)

@@ -18,8 +18,10 @@ from pathlib import Path
 
 from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError
 from onethrone.harness.campaign import plan as plans
+from onethrone.harness.campaign.follow_up import last_line
 from onethrone.harness.campaign.plan import CampaignPlan, Target, fault_sets_of, hosts_of, run_plan, runs_on
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.terminal import printable
 from onethrone.harness.plan.schema import NemesisPlan, Plan, host_names, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.cluster import open_cluster
@@ -28,6 +30,9 @@ from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import ServerPort
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.schedule import Schedule
+
+LINE_MAX = 200
+"""Maximum number of characters of a log line that an error quotes."""
 
 
 def check(plan: CampaignPlan, log: Callable[[str], None]) -> dict[str, str]:
@@ -107,7 +112,16 @@ def _start(run: Plan, folder: Path) -> None:
         raise KeyboardInterrupt
     if outcome.repair or (outcome.failure and outcome.valid is not False):
         message, _, remedy = (outcome.repair or outcome.failure).partition("\n")
-        raise UsageError(message, remedy=remedy.strip())
+        said = _last_logged_line(outcome.folder.path)
+        raise UsageError(message + (f"\n{said}" if said else ""), remedy=remedy.strip())
+
+
+def _last_logged_line(run: Path) -> str:
+    """How a server's log ends, which usually says why it did not start; empty if none has any line."""
+    for log in sorted(path for path in run.glob("*/*") if path.suffix in (".log", ".out")):
+        if line := last_line(log):
+            return f"{log.relative_to(run)} ends with: {printable(line[:LINE_MAX])}"
+    return ""
 
 
 @contextlib.contextmanager

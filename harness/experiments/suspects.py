@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from onethrone.checker import history
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
+from onethrone.harness.report.story import story_of
 from onethrone.harness.shrink.passes import replaced
 from onethrone.nemesis.faults import CONVERGED, Fault
 from onethrone.nemesis.schedule import Schedule
@@ -53,16 +54,13 @@ def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, promise: str)
         return [fault for fault, time in began_ns.items() if time <= violation.time]
 
     guesses = []
-    for violation in (worst, first):
-        blamed = frozenset(parts[part].id for part in _blamed(run, verdict, violation) if part in parts)
-        guesses += [blamed, _with_their_bursts(schedule, blamed)]
+    for name in dict.fromkeys([promise, first.promise]):
+        story = story_of(history.read(run), verdict, name)
+        blamed = [parts[part].id for part in (story.faults if story else ()) if part in parts]
+        guesses += [frozenset(blamed), _with_their_bursts(schedule, blamed)]
     guesses += [_with_their_bursts(schedule, before(violation)[-1:]) for violation in (first, worst)]
     guesses.append(frozenset(before(first)))
     return Suspects(frozenset(before(worst)), tuple(dict.fromkeys(filter(None, guesses))))
-
-
-def _blamed(run: Path, verdict: Verdict, violation: Violation) -> list[str]:
-    return []
 
 
 def _with_their_bursts(schedule: Schedule, ids: Collection[str]) -> frozenset[str]:
@@ -101,6 +99,5 @@ def condensed(schedule: Schedule) -> Schedule:
         duration_s=round(end_s + 2 * GAP_S, 3),
         until=CONVERGED,
         limit_s=0.0,
-        waited_s={},
     )
     return shorter or schedule

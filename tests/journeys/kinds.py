@@ -5,6 +5,7 @@ Runs that need hosts are recorded (`record.py`).  A new kind needs a function he
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -53,6 +54,12 @@ def of_campaign(valid: bool) -> Path:
     return next(run for run in runs if (run / "results.json").exists() and check(run).valid is valid)
 
 
+def shrunk_on_hosts() -> Path:
+    """A failing run of the smallest case that a campaign found."""
+    (result,) = unpack("campaign-without-plan").glob("failures/g1/small/search.json")
+    return result.parent / str(json.loads(result.read_bytes())["failing"])
+
+
 KINDS: dict[str, Callable[[], Path]] = {
     "own server on hosts": partial(unpack, "own-server"),
     "simulated": simulated,
@@ -71,4 +78,6 @@ KINDS: dict[str, Callable[[], Path]] = {
     "campaign": partial(unpack, "campaign"),
     "failing run of campaign": partial(of_campaign, False),
     "passing run of campaign": partial(of_campaign, True),
+    "campaign without a plan": partial(unpack, "campaign-without-plan"),
+    "shrunk on hosts": shrunk_on_hosts,
 }

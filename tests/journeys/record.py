@@ -159,9 +159,29 @@ def campaign() -> None:
     )
 
 
+def campaign_without_plan() -> None:
+    """Until it has shrunk the toy's failure on hosts."""
+    shutil.copy(USURPER, ".")
+    journal = Path("results/latest/campaign.jsonl")
+    _onethrone(
+        "campaign --system usurper.toml --hosts lab:3 --time-limit 20 --seed 0 --for 1h",
+        1,
+        interrupt_when=lambda: journal.exists() and '"status":"shrunk"' in journal.read_text(),
+    )
+
+
 RECORDINGS = {
     make.__name__.replace("_", "-"): make
-    for make in (own_server, interrupted, real_system, many_groups, toml_system, attached, campaign)
+    for make in (
+        own_server,
+        interrupted,
+        real_system,
+        many_groups,
+        toml_system,
+        attached,
+        campaign,
+        campaign_without_plan,
+    )
 }
 
 

@@ -11,8 +11,20 @@ from typing import Any
 import pytest
 
 from onethrone.checker.verdict import check
+from onethrone.harness.campaign.host_shrink import last_result
 from onethrone.harness.hosts.provision import lab
-from tests.support.campaigns import children, entries, kill_all, latest_campaign, start_campaign, summary, totals, until
+from tests.journeys.record import USURPER
+from tests.support.campaigns import (
+    children,
+    entries,
+    kill_all,
+    latest_campaign,
+    onethrone,
+    start_campaign,
+    summary,
+    totals,
+    until,
+)
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -100,4 +112,39 @@ def test_a_campaign_killed_in_the_middle_of_a_run_leaves_clean_hosts_and_counts_
     actual = summary(campaign)
     assert actual["sessions"] == 2
     assert actual["harness_failed"] == 0
+    until(lambda: not children(campaign), "nothing is left")
+
+
+def test_a_system_whose_program_is_missing_is_refused_before_the_night(tmp_path: Path) -> None:
+    toy = tmp_path / "toy.toml"
+    toy.write_text(USURPER.read_text().replace("exec python3", "exec no-such-program"))
+    refused = onethrone("campaign", "--system", toy, "--hosts", "lab:3", "--results", tmp_path / "results", code=254)
+    assert "toy cannot run on lab:3: every server ended before there was a leader" in refused.stderr
+    assert "no-such-program: not found" in refused.stderr
+    assert not list(tmp_path.glob("results/**/campaign.jsonl"))
+
+
+@pytest.mark.long_journey
+@pytest.mark.timeout(900)
+def test_a_failure_of_a_real_system_is_shrunk_on_hosts_across_a_kill(tmp_path: Path) -> None:
+    results, log = tmp_path / "results", tmp_path / "log"
+    options = ("--hosts", "lab:3", "--time-limit", "20", "--seed", "0", "--for", "1h", "--results", results)
+    process = start_campaign("--system", USURPER, *options, log=log)
+    try:
+        campaign = until(lambda: (results / "latest").exists() and latest_campaign(results), "it began")
+        tried = campaign / "failures" / "g1" / "small" / "tried.jsonl"
+        killed(process, campaign, lambda: tried.exists() and tried.read_bytes())
+        before = tried.read_bytes()
+        process = start_campaign("--resume", campaign, log=log)
+        until(
+            lambda: totals(campaign).groups and next(iter(totals(campaign).groups.values())).follow_ups, "shrunk", 600
+        )
+        process.send_signal(signal.SIGINT)
+        assert process.wait(120) == 1
+    finally:
+        process.kill()
+    result = last_result(next(iter(totals(campaign).groups.values())))
+    assert (result.status, result.faults, result.complete) == ("shrunk", 1, True)
+    assert check(campaign / result.run).valid is False
+    assert tried.read_bytes().startswith(before)
     until(lambda: not children(campaign), "nothing is left")

@@ -16,16 +16,22 @@ from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.cli.commands import main
 from onethrone.harness.experiments import shrink as on_hosts
-from onethrone.harness.experiments.shrink import ShrunkOnHosts, shrink_on_hosts
+from onethrone.harness.experiments.shrink import Effort, shrink_on_hosts
+from onethrone.harness.experiments.suspects import Suspects, condensed, find_suspects
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results import folder as folders
+from onethrone.harness.results import shrink_file
+from onethrone.harness.results.shrink_file import ShrunkOnHosts
 from onethrone.harness.shrink import NotReproduced
 from onethrone.nemesis import schedule as schedules
+from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
+from tests.journeys.kinds import unpack
 from tests.support.paths import HISTORIES, TESTS
 
 BROKEN, HELD = HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", HISTORIES / "good-bounds-set-by-the-run.jsonl"
+NO_SUSPECTS = Suspects()
 
 
 @pytest.fixture
@@ -57,22 +63,14 @@ def shrink(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, schedule: Schedule) 
         budget_s: float = 1000,
         runs_max: int = 1000,
         system: str = "etcd",
+        promises: tuple[str, ...] = ("unique-leader",),
+        suspects: Suspects = NO_SUSPECTS,
     ) -> ShrunkOnHosts:
         """Each run takes a second."""
         monkeypatch.setattr(on_hosts, "execute", hosts.execute)
         monkeypatch.setattr(on_hosts, "time", SimpleNamespace(monotonic=lambda: float(hosts.runs)))
-        out = tmp_path / "small"
-        return shrink_on_hosts(
-            Plan(system=system),
-            schedule,
-            "unique-leader",
-            out,
-            tries=tries,
-            failures=failures,
-            budget_s=budget_s,
-            runs_max=runs_max,
-            log=lambda text: None,
-        )
+        effort = Effort(tries, failures, budget_s, runs_max)
+        return shrink_on_hosts(Plan(system=system), schedule, promises, suspects, tmp_path / "small", effort, print)
 
     return shrunk
 
@@ -152,6 +150,53 @@ def test_a_schedule_must_fail_k_of_n_runs_and_gets_none_once_that_is_decided(
     with pytest.raises(NotReproduced, match="did not break unique-leader 4 times in 2 runs"):
         shrink(hosts, tries=4, failures=4)
     assert shrink(hosts, tries=4, failures=2).faults == 1
+
+
+def test_the_rerun_ends_at_the_violation_and_the_suspects_come_next(
+    shrink: Callable[..., ShrunkOnHosts], tmp_path: Path
+) -> None:
+    suspects = Suspects(frozenset({"f1", "f2", "f3"}), (frozenset({"f1"}), frozenset({"f2"}), frozenset({"f3"})))
+    result = shrink(Hosts({"f2"}), suspects=suspects, runs_max=3)
+    assert (result.faults, result.reproduced, result.reruns, result.whole) == (1, 1, 1, False)
+    assert shrink_file.load(tmp_path / "small") == result
+    finished = shrink(Hosts({"f2"}), suspects=suspects)
+    assert (finished.case_failures, finished.case_runs, finished.whole) == (3, 3, True)
+
+
+def test_wrong_suspects_cost_runs_but_not_the_result(shrink: Callable[..., ShrunkOnHosts]) -> None:
+    result = shrink(Hosts({"f4"}), suspects=Suspects(frozenset({"f1", "f2"}), (frozenset({"f1"}),)))
+    assert (result.faults, result.reproduced, result.reruns) == (1, 1, 3)
+
+
+def test_a_lesser_promise_is_kept_broken_if_the_worst_does_not_come_back(shrink: Callable[..., ShrunkOnHosts]) -> None:
+    result = shrink(Hosts({"f2"}), promises=("durability", "unique-leader"))
+    assert (result.promise, result.faults) == ("unique-leader", 1)
+
+
+def test_a_condensed_schedule_keeps_overlaps_and_waits_for_the_cluster_in_place_of_idle_time() -> None:
+    faults = (
+        Fault(id="f1", kind="kill", at_s=10.0, for_s=2.0, targets="leader"),
+        Fault(id="f2", kind="pause", at_s=11.0, for_s=3.0, targets="follower"),
+        Fault(id="f3", kind="kill", at_s=30.0, targets="leader"),
+    )
+    short = condensed(Schedule(1, 3, 60.0, 3.0, 36.0, 48.0, faults))
+    times = [(fault.at_s, fault.for_s, fault.after) for fault in short.faults]
+    assert times == [(1.0, 2.0, "converged"), (2.0, 3.0, ""), (6.0, None, "converged")]
+    assert (short.duration_s, short.until) == (8.1, "converged")
+    assert condensed(short) == short
+
+
+def test_the_suspects_of_a_real_run_are_few_and_began_before_the_violation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    run = unpack("real-system")
+    verdict, whole = check(run), schedules.load(run / "schedule.json")
+    before, guesses = find_suspects(run, verdict, whole, verdict.violations[0].promise)
+    assert before is not None
+    assert guesses
+    assert all(guess <= before for guess in guesses[:1])
+    assert len(guesses[0]) < len(whole.faults)
 
 
 def test_more_failures_than_tries_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

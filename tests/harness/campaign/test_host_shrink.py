@@ -1,0 +1,148 @@
+"""Which failures of a real system a campaign shrinks on hosts, for how long, and what it records of each."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from onethrone.checker.catalog import CODES
+from onethrone.harness.campaign import host_shrink
+from onethrone.harness.campaign.controller import Controller
+from onethrone.harness.campaign.follow_up import shrunk_folder
+from onethrone.harness.campaign.journal import Job
+from onethrone.harness.campaign.outcome import Failure, JobOutcome, Signature
+from onethrone.harness.campaign.plan import CampaignPlan, Shrink, from_document
+from onethrone.harness.campaign.state import CampaignState
+from onethrone.harness.campaign.totals import TIME_UP, FollowUp, read_totals
+from onethrone.harness.results import shrink_file
+from onethrone.harness.results.shrink_file import ShrunkOnHosts
+
+PLAN = from_document({"hosts": {"ensembles": ["lab:3"]}, "targets": [{"system": "etcd"}, {"system": "zookeeper"}]})
+SHRUNK = ShrunkOnHosts("epochs", "etcd", 3, 1, 17, ["kill"], "runs/x/1", 2, 1, 3, 3, 9, 200.0, whole=True)
+
+
+@pytest.fixture
+def state(tmp_path: Path) -> Iterator[CampaignState]:
+    state = CampaignState(tmp_path, PLAN, lambda _: None)
+    yield state
+    state.close()
+
+
+def fail(state: CampaignState, target: str, code: str, *also: str) -> Job | None:
+    """Count runs until one of this target has failed.  Returns the last job that waits."""
+    while (job := state.next_run("hosts", "lab:3").job).target != target:
+        state.count(job, JobOutcome(valid=1))
+    outcome = JobOutcome(invalid=1)
+    signature = Signature(CODES[code].promise, code, target)
+    outcome.failed(Failure(signature, "it broke", job.seed, 1.0, list(also), f"runs/{job.id}/x"))
+    state.count(job, outcome)
+    return state.waiting[-1].job if state.waiting else None
+
+
+def finish(state: CampaignState, error: str = "", took_s: float = 200.0, **fields: Any) -> FollowUp:
+    """Count the search of the job that waits, as if it had left this result."""
+    job = state.waiting.pop().job
+    folder = shrunk_folder(state.folder, job)
+    folder.mkdir(parents=True, exist_ok=True)
+    shrink_file.save(msgspec.structs.replace(SHRUNK, **fields), folder)
+    state.count_host_shrink(job, host_shrink.result_of(job, state.totals, state.folder, took_s, error))
+    group = read_totals(state.folder).group(job.group)
+    assert group is not None
+    return host_shrink.last_result(group)
+
+
+@pytest.mark.parametrize(
+    ("fields", "status", "words"),
+    [
+        ({}, "shrunk", "Shrunk from 17 faults to 1. It failed again in 1 of 2 reruns. The smallest case failed in 3"),
+        ({"whole": False}, "shrunk", "to 1 before the time ran out."),
+        ({"whole": False, "error": "n2 is gone"}, "shrunk", "to 1 before the search failed."),
+        ({"faults": 17}, "not-smaller", "Nothing smaller than 17 faults failed."),
+        ({"failing": ""}, "not-reproduced", "it did not fail again in 9 runs."),
+        ({"failing": "", "whole": False}, "out-of-time", "in 9 runs, and then the time ran out."),
+        ({"failing": "", "error": "n2 is gone"}, "failed", "the search failed: n2 is gone."),
+    ],
+)
+def test_every_ending_is_recorded(state: CampaignState, fields: dict[str, Any], status: str, words: str) -> None:
+    job = fail(state, "etcd", "epoch-decreased")
+    assert job is not None
+    assert (job.shrinks_on_hosts, job.worker) == (True, "lab:3")
+    result = finish(state, **fields)
+    assert (result.status, result.ok) == (status, status == "shrunk")
+    assert words in result.message
+    assert result.run == ("" if "failing" in fields else "failures/g1/small/runs/x/1")
+
+
+@pytest.mark.parametrize(
+    ("target", "broken", "covered"),
+    [
+        ("etcd", ("vote-forgotten",), True),
+        ("etcd", ("vote-forgotten", "durability"), False),
+        ("etcd", ("no-leader",), False),
+        ("zookeeper", ("vote-forgotten",), False),
+    ],
+)
+def test_one_bug_is_shrunk_once_unless_it_does_worse(
+    state: CampaignState, target: str, broken: tuple[str, ...], covered: bool
+) -> None:
+    fail(state, "etcd", "epoch-decreased", "votes")
+    finish(state)
+    job = fail(state, target, *broken)
+    assert job is not None
+    skipped = host_shrink.reason_to_skip(job, state.totals, PLAN, 600)
+    assert (skipped and (skipped.status, skipped.covered_by)) == (("covered", "g1") if covered else None)
+
+
+def test_the_worst_failure_goes_first_but_after_those_of_other_targets(state: CampaignState) -> None:
+    fail(state, "etcd", "no-leader")
+    fail(state, "zookeeper", "stale-leader")
+    fail(state, "etcd", "lost-write")
+
+    def first() -> str:
+        return min(state.waiting, key=lambda each: host_shrink.urgency(each.job, state.totals)).job.group
+
+    assert first() == "g3"
+    finish(state)
+    assert first() == "g2"
+
+
+def test_a_failure_that_did_not_come_back_gets_the_next_run_that_has_it_until_its_time_is_spent(
+    state: CampaignState,
+) -> None:
+    first = fail(state, "etcd", "lost-write")
+    finish(state, failing="", took_s=900)
+    second = fail(state, "etcd", "lost-write")
+    assert first is not None
+    assert second is not None
+    assert (second.id, second.run != first.run) == ("g1-shrink-2", True)
+    assert host_shrink.budget_s(second, state.totals, PLAN, 10_000, 1) == 900
+    assert host_shrink.budget_s(second, state.totals, PLAN, 600, 2) == 300
+    finish(state, failing="", took_s=900)
+    assert fail(state, "etcd", "lost-write") is None
+
+
+def session(folder: Path, plan: CampaignPlan) -> FollowUp:
+    """Resume the campaign with no time at all, and return what it then says of its first failure."""
+    (folder / "campaign.toml").write_text(plan.to_toml())
+    totals = Controller(folder, plan, 0.0, lambda _: None).run()
+    assert (totals.stop_reason, totals.pending) == (TIME_UP, {})
+    return host_shrink.last_result(next(iter(totals.groups.values())))
+
+
+@pytest.mark.parametrize(("share", "status"), [(0.5, "out-of-time"), (0.0, "off")])
+def test_a_failure_for_which_no_time_is_left_says_so_and_waits_for_a_resume(
+    tmp_path: Path, share: float, status: str
+) -> None:
+    plan = msgspec.structs.replace(PLAN, shrink=Shrink(share=share))
+    state = CampaignState(tmp_path, plan, lambda _: None)
+    fail(state, "etcd", "lost-write")
+    state.close()
+    assert session(tmp_path, plan).status == status
+    state = CampaignState(tmp_path, plan, lambda _: None)
+    state.continue_shrinking(next(iter(state.totals.groups.values())))
+    state.close()
+    assert [each.job.id for each in state.waiting] == (["g1-shrink-2"] if share else [])
