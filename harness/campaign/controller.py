@@ -398,9 +398,6 @@ class Controller:
     def _on_shrink_exit(self, worker: Worker, job: Job, code: int, why: str) -> None:
         self.state.append("end", id=job.id, code=code, why=why)
         self._wait_if_killed(worker, code)
-        if why == INTERRUPTED:
-            worker.pending = None  # the next session continues it
-            return
         failed = not why and code not in exit_codes.JUDGED
         logs = self.folder / "failures" / job.group / job.kind
         self._count_shrink(worker, job, follow_up.exit_reason(code, logs) if failed else "")
@@ -408,7 +405,9 @@ class Controller:
     def _count_shrink(self, worker: Worker, job: Job, error: str) -> None:
         took_s, worker.pending = time.monotonic() - worker.started_at, None
         worker.shrinking_s += took_s
-        self.state.count_host_shrink(job, host_shrink.result_of(job, self.state.totals, self.folder, took_s, error))
+        interrupted = self._stop_reason not in ("", TIME_UP)
+        result = host_shrink.result_of(job, self.state.totals, self.folder, took_s, error, interrupted=interrupted)
+        self.state.count_host_shrink(job, result)
 
     def _on_batch_exit(self, worker: Worker, pending: PendingJob, folder: Path, code: int, why: str) -> None:
         outcome = outcomes.load(folder) if code == 0 else None

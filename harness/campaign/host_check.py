@@ -20,7 +20,7 @@ from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError
 from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign.follow_up import last_line
 from onethrone.harness.campaign.plan import CampaignPlan, Target, fault_sets_of, hosts_of, run_plan, runs_on
-from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.progress import Progress, working
 from onethrone.harness.common.terminal import printable
 from onethrone.harness.plan.schema import NemesisPlan, Plan, host_names, system_of
 from onethrone.harness.runs import consent
@@ -31,6 +31,8 @@ from onethrone.harness.systems.interface import ServerPort
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.schedule import Schedule
 
+USUALLY_S = 10.0
+"""About how long each check takes."""
 LINE_MAX = 200
 """Maximum number of characters of a log line that an error quotes."""
 
@@ -46,7 +48,8 @@ def check(plan: CampaignPlan, log: Callable[[str], None]) -> dict[str, str]:
     for ensemble in dict.fromkeys(plan.hosts.ensembles):
         log(f"checking the hosts of {ensemble}")
         try:
-            lacking |= _check_ensemble(plan, ensemble)
+            with working(f"checking {ensemble}", usually_s=USUALLY_S):
+                lacking |= _check_ensemble(plan, ensemble)
         except (UsageError, HostError) as error:
             errors.append(_located(f"[hosts] ensembles: {ensemble}", error))
     _refuse(errors)
@@ -89,7 +92,7 @@ def start_systems(plan: CampaignPlan, results: Path, log: Callable[[str], None])
             if runs_on(plan, target, ensemble) and not registry.is_simulated(target.system_name):
                 log(f"checking that {target.name} starts on {ensemble}")
                 try:
-                    with _scratch_folder(results) as folder:
+                    with _scratch_folder(results) as folder, working(f"starting {target.name}", usually_s=USUALLY_S):
                         _start(_run_without_faults(plan, target, ensemble, folder), folder)
                 except (UsageError, HarnessError) as error:
                     errors.append(_located(f"{target.name} cannot run on {ensemble}", error))

@@ -94,8 +94,15 @@ def reason_to_skip(job: Job, totals: Totals, plan: CampaignPlan, budget: float) 
     return replace(skipped, status=status, message=_SKIPPED[status])
 
 
-def result_of(job: Job, totals: Totals, campaign: Path, took_s: float, error: str) -> FollowUp:
-    """The result of a job that ran for `took_s` seconds.  `error` says why it failed, if it did."""
+def result_of(
+    job: Job, totals: Totals, campaign: Path, took_s: float, error: str, *, interrupted: bool = False
+) -> FollowUp:
+    """The result of a job that ran for `took_s` seconds.
+
+    Args:
+        error: Why it failed, if it did.
+        interrupted: The campaign was stopped before its time was up.
+    """
     last, folder = last_result(_group(job, totals)), shrunk_folder(campaign, job)
     result = FollowUp(
         ok=False,
@@ -105,17 +112,18 @@ def result_of(job: Job, totals: Totals, campaign: Path, took_s: float, error: st
         bytes=size_of(folder),
     )
     search = shrink_file.load(folder)
-    if search is None or (error and not search.failing):
+    ending = "the search failed" if error else "the campaign was stopped" if interrupted else "the time ran out"
+    if error and not (search and search.failing):
         reason = error.replace(f"{campaign}/", "").rstrip(".")
-        if reason:
-            return replace(result, status="failed", message=f"Not shrunk, because the search failed: {reason}.")
-        return replace(result, status="out-of-time", message=_SKIPPED["out-of-time"])
+        return replace(result, status="failed", message=f"Not shrunk, because {ending}: {reason}.")
+    if search is None or not search.runs:
+        return replace(result, status="out-of-time", message=f"Not shrunk: {ending} during the first rerun.")
     status, relative = _status(search), folder.relative_to(campaign)
     return replace(
         result,
         ok=status == "shrunk",
         status=status,
-        message=_describe(search, status, error),
+        message=_describe(search, status, ending),
         narrative=_narrative(search) if status == "shrunk" else "",
         folder=str(relative) if search.failing else "",
         run=str(relative / search.failing) if search.failing else "",
@@ -136,18 +144,15 @@ def _status(search: ShrunkOnHosts) -> Status:
     return "not-reproduced" if search.whole else "out-of-time"
 
 
-def _describe(search: ShrunkOnHosts, status: Status, error: str) -> str:
-    if not search.runs:
-        return _SKIPPED["out-of-time"]
+def _describe(search: ShrunkOnHosts, status: Status, ending: str) -> str:
+    """`ending` says what cut the search short, if anything did."""
+    cut_short = "" if search.whole else f" before {ending}"
     if not search.failing:
-        ending = "" if search.whole else ", and then the time ran out"
-        return f"Not shrunk: it did not fail again in {plural(search.runs, 'run')}{ending}."
-    before = plural(search.faults_before, "fault")
-    found = (
-        f"Shrunk from {before} to {search.faults}" if status == "shrunk" else f"Nothing smaller than {before} failed"
-    )
-    ending = "" if search.whole else " before the search failed" if error else " before the time ran out"
-    return f"{found}{ending}. {search.rates}"
+        return f"Not shrunk: it did not fail again in {plural(search.runs, 'run')}{cut_short}."
+    faults = plural(search.faults_before, "fault")
+    if status == "shrunk":
+        return f"Shrunk from {faults} to {search.faults}{cut_short}. {search.rates}"
+    return f"Nothing smaller than {faults} failed{cut_short}. {search.rates}"
 
 
 def _narrative(search: ShrunkOnHosts) -> str:

@@ -181,12 +181,14 @@ def _start(options: _Options) -> int:
     if options.own_hosts:
         plan = plans.with_consent(plan)
     url_of(plan)
-    log = Progress(quiet=options.quiet).log
+    progress = Progress(quiet=options.quiet)
+    progress.hold_clock()  # times count from the start of the campaign itself
     for target in expected.targets:
         if target.hosts:
-            log(forecast.summary(target))
+            progress.log(forecast.summary(target))
     if plan.hosts.ensembles:
-        plan = _checked_on_hosts(plan, options.results, log)
+        with progress.as_current():
+            plan = _checked_on_hosts(plan, options.results, progress.log)
     folder = _create_folder(plan, options.results)
     return _run_session(folder, plan, plan.length_s, False, options.as_json, options.quiet)
 

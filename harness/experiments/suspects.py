@@ -4,7 +4,7 @@ A run on hosts takes up to minutes, so `harness.experiments.shrink` tries these 
 
 1.  The faults that began before the violation.  Later ones cannot have caused it.
 2.  The faults that the story of the violation blames, and then the bursts that they belong to.
-3.  The same for the run's first violation, from which the worst one may follow.
+3.  The same for the run's first violation, from which the worst one may follow; and then the bursts of both.
 4.  The last burst before each of the two, and then everything before the first.
 
 A *burst* here is a chain of faults that overlap.  `condensed` then removes the idle time from a schedule.
@@ -53,11 +53,10 @@ def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, promise: str)
     def before(violation: Violation) -> list[str]:
         return [fault for fault, time in began_ns.items() if time <= violation.time]
 
-    guesses = []
-    for name in dict.fromkeys([promise, first.promise]):
-        story = story_of(history.read(run), verdict, name)
-        blamed = [parts[part].id for part in (story.faults if story else ()) if part in parts]
-        guesses += [frozenset(blamed), _with_their_bursts(schedule, blamed)]
+    stories = [story_of(history.read(run), verdict, name) for name in dict.fromkeys([promise, first.promise])]
+    blamed = [frozenset(parts[part].id for part in story.faults if part in parts) for story in stories if story]
+    guesses = [guess for ids in blamed for guess in (ids, _with_their_bursts(schedule, ids))]
+    guesses.append(_with_their_bursts(schedule, frozenset().union(*blamed)))
     guesses += [_with_their_bursts(schedule, before(violation)[-1:]) for violation in (first, worst)]
     guesses.append(frozenset(before(first)))
     return Suspects(frozenset(before(worst)), tuple(dict.fromkeys(filter(None, guesses))))

@@ -45,7 +45,8 @@ class ShrunkOnHosts(msgspec.Struct, frozen=True):
         again = f"It failed again in {self.reproduced} of {plural(self.reruns, 'rerun')}."
         if not self.failing or self.faults == self.faults_before:
             return again
-        return f"{again} The smallest case failed in {self.case_failures} of {plural(self.case_runs, 'run')}."
+        runs = plural(self.case_runs, "run")
+        return f"{again} The smallest case broke {self.promise} in {self.case_failures} of {runs}."
 
 
 def save(result: ShrunkOnHosts, folder: Path) -> None:

@@ -58,12 +58,12 @@ def finish(state: CampaignState, error: str = "", took_s: float = 200.0, **field
 @pytest.mark.parametrize(
     ("fields", "status", "words"),
     [
-        ({}, "shrunk", "Shrunk from 17 faults to 1. It failed again in 1 of 2 reruns. The smallest case failed in 3"),
+        ({}, "shrunk", "Shrunk from 17 faults to 1. It failed again in 1 of 2 reruns. The smallest case broke"),
         ({"whole": False}, "shrunk", "to 1 before the time ran out."),
         ({"whole": False, "error": "n2 is gone"}, "shrunk", "to 1 before the search failed."),
         ({"faults": 17}, "not-smaller", "Nothing smaller than 17 faults failed."),
         ({"failing": ""}, "not-reproduced", "it did not fail again in 9 runs."),
-        ({"failing": "", "whole": False}, "out-of-time", "in 9 runs, and then the time ran out."),
+        ({"failing": "", "whole": False}, "out-of-time", "in 9 runs before the time ran out."),
         ({"failing": "", "error": "n2 is gone"}, "failed", "the search failed: n2 is gone."),
     ],
 )
