@@ -257,14 +257,14 @@ def _document(options: _Options) -> Document:
     runs = [with_settings(system_option.with_ensemble(Plan(), ensemble), options.changes) for ensemble in ensembles]
     specs = [provisioners.parse(hosts) for hosts in options.hosts]
     seed = random.SystemRandom().randrange(0, SEED_MAX // 2, 1000)  # each night tries other schedules
-    document = {"name": "", "length": "8h", "seed": seed, "hosts": {}} | options.plan_keys()
-    document["hosts"] = {"ensembles": ["lab:5"]} | document["hosts"]
+    keys = options.plan_keys()
+    hosts = {"ensembles": ["lab:5"]} | keys.pop("hosts", {})
     if options.own_hosts and (allowed := [name for spec in specs if not spec.provisioned for name in spec.names]):
-        document["hosts"]["allowed"] = allowed
-    sizes = sorted({len(spec.names) for spec in specs})
-    document["targets"] = [_target_table(run, sizes) for run in runs]
+        hosts["allowed"] = allowed
     label = "-".join(dict.fromkeys(plans.system_label(run.system) for run in runs))
-    return document | {"name": f"{label}-campaign" if len(label) <= 30 else "campaign"}
+    name = f"{label}-campaign" if len(label) <= 30 else "campaign"
+    targets = [_target_table(run, sorted({len(spec.names) for spec in specs})) for run in runs]
+    return {"name": name, "length": "8h", "seed": seed, **keys, "hosts": hosts, "targets": targets}
 
 
 def _target_table(run: Plan, sizes: list[int]) -> Document:

@@ -120,16 +120,20 @@ class HostSearch:
         """Search until nothing smaller fails, or nothing fails at all.  Raises BudgetSpent and HarnessError."""
         worst, quick, thorough = self._promises[0], self._effort.failures, self._effort.tries
         self._fails(self._reruns[0], worst, quick)
-        if not any(self._fails(guess, worst, quick) for guess in self._guesses) and not self._smallest(worst):
-            any(self._fails(rerun, worst, thorough) for rerun in self._reruns)
-        promise = next((promise for promise in self._promises if self._smallest(promise)), None)
-        if promise is None:
+        for guess in self._guesses:
+            if self._fails(guess, worst, quick):
+                break
+        for rerun in self._reruns:
+            if not self._smallest(worst):
+                self._fails(rerun, worst, thorough)
+        promise = next((promise for promise in self._promises if self._smallest(promise)), "")
+        if not promise:
             return
         self._shrink(promise, lambda schedule: self._fails(condensed(schedule), promise, quick))
         self._shrink(promise, lambda schedule: self._fails(schedule, promise, thorough))
-        promise, smallest = self._best()
-        while smallest and len(self._results(smallest, promise)) < CONFIRMATIONS:
-            self._run(smallest, promise)
+        reported, smallest = self._best()
+        while smallest and len(self._results(smallest, reported)) < CONFIRMATIONS:
+            self._run(smallest, reported)
 
     def _shrink(self, promise: str, fails: Callable[[Schedule], bool]) -> None:
         smallest = self._smallest(promise)

@@ -27,7 +27,7 @@ from onethrone.harness.shrink import NotReproduced
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
-from tests.journeys.kinds import unpack
+from tests.journeys.record import unpack
 from tests.support.paths import HISTORIES, TESTS
 
 BROKEN, HELD = HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", HISTORIES / "good-bounds-set-by-the-run.jsonl"
