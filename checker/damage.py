@@ -126,8 +126,8 @@ def _lost_writes(violations: Sequence[Violation], result: Result) -> str:
     acknowledged = int(numbers.get("lost", 0)) - only_read
     writes = f"{acknowledged:,} of {plural(int(numbers.get('acknowledged', 0)), 'acknowledged write')}"
     if only_read:
-        seen = f"{plural(only_read, 'write')} that clients had read"
-        writes = f"{writes} and {seen}" if acknowledged else seen
+        more = f"{writes}, and {only_read:,} more"
+        writes = f"{more if acknowledged else plural(only_read, 'write')} that clients had read"
     lacking = {server for violation in violations for server in violation.servers}
     everywhere = lacking.issuperset(result.stats.get("servers_read_at_the_end", ()))
     return writes if everywhere else f"{writes} on {_servers(violations[0].servers)}"

@@ -7,14 +7,18 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
-from onethrone.checker.history import HistoryError
+from onethrone.checker.damage import worst_first
+from onethrone.checker.history import HistoryError, read
 from onethrone.checker.plural import plural
 from onethrone.checker.reported_errors import ReportedError
-from onethrone.checker.results import Result
+from onethrone.checker.results import Result, Violation
 from onethrone.checker.summary import label
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
@@ -24,6 +28,9 @@ from onethrone.harness.common.progress import working
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import is_campaign, resolve
+
+if TYPE_CHECKING:
+    from onethrone.harness.report.story import Story
 
 VIOLATIONS_SHOWN = 10
 
@@ -52,7 +59,7 @@ def command(path: Path, as_json: bool) -> None:
         sys.exit(exit_codes.WRONG_INPUT)
     text = verdict_file.text(verdict) if as_json else f"{verdict.summary}\n"
     with warn_on_error(f"{path}: the verdict's details cannot be shown"):
-        text = text if as_json else render(verdict)
+        text = text if as_json else render(verdict, _causes(path, verdict))
     click.echo(text, nl=False)
     sys.exit(exit_codes.of(verdict.valid))
 
@@ -63,8 +70,22 @@ def check_with_progress(path: Path) -> Verdict:
         return check(path, work.advance)
 
 
-def render(verdict: Verdict) -> str:
-    """The verdict for a terminal: a sentence, a line per promise, what was broken, why it is unknown, and notes."""
+def _causes(path: Path, verdict: Verdict) -> Callable[[Violation], Story] | None:
+    """What tells the story of each violation, from one more pass over the history; None if there are none."""
+    if not verdict.violations:
+        return None
+    from onethrone.harness.report.causes.record import Record  # slow to import, and rarely needed
+    from onethrone.harness.report.story import tell
+
+    with working("looking for causes"):
+        return partial(tell, Record.of(read(path), verdict.worst_first))
+
+
+def render(verdict: Verdict, story: Callable[[Violation], Story] | None = None) -> str:
+    """The verdict for a terminal: a sentence, a line per promise, what was broken, why it is unknown, and notes.
+
+    With `story`, each violation has its cause, and the worst one of each promise has its whole story.
+    """
     lines = [verdict.summary, ""]
     width = max(len(result.name) for result in verdict.results)
     for result in verdict.results:
@@ -73,9 +94,9 @@ def render(verdict: Verdict) -> str:
     if account := verdict.account_s:
         times = [f"{label('convergence', f'{state}_s')} {time_s} s" for state, time_s in account.items() if time_s]
         lines += ["", ", ".join(times).capitalize()]
-    for result in verdict.results:
-        if result.judged and result.valid is False:
-            lines += ["", *_violations(result)]
+    results = {result.name: result for result in verdict.results}
+    for promise in dict.fromkeys(violation.promise for violation in verdict.worst_first):
+        lines += ["", *_violations(results[promise], story)]
     if verdict.reasons:
         lines += ["", "Not shown:"] + [f"  - {reason}" for reason in verdict.reasons]
     if verdict.reported_errors:
@@ -102,18 +123,15 @@ def _stats(result: Result) -> str:
     )
 
 
-def _violations(result: Result) -> list[str]:
+def _violations(result: Result, story: Callable[[Violation], Story] | None) -> list[str]:
     lines = [f"{result.name}: broken {plural(result.violation_count, 'time')}"]
-    for violation in result.violations[:VIOLATIONS_SHOWN]:
+    for position, violation in enumerate(worst_first([result])[:VIOLATIONS_SHOWN]):
         lines.append(f"  {violation.time / 1e9:.3f} s  {violation.message}")
         ops, servers = ", ".join(map(str, violation.ops)), ", ".join(violation.servers)
         lines.append(f"      ops {ops}; servers {servers or 'none'}")
-        faults = [
-            f"{fault['fault']} {fault['f']}{' on ' + ', '.join(fault['hosts']) if fault['hosts'] else ''}"
-            f"{'' if fault['surely'] else ' (possibly)'}"
-            for fault in violation.faults
-        ]
-        lines.append(f"      faults in force: {'; '.join(faults) or 'none'}")
+        if story is not None:
+            why, *events = str(story(violation)).splitlines()
+            lines += [f"      why: {why}", *(f"      {event}" for event in events if not position)]
     if result.violation_count > VIOLATIONS_SHOWN:
         lines.append(f"  ... and {result.violation_count - VIOLATIONS_SHOWN} more")
     return lines

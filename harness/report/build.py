@@ -174,7 +174,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         "reported_errors": _reported_errors(verdict),
         "notes": [*_notes(run, lanes, verdict), *messages.notes, *run.logs.notes],
         "explanation": read_explanation(run.folder, timeline.now),
-        "data": run_data(timeline, lanes, opening, violations, on_timeline)
+        "data": run_data(timeline, lanes, opening, rows, on_timeline)
         | group_data(timeline, list(run.hosts), lanes, links, outages)
         | {"hosts": list(run.hosts.values()), "ops": run.lines.columns()}
         | {"clients": run.clients.columns(verdict.without_write)}

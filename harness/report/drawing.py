@@ -10,7 +10,6 @@ from typing import Any, get_args
 
 import msgspec
 
-from onethrone.checker.results import Violation
 from onethrone.checker.schema import Role
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.timeline import Timeline
@@ -18,7 +17,7 @@ from onethrone.harness.report.faults import fault_data
 from onethrone.harness.report.formatting import US, compact, visible
 from onethrone.harness.report.lanes import Lanes
 from onethrone.harness.report.story import Story
-from onethrone.harness.report.violations import violation_data
+from onethrone.harness.report.violations import ViolationRow, violation_data
 
 Row = dict[str, Any]
 
@@ -32,11 +31,13 @@ def observed(timeline: Timeline) -> tuple[int, int]:
 
 
 def run_data(
-    timeline: Timeline, lanes: Lanes, opening: Story, violations: Sequence[Violation], on_timeline: Mapping[str, int]
+    timeline: Timeline, lanes: Lanes, opening: Story, violations: Sequence[ViolationRow], on_timeline: Mapping[str, int]
 ) -> Row:
     """What all groups share.  `on_timeline` has the groups that the page can show; any other is group -1."""
     lane_of = {host: lane for lane, host in enumerate(timeline.transitions)}
-    groups = [None if violation.group is None else on_timeline.get(violation.group, -1) for violation in violations]
+    groups = [
+        None if row.violation.group is None else on_timeline.get(row.violation.group, -1) for violation in violations
+    ]
     blamed = {line.fault for line in opening.lines}
     return {
         "end": timeline.now // US,
@@ -64,7 +65,7 @@ def run_data(
             if fault.happened and fault.requested is not None
         ],
         "violations": [
-            violation_data(number, violation, timeline.words) | {"g": group}
+            violation_data(row, timeline.words) | {"g": group}
             for number, (violation, group) in enumerate(zip(violations, groups, strict=True), 1)
         ],
     }

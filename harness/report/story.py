@@ -96,7 +96,7 @@ def story_of(ops: Iterable[Op], verdict: Verdict, promise: str | None = None) ->
 def tell(record: Record, violation: Violation) -> Story:
     """The story of one of the record's violations."""
     proof, reasoning = record.proof(violation), REASONING.get(violation.code)
-    cause = reasoning(record.group(violation.group), violation, proof) if reasoning and proof else None
+    cause = reasoning(record.group_of(violation), violation, proof) if reasoning and proof else None
     cause = cause or _only_the_proof(violation, proof)
     lines = _most_important(cause.lines)
     faults = list(dict.fromkeys(line.fault for line in lines if line.fault is not None))

@@ -112,13 +112,18 @@ def promise_row(result: Result, explanations: Mapping[str, str], words: Vocabula
     }
 
 
-def violation_data(number: int, violation: Violation, words: Vocabulary) -> dict[str, Any]:
-    """What the timeline draws of a violation, in microseconds: its instant `t`, and its span from `a` to `b`."""
+def violation_data(row: ViolationRow, words: Vocabulary) -> dict[str, Any]:
+    """What the timeline draws of a violation, in microseconds: its instant `t`, and its span from `a` to `b`.
+
+    One that was discovered only later, such as a lost write, also has the span of its `cause`.
+    """
+    number, violation, focus = row.number, row.violation, row.story.focus
     return {
         "n": number,
         "t": violation.time // US,
         "a": None if violation.since is None else violation.since // US,
         "b": None if violation.until is None else violation.until // US,
+        **({"cause": [time // US for time in focus]} if focus and focus[1] < violation.time else {}),
         "condition": _CONDITIONS.get(violation.promise, "").format(leader=words.leader),
         "promise": in_own_words(violation.promise, words),
         "message": visible(violation.message),

@@ -148,7 +148,8 @@ def write(case: SavedCase, out: Path) -> tuple[str, Path]:
             raise HarnessError(f"{case.promise} did not break again: the simulator is not deterministic")
         narrative = result.verdict.summary
         with warn_on_error(f"{out}: the story cannot be written"):
-            narrative = str(story_of(result.ops, result.verdict, case.promise))
+            damage = (damage.text for damage in result.verdict.damage if CODES[damage.code].promise == case.promise)
+            narrative = f"{next(damage)} {story_of(result.ops, result.verdict, case.promise)}"
         (out / STORY).write_text(narrative + "\n", encoding="utf-8")
         test = out / test_template.file_name(case)
         test.write_text(test_template.render(case, narrative), encoding="utf-8")

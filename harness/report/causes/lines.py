@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from onethrone.checker.schema import Granted
 from onethrone.harness.common.timeline import InjectedFault, Leadership, Transition
-from onethrone.harness.report.causes.record import Group, Hit, Setback
+from onethrone.harness.report.causes.record import SLACK_NS, Group, Hit, Setback
 from onethrone.harness.report.faults import cut_off, fault_name, fault_noun, style
 from onethrone.harness.report.formatting import duration, truncate
 from onethrone.nemesis.faults import KINDS
@@ -57,14 +57,20 @@ def fault_clause(fault: InjectedFault, begins: bool = True) -> str:
     if style(fault) == "cut" and len(hosts) > 2 and all(len(fault.links[host]) == len(hosts) - 1 for host in hosts):
         return f"{join_names(hosts)} are cut off from each other"
     return cut_off(fault) or KINDS[fault.kind].describe(
-        begins, fault.targets, fault.parameters | {"grudge": fault.links}
+        begins, _targets(fault), fault.parameters | {"grudge": fault.links}
     )
+
+
+def _targets(fault: InjectedFault) -> list[str]:
+    """A history that another tool wrote may name them only in the effects."""
+    in_effects = (hosts for effect in fault.effects for hosts in effect.values() if isinstance(hosts, list))
+    return fault.targets or [str(host) for hosts in in_effects for host in hosts]
 
 
 def subjects(fault: InjectedFault) -> list[str]:
     """The servers that are the subject of a fault's clause."""
     if not fault.links:
-        return sorted(fault.targets)
+        return sorted(_targets(fault))
     return sorted(fault.links[max(fault.links.values(), key=len)[0]]) if cut_off(fault) else []
 
 
@@ -82,8 +88,12 @@ def fault_line(hit: Hit | None, hosts: Sequence[str] = (), outcome: str = "") ->
 def down_line(group: Group, down: Transition, outcome: str = "", hosts: Sequence[str] = ()) -> StoryLine:
     """The line for a server that went down, with the fault that did it.  `outcome` is that for `hosts`, or for it."""
     how = "is shut down at the end of the run" if group.is_over(down.time) else "stops by itself"
-    unprovoked = StoryLine(down.time, f"{down.host} {how}{f', and {outcome}' if outcome else ''}", down.op, down.host)
-    return fault_line(group.took_down(down), hosts or [down.host], outcome) or unprovoked
+    line = StoryLine(down.time, f"{down.host} {how}", down.op, down.host)
+    if hit := group.took_down(down):
+        if not any(state.role == "starting" for state in group.between(down.host, hit.since + SLACK_NS, down.time - 1)):
+            return fault_line(hit, hosts or [down.host], outcome) or line
+        line = line._replace(text=f"{down.host} goes down again while it restarts", fault=hit.fault.id)
+    return line._replace(text=f"{line.text}, and {outcome}") if outcome and len(hosts) < 2 else line
 
 
 def departure_line(group: Group, host: str, time: int) -> StoryLine | None:

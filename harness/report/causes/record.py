@@ -91,15 +91,25 @@ class Record:
         """For the first value of each violation that has values: the ops of its `create`, by type."""
         self._indexes = {index for violation in violations for index in violation.ops}
         self._values = {violation.numbers["first"] for violation in violations if "first" in violation.numbers}
-        self._wanted = {violation.group for violation in violations}
-        self._transitions: list[Transition] = []
+        self._transitions: dict[str | None, list[Transition]] = {violation.group: [] for violation in violations}
+        """Of each group that has a violation, with the starts and stops of the servers."""
+        self._written: str | None = None
+        """The group that clients write to: the last one that was created before the first phase."""
         self._groups: dict[str | None, Group] = {}
 
     @classmethod
     def of(cls, ops: Iterable[Op], violations: Sequence[Violation]) -> Record:
         """The record of a whole history, whose ops may be in the order of the file."""
         record = cls(Timeline(), violations)
-        for op in ordered(ops):
+
+        def without_clients() -> Iterator[Op]:
+            for op in ops:
+                if isinstance(op.process, int):
+                    record.feed(op)
+                else:
+                    yield op
+
+        for op in ordered(without_clients()):
             record.feed(op)
         return record
 
@@ -109,21 +119,25 @@ class Record:
             self.ops[op.index] = op
         if self._values and op.f == "create" and type(op.value) is int and op.value in self._values:
             self.writes[op.value][op.type] = op
-        for event in self.timeline.feed(op):
-            if self._wanted and isinstance(event, Transition) and event.group in (None, *self._wanted):
-                self._transitions.append(event)
+        events = self.timeline.feed(op)
+        if op.f == "group" and None in self._transitions and self.timeline.members and not self.timeline.phases:
+            self._written = next(reversed(self.timeline.members))
+            self._transitions.setdefault(self._written, list(self._transitions[None]))
+        for event in events if self._transitions else ():
+            if isinstance(event, Transition):
+                for group in self._transitions if event.group is None else {event.group} & self._transitions.keys():
+                    self._transitions[group].append(event)
 
     def proof(self, violation: Violation) -> list[Op]:
         """The ops that prove a violation, in the order of time."""
         ops = (self.ops[index] for index in violation.ops if index in self.ops)
         return sorted(ops, key=lambda op: (op.time, op.index))
 
-    def group(self, name: str | None) -> Group:
-        """What happened in one group.  In a run with groups, None has only the starts and stops of the servers."""
+    def group_of(self, violation: Violation) -> Group:
+        """What happened in a violation's group.  If that is not known, only the starts and stops of the servers."""
+        name = self._written if violation.group is None else violation.group
         if name not in self._groups:
-            self._groups[name] = Group(
-                self, name, (state for state in self._transitions if state.group in (None, name))
-            )
+            self._groups[name] = Group(self, name, self._transitions[name])
         return self._groups[name]
 
     @cached_property

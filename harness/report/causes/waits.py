@@ -51,6 +51,12 @@ class _Wait:
         hit = self.group.kept_apart(host, leader, self.since, self.violation.time) if leader else None
         return hit if hit is not None and hit.hard else None
 
+    def absent_member(self, host: str) -> Hit | None:
+        """The fault on a server outside the majority, if the others had no vote to spare without it."""
+        members = self.violation.servers
+        hit = self.group.kept_apart(self.stuck[0], host, self.since, self.violation.time)
+        return hit if hit and hit.hard and not self.leaders and not self.group.is_quorum(members[1:]) else None
+
     def awaited(self, host: str) -> str | None:
         """The leader that a server chose most often, if that is no member of the majority."""
         group, deadline = self.group, self.violation.time
@@ -123,6 +129,7 @@ def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause | No
         start = start._replace(text=fault_clause(healed, begins=False) + (silence or f"; {healthy}"), fault=healed.id)
     origins = [fault_line(wait.absent_leader(host)) for host in wait.stuck]
     origins += [departure_line(group, host, violation.time) for host in wait.stuck]
+    origins += [fault_line(wait.absent_member(host)) for host in group.voters if host not in violation.servers]
     origin, *others = [line for line in origins if line is not None] or [None]
     lines = [wait.overdue_line(), origin, start, _ending(group, violation, until, _op_near(proof, until)), *others]
     return Cause(wait.why(healed), lines, (since, until), bool(wait.backoff_ns), wait.stuck)
@@ -157,7 +164,7 @@ def stale_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause |
         return None
     host, since, until, words = violation.servers[0], violation.since, violation.until, group.words
     leadership = group.leadership_at(since, host)
-    hits = group.cut_from_quorum(host, since, since + SLACK_NS)
+    hits = group.cut_from_quorum(host, since, violation.time)
     cuts = [fault_line(hit, [host], "" if position else "has no quorum") for position, hit in enumerate(hits)]
     start = StoryLine(since, f"From here on, {host} has no quorum", _op_near(proof, since), host)
     overdue = StoryLine(violation.time, f"The bound of {_bound(violation)} runs out, and {host} still leads", host=host)

@@ -123,12 +123,12 @@ def _lacks(group: Group, write: _Write, state: Transition) -> bool:
     """Whether a server lacked the write in this state, in which it won an election."""
     host, leadership = state.host, write.leadership
     before = group.state_at(leadership.host, write.sent) if leadership else None
-    if state.last_zxid is not None and before is not None and before.last_zxid is not None:
-        if state.last_zxid <= before.last_zxid:
-            return True
-        if state.last_zxid >= _highest_zxid(group, write.done, state.time):
-            return False
-    return _was_away(group, write, host) and not _rejoined(group, write, host, state.time)
+    floor = before.last_zxid if before else None
+    if state.last_zxid is not None and floor is not None and state.last_zxid <= floor:
+        return True
+    if not _was_away(group, write, host) or _rejoined(group, write, host, state.time):
+        return False
+    return state.last_zxid is None or state.last_zxid < _highest_zxid(group, write.done, state.time)
 
 
 def _highest_zxid(group: Group, since: int, until: int) -> int:

@@ -95,8 +95,8 @@ export const goToViolation = (number) => {
   showGroup(violation.g ?? run.group);
   selection.violation = number;
   selection.marker = selection.chosen = null;
-  setInstant(violation.t);
-  show(violation.a ?? violation.t, violation.b ?? violation.t);
+  setInstant(violation.cause?.[1] ?? violation.t);
+  show(...(violation.cause ?? [violation.a ?? violation.t, violation.b ?? violation.t]));
   pin({ violation });
   followInSpaceTime(violation);
 };

@@ -114,7 +114,6 @@ def test_a_file_of_a_runs_folder_that_is_none_is_refused(
     ("name", "argv"),
     [
         ("results.json", ("report", "--to", "perfetto", "{run}")),
-        ("story.txt", ("report", "{run}")),
         ("n1/journal.jsonl", ("report", "{run}")),
     ],
 )

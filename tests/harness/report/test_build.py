@@ -202,18 +202,6 @@ def test_long_tables_keep_the_rows_that_matter_and_say_how_many_there_are(tmp_pa
 # ---- what led there, connectivity, elections, messages, lines ------------------------------------------------------
 
 
-def test_what_led_to_a_violation_ends_with_it_and_has_the_last_things_only(tmp_path: Path) -> None:
-    story = a_minute(two_leaders=True)
-    verdict = verdict_with(Violation("epochs", "m", [0], ["n1"], [], 24 * S))
-    view = view_of(story, tmp_path, verdict)
-    steps = view["steps"]
-    assert len(steps) == 10
-    assert [row.time for row in steps] == sorted(row.time for row in steps)
-    assert steps[-1].time <= 24 * S < min(f["started"] for f in view["faults"]["rows"] if (f["started"] or 0) > 24 * S)
-    assert steps[-1].text == "begins: pause of n5"
-    assert steps[-1].fault == "f5"
-
-
 @pytest.fixture(scope="module")
 def silent_leader(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     """The view of a run in which a majority goes on following a leader that is paused."""
@@ -225,27 +213,28 @@ def silent_leader(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
 
 
 def test_a_violation_of_liveness_is_shown_from_its_beginning_to_its_end(silent_leader: dict[str, Any]) -> None:
-    (violation,) = silent_leader["violated"][0]["violations"]
+    (row,) = silent_leader["violated"][0].rows
+    violation = row.violation
     (drawn,) = silent_leader["data"]["violations"]
-    assert violation["since"] < violation["time"] < violation["until"]
-    assert (drawn["a"], drawn["t"], drawn["b"]) == tuple(violation[k] // 1000 for k in ("since", "time", "until"))
-    highlights = [row for row in silent_leader["steps"] if row.highlighted]
-    assert [row.time for row in highlights] == [violation[k] for k in ("since", "time", "until")]
-    assert "n1, n2, n3 are a healthy majority" in highlights[0].text
-    assert "9 s" in highlights[1].text
-    assert {f["kind"]: f["hosts"] for f in violation["faults"]} == {"pause": ["n5"], "stop": ["n4"]}
-    assert silent_leader["leaders"]["longest_ns"] == pytest.approx(violation["until"] - violation["since"], abs=1e6)
+    assert violation.since < violation.time < violation.until
+    assert (drawn["a"], drawn["t"], drawn["b"]) == tuple(
+        t // 1000 for t in (violation.since, violation.time, violation.until)
+    )
+    assert [line.time for line in row.story.lines[-3:]] == [violation.since, violation.time, violation.until]
+    assert row.story.faults[0] == "f2", "the pause of the leader, and not the stop of a follower"
+    assert silent_leader["leaders"]["longest_ns"] == pytest.approx(violation.until - violation.since, abs=1e6)
     assert silent_leader["leaders"]["longest_wait_ns"] == pytest.approx(silent_leader["leaders"]["longest_ns"], abs=2e6)
 
 
 def test_what_did_not_get_through_in_a_span_is_counted_and_listed(silent_leader: dict[str, Any]) -> None:
-    (violation,) = silent_leader["violated"][0]["violations"]
-    lost = violation["undelivered"]
+    (row,) = silent_leader["violated"][0].rows
+    violation = row.violation
+    lost = row.undelivered
     assert 0 < lost["lost"] <= lost["sent"]
     assert lost["refused"] == 0
     assert sum(row["count"] for row in lost["rows"]) == lost["lost"]
     assert {row["to"] for row in lost["rows"]} == {"n5"}  # the paused leader, to which they go on writing
-    assert all(violation["since"] <= row["first"] <= row["last"] <= violation["until"] for row in lost["rows"])
+    assert all(violation.since <= row["first"] <= row["last"] <= violation.until for row in lost["rows"])
 
 
 def test_what_did_not_get_through_has_elections_first_and_no_more_rows_than_it_says(
@@ -274,9 +263,8 @@ def test_broken_safety_is_shown_before_broken_liveness_whichever_came_first(tmp_
         Violation("unique-leader", "m", [0], [], [], 20 * S),
     )
     view = view_of(a_minute(), tmp_path, verdict_with(earlier, later))
-    assert [group["promise"] for group in view["violated"]] == ["unique-leader", "convergence"]
+    assert [card.promise for card in view["violated"]] == ["unique-leader", "convergence"]
     assert [(v["n"], v["promise"]) for v in view["data"]["violations"]] == [(1, "unique-leader"), (2, "convergence")]
-    assert view["steps"][-1].time > 5 * S
 
 
 @pytest.mark.parametrize("path", HISTORIES, ids=lambda p: p.stem)
@@ -354,7 +342,7 @@ def test_a_promise_that_is_not_judged_is_no_broken_one(tmp_path: Path) -> None:
     verdict = verdict_with(Violation("evidence", "n1 shows none", [3], ["n1"], [], 5 * S))
     verdict.valid, verdict.results[0].judged = True, False
     view = view_of(story, tmp_path, verdict)
-    assert (view["violated"], view["violation_count"], view["steps"]) == ([], 0, [])
+    assert (view["violated"], view["violation_count"]) == ([], 0)
     assert view["promises"][0]["violations"] == 1
     verdict.results[0].judged = True
     assert view_of(story, tmp_path, verdict)["violation_count"] == 1

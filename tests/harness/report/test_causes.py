@@ -1,63 +1,213 @@
-"""The report says why a promise broke, and which server to inspect."""
+"""The story of a violation says why it happened, and names only the faults that mattered."""
 
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+
+import pytest
 
 from onethrone.checker.catalog import CODES
-from onethrone.checker.damage import SENTENCES
-from onethrone.checker.history import Op
-from onethrone.checker.results import Violation
-from onethrone.harness.common.timeline import InjectedFault, Timeline
-from onethrone.harness.report.build import build
-from onethrone.harness.report.causes import find_cause
+from onethrone.checker.history import Op, read
+from onethrone.checker.verdict import check
+from onethrone.harness.common.timeline import InjectedFault
+from onethrone.harness.report.causes.record import Record
 from onethrone.harness.report.faults import cut_off
-from onethrone.harness.report.formatting import timestamp
-from onethrone.harness.simulator.run import simulate
-from tests.checker.story import Story, cut
+from onethrone.harness.report.story import REASONING, Story, story_of, tell
+from onethrone.harness.shrink.case_file import load
+from tests.checker import story as histories
+from tests.checker.story import cut
+
+S = 10**9
+TESTS = Path(__file__).parents[2]
+RECORDED = Path(__file__).with_name("histories")
+"""Runs of real systems, by the schedules of docs/findings.md."""
 
 
-def test_every_promise_has_a_plain_meaning() -> None:
-    assert SENTENCES.keys() == CODES.keys()
+def told(path: Path, promise: str | None = None) -> Story:
+    story = story_of(read(path), check(path), promise)
+    assert story is not None
+    return story
 
 
-def test_the_one_server_that_does_not_follow_is_named_with_its_reason() -> None:
-    retry = [{"role": "FOLLOWING", "phase": "discovery"}, {"role": "LOOKING", "reason": "refused"}]
-    reports: dict[str, list[Any]] = {
-        "n1": [{"role": "FOLLOWING"}],
-        "n2": [{"role": "LEADING", "established": True}],
-        "n3": retry * 3,
-    }
-    timeline = Timeline.of(
-        Op(time, time, host, "info", "state", {"epoch": 2} | state)
-        for host, states in reports.items()
-        for time, state in enumerate(states)
-    )
-    cause = find_cause(Violation("convergence", "", [], list(reports), [], 4, since=0, until=9), timeline, {})
-    assert cause.servers == ["n3"]
-    assert 'n3 went back to LOOKING 3 times (reason: "refused")' in cause.text
+def story_in(history: histories.Story, folder: Path, promise: str) -> Story:
+    return told(history.write(folder / "history.jsonl"), promise)
 
 
-def test_the_end_of_a_partition_is_no_recovery(tmp_path: Path) -> None:
-    story = Story(3)
-    story.elect("n3", epoch=1, at=0.5)
-    story.fault("f1", "partition", cut("n3", "n1 n2"), begin=2, end=7)
-    story.end(at=8)
-    view = build(tmp_path, story.check(tmp_path))
-    assert "n3 is cut off from n1 and n2" in view["violated"][0]["violations"][0]["cause"]
-    assert "n3 is still leading" in view["steps"][-1].text
+def assert_well_formed(story: Story) -> None:
+    times = [line.time for line in story.lines]
+    assert 0 < len(times) <= 5
+    assert times == sorted(times)
+    assert {line.fault for line in story.lines} - {None} == set(story.faults)
+    assert len(story.faults) <= 2
+    assert ("No fault is implicated" in story.why) is (not story.faults)
+    assert not any(word in str(story) for word in ("None", "nobody is", "does not show why"))
+
+
+def led() -> histories.Story:
+    history = histories.Story(3)
+    history.elect("n3", epoch=1, at=0.5)
+    return history
+
+
+def restart(history: histories.Story, fault: str, host: str, at: float, epoch: int | None = None) -> None:
+    """Kills a server, and starts it half a second later, in this epoch if it does not keep its own."""
+    history.fault(fault, "kill", [{"down": [host]}], begin=at, end=at + 0.5, hosts=[host])
+    history.stopped(host, at=at + 0.01)
+    history.started(host, at=at + 0.6)
+    history.epochs[host] = history.epochs[host] if epoch is None else (epoch, epoch)
+    history.state(host, at=at + 0.7)
+
+
+def test_every_type_of_violation_has_its_reasoning() -> None:
+    assert REASONING.keys() == CODES.keys()
+
+
+# ---- real systems ----------------------------------------------------------------------------------------------------
+
+
+def test_lost_writes_are_explained_by_the_terms_that_servers_forgot() -> None:
+    story = told(RECORDED / "pysyncobj.jsonl.gz")
+    assert "forgot their term when they restarted" in story.why
+    assert story.faults == ["f16", "f16_2"]
+    assert [line.text for line in story.lines if line.inferred] == [
+        "n1 becomes the leader of term 3 without the writes."
+    ]
+    assert story.focus is not None
+    assert story.focus[0] < 38.771 * S < story.focus[1] < story.lines[-1].time, "the loss, and not the final read"
+
+
+def test_two_leaders_are_blamed_on_restarts_that_had_just_ended() -> None:
+    story = told(RECORDED / "pysyncobj.jsonl.gz", "unique-leader")
+    assert story.why == "n1 and n2 forgot their term when they restarted, so term 1 could be won a second time."
+    assert sorted(story.faults) == ["f7", "f8"]
+    assert (story.lines[0].op, story.lines[-1].op) == (9, 280), "the ops of the proof"
+
+
+def test_a_follower_that_stored_an_epoch_before_its_log_wins_with_an_old_zxid() -> None:
+    story = told(RECORDED / "stale-zxid.jsonl.gz")
+    assert story.why.startswith("n3 stored epoch 3 before it had caught up")
+    assert story.faults == ["f3", "f1"]
+    assert "0x100000010" in story.lines[3].text
+    assert not any(line.inferred for line in story.lines)
+
+
+def test_a_wait_after_a_partition_is_blamed_on_the_backoff_of_tcp() -> None:
+    story = told(RECORDED / "backoff.jsonl.gz")
+    assert story.why.startswith("TCP had backed off during the partition")
+    assert story.why.endswith("(inferred).")
+
+
+def test_a_vote_that_is_cleared_on_stepping_down_follows_the_request_that_was_verified_later() -> None:
+    story = told(RECORDED / "nats-votes.jsonl.gz")
+    assert story.why == "n2 cleared its vote on its disk when it stepped down."
+    assert [line.text for line in story.lines[1:3]] == ["n2 is asked to step down.", "n2's disk has no vote in term 1."]
+
+
+# ---- every violation -------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "path", [*sorted(RECORDED.iterdir()), *sorted((TESTS / "histories").glob("bad-*.jsonl"))], ids=lambda p: p.name
+)
+def test_every_violation_of_a_history_has_a_story(path: Path) -> None:
+    violations = check(path).worst_first
+    record = Record.of(read(path), violations)
+    for violation in violations:
+        assert_well_formed(tell(record, violation))
+
+
+@pytest.mark.parametrize(
+    ("bug", "why"),
+    [
+        ("acks-before-logging", "lost data when they restarted"),
+        ("current-epoch-before-history", "before it had caught up"),
+        ("directory-not-synced", "before that was safely on its disk"),
+        ("epoch-promised-twice", "when it restarted, and voted again"),
+        ("leader-silence-ignored", "kept waiting for"),
+        ("never-steps-down", "went on leading at the same time"),
+        ("trunc-skipped", "kept a write that was never committed"),
+        ("trunc-too-much", "when it synchronized again"),
+        ("votes-by-sid", "that it should have lost"),
+    ],
+)
+def test_the_story_of_a_planted_bug_describes_it(bug: str, why: str) -> None:
+    run = load(TESTS / "bugs" / f"{bug}.json").run()
+    story = story_of(run.ops, run.verdict)
+    assert story is not None
+    assert_well_formed(story)
+    assert why in story.why
+    assert story.faults
+
+
+# ---- which faults are named ------------------------------------------------------------------------------------------
+
+
+def test_a_restart_that_has_ended_is_named_and_faults_in_force_are_not(tmp_path: Path) -> None:
+    history = led()
+    history.fault("f1", "loss", [{"degraded": {"n1": ["n2"], "n2": ["n1"]}}], begin=1)
+    history.fault("f2", "pause", [{"paused": ["n1"]}], begin=1.5, hosts=["n1"])
+    restart(history, "f3", "n2", at=2, epoch=0)
+    story = story_in(history, tmp_path, "epochs")
+    assert (story.why, story.faults) == ("n2 forgot its epoch when it restarted.", ["f3"])
+
+
+def test_no_fault_is_implicated_if_none_concerned_the_server(tmp_path: Path) -> None:
+    history = led()
+    restart(history, "f1", "n1", at=2)
+    history.epochs["n2"] = (0, 0)
+    history.state("n2", at=2.2)
+    story = story_in(history, tmp_path, "epochs")
+    assert story.why.endswith("No fault is implicated.")
+    assert_well_formed(story)
+
+
+def test_of_three_restarts_that_mattered_only_two_are_named(tmp_path: Path) -> None:
+    history = led()
+    for number, host in enumerate(history.hosts, 1):
+        restart(history, f"f{number}", host, at=number, epoch=0)
+    history.elect("n1", epoch=1, at=4)
+    story = story_in(history, tmp_path, "unique-leader")
+    assert story.why.startswith("n1, n2 and n3 forgot their epoch")
+    assert len(story.faults) == 2
+
+
+@pytest.mark.parametrize(("effect", "inferred"), [("drops", False), ("degraded", True)])
+def test_a_fault_that_only_disturbs_a_link_is_blamed_as_an_inference(
+    effect: str, inferred: bool, tmp_path: Path
+) -> None:
+    history = led()
+    history.fault("f1", "partition", [{effect: {"n1": ["n3"]}}], begin=1, end=2)
+    history.state("n1", at=1.5)
+    history.end(at=9)
+    first = story_in(history, tmp_path, "convergence").lines[0]
+    assert (first.fault, first.inferred) == ("f1", inferred)
+
+
+def test_a_leader_without_a_quorum_is_blamed_on_the_fault_that_lasted(tmp_path: Path) -> None:
+    history = led()
+    history.fault("f1", "pause", [{"paused": ["n1", "n2"]}], begin=1.9, end=2.1, hosts=["n1", "n2"])
+    history.fault("f2", "partition", cut("n3", "n1 n2"), begin=2, end=7)
+    history.end(at=8)
+    story = story_in(history, tmp_path, "stepping-down")
+    assert story.faults == ["f2"]
+    assert story.lines[-1].text.endswith("n3 still leads."), "the end of a partition is no recovery"
+
+
+def test_the_one_server_that_does_not_follow_is_named_with_its_reason(tmp_path: Path) -> None:
+    history = led()
+    history.state("n1", at=1)
+    for at in (1.5, 2.5, 3.5):
+        history.state("n1", "FOLLOWING", "discovery", at=at, leader=3)
+        history.state("n1", at=at + 0.1, reason="refused\x1b[2J")
+    history.end(at=9)
+    story = story_in(history, tmp_path, "convergence")
+    assert story.servers == ["n1"]
+    assert 'n1 started over 3 times ("refused\\u001b[2J")' in str(story)
+
+
+def test_a_valid_run_has_no_story(tmp_path: Path) -> None:
+    assert story_of(list[Op](), histories.good().check(tmp_path)) is None
 
 
 def test_a_cut_in_one_direction_cuts_nobody_off() -> None:
     assert not cut_off(InjectedFault("f1", "partition", 0, links={"n1": ["n2", "n3"]}))
-
-
-def test_a_lost_value_is_shown_where_it_was_acknowledged(tmp_path: Path) -> None:
-    run = simulate(1, bug="sync-commits-lost", save_to=tmp_path)
-    violation = build(tmp_path, run.verdict)["violated"][0]["violations"][0]
-    create = run.ops[violation["ops"][0]["index"]]
-    assert f"{create.value}, was acknowledged at {timestamp(create.time)}" in violation["cause"]
-    assert f"irst at {timestamp(violation['time'])}: " in (tmp_path / "report.html").read_text(), (
-        "as its card writes it"
-    )

@@ -42,7 +42,7 @@ def test_each_group_has_its_own_leaders_until_they_step_down_or_die(tmp_path: Pa
     ]
 
 
-def test_the_timeline_shows_the_violation_at_the_top_and_explains_no_other_group(tmp_path: Path) -> None:
+def test_the_timeline_shows_the_violation_at_the_top_and_other_groups_are_explained_too(tmp_path: Path) -> None:
     """`late` breaks a promise first, but safety comes before liveness."""
     twice = led(("n1", 1, 1.0), ("n2", 1, 8.0))
     twice.state("n3", at=3.0)
@@ -50,17 +50,15 @@ def test_the_timeline_shows_the_violation_at_the_top_and_explains_no_other_group
     story = together(late=led(("n2", 1, 6.0)), twice=twice)
 
     def cause(view: dict[str, Any]) -> str:
-        (waited,) = (row for row in view["violated"] if row["promise"] == "convergence")
-        return str(waited["violations"][0]["cause"])
+        (waited,) = (card for card in view["violated"] if card.promise == "convergence")
+        return str(waited.rows[0].story.why)
 
     view = view_of(story, tmp_path)
     assert [row["key"] for row in view["groups"]] == ["twice", "late"]
-    assert cause(view) == ""
+    assert "did not complete an election" in cause(view)
     assert {row["promise"] for row in view["data"]["violations"] if row["g"] == 0} == {"unique-leader"}
 
-    view = view_of(story, tmp_path, "late")
-    assert cause(view).startswith("None of these servers was an established leader")
-    assert view["steps"] == []
+    assert cause(view_of(story, tmp_path, "late")) == cause(view)
 
 
 def test_a_lost_value_is_not_explained_by_a_group_that_may_never_have_held_it(tmp_path: Path) -> None:
@@ -68,7 +66,7 @@ def test_a_lost_value_is_not_explained_by_a_group_that_may_never_have_held_it(tm
     story.drop("read-all", at=8.1)
     story.drop("read-all", at=8.1 + 0.01)
     story.read_all("n1", [[2, 5]], at=8.1)
-    assert view_of(story, tmp_path)["violated"][0]["violations"][0]["cause"].endswith("under no fault.")
+    assert "leads" not in str(view_of(story, tmp_path)["opening"])
 
 
 def test_the_majority_is_that_of_the_members(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from onethrone.harness.cli.report import report
 from onethrone.harness.experiments.failover.rounds import rounds_of
 from onethrone.harness.export.perfetto import SERVERS, perfetto
 from onethrone.harness.report.build import build
-from onethrone.harness.report.narrative import story
+from onethrone.harness.report.story import story_of
 from onethrone.harness.watch.status import RunStatus
 from tests.checker.many_groups import HOSTS
 from tests.checker.random_histories import random_history
@@ -49,8 +49,9 @@ def two_groups(tmp_path: Path) -> Path:
 
 
 def test_a_story_names_the_leaders_of_the_group_that_broke_the_promise(two_groups: Path) -> None:
-    narrative = story(read(two_groups), check(two_groups), "unique-leader")
-    assert narrative.startswith("n2 leads epoch 1; n3 leads epoch 1; and the promise unique-leader is broken")
+    story = story_of(read(two_groups), check(two_groups), "unique-leader")
+    assert story is not None
+    assert [line.host for line in story.lines if "becomes the leader of epoch 1" in line.text] == ["n2", "n3"]
 
 
 def test_a_campaign_takes_no_leader_of_one_group_for_that_of_another(two_groups: Path) -> None:

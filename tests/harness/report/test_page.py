@@ -231,12 +231,12 @@ def test_arrow_and_paging_keys_scroll_the_page_unless_the_timeline_has_the_focus
     expect(page.locator("#pinned")).to_be_hidden()
 
 
-def test_a_violation_says_what_when_who_and_under_which_faults_and_is_jumped_to(open_report: Open) -> None:
+def test_a_violation_says_what_when_who_and_why_and_is_jumped_to(open_report: Open) -> None:
     story = a_minute(two_leaders=True)
     verdict = invalid(story)
     page = open_report(story, verdict)
     box = page.locator(".violation")
-    for words in ("unique-leader", "two established leaders", "9.379 s", "n4 n5", "partition f1"):
+    for words in ("unique-leader", "two established leaders", "9.379 s", "n4 n5", "Why:"):
         expect(box).to_contain_text(words)
     expect(page.locator("#leaderships tr.alarm")).to_have_count(2)
     page.locator("[data-violation]").click()

@@ -47,7 +47,7 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
         ("shrink RUN --runs 3 --jobs 1 --no-explain", REPORT, KeyError("x"), 0, "the report cannot be written"),
         (
             "shrink RUN --runs 3 --jobs 1 --no-explain",
-            "onethrone.harness.shrink.run.story",
+            "onethrone.harness.shrink.run.story_of",
             KeyError("x"),
             0,
             "the story",

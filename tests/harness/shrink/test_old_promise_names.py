@@ -38,7 +38,7 @@ def test_a_run_that_broke_the_old_promise_is_shrunk_to_the_part_that_breaks(tmp_
     assert load_source_run(folder).broken == ("leader-history", "durability")
     done = shrink(folder, tmp_path / "small", runs_max=8, log=lambda text: None, promise="best-history")
     assert done.promise == "durability"
-    assert "durability is broken" in done.story
+    assert done.story.startswith("Lost ")
 
 
 def test_a_group_of_a_campaign_that_0_1_began_keeps_its_key() -> None:

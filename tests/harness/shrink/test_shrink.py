@@ -16,18 +16,16 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.catalog import CODES
-from onethrone.checker.history import Op
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import follow_up
 from onethrone.harness.campaign.journal import SIMULATOR, Job
 from onethrone.harness.cli.commands import main
-from onethrone.harness.report.narrative import story
 from onethrone.harness.results import explanation_file
 from onethrone.harness.shrink import NotReproduced, ShrinkResult, case_file, shrink
 from onethrone.harness.shrink.predicate import FailurePredicate
 from onethrone.harness.shrink.search import Case
-from onethrone.harness.simulator.run import judge, simulate
+from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.nemesis import schedule as schedules
 from tests.support.paths import TESTS
@@ -92,9 +90,9 @@ def test_simulate_repeats_it_from_its_folder_alone(shrunk: ShrinkResult, tmp_pat
 
 def test_the_story_tells_who_led_what_went_wrong_and_what_broke(shrunk: ShrinkResult) -> None:
     assert (shrunk.folder / "story.txt").read_text(encoding="utf-8").strip() == shrunk.story
-    assert "leads epoch 1" in shrunk.story
-    assert f"{PROMISE} is broken" in shrunk.story
-    assert "\n" not in shrunk.story
+    opening, *lines = shrunk.story.splitlines()
+    assert opening.startswith(check(shrunk.folder).damage[0].text)
+    assert 1 < len(lines) <= 5
 
 
 def test_the_smallest_case_is_explained_and_a_campaign_passes_that_on(shrunk: ShrinkResult, tmp_path: Path) -> None:
@@ -294,26 +292,6 @@ def test_a_verdict_that_is_none_is_bad_input_and_not_a_run_that_broke_nothing(
         shrink(tmp_path / "run", tmp_path / "small", log=lambda text: None)
     assert str(refused.value).startswith(f"{path}: this is not a verdict")
     assert "onethrone check --json" in str(refused.value)
-
-
-def test_a_fault_is_described_by_what_it_did() -> None:
-    def op(index: int, f: str, value: dict[str, object], process: str = "nemesis", kind: str = "ok") -> Op:
-        return Op(index, index * 10**9, process, kind, f, value)  # type: ignore[arg-type]
-
-    cut = {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}
-    led = {"role": "LEADING", "established": True, "epoch": 4}
-    ops = [
-        op(1, "state", led, "n1", "info"),
-        op(2, "partition", {"fault": "f1", "step": "start", "hosts": ["n1", "n2", "n3"], "grudge": cut}),
-        op(3, "state", {"role": "LOOKING"}, "n1", "info"),
-        op(4, "kill", {"fault": "f2", "step": "start", "hosts": ["n2"]}),
-        op(5, "kill", {"fault": "f2", "step": "stop", "hosts": ["n2"]}),
-    ]
-    verdict = judge(simulate(1, servers=3, settings=SimulatorSettings(duration_s=40)).ops)
-    assert story(ops, verdict, "epochs") == (
-        "n1 leads epoch 4; the links between n1 and n2 and n3 are cut; n1 stops leading epoch 4; "
-        "n2 is killed; n2 is started again."
-    )
 
 
 def test_a_case_has_to_break_the_promise_in_the_same_way() -> None:

@@ -7,11 +7,10 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from onethrone.checker.history import Op
-from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.faults import style
-from onethrone.harness.report.narrative import story
+from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.search import Case, Search
 from onethrone.harness.simulator.fault_models import FAULT_MODELS
@@ -107,4 +106,4 @@ def test_a_name_is_registered_once(kind: str) -> None:
 def test_a_narrative_of_a_kind_that_this_program_does_not_know_says_what_it_can() -> None:
     value = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": []}
     op = Op(0, 1, "nemesis", "ok", "meteor", value)
-    assert "meteor of n1 begins" in story([op], Verdict("unknown", "", [], [], [], {}, {}), "unique-leader")
+    assert "meteor of n1 begins" in describe_op(op)

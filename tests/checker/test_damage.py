@@ -1,0 +1,71 @@
+"""The damage of a run in plain words, worst first."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from onethrone.checker.catalog import CODES
+from onethrone.checker.damage import SENTENCES, damage_of, worst_first
+from onethrone.checker.results import Result, Violation
+from onethrone.checker.vocabulary import ZAB, Vocabulary
+
+
+def violation(code: str, servers: str = "n1", time: int = 0, group: str | None = None, **numbers: Any) -> Violation:
+    return Violation(CODES[code].promise, "", [], servers.split(), [], time, code=code, group=group, numbers=numbers)
+
+
+def results(*violations: Violation) -> list[Result]:
+    stats = {"servers_read_at_the_end": ["n1", "n2"]}
+    promises = dict.fromkeys(violation.promise for violation in violations)
+    return [Result(name, False, [v for v in violations if v.promise == name], stats=stats) for name in promises]
+
+
+def sentences(*violations: Violation, words: Vocabulary = ZAB) -> list[str]:
+    return [damage.text for damage in damage_of(results(*violations), words)]
+
+
+def test_every_code_has_a_sentence_and_they_are_in_the_order_of_severity() -> None:
+    severities = [CODES[code].severity for code in SENTENCES]
+    assert SENTENCES.keys() == CODES.keys()
+    assert severities == sorted(severities, key=["critical", "high", "medium"].index)
+    assert len(sentences(*map(violation, CODES))) == len(CODES)
+
+
+def test_the_worst_violation_is_the_first_whenever_it_happened() -> None:
+    early, few, many = (
+        violation("epoch-decreased"),
+        violation("lost-write", "n1", 8, lost=1, acknowledged=9),
+        violation("lost-write", "n2", 9, lost=4, acknowledged=9),
+    )
+    assert worst_first(results(early, few, many)) == [many, few, early]
+    assert [(damage.text, damage.violation) for damage in damage_of(results(early, few, many), ZAB)] == [
+        ("Lost 4 of 9 acknowledged writes.", 1),
+        ("n1 went back to an earlier epoch.", 3),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("one", "sentence"),
+    [
+        (violation("lost-write", lost=2, acknowledged=9), "Lost 2 of 9 acknowledged writes on n1."),
+        (violation("lost-write", lost=1, only_read=1, acknowledged=9), "Lost 1 write that clients had read on n1."),
+        (violation("no-leader", duration_s=17.2), "No primary for 17 s with a healthy majority."),
+        (violation("no-leader", duration_s=3.25, leaders=1), "No common primary for 3.2 s with a healthy majority."),
+        (violation("two-leaders", "n1 n2", epoch=1), "Two primaries in term 1."),
+    ],
+)
+def test_a_sentence_is_made_from_fields_in_the_words_of_the_system(one: Violation, sentence: str) -> None:
+    assert sentences(one, words=Vocabulary(epoch="term", leader="primary")) == [sentence]
+
+
+def test_the_epochs_of_different_groups_are_not_listed_together() -> None:
+    both = [violation("two-leaders", group=group, epoch=epoch) for epoch, group in enumerate("ab")]
+    assert sentences(*both) == ["Two leaders in 2 groups."]
+
+
+def test_a_promise_that_is_not_judged_does_no_damage() -> None:
+    (result,) = results(violation("no-evidence"))
+    result.judged = False
+    assert damage_of([result], ZAB) == []
