@@ -35,9 +35,7 @@ def run_data(
 ) -> Row:
     """What all groups share.  `on_timeline` has the groups that the page can show; any other is group -1."""
     lane_of = {host: lane for lane, host in enumerate(timeline.transitions)}
-    groups = [
-        None if row.violation.group is None else on_timeline.get(row.violation.group, -1) for violation in violations
-    ]
+    groups = [None if row.violation.group is None else on_timeline.get(row.violation.group, -1) for row in violations]
     blamed = {line.fault for line in opening.lines}
     return {
         "end": timeline.now // US,
@@ -65,8 +63,7 @@ def run_data(
             if fault.happened and fault.requested is not None
         ],
         "violations": [
-            violation_data(row, timeline.words) | {"g": group}
-            for number, (violation, group) in enumerate(zip(violations, groups, strict=True), 1)
+            violation_data(row, timeline.words) | {"g": group} for row, group in zip(violations, groups, strict=True)
         ],
     }
 

@@ -147,10 +147,8 @@ def second_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause 
     supporters = _supporters(group, second)
     backers = [host for host in supporters if host != second.host]
     again = " again" if first.host == second.host else ", too"
-    lines = [
-        elected_line(group, second, again + (f", with the vote of {join_names(backers)}" if backers else "")),
-        elected_line(group, first),
-    ]
+    votes = f", with the {'votes' if len(backers) > 1 else 'vote'} of {join_names(backers)}" if backers else ""
+    lines = [elected_line(group, second, again + votes), elected_line(group, first)]
     setbacks = [
         setback
         for setback in reversed(group.setbacks(first.elected, second.since + SLACK_NS))
@@ -161,9 +159,9 @@ def second_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause 
         why = f"{forgot(group, setbacks)}, so {epoch} could be won a second time"
         context = setback_lines(group, setbacks)
         if not setbacks[0].down:
-            context += filter(None, _why_again(group, first, second, backers))
+            context[1:1] = filter(None, _why_again(group, first, second, backers))
         return Cause(why, [*lines, *context], moment)
-    why = f"{second.host} won {epoch} although it was taken, and no server is known to have forgotten that"
+    why = f"{epoch} was granted a second time, although no server is known to have forgotten the first"
     return Cause(why, [*lines, *_why_again(group, first, second, backers)], moment)
 
 

@@ -37,7 +37,8 @@ class _Wait:
         states = {host: group.state_at(host, violation.time) for host in violation.servers}
         self.leaders = [host for host, state in states.items() if state and state.established]
         joined = [host for host, state in states.items() if settled(state) and group.leader_of(state) in self.leaders]
-        self.stuck = [host for host in states if host not in joined] or self.leaders or violation.servers
+        stragglers = [host for host in states if host not in joined]
+        self.stuck = self.leaders if len(self.leaders) > 1 else stragglers or violation.servers
         self.activities: dict[str, Activity] = {}
         """What each of them did for the longest time."""
         for host in self.stuck:

@@ -35,6 +35,9 @@ from onethrone.harness.report.causes.record import SLACK_NS, Group, Setback, set
 ELECTIONS_MAX = 200
 """Maximum number of elections after a write in which its loss is looked for."""
 
+_FLAWS = {"no-quorum": "less than a quorum was taken for one", "leader-behind": "the voters' newer logs were ignored"}
+"""The lesser violations in an election that explain how a server could win it without a write."""
+
 
 class _Write(NamedTuple):
     """The first lost write."""
@@ -114,8 +117,10 @@ def _stale_winner(group: Group, write: _Write, lacking: set[str]) -> Cause | Non
         why = f"{enabler}, so {host} could win an election with an outdated log"
         if not enabler:
             why = f"{host} won an election without {write.noun}, and the others adopted its log"
+        if not enabler and write.leadership and leadership.since < write.done:
+            why = f"{write.leadership.host} acknowledged {write.noun} after {host} had taken over"
         moment = leadership.elected, leadership.since
-        return Cause(why, [election, *lines[:1], absence, *lines[1:]], moment, inferred or not lines, [host])
+        return Cause(why, [election, *lines[:1], absence, *lines[1:]], moment, inferred, [host])
     return None
 
 
@@ -179,7 +184,11 @@ def _enabler(group: Group, write: _Write, winner: Leadership, since: int) -> tup
     holders = [voter for voter in group.voters if not _was_away(group, write, voter)]
     if restarts := _restarts_without(group, write, holders, winner.elected):
         return forgot(group, restarts), [*setback_lines(group, restarts)]
-    return "", [departure_line(group, host, winner.elected)] if write.leadership else []
+    election = range(winner.elected, winner.since + SLACK_NS)
+    flaws = {other.code for other in group.record.violations if other.time in election and host in other.servers}
+    return next((flaw for code, flaw in _FLAWS.items() if code in flaws), ""), [
+        departure_line(group, host, winner.elected)
+    ]
 
 
 def _early_epoch(group: Group, write: _Write, winner: Leadership) -> Transition | None:
@@ -215,7 +224,7 @@ def _change_of_leader(group: Group, write: _Write) -> Cause | None:
     old, moment = write.leadership.host, (winner.elected, winner.since)
     election = elected_line(group, winner, f", probably without {write.noun}")._replace(inferred=True)
     fall = departure_line(group, old if winner.host != old else winner.host, winner.elected)
-    if setbacks := group.setbacks(write.leadership.elected, winner.since):
+    if setbacks := group.setbacks(write.done, winner.since):
         why = f"{forgot(group, setbacks)}, and {write.noun} did not survive the next election"
         return Cause(why, [election, *setback_lines(group, setbacks), fall], moment, True)
     if down := group.went_down(winner.host, write.done, winner.elected):
