@@ -31,7 +31,7 @@ class LogFile:
         self.host = host
         self.name = name
         self.path = f"{host}/{name}"
-        self._folder = folder
+        self._location = folder / self.path
         self.offsets = array("q", [0])
         """Where each line begins, and then where the last one ends."""
         self.stamps = array("q")
@@ -78,7 +78,7 @@ class LogFile:
 
     def read(self, rows: Iterable[int]) -> Iterator[bytes]:
         """The first LINE_BYTES_MAX bytes of each of these lines, without the newline.  Raises OSError."""
-        with files.open_below(self._folder, self.path) as file:
+        with files.open_file(self._location, buffering=-1) as file:
             for row in rows:
                 file.seek(self.offsets[row])
                 yield file.read(min(LINE_BYTES_MAX, self.size_of(row))).rstrip(b"\r\n")

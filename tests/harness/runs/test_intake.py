@@ -25,6 +25,7 @@ from onethrone.harness.hosts.host_clock import WallClock
 from onethrone.harness.hosts.injector_client import Injector
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results import log_index
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.run_op import run_value
@@ -469,3 +470,20 @@ def test_each_host_of_a_mix_watches_for_its_own_lines(tmp_path: Path, monkeypatc
         "n1": ("/d/server.log", (("QuorumPeer] - LOOKING",),)),
         "n2": ("/d/events.jsonl", (('"role":"LOOKING"',),)),
     }
+
+
+def test_the_index_says_when_lines_appeared_and_which_ops_came_from_them(hosts: LocalHosts) -> None:
+    first = [event("started", {}), b"\n", b"\xff\n", leads(1, 1)]
+    hosts.write("n1", *first)
+    hosts.listen()
+    hosts.listen()  # nothing is new, so the next lines appear after this
+    before = hosts.record.now()
+    hosts.write("n1", leads(1, 2))
+    hosts.listen()
+    [started], states = hosts.ops("started"), hosts.ops("state")
+    one, two = log_index.read(hosts.folder)
+    assert (one.host, one.file, one.offset, one.count) == ("n1", "events.jsonl", 0, 4)
+    assert one.ops == [(0, started.index), (3, states[0].index)]
+    assert (two.offset, two.count, two.ops) == (sum(map(len, first)), 1, [(0, states[1].index)])
+    assert one.since < two.since < two.until
+    assert before - 10**7 < two.until < hosts.record.now() + 10**7
