@@ -249,6 +249,10 @@ class WallClock:
             self._segments.append(_Segment(last.until, host_ns, *both))
             self._segments.append(_Segment(host_ns, host_ns, low, high))
 
+    def at(self, host_ns: int) -> int | None:
+        """What the wall clock shows at a recent time of the monotonic one; None before the first reading."""
+        return host_ns + self._segments[-1].low if self._segments else None
+
     def to_host_time(self, wall_ns: int, error_ns: int = 0) -> tuple[int, int]:
         """The monotonic time of the wall clock's, and its error bound.  Raises TimeUnknown."""
         matches = []

@@ -44,7 +44,8 @@ class LogFile:
         with files.open_below(folder, self.path) as file:
             self._scan(file, lines_max, bytes_max)
             self.is_complete = not file.read(1)
-        self.has_stamps = self.stamps.count(NO_STAMP) < len(self)
+        self.first_stamp = next((stamp for stamp in self.stamps if stamp != NO_STAMP), None)
+        self.has_stamps = self.first_stamp is not None
 
     def __len__(self) -> int:
         return len(self.levels)

@@ -1,6 +1,6 @@
 """Finds the line that each op came from, in a log for which the run recorded no index.
 
-Such a log is of an earlier version, of a simulated run, or a server's second log.
+Such a log is from an earlier version, or is not the one in which its server reports its state.
 
 The rules:
 
@@ -92,10 +92,14 @@ def _encoded(text: str) -> bytes:
 
 
 class Matcher:
-    """Matches the ops of one server with the lines of one log."""
+    """Matches the ops of one server with the lines of one log.
 
-    def __init__(self, file: LogFile, ops: Sequence[ServerOp]) -> None:
+    `offset` is how far its timestamps are ahead of the run's clock, if that is known and never changes.
+    """
+
+    def __init__(self, file: LogFile, ops: Sequence[ServerOp], offset: int | None = None) -> None:
         self._file = file
+        self._known_offset = offset
         self._ops = [op for op in ops if op.host_time is not None] or ops
         self._row = 0
         """The line of the last match."""
@@ -110,12 +114,13 @@ class Matcher:
         return list(self._by_time() if self._file.has_stamps else self._by_words())
 
     def _by_time(self) -> Iterator[tuple[ServerOp, int]]:
-        offset = None
+        offset, known = None, self._known_offset
         misses = {False: 0, True: 0}  # of errors apart: they may be all that a log has
         for position, op in enumerate(self._ops):
+            offset = offset if known is None else known + op.time - op.clock
             row = None if offset is None else self._line_at(op, offset)
             # An op may have no line at all.  So search only after 0, 1, 2, 4, ... misses in a row.
-            is_due = row is None and misses[op.is_error].bit_count() <= 1
+            is_due = row is None and known is None and misses[op.is_error].bit_count() <= 1
             if is_due and (vote := self._vote(position, offset)) is not None:
                 offset, self._scanned = vote, self._row
                 row = self._line_at(op, offset)

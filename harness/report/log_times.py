@@ -24,10 +24,12 @@ from typing import NamedTuple
 
 from onethrone.checker.history.op import TIME_MAX
 from onethrone.harness.report.log_file import NO_STAMP, LogFile, nearest_day
-from onethrone.harness.systems.log_layout import SECOND_NS
+from onethrone.harness.systems.log_layout import DAY_NS, SECOND_NS
 
 SLACK_NS = 25_000_000
 """How far a timestamp may miss its bounds.  Threads log out of order, and an op's time has an error."""
+ZONE_STEP_NS = 900 * SECOND_NS
+"""Time zones differ by multiples of this."""
 
 Span = tuple[int, int]
 
@@ -52,15 +54,29 @@ class Evidence(NamedTuple):
     """When its host was under a clock fault."""
     run: Span
     """From its server's first op to the end of the run."""
+    offset: int | None = None
+    """How far its timestamps are ahead of the run's clock, if the run recorded that."""
 
     def is_skewed(self, time: int) -> bool:
         """Whether a clock fault was in force at this time."""
         return any(start <= time <= stop for start, stop in self.skews)
 
     def true_offset(self, file: LogFile) -> int | None:
-        """How far the timestamps are ahead of the run's clock without a fault; None if no anchor shows it."""
+        """How far the timestamps are ahead of the run's clock without a fault; None if nothing shows it."""
         rows = (row for row, time in self.anchors.items() if file.stamps[row] != NO_STAMP and not self.is_skewed(time))
-        return next((file.stamps[row] - self.anchors[row] for row in rows), None)
+        return next((file.stamps[row] - self.anchors[row] for row in rows), self.offset)
+
+
+def zone_offset(file: LogFile, wall_offset: int, end: int) -> int | None:
+    """The offset of a log whose host's wall clock is `wall_offset` ahead of the run's, in whatever time zone.
+
+    None if no zone puts its first timestamp into the run, which ends at `end`.
+    """
+    if file.first_stamp is None:
+        return None
+    # UTC is likeliest.  In a run of more than 15 minutes, any other zone is a guess.
+    times = ((file.first_stamp - wall_offset) % period for period in (DAY_NS, ZONE_STEP_NS))
+    return next((file.first_stamp - time for time in times if time <= end), None)
 
 
 class LogClock:
@@ -68,10 +84,10 @@ class LogClock:
 
     def __init__(self, file: LogFile, evidence: Evidence, usual_offset: int | None) -> None:
         self._file, self._evidence = file, evidence
-        first_stamp = next((stamp for stamp in file.stamps if stamp != NO_STAMP), None)
+        first_stamp = file.first_stamp
         self._true_offset = evidence.true_offset(file)
         self._is_sure = self._true_offset is not None
-        """Whether the present offset is that of an anchor."""
+        """Whether the present offset is recorded, or that of an anchor."""
         if self._true_offset is None and first_stamp is not None and usual_offset is not None:
             self._true_offset = nearest_day(usual_offset, first_stamp)
         self._offset = self._true_offset
@@ -99,8 +115,8 @@ class LogClock:
 
     def _date_between(self, before: int, after: int, windows: Iterator[Window | None]) -> None:
         """Dates the lines between two anchors."""
-        file, (anchors, _, skews, run) = self._file, self._evidence
-        since, until = anchors.get(before, self._start), anchors.get(after, run[1])
+        file, anchors, skews = self._file, self._evidence.anchors, self._evidence.skews
+        since, until = anchors.get(before, self._start), anchors.get(after, self._evidence.run[1])
         may_be_skewed = any(start <= until and stop >= since for start, stop in skews)
         next_offset = file.stamps[after] - until if after in anchors else None
         is_coarse = file.resolution_ns >= SECOND_NS

@@ -22,10 +22,10 @@ from typing import NamedTuple
 
 from onethrone.checker.history import Op
 from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.report.formatting import thousands, visible
+from onethrone.harness.report.formatting import as_dict, thousands, visible
 from onethrone.harness.report.log_file import ERROR, LogFile
 from onethrone.harness.report.log_matching import Matcher, ServerOp, server_op
-from onethrone.harness.report.log_times import Evidence, LogClock, Span, Window
+from onethrone.harness.report.log_times import Evidence, LogClock, Span, Window, zone_offset
 from onethrone.harness.results import log_index
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.systems import log_layout
@@ -82,9 +82,12 @@ class ServerLogs:
         self.cited: list[LogLine] = []
         self.notes: list[str] = []
         self._ops: defaultdict[str, list[ServerOp]] = defaultdict(list)
+        self._is_simulated = False
 
     def feed(self, op: Op) -> None:
-        if isinstance(op.process, str) and (candidate := server_op(op)) is not None:
+        if (op.process, op.f) == ("controller", "run"):
+            self._is_simulated = as_dict(op.value).get("simulated") is True
+        elif isinstance(op.process, str) and not self._is_simulated and (candidate := server_op(op)) is not None:
             self._ops[op.process].append(candidate)
 
     def line_of(self, op_index: int) -> LogLine | None:
@@ -115,13 +118,15 @@ class ServerLogs:
         batches: defaultdict[tuple[str, str], list[log_index.Batch]] = defaultdict(list)
         for batch in islice(log_index.read(folder), BATCHES_MAX):
             batches[batch.host, batch.file].append(batch)
+        firsts = (of_file[0] for of_file in batches.values())
+        wall_offsets = {batch.host: batch.wall - batch.until for batch in firsts if batch.wall is not None}
         names = [(host, name) for host in timeline.transitions for name in self._names(folder, host, batches)]
         evidence: dict[LogFile, Evidence] = {}
         for host, name in names:
             try:
                 file = LogFile(folder, host, name, LINES_MAX // len(names), BYTES_MAX // len(names))
                 if len(file) and not (name == _EVENTS and self._has_lines_for_its_ops(host)):
-                    evidence[file] = self._add(file, batches.get((host, name), []), timeline)
+                    evidence[file] = self._add(file, batches.get((host, name), []), wall_offsets.get(host), timeline)
             except OSError as error:
                 self.notes.append(visible(f"{host}/{name} cannot be read: {error.strerror}."))
         offsets = (known.true_offset(file) for file, known in evidence.items() if file.name != _EVENTS)
@@ -159,10 +164,19 @@ class ServerLogs:
         quotes = [op.op in self.sources for op in self._ops[host] if op.quote and not op.is_error]
         return bool(quotes) and all(quotes)
 
-    def _add(self, file: LogFile, batches: Sequence[log_index.Batch], timeline: Timeline) -> Evidence:
-        ops = self._ops[file.host]
+    def _add(
+        self, file: LogFile, batches: Sequence[log_index.Batch], wall_offset: int | None, timeline: Timeline
+    ) -> Evidence:
+        self.files.append(file)
+        if not file.is_complete:
+            self.notes.append(visible(f"Only the first {thousands(len(file))} lines of {file.path} were read."))
+        ops, skews = self._ops[file.host], _skews(timeline, file.host)
+        run = (ops[0].time if ops else 0, timeline.now)
+        if self._is_simulated:  # the simulator stamps lines with the run's time, and logs no state
+            return Evidence({}, [], [], run, offset=0)
         windows, rows = _recorded(file, batches)
-        matcher = Matcher(file, ops)
+        offset = None if windows or wall_offset is None else zone_offset(file, wall_offset, timeline.now)
+        matcher = Matcher(file, ops, None if skews else offset)
         matches = [(op, rows[op.op]) for op in ops if op.op in rows] if windows else matcher.matches()
         for op, row in (match for match in matches if match[0].op not in matcher.doubtful):
             if windows or op.op not in self.sources or file.name == _EVENTS:
@@ -171,11 +185,7 @@ class ServerLogs:
                 file.levels[row] = ERROR
         if not windows:
             self.inferred.add(file)
-        if not file.is_complete:
-            self.notes.append(visible(f"Only the first {thousands(len(file))} lines of {file.path} were read."))
-        self.files.append(file)
-        run = (ops[0].time if ops else 0, timeline.now)
-        return Evidence({row: op.time for op, row in matches}, windows, _skews(timeline, file.host), run)
+        return Evidence({row: op.time for op, row in matches}, windows, skews, run, offset)
 
 
 def _recorded(file: LogFile, batches: Iterable[log_index.Batch]) -> tuple[list[Window], dict[int, int]]:

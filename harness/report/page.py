@@ -58,7 +58,7 @@ def write_report(
         HistoryError: The history cannot be read.
         OSError: The report cannot be written.
     """
-    with working("writing the report", usually_s=verdict.run["ops"] / OPS_PER_S):
+    with working("writing the report", usually_s=verdict.run.get("ops", 0) / OPS_PER_S):
         view = build(Path(history_path), verdict, group)
     view["run"]["system"] = system_and_version(Path(history_path))
     out = Path(out_path)

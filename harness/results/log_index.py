@@ -38,6 +38,8 @@ class Batch(msgspec.Struct, omit_defaults=True, gc=False):
     until: Time
     ops: list[tuple[_Count, _Count]] = []
     """The position of a line in the batch, from 0, and the index of an op that came from it."""
+    wall: int | None = None
+    """In a file's first batch: the host's wall clock at `until`, in nanoseconds since 1970."""
 
 
 def append(folder: Path, batch: Batch) -> None:

@@ -133,10 +133,15 @@ class Intake:
                     value = {"line": _truncate(text), "why": _truncate(reason)}
                     self._monitor.report(host, "unreadable", value, controller_ns=time.monotonic_ns())
             sources += [(position, index) for index in self._new_ops[host] if index is not None]
-        injector, path = self._injectors[host], self.parsers[host].path
         with contextlib.suppress(TimeUnknown):
-            since, until = (injector.clock.to_controller_time(host_ns)[0] for host_ns in self._window(host))
-            self._monitor.report_lines(Batch(host, path, injector.lines_offset, len(lines), since, until, sources))
+            self._monitor.report_lines(self._batch(host, len(lines), sources))
+
+    def _batch(self, host: str, count: int, sources: list[tuple[int, int]]) -> Batch:
+        """The entry of the log index for the lines that are being delivered.  Raises TimeUnknown."""
+        injector, window = self._injectors[host], self._window(host)
+        since, until = (injector.clock.to_controller_time(host_ns)[0] for host_ns in window)
+        wall_ns = None if injector.lines_offset else injector.wall_clock.at(window[1])
+        return Batch(host, self.parsers[host].path, injector.lines_offset, count, since, until, sources, wall_ns)
 
     def _window(self, host: str) -> tuple[int, int]:
         """Between which times of its host the lines that are being delivered appeared."""

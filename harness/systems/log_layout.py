@@ -42,7 +42,9 @@ _LEVEL = re.compile(
 )
 _JSON_LEVEL = re.compile(rb'"(?:@?level|log\.level|severity|lvl|s)": ?"([A-Za-z]+)')
 _CRASH = re.compile(rb"panic: |fatal error: |Traceback |Exception in thread |thread '.*' panicked ")
-_CONTINUATION = re.compile(rb"\s|$|Caused by|Traceback |goroutine |created by |[\w.$]*(?:Error|Exception)\b|\S+\(.*\)$")
+_CONTINUATION = re.compile(
+    rb"\s|$|Caused by|Traceback |goroutine |created by |[\w.$]*(?:Error|Exception)\b|[\w./*-]{1,200}\(.*\)$"
+)
 
 _TIME_OF_DAY = re.compile(rb"(?<![\d:])([01]\d|2[0-3]):([0-5]\d):([0-5]\d)(?:[.,](\d{1,9})\d*)?(?![\d:]\d)")
 _SECONDS = re.compile(rb"\[? *(\d{1,10})\.(\d{3,9})[\] ]")

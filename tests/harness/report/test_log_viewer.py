@@ -36,7 +36,7 @@ def seconds_around_the_cursor(page: Page) -> tuple[float, float]:
       if (now.top < list.top || now.top > list.bottom) return null;
       const rows = [...document.querySelectorAll('.log-row')];
       const next = rows.findIndex((row) => box(row).top >= now.top);
-      return [rows[next - 1], rows[next]].map((row) => parseFloat(row.firstChild.textContent));
+      return [rows[next - 1], rows[next]].map((row) => parseFloat(row.firstChild.textContent.replace('≈', '')));
     }""")
     return before, after
 

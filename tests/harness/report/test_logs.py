@@ -5,9 +5,9 @@ from __future__ import annotations
 import base64
 import os
 import random
-import tarfile
 import zlib
 from collections.abc import Sequence
+from datetime import UTC
 from pathlib import Path
 from typing import Any
 
@@ -20,10 +20,9 @@ from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report import log_excerpt, logs
 from onethrone.harness.report.logs import LogLine, ServerLogs
 from onethrone.harness.results import log_index
-from onethrone.harness.simulator.run import simulate
-from onethrone.harness.simulator.simulated_run import SimulatorSettings
-from tests.support.paths import TESTS
-from tests.support.server_logs import log_line, write_logs
+from onethrone.harness.systems.log_parsing import unix_ns
+from tests.journeys.record import unpack
+from tests.support.server_logs import START, log_line, write_logs
 from tests.support.stories import MS, S, Story, a_minute
 
 
@@ -182,14 +181,29 @@ def test_a_log_without_end_is_read_up_to_a_limit(tmp_path: Path, monkeypatch: py
     assert logs_of(tmp_path)[0].notes == ["Only the first 2 lines of n1/server.log were read."]
 
 
-@pytest.mark.parametrize("kind", ["own-server", "real-system", "many-groups", "simulated"])
-def test_in_runs_without_an_index_every_state_is_linked_to_a_line_with_its_words(tmp_path: Path, kind: str) -> None:
-    if kind == "simulated":
-        simulate(7, settings=SimulatorSettings(duration_s=35), save_to=tmp_path)
-    else:
-        with tarfile.open(TESTS / "journeys" / "recorded" / f"{kind}.tar.xz") as archive:
-            archive.extractall(tmp_path, filter="data")
-    folder = next(tmp_path.rglob("history.jsonl")).parent
+@pytest.mark.parametrize(("zone_minutes", "expected"), [(0, "12000"), (-8 * 60, "12000"), (345, "12000"), (7, "~1000")])
+def test_a_second_log_that_no_op_came_from_is_dated_by_the_wall_clock_of_its_host(
+    tmp_path: Path, zone_minutes: int, expected: str
+) -> None:
+    run_with(tmp_path, [log_line((12 + 60 * zone_minutes) * S, "a warning")])
+    wall_ns = unix_ns(START.replace(tzinfo=UTC)) + S
+    log_index.append(tmp_path, log_index.Batch("n1", "states", 0, 1, 0, S, wall=wall_ns))
+    assert times(tmp_path) == [expected]
+
+
+def test_the_lines_of_a_simulated_run_are_on_its_clock(tmp_path: Path) -> None:
+    run_with(tmp_path, ["    4.850460 WARN  GOODBYE server 3\n"])
+    history = tmp_path / "history.jsonl"
+    history.write_text(history.read_text().replace('"schema": 1', '"schema": 1, "simulated": true'))
+    assert times(tmp_path) == ["4850"]
+
+
+@pytest.mark.parametrize("kind", ["own-server", "real-system", "many-groups"])
+def test_in_runs_without_an_index_every_state_is_linked_to_a_line_with_its_words(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    folder = unpack(kind)
     server_logs, _ = logs_of(folder)
     states = [op for op in read(folder) if op.f == "state"]
     assert states
@@ -201,7 +215,7 @@ def test_in_runs_without_an_index_every_state_is_linked_to_a_line_with_its_words
         assert op.value.get("reason", "")[:20] in line.message
 
 
-# ---- what goes into the page -------------------------------------------------------------------------------------------
+# ---- what goes into the page -----------------------------------------------------------------------------------------
 
 
 def rows_of(excerpt: log_excerpt.LogExcerpt | None) -> dict[str, Any]:
