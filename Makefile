@@ -111,6 +111,9 @@ wheel-test: $(TOOLS) host-packages ## The wheel on another Python, as an ordinar
 bench: host-packages test-packages compiled ## The benchmarks; needs a quiet machine
 	$(PYTEST) -m benchmark -s tests/benchmarks
 
+pace: host-packages test-packages ## Elections a minute, beside those of the command in OLD (20 minutes, on a quiet machine)
+	$(BIN)/python -m tests.benchmarks.pace $(if $(OLD),--old '$(OLD)')
+
 SEEDS ?= 1000000
 
 referee: compiled ## Compare the checkers with the referee on SEEDS random histories (2 hours)

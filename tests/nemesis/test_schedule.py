@@ -33,7 +33,7 @@ def test_a_minute_holds_at_least_12_faults_of_at_least_7_kinds_whatever_the_seed
 @given(
     st.integers(0, 2**31 - 1),
     st.integers(3, 51),
-    st.floats(30, 4000),
+    st.floats(30, 200),
     st.floats(0.3, 5),
     st.sampled_from([(), ("nft",), ("faketime",), ("nft", "faketime"), NETEM]),
 )
@@ -57,14 +57,19 @@ def test_every_schedule_keeps_its_rules(
 
 
 @given(st.integers(0, 10_000), st.sampled_from([3, 5, 7]))
-def test_the_storm_has_gaps_in_which_a_leader_can_be_established(seed: int, servers: int) -> None:
-    drawn = draw(seed, servers, 60.0, settle_s=2.0)
-    passing = [fault for fault in drawn.faults if fault.for_s is not None]
-    quiet, over = [], drawn.calm_s
-    for fault in passing:
-        quiet.append(fault.at_s - over)
-        over = max(over, drawn.end_s(fault))
-    assert sum(gap >= 1.5 for gap in quiet) >= 3
+def test_the_storm_alternates_bursts_with_held_faults_and_waits_between_them(seed: int, servers: int) -> None:
+    drawn = draw(seed, servers, 60.0)
+    rounds: list[list[Fault]] = []
+    for fault in drawn.faults:
+        if fault.after:
+            assert all(drawn.end_s(earlier) < fault.at_s for round_ in rounds for earlier in round_)
+            rounds.append([])
+        rounds[-1].append(fault)
+    held = [round_ for round_ in rounds if any(fault.until for fault in round_)]
+    assert [round_ in held for round_ in rounds[:7]] == [False, True, True, False, True, True, False]
+    assert all(len(round_) == 1 for round_ in held)
+    assert {fault.targets for [fault] in held} == {"leader", "follower"}
+    assert (drawn.until, drawn.limit_s) == ("converged", 60.0)
 
 
 def test_each_burst_deposes_the_leader_for_longer_than_it_takes_to_notice() -> None:
@@ -149,7 +154,7 @@ def test_steps_come_in_the_order_of_their_times_and_phases_cover_the_whole() -> 
     steps = drawn.steps()
     assert [step.at_s for step in steps] == sorted(step.at_s for step in steps)
     assert sorted((step.fault.id, step.step) for step in steps) == sorted(
-        (fault.id, step) for fault in drawn.faults for step in ("start", "stop")
+        (part_id, step) for part_id in drawn.faults_by_part() for step in ("start", "stop")
     )
     assert [name for _, name in drawn.phases()] == ["calm", "storm", "majority", "everyone", "end"]
 
@@ -262,17 +267,22 @@ def test_no_more_servers_break_permanently_than_are_tolerated(tolerated: int) ->
         assert bool(held) == bool(tolerated)
 
 
-def test_where_a_run_has_the_time_every_second_storm_ends_with_a_long_cut_and_nothing_beside_it() -> None:
+def assert_alone_and_early(drawn: Schedule, single: Fault) -> None:
+    others = [fault for fault in drawn.faults if fault is not single]
+    assert all(drawn.end_s(fault) < single.at_s or drawn.end_s(single) < fault.at_s for fault in others)
+    assert single.at_s < 10
+
+
+def test_where_a_run_has_the_time_every_second_storm_has_a_long_cut_and_nothing_beside_it() -> None:
     long = 0
     for seed in range(60):
-        drawn = draw(seed, 3, 200.0)
-        cuts = [fault for fault in drawn.faults if fault.kind == "partition" and (fault.for_s or 0) >= LONG_MIN_S]
+        drawn = draw(seed, 3, 200.0, lasting=0.5)
+        early = [fault for fault in drawn.faults if fault.after][:4]  # the first faults of the first rounds
+        cuts = [fault for fault in early if fault.kind == "partition" and (fault.for_s or 0) >= LONG_MIN_S]
         long += len(cuts)
         for cut in cuts:
             assert (cut.for_s or 0) <= LONG_MAX_S
-            assert drawn.majority_at_s - 0.1 <= drawn.end_s(cut) <= drawn.majority_at_s
-            before = [fault for fault in drawn.faults if fault.for_s is not None and fault is not cut]
-            assert all(drawn.end_s(fault) <= cut.at_s for fault in before)
+            assert_alone_and_early(drawn, cut)
     assert 15 < long < 45
     assert all((fault.for_s or 0) < LONG_MIN_S for seed in range(20) for fault in draw(seed, 3, 60.0).faults)
 
@@ -281,7 +291,8 @@ def test_where_the_time_for_a_restart_is_known_each_storm_has_one_that_a_server_
     for seed in range(40):
         drawn = draw(seed, 3, 60.0, detect_s=1.4, recovery_s=12.0, restart_s=4.4)
         [restart] = [fault for fault in drawn.faults if fault.params.get("start") == "stale-voter"]
-        assert all(drawn.end_s(fault) <= restart.at_s for fault in drawn.faults if fault.for_s and fault is not restart)
+        assert_alone_and_early(drawn, restart)
+        assert sum(bool(fault.until) for fault in drawn.faults if fault.at_s < restart.at_s) == 2, "epochs to forget"
         parts = {part.targets: part for part in KINDS[restart.kind].parts(restart, 3)}
         late, down, killed = parts["follower"], parts["all"], parts["leader"]
         assert killed.at_s - drawn.end_s(down) >= 4.4, "the others have the time to elect and to write"

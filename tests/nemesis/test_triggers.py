@@ -305,13 +305,14 @@ def test_a_request_to_wait_that_makes_no_sense_is_refused(timers: Timers, when: 
 
 @pytest.mark.parametrize("seed", range(12))
 def test_a_storm_with_triggers_is_the_same_but_for_the_faults_that_wait(seed: int) -> None:
-    plain = draw(seed, 5, lasting=0.3)
-    waiting = draw(seed, 5, lasting=0.3, triggers=0.7, events=("elected", "serving"))
+    plain = draw(seed, 5)
+    waiting = draw(seed, 5, triggers=0.7, events=("elected", "serving"))
     assert parse(waiting.to_json()) == waiting, "it keeps the rules of every schedule"
     assert any(fault.when for fault in waiting.faults)
-    for fault, other in zip(waiting.faults, plain.faults, strict=True):
+    storm = [fault for fault in waiting.faults if fault.for_s is not None]
+    for fault, other in zip(storm, plain.faults, strict=False):  # a burst that waits is longer, so fewer fit
+        assert (fault.id, fault.kind, fault.params, fault.after) == (other.id, other.kind, other.params, other.after)
         if fault.when is None:
-            assert fault == other
+            assert (fault.targets, fault.for_s) == (other.targets, other.for_s)
         else:
-            assert (fault.id, fault.kind, fault.at_s, fault.params) == (other.id, other.kind, other.at_s, other.params)
             assert fault.targets == "reporter"

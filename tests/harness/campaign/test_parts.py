@@ -19,6 +19,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from onethrone.checker.history import Writer
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import coverage, deadlines, follow_up, host_run, journal, metrics, outcome, totals
@@ -386,14 +387,15 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
         controller.state.close()
 
 
+class Allowed:
+    def __init__(self) -> None:
+        self.steps: list[str] = []
+
+    def allow(self, seconds: float, doing: str) -> None:
+        self.steps.append(doing)
+
+
 def test_the_phases_of_a_run_are_seen_in_its_history_however_it_is_cut_into_writes(tmp_path: Path) -> None:
-    class Allowed:
-        def __init__(self) -> None:
-            self.steps: list[str] = []
-
-        def allow(self, seconds: float, doing: str) -> None:
-            self.steps.append(doing)
-
     run = tmp_path / "h1" / "20261128T000000Z"
     run.mkdir(parents=True)
     child = Allowed()
@@ -416,6 +418,19 @@ def test_the_phases_of_a_run_are_seen_in_its_history_however_it_is_cut_into_writ
             file.write(text[at : at + 5])
             watching.poll()
     assert [step.split()[0] for step in child.steps] == ["creating", "starting", "the", "collecting", "judging"]
+
+
+def test_each_step_of_the_nemesis_renews_the_deadline_of_the_schedule(tmp_path: Path) -> None:
+    run = tmp_path / "h1" / "20261128T000000Z"
+    run.mkdir(parents=True)
+    child = Allowed()
+    watching = deadlines.RunDeadlines(tmp_path, CampaignPlan(), 60, child)  # type: ignore[arg-type]
+    with Writer(run / "history.jsonl") as history:
+        history.append("controller", "info", "phase", {"phase": "calm"}, time=0)
+        for process, deadlines_set in (("n1", 1), ("nemesis", 2), ("n1", 2)):
+            history.append(process, "info", "kill", {}, time=0)
+            watching.poll()
+            assert child.steps.count("the schedule") == deadlines_set
 
 
 # ---- the sum ---------------------------------------------------------------------------------------------------------

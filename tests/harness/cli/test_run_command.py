@@ -39,7 +39,7 @@ def no_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
         (("--name", ""), "--name: it is empty"),
         (
             ("--time-limit", "20"),
-            "--time-limit (in a plan, [time] limit_s): 20 s is too short for a storm and two recovery phases of 12 s",
+            "--time-limit (in a plan, [time] limit_s): 20 s is too short for a storm and two recovery phases",
         ),
         (
             ("--schedule", "{tmp}/broken.json"),
@@ -116,7 +116,7 @@ def test_the_shortest_time_that_the_help_names_is_enough_and_a_second_less_is_no
     assert isinstance(option, click.Option)
     least_s = float(re.findall(r"(\S+) s with the default", option.help or "")[0])
     plan = Plan(hosts=HostsPlan(simulated=5), time=TimePlan(limit_s=least_s))
-    assert run_schedule.draw(plan, system_of(plan), {"nft"}).schedule.duration_s == least_s
+    assert run_schedule.draw(plan, system_of(plan), {"nft"}).schedule.limit_s == least_s
     short = plan.replace(time=TimePlan(limit_s=least_s - 1))
     with pytest.raises(UsageError, match="too short"):
         run_schedule.draw(short, system_of(short), {"nft"})

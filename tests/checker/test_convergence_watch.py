@@ -1,0 +1,166 @@
+"""When a wait for the cluster is over.  Each test is a short history, which the watch sees op by op."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from onethrone.checker.convergence_watch import BOUND, CONVERGED, ConvergenceWatch
+from onethrone.checker.history import encode
+from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut
+
+DETECT_S, STABLE_S, DETECTED_S = 0.6, 0.2, 0.72
+POLL_NS = 10_000_000
+
+
+def ending(story: Story, since_s: float, lag_s: float = 0.0) -> tuple[str, float]:
+    """How and when a wait ends that begins at this time."""
+    watch, arrivals = ConvergenceWatch(DETECT_S, lag_s), sorted(story.entries, key=lambda entry: entry[:2])
+    before = [encode(op) for op in story.ops]
+    for now_ns in range(round(since_s * 1e9), 100_000_000_000, POLL_NS):
+        while arrivals and arrivals[0][0] * 1e9 <= now_ns:
+            watch.feed([arrivals.pop(0)[2]])
+        if outcome := watch.outcome(now_ns):
+            assert [encode(op) for op in story.ops] == before
+            return outcome, now_ns / 1e9
+    raise AssertionError("the wait never ends")
+
+
+def about(seconds: float) -> Any:
+    return pytest.approx(seconds, abs=0.025)
+
+
+def led(**run: Any) -> Story:
+    story = Story(3, **run)
+    story.elect("n3", epoch=1, at=0.5)
+    return story
+
+
+def leader_cut_off(*, elected_s: float | None = 3.0, steps_down_s: float | None = 2.5, **run: Any) -> Story:
+    """The cut is verified at 2.02 s.  The followers follow the new leader 0.05 s after `elected_s`."""
+    story = led(**run)
+    story.fault("f1", "partition", cut("n3", "n1 n2"), begin=2.0)
+    if steps_down_s is not None:
+        story.state("n3", at=steps_down_s)
+    if elected_s is not None:
+        story.elect("n2", epoch=2, at=elected_s, voters="n1 n2")
+    return story
+
+
+def test_a_leader_that_is_cut_off_is_answered_when_the_others_have_a_new_one_and_keep_it() -> None:
+    assert ending(leader_cut_off(), 2.0) == (CONVERGED, about(3.05 + STABLE_S))
+
+
+def test_a_leader_that_falls_at_once_has_not_stayed() -> None:
+    story = leader_cut_off()
+    story.state("n2", at=3.15)
+    story.elect("n1", epoch=3, at=4.0, voters="n1 n2")
+    assert ending(story, 2.0) == (CONVERGED, about(4.05 + STABLE_S))
+
+
+def test_the_old_leader_has_to_step_down_first() -> None:
+    assert ending(leader_cut_off(steps_down_s=3.6), 2.0) == (CONVERGED, about(3.6))
+
+
+def test_a_leader_that_never_steps_down_is_held_past_its_bound_unless_the_system_does_not_promise_that() -> None:
+    assert ending(leader_cut_off(steps_down_s=None), 2.0) == (BOUND, about(2.02 + 4 / 3 * STEPPING_DOWN_S))
+    unclaimed = leader_cut_off(steps_down_s=None, unjudged=["stepping-down"])
+    assert ending(unclaimed, 2.0) == (CONVERGED, about(3.05 + STABLE_S))
+
+
+@pytest.mark.parametrize("unjudged", [[], ["convergence"]])
+def test_followers_that_keep_their_lost_leader_are_held_past_the_bound(unjudged: list[str]) -> None:
+    story = leader_cut_off(elected_s=None, unjudged=unjudged)
+    assert ending(story, 2.0) == (BOUND, about(2.02 + 4 / 3 * CONVERGENCE_S))
+
+
+def test_an_excuse_moves_the_bound_by_its_length() -> None:
+    story = leader_cut_off(elected_s=None)
+    story.add("n1", "info", "starved", {"late_ns": 100_000_000}, at=3.0)
+    story.add("n1", "info", "recovered", {}, at=4.5)
+    assert ending(story, 2.0) == (BOUND, about(2.02 + 4 / 3 * CONVERGENCE_S + 1.5))
+
+
+def test_a_host_that_is_starved_for_ever_does_not_hold_the_run_for_ever() -> None:
+    story = leader_cut_off(elected_s=None, bounds={"boot_s": 3.0})
+    story.add("n1", "info", "starved", {}, at=3.0)
+    assert ending(story, 2.0) == (BOUND, about(2.02 + 4 + 4 * CONVERGENCE_S))
+
+
+def test_a_fault_that_leaves_the_leader_in_place_is_held_until_the_failure_detector_has_had_its_time() -> None:
+    story = led()
+    story.fault("f1", "pause", [{"paused": ["n1"]}], begin=2.0)
+    assert ending(story, 2.0) == (CONVERGED, about(2.02 + DETECTED_S))
+
+
+def test_a_follower_that_returns_and_deposes_the_leader_is_waited_for() -> None:
+    story = led()
+    story.fault("f1", "partition", cut("n1", "n2 n3"), begin=1.0, end=3.0)
+    story.state("n1", at=1.5)
+    story.state("n3", at=4.0)
+    story.elect("n2", epoch=5, at=4.5)
+    assert ending(story, 3.0) == (CONVERGED, about(4.55 + STABLE_S))
+
+
+def test_a_server_that_boots_is_waited_for_until_it_follows_or_is_late() -> None:
+    story = led(bounds={"boot_s": 6.0})
+    story.fault("f1", "kill", [{"down": ["n1"]}], begin=1.0, end=2.0)
+    story.started("n1", at=2.01)
+    assert ending(story, 2.0) == (BOUND, about(2.0 + 8))
+    story.state("n1", at=7.0)
+    story.follow("n1", "n3", 1, at=7.5)
+    assert ending(story, 2.0) == (CONVERGED, about(7.5 + STABLE_S))
+
+
+@pytest.mark.parametrize(("write_s", "ends_s"), [(3.1, 3.05 + STABLE_S), (4.0, 4.01), (9.0, 3.05 + 2.5)])
+def test_clients_get_time_for_a_write_under_the_new_leader(write_s: float, ends_s: float) -> None:
+    story = leader_cut_off()
+    story.create(1, at=1.0)
+    story.create(2, at=write_s)
+    assert ending(story, 2.0) == (CONVERGED, about(ends_s))
+
+
+def test_without_a_majority_only_stepping_down_is_owed() -> None:
+    story = led()
+    story.fault("f1", "partition", cut("n1", "n2", "n3"), begin=2.0)
+    story.state("n3", at=3.2)
+    assert ending(story, 2.0) == (CONVERGED, about(3.2))
+
+
+def test_full_recovery_needs_every_server_and_watches_them_for_longer() -> None:
+    story = led()
+    story.stopped("n1", at=1.0)
+    story.fault("f1", "pause", [{"paused": ["n2"]}], begin=1.5, end=2.0)
+    assert ending(story, 2.0) == (CONVERGED, about(2.02 + STABLE_S))
+    story.phase("everyone", at=2.0)
+    assert ending(story, 2.0) == (BOUND, about(2.02 + 4 / 3 * CONVERGENCE_S))
+    story.started("n1", at=3.0)
+    story.follow("n1", "n3", 1, at=3.1)
+    assert ending(story, 2.0) == (CONVERGED, about(3.1 + DETECTED_S))
+
+
+def test_every_group_has_to_answer() -> None:
+    story = Story(3, groups={"a": ["n1", "n2", "n3"], "b": ["n1", "n2", "n3"]})
+    story.drop("state", at=0.15)
+    story.fault("f1", "kill", [{"down": ["n3"]}], begin=2.0)
+    for group, leader, epoch, at_s in (("a", 3, 1, 0.5), ("b", 3, 1, 0.5), ("a", 1, 2, 2.5), ("b", 2, 2, 4.0)):
+        for sid in (1, 2, 3) if epoch == 1 else (1, 2):
+            fields = {"group": group, "leader": leader, "epoch": epoch, "established": sid == leader}
+            story.state(f"n{sid}", "LEADING" if sid == leader else "FOLLOWING", "broadcast", at=at_s, **fields)
+    assert ending(story, 2.0) == (CONVERGED, about(4.0 + STABLE_S))
+
+
+def test_a_start_that_is_reported_after_the_first_state_is_sorted_ahead_of_it() -> None:
+    story = led()
+    story.fault("f1", "kill", [{"down": ["n1"]}], begin=1.0, end=2.0)
+    story.follow("n1", "n3", 1, at=2.1)
+    story.add("n1", "info", "started", {"sid": 1, "pid": 7}, at=2.15).time = 2_050_000_000
+    assert ending(story, 2.0, lag_s=0.1) == (CONVERGED, about(2.1 + STABLE_S))
+    assert ending(story, 2.0)[0] == BOUND
+
+
+def test_an_op_that_the_checker_cannot_read_ends_no_wait_early() -> None:
+    story = leader_cut_off()
+    story.add("n1", "info", "state", {"role": 7}, at=2.1)
+    assert ending(story, 2.0) == (BOUND, about(2.02 + 4 / 3 * CONVERGENCE_S))

@@ -1,0 +1,121 @@
+"""Conditions in a schedule: how they delay it, how a limit ends its storm, and how a run's times repeat it."""
+
+from __future__ import annotations
+
+import json
+import random
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
+from onethrone.nemesis.storm import draw
+from onethrone.nemesis.timeline import WAIT, Timeline, timed
+
+HELD = Fault("f1", "kill", 1.0, 1.0, "leader", until="converged")
+NEXT = Fault("f2", "pause", 2.0, 1.0, "leader", after="converged")
+
+
+def schedule(*faults: Fault, **fields: Any) -> Schedule:
+    return Schedule(1, 3, 7.0, 1.0, 5.0, 6.0, faults, **fields)
+
+
+def walk(walked: Schedule, wait_s: Callable[[str], float] = lambda _: 0.0) -> tuple[dict[str, float], Schedule]:
+    """The time of each phase and step, in their order, and the schedule that the run would save."""
+    timeline, times = Timeline(walked), {}
+    while (entry := timeline.next) is not None:
+        if entry.step != WAIT:
+            name = f"{entry.step} {entry.fault.id}" if entry.fault else entry.phase
+            assert name not in times
+            times[name] = round(entry.at_s, 3)
+        timeline.advance(wait_s(entry.wait) if entry.step == WAIT else 0.0)
+    assert list(times.values()) == sorted(times.values())
+    return times, timeline.recorded()
+
+
+def test_each_wait_delays_what_follows_it_and_nothing_before() -> None:
+    permanent = Fault("f3", "kill", 4.0, None, "leader")
+    waits_s = {"f1.stop": 10.0, "f2.start": 100.0, "majority": 1000.0, "everyone": 10000.0}
+    times, recorded = walk(schedule(HELD, NEXT, permanent, until="converged"), waits_s.__getitem__)
+    assert times == {
+        "calm": 0, "storm": 1, "start f1": 1, "stop f1": 12, "start f2": 112, "stop f2": 113, "start f3": 114,
+        "majority": 115, "stop f3": 1116, "everyone": 1116, "end": 11117,
+    }  # fmt: skip
+    assert recorded.waited_s == waits_s
+
+
+def test_a_fault_that_ends_where_a_wait_begins_does_not_last_through_it() -> None:
+    first, second = Fault("f1", "kill", 0.1, 0.2, "leader"), replace(NEXT, at_s=0.3)
+    assert walk(schedule(first, second), lambda _: 5.0)[0]["stop f1"] == 0.3
+
+
+def test_a_schedule_without_conditions_keeps_its_times_and_its_file() -> None:
+    fixed = schedule(replace(HELD, until=""))
+    times, recorded = walk(fixed)
+    assert (times["stop f1"], times["end"]) == (2, 7)
+    assert recorded == timed(fixed) == fixed
+    assert recorded.to_json() == (
+        '{"schema": 2, "seed": 1, "servers": 3, "duration_s": 7.0, "calm_s": 1.0, "majority_at_s": 5.0, '
+        '"everyone_at_s": 6.0,\n "faults": [\n'
+        '  {"id":"f1","kind":"kill","at_s":1.0,"for_s":1.0,"targets":"leader"}\n ]}\n'
+    )
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_what_a_run_saves_repeats_it_by_its_conditions_and_by_its_times(seed: int) -> None:
+    rng = random.Random(seed)
+    drawn = draw(seed, 5, lasting=0.5, triggers=0.3 * (seed % 2), events=("elected",))
+    times, recorded = walk(drawn, lambda _: rng.randrange(2000) / 1000)
+    assert json.loads(recorded.to_json())["schema"] == 3
+    assert parse(recorded.to_json()) == recorded
+    assert walk(recorded, recorded.waited_s.__getitem__) == (times, recorded)
+    assert walk(recorded, lambda _: 30.0)[0].keys() == times.keys(), "a slower repeat leaves nothing out"
+    assert walk(parse(timed(recorded).to_json()))[0] == pytest.approx(times, abs=0.002)
+
+
+@pytest.mark.parametrize("wait_s", [0.0, 0.5, 2.0, 6.0])
+def test_a_storm_fills_its_limit_and_a_slower_cluster_gets_its_first_faults(wait_s: float) -> None:
+    for seed in range(10):
+        drawn = draw(seed, 3, 60.0)
+        times, recorded = walk(drawn, lambda _: wait_s)
+        assert 52 - 2 * wait_s < times["end"] <= 60
+        *storm, permanent = recorded.faults
+        assert storm == list(drawn.faults[: len(storm)])
+        assert (permanent.id, permanent.for_s) == (drawn.faults[-1].id, None)
+
+
+def test_the_first_round_runs_however_late_it_is() -> None:
+    times, _ = walk(schedule(replace(HELD, after="converged"), NEXT, limit_s=7.0), lambda _: 50.0)
+    assert "stop f1" in times
+    assert "start f2" not in times
+
+
+def test_a_run_that_broke_off_keeps_its_limit() -> None:
+    assert Timeline(draw(1, 3)).recorded().limit_s == 60
+
+
+def test_the_wait_before_a_fault_that_is_left_out_passes_to_the_next() -> None:
+    others = Fault("f3", "kill", 2.5, 1.0, "follower"), Fault("f4", "kill", 2.6, 1.0, "follower")
+    rest = schedule(NEXT, *others, waited_s={"f2.start": 0.7}).only(others)
+    assert [fault.after for fault in rest.faults] == ["converged", ""]
+    assert rest.waited_s == {"f3.start": 0.7}
+
+
+@pytest.mark.parametrize(
+    ("wrong", "message"),
+    [
+        (schedule(replace(HELD, until="elected")), "until: there is no condition 'elected'; there is: converged"),
+        (schedule(replace(NEXT, after="f1")), "after: there is no condition 'f1'"),
+        (schedule(replace(HELD, for_s=None)), "until: a fault that is held needs for_s"),
+        (schedule(replace(HELD, kind="rolling-restart")), "until: a rolling-restart is several faults in a row"),
+        (schedule(until="ever"), "s.json: until: there is no condition 'ever'"),
+        (schedule(HELD, limit_s=-1.0), "s.json: limit_s: from 0 to"),
+        (schedule(HELD, waited_s={"f1.stop": float("nan")}), "s.json: waited_s: 'f1.stop': from 0 to"),
+    ],
+)
+def test_a_wrong_condition_is_named(wrong: Schedule, message: str) -> None:
+    with pytest.raises(ScheduleError, match=message):
+        parse(wrong.to_json(), "s.json")
