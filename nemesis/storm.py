@@ -283,13 +283,16 @@ class _TemplatePool:
         if not self._templates:
             return None
         if not self._kinds:
-            self._kinds = list(self._templates)
-            self._rng.shuffle(self._kinds)
+            self._kinds = sorted(self._templates, key=self._turn, reverse=True)
         kind = self._kinds.pop()
         if not self._remaining[kind]:
             self._remaining[kind] = list(self._templates[kind])
             self._rng.shuffle(self._remaining[kind])
         return self._remaining[kind].pop()
+
+    def _turn(self, kind: str) -> float:
+        """A kind that only deposes gets one chance a burst.  It tends to come early, or a slow run would lack it."""
+        return self._rng.random() * (1 if KINDS[kind].others else 0.4)
 
 
 def _timed(rng: random.Random, template: FaultTemplate, at_s: float, fault_s: float, least_s: float = 0.05) -> Fault:

@@ -106,7 +106,7 @@ class Timeline:
         self._schedule = schedule
         self._entries = entries(schedule)
         self._index = 0
-        self._delay_s = 0.0
+        self._delay_s = self._lost_s = 0.0
         self._waited_s: dict[str, float] = {}
         self._longest_waits_s: list[float] = []
         self._permanent_at_s = [fault.at_s for fault in schedule.faults if fault.for_s is None]
@@ -126,6 +126,10 @@ class Timeline:
         if self._rounds and self._index < len(self._entries) and not self._has_time():
             self._end_storm()
         self.next = self._delayed()
+
+    def shorten(self, lost_s: float) -> None:
+        """Takes a delay that was none of the schedule's waits off its limit."""
+        self._lost_s += lost_s
 
     def recorded(self) -> Schedule:
         """The schedule as it ran: without the rounds that had no time, and with the length of each wait so far."""
@@ -149,7 +153,7 @@ class Timeline:
         later = (self._entries[index] for index in range(self._index + 1, len(self._entries)))
         end_s = next((entry.at_s for entry in later if entry.begins_round), storm_end_s)
         rest_s = schedule.duration_s - storm_end_s + sum(self._longest_waits_s)
-        return self._delay_s + end_s + rest_s <= schedule.limit_s
+        return self._delay_s + end_s + rest_s <= schedule.limit_s - self._lost_s
 
     def _storm_end_s(self, after_s: float) -> float:
         """When the storm's last round is over: at the first permanent fault after this time."""

@@ -151,11 +151,9 @@ class NemesisDriver:
         with ThreadPoolExecutor(STEPS_AT_ONCE + self._triggered, thread_name_prefix="nemesis") as pool:
             try:
                 while (entry := self.timeline.next) is not None:
-                    if self._settle_s is not None and entry.step not in (STOP, WAIT):
-                        started += self._await_settled(self._settle_s)
-                    wait_s = started + entry.at_s - time.monotonic()
-                    if not self._ends_within(wait_s) and entry.step == START:
-                        started += self._await_leader(entry) + self._await_servers()
+                    lost_s = self._await_entry(entry, started + entry.at_s)
+                    started += lost_s
+                    self.timeline.shorten(lost_s)
                     if self._ends_within(0.0):
                         break
                     if entry.step == WAIT:
@@ -167,6 +165,15 @@ class NemesisDriver:
                 self._finished.set()
                 with self._catching("the end"):
                     self._submit(pool, self._decide(self._scheduler.undo_all))
+
+    def _await_entry(self, entry: TimelineEntry, due: float) -> float:
+        """Waits until `due`, by `time.monotonic`, and for the servers that it needs; returns the delay in seconds."""
+        lost_s = 0.0
+        if self._settle_s is not None and entry.step not in (STOP, WAIT):
+            lost_s += self._await_settled(self._settle_s)
+        if not self._ends_within(due + lost_s - time.monotonic()) and entry.step == START:
+            lost_s += self._await_leader(entry) + self._await_servers()
+        return lost_s
 
     def _ends_within(self, wait_s: float) -> bool:
         """Waits this long, unless the schedule has to end early; returns whether it has to."""
@@ -187,8 +194,6 @@ class NemesisDriver:
             self._scheduler.on_waited(entry, outcome)
         if outcome == BOUND and not entry.holds:
             self._progress.log("the cluster has not converged, and the bound has passed; going on")
-        if entry.begins_round:
-            self._await_servers()  # here it counts against the schedule's limit
         return max(0.0, time.monotonic() - due)
 
     def _await_servers(self) -> float:

@@ -426,8 +426,8 @@ class Profile:
         many_leaders: Whether it elects a leader for each of many groups.  The log parser announces each group with
             `GroupCreated`.
         groups_prepared: Whether it has no group, and so no leader, until `SupportsPrepare.prepare` has created one.
-        boot_s: Seconds that a server typically takes to start, if that is long.  Storms wait this long after each
-            burst, so that the next burst hits running servers.
+        boot_s: Seconds that a server typically takes to start, if that is long.  A time limit has to leave room
+            for that after a burst.
         restart_s: Seconds from a cold start of all servers until clients can write.  If it is not 0, storms include a
             cold start that one server misses.  That server then votes with a stale disk.
         bugs: The names of the bugs that can be planted.

@@ -93,6 +93,15 @@ def test_the_first_round_runs_however_late_it_is() -> None:
     assert "start f2" not in times
 
 
+def test_time_that_the_driver_lost_otherwise_counts_against_the_limit() -> None:
+    for lost_s, faults in ((0.0, 2), (5.0, 1)):
+        timeline = Timeline(schedule(replace(HELD, after="converged"), NEXT, limit_s=10.0))
+        timeline.shorten(lost_s)
+        while timeline.next is not None:
+            timeline.advance()
+        assert len(timeline.recorded().faults) == faults
+
+
 def test_a_run_that_broke_off_keeps_its_limit() -> None:
     assert Timeline(draw(1, 3)).recorded().limit_s == 60
 
