@@ -139,8 +139,8 @@ def campaign(**values: Any) -> int:
 
     \b
       onethrone campaign --system etcd --for 8h
-      onethrone campaign --system etcd --system ./thing.toml --for 8h --dry-run
-      onethrone campaign --init nightly.toml --system etcd     write a plan to edit
+      onethrone campaign --system etcd --system ./thing.toml --dry-run
+      onethrone campaign --init nightly.toml --system etcd
       onethrone campaign nightly.toml
       onethrone campaign --resume           after a kill, a reboot, or Ctrl-C
     """

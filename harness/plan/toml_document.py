@@ -64,11 +64,10 @@ def with_absolute_paths(document: Document, folder: Path) -> Document:
 def _upgrade_lab(document: Document, *, simulated: bool) -> dict[str, str]:
     """Before 0.3, `[hosts] lab = 5` stood for a lab, or for the servers of a simulated run.  Returns the renaming."""
     hosts = document.get("hosts")
-    if not isinstance(hosts, dict) or not isinstance(hosts.get("lab"), int) or (hosts["lab"] and hosts.get("make")):
-        return {}
-    if count := hosts.pop("lab"):
+    if isinstance(hosts, dict) and not hosts.get("make") and (count := hosts.pop("lab", 0)):
         hosts |= {"simulated": count} if simulated else {"make": f"lab:{count}"}
-    return {"lab": f'make = "lab:{count or "N"}"'}
+        return {f"lab = {count}": f'make = "lab:{count}"'}
+    return {}
 
 
 def _upgrade_settings(table: Document) -> None:

@@ -155,7 +155,7 @@ def test_an_old_key_in_a_plan_that_a_user_wrote_works_with_a_warning(
 ) -> None:
     plan = load(write(tmp_path, "[hosts]\nlab = 4\noutside = 'power'\n"))
     assert plan.hosts == plans.HostsPlan(make="lab:4", power_command="power")
-    assert capsys.readouterr().err.endswith('lab is now make = "lab:4", outside is now power_command\n')
+    assert capsys.readouterr().err.endswith('lab = 4 is now make = "lab:4", outside is now power_command\n')
 
 
 def test_an_old_key_beside_its_new_name_or_in_the_wrong_table_is_refused(tmp_path: Path) -> None:
