@@ -14,8 +14,10 @@
     follow_up          replays and shrinks the first failure of each group
     host_shrink        which failures of real systems are run again and shrunk on hosts, and for how long
     verdict            valid, invalid or unknown
+    by_system          each system's result, and its distinct failures (`failure_details`: what to do about them)
     metrics            coverage and election times of the whole campaign
-    report, junit, markdown, webhook    the outputs
+    report, figures    the morning page
+    summary_file, junit, markdown, webhook, terminal    the other outputs
     compare            two campaigns side by side
 
 The controller stays small. Anything that reads a history, simulates or renders runs in a child process, which may hang

@@ -161,6 +161,14 @@ class Coverage(msgspec.Struct):
             state = MORE
         self.states[state] = self.states.get(state, 0) + count
 
+    def without_leader(self) -> Histogram:
+        """The times of all elections, except those at startup."""
+        total = Histogram()
+        for after, times in self.elections.items():
+            if after != "start":
+                total.add(times)
+        return total
+
     def verified(self) -> int:
         return sum(sum(targets.values()) for targets in self.faults.values())
 

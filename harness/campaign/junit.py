@@ -1,4 +1,4 @@
-"""JUnit XML for CI: test cases for the verdict, each run on hosts, each simulated target and fault set, and the canary.
+"""JUnit XML for CI: test cases for the verdict, each system, each run on hosts, each simulated fault set, and the canary.
 
     <testsuites> <testsuite name="hosts"> <testcase> [<failure> | <error> | <skipped>] ...
 
@@ -26,6 +26,7 @@ def junit(metrics: CampaignMetrics, plan: CampaignPlan) -> bytes:
     verdict = decide(plan, metrics.totals)
     suites = ET.Element("testsuites", name=plan.name)
     _verdict(suites, verdict)
+    _systems(suites, verdict)
     _hosts(suites, metrics, verdict)
     _simulator(suites, metrics, verdict)
     _canary(suites, metrics, verdict)
@@ -51,6 +52,26 @@ def _verdict(suites: ET.Element, verdict: CampaignVerdict) -> None:
         _add_result(case, "failure", verdict.sentence, "\n".join(verdict.doubts))
     elif verdict.valid == "unknown":
         _add_result(case, "error", verdict.sentence, "\n".join(verdict.doubts), "unknown")
+
+
+def _systems(suites: ET.Element, verdict: CampaignVerdict) -> None:
+    suite = ET.SubElement(suites, "testsuite", name="systems")
+    for system in verdict.systems:
+        case = _case(suite, system.label, "systems", 0.0)
+        if system.word == "invalid":
+            often = f"Failed in {system.rate}. " if system.counts.invalid else ""
+            _add_result(case, "failure", often + system.outcome, _failures(verdict, system.target))
+        elif system.word == "unknown" and verdict.doubts:
+            _add_result(case, "error", system.outcome, "", "unknown")
+
+
+def _failures(verdict: CampaignVerdict, target: str) -> str:
+    """A line for each of a target's distinct failures."""
+    return "\n".join(
+        f"{failure.name}, in {failure.rate}: {' '.join(failure.damage)} {failure.first.folder}".strip()
+        for failure in verdict.failures
+        if failure.target == target
+    )
 
 
 def _hosts(suites: ET.Element, metrics: CampaignMetrics, verdict: CampaignVerdict) -> None:
@@ -88,11 +109,8 @@ def _simulator(suites: ET.Element, metrics: CampaignMetrics, verdict: CampaignVe
 
 def _judge(case: ET.Element, verdict: CampaignVerdict, target: str, fault_set: str, counts: RunCounts) -> None:
     if counts.invalid and target not in verdict.expected:
-        groups = [group for group in verdict.groups if group.target == target]
-        text = "\n".join(f"{group.id} {group.failure.signature.promise}: {group.failure.message}" for group in groups)
-        _add_result(
-            case, "failure", f"{quantity(counts.invalid, 'run')} broke a promise", text or f"{target}, {fault_set}"
-        )
+        message = f"{quantity(counts.invalid, 'run')} broke a promise"
+        _add_result(case, "failure", message, _failures(verdict, target) or f"{target}, {fault_set}")
     elif counts.unknown:
         _add_result(case, "error", f"{quantity(counts.unknown, 'run is', 'runs are')} unknown", "", "unknown")
 

@@ -1,16 +1,16 @@
-"""A campaign as Markdown, to paste into an issue: the verdict, each distinct failure, and what was not shown."""
+"""A campaign as Markdown, to paste into an issue: its systems, each distinct failure, and what was not shown."""
 
 from __future__ import annotations
 
-import shlex
-from datetime import UTC, datetime
 from pathlib import Path
 
-from onethrone.checker.plural import plural
+from onethrone.harness.campaign.by_system import SystemResult
+from onethrone.harness.campaign.failure_details import FailureDetails, details
 from onethrone.harness.campaign.plan import PLAN
 from onethrone.harness.campaign.plan import read as read_plan
-from onethrone.harness.campaign.totals import FailureGroup, read_totals
-from onethrone.harness.campaign.verdict import CampaignVerdict, decide
+from onethrone.harness.campaign.summary_file import date
+from onethrone.harness.campaign.totals import read_totals
+from onethrone.harness.campaign.verdict import decide
 from onethrone.harness.report.markdown import fenced, text
 from onethrone.harness.results import version
 
@@ -19,37 +19,40 @@ def of_campaign(folder: Path) -> str:
     """The Markdown of a campaign's folder.  Raises UsageError."""
     plan, totals = read_plan(folder / PLAN), read_totals(folder)
     verdict = decide(plan, totals)
-    about = f"Campaign {plan.name}, {_date(totals.started_at)} to {_date(totals.last_at)}."
-    parts = [f"## {text(verdict.sentence)}", text(f"{about} Judged by Onethrone {version.full()}.")]
-    parts += [_failure(folder, group, verdict) for group in verdict.groups]
+    about = f"Campaign {plan.name}, {date(totals.started_at)} to {date(totals.last_at)}."
+    table = [
+        "| system | verdict | runs that failed | what happened |",
+        "|---|---|---|---|",
+        *map(_row, verdict.systems),
+    ]
+    parts = [f"## {text(verdict.summary.headline)}", text(verdict.summary.details), "\n".join(table)]
+    parts.append(text(f"{about} Judged by Onethrone {version.full()}."))
+    parts += map(_failure, details(folder, totals, verdict))
     if verdict.doubts:
         parts.append("### Not shown\n\n" + "\n".join(f"- {text(doubt)}" for doubt in verdict.doubts))
     if totals.repeats:
         repeats = [f"- {text(f'{repeat}. {repeat.first.repeat}')}" for repeat in totals.repeats.values()]
         parts.append("### Repeated runs\n\n" + "\n".join(repeats))
-    return "\n\n".join(parts) + "\n"
+    return "\n\n".join(filter(None, parts)) + "\n"
 
 
-def _failure(folder: Path, group: FailureGroup, verdict: CampaignVerdict) -> str:
-    """A distinct failure: what broke, how often, where, and the command that says more."""
-    failure = group.failure
-    bug = f", with the planted bug {failure.signature.bug}" if failure.signature.bug else ""
-    expected = " The plan expects this." if group.target in verdict.expected else ""
-    facts = (
-        f"{plural(sum(group.runs.values()), 'run')} of {failure.signature.system}{bug}, first with "
-        f"{group.servers} servers, fault set {group.fault_set}, seed {failure.seed}, "
-        f"after {failure.at_s:.3f} s.{expected}"
-    )
-    shrunk = group.follow_ups.get("shrink", {})
-    parts = [f"### {text(failure.signature.promise)} broken: {text(failure.message)}", text(facts)]
-    parts += [f"**The smallest case:** {text(shrunk['story'])}"] if shrunk.get("story") else []
-    parts += [fenced(shrunk["why"], "text")] if shrunk.get("why") else []
-    run = shrunk.get("folder") or failure.folder
-    if run:
-        argv = ["onethrone", "report", str(folder / run), "--to", "md"]
-        parts.append(f"The whole case:\n\n{fenced([f'$ {shlex.join(argv)}'], 'console')}")
+def _row(system: SystemResult) -> str:
+    cells = (system.label, system.word, str(system.rate), f"{system.outcome} {system.counts.longest.sentence}".strip())
+    return f"| {' | '.join(map(text, cells))} |"
+
+
+def _failure(about: FailureDetails) -> str:
+    """A distinct failure: what broke, how often, whether it came again, and the next commands."""
+    failure, first = about.failure, about.failure.first
+    facts = [
+        f"In {failure.rate}." + (" The plan expects this." if failure.expected else ""),
+        f"First with seed {first.seed}, after {first.at_s:.3f} s: {first.message}.",
+        about.finding.sentence if about.finding else "",
+        f"{about.replay} {about.shrink}".strip(),
+        about.story and f"The smallest case: {about.story}",
+    ]
+    parts = [f"### {text(failure.name)}: {text(' '.join(failure.damage))}"]
+    parts.append("\n".join(f"- {text(fact)}" for fact in facts if fact))
+    parts += [fenced(about.explanation, "text")] if about.explanation else []
+    parts += [fenced([f"$ {step.command}  # {step.label}" for step in about.steps], "console")] if about.steps else []
     return "\n\n".join(parts)
-
-
-def _date(at: float) -> str:
-    return datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%d %H:%M UTC")

@@ -13,10 +13,11 @@ import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.reported_errors import ReportedError, describe_count
+from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.coverage import Coverage
-from onethrone.harness.campaign.journal import BACKENDS, Amount, Job, Measure, UnixTime
+from onethrone.harness.campaign.journal import Amount, Job, Measure, UnixTime
 from onethrone.harness.campaign.outcome import JobProblem
 from onethrone.harness.campaign.totals import RunCounts, Totals, read_totals
 from onethrone.harness.common import files
@@ -24,9 +25,7 @@ from onethrone.harness.common import files
 CACHE = ".report/aggregate.json"
 ROWS_MAX = 300
 PROBLEMS_MAX = 200
-POINTS_MAX = 400
 REPORTED_ERRORS_MAX = 200
-SYSTEMS_MAX = 50
 
 
 class HostRunRow(msgspec.Struct):
@@ -58,6 +57,7 @@ class RunProblem(msgspec.Struct):
     """Why a run is unknown, or what failed in the harness."""
 
     id: str
+    target: str
     why: str
     seed: int
     folder: str
@@ -70,6 +70,7 @@ class ReportedErrorStats(msgspec.Struct):
 
     first: ReportedError
     """Its first occurrence."""
+    target: str
     run: str
     """The folder of that run."""
     count: Amount = 0
@@ -80,28 +81,39 @@ class ReportedErrorStats(msgspec.Struct):
         return describe_count(self.count, self.first.signature)
 
 
-class OutcomeSum(msgspec.Struct):
-    """The sum of the jobs' outcomes."""
+class SystemSum(msgspec.Struct):
+    """The sum of one target's outcomes on one backend."""
+
+    backend: str
+    target: str
+    system: str = ""
+    """With its version."""
+    words: Vocabulary = ZAB
+    coverage: Coverage = msgspec.field(default_factory=Coverage)
+    """Of the runs without a planted bug."""
+
+
+class OutcomeSum(msgspec.Struct, forbid_unknown_fields=True):
+    """The sum of the jobs' outcomes.  The cache of an earlier version has other fields, so it is rebuilt."""
 
     counted: Amount = 0
     """Number of jobs that it includes."""
-    coverage: dict[str, Coverage] = msgspec.field(default_factory=lambda: {backend: Coverage() for backend in BACKENDS})
+    by_system: list[SystemSum] = []
     coverage_points: dict[str, Amount] = {}
     rows: list[HostRunRow] = []
     rows_left_out: Amount = 0
     unknowns: list[RunProblem] = []
     harness: list[RunProblem] = []
-    states: list[tuple[Amount, Amount]] = []
-    """Runs so far, and abstract states of the ensemble seen so far."""
-    runs: Amount = 0
     reported_errors: dict[str, ReportedErrorStats] = {}
-    """By signature."""
-    systems: set[str] = set()
-    """The systems that ran, with their versions."""
+    """By target and signature."""
 
-    def __post_init__(self) -> None:
-        if set(self.coverage) != set(BACKENDS):
-            raise ValueError("each backend needs its coverage")
+    def of(self, backend: str, target: str) -> SystemSum:
+        """The sum of a target on a backend.  An empty one is added if there is none."""
+        for system in self.by_system:
+            if (system.backend, system.target) == (backend, target):
+                return system
+        self.by_system.append(SystemSum(backend, target))
+        return self.by_system[-1]
 
 
 class CampaignMetrics(msgspec.Struct):
@@ -109,8 +121,8 @@ class CampaignMetrics(msgspec.Struct):
 
     totals: Totals
     aggregate: OutcomeSum
-    timeline: list[tuple[float, str, RunCounts, bool]]
-    """For each counted job: Unix time, backend, its runs, and whether a bug was planted."""
+    timeline: list[tuple[float, Job, RunCounts]]
+    """For each counted job except the canary's: Unix time, the job, and its runs."""
 
 
 def read(campaign: Path) -> CampaignMetrics:
@@ -118,9 +130,8 @@ def read(campaign: Path) -> CampaignMetrics:
     read_totals(campaign)  # refuses a damaged journal, and names the line
     aggregate = _load(campaign)
     totals = Totals()
-    timeline: list[tuple[float, str, RunCounts, bool]] = []
+    timeline: list[tuple[float, Job, RunCounts]] = []
     seen = 0
-    states = {state for coverage in aggregate.coverage.values() for state in coverage.states}
     for entry in journal.read(campaign):
         job = totals.pending_job(entry).job if entry["what"] == "count" else None
         totals.feed(entry)
@@ -129,10 +140,10 @@ def read(campaign: Path) -> CampaignMetrics:
         seen += 1
         counts = msgspec.convert(entry["runs"], RunCounts)
         if not job.canary:
-            timeline.append((entry["at"], job.backend, counts, bool(job.bug)))
+            timeline.append((entry["at"], job, counts))
         if seen > aggregate.counted:
             aggregate.counted = seen
-            _add(aggregate, campaign, job, counts, entry["at"], states)
+            _add(aggregate, campaign, job, counts, entry["at"])
     _forget_removed_folders(aggregate, campaign)
     with suppress(OSError):  # the folder may be read-only
         _save(aggregate, campaign)
@@ -149,20 +160,16 @@ def _forget_removed_folders(aggregate: OutcomeSum, campaign: Path) -> None:
             error.run = ""
 
 
-def _add(aggregate: OutcomeSum, campaign: Path, job: Job, counts: RunCounts, at: float, states: set[str]) -> None:
+def _add(aggregate: OutcomeSum, campaign: Path, job: Job, counts: RunCounts, at: float) -> None:
     outcome = outcomes.load(campaign / "runs" / job.id) or outcomes.JobOutcome()
     _add_problems(aggregate, job, counts, outcome, at)
-    if not job.bug:
-        _add_coverage(aggregate, job, counts, outcome, states)
     if not job.canary:
-        _add_reported_errors(aggregate, outcome)
+        _add_to_system(aggregate, job, outcome)
+        _add_reported_errors(aggregate, job, outcome)
     if job.repeats and not counts.aborted:
         _withdraw(aggregate, job.repeats)
     if job.kind == "hosts":
         _add_row(aggregate, job, counts, outcome, at)
-    system = outcome.system if job.kind == "hosts" else job.system
-    if system and len(aggregate.systems) < SYSTEMS_MAX:
-        aggregate.systems.add(system)
 
 
 def _add_problems(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, at: float) -> None:
@@ -172,28 +179,27 @@ def _add_problems(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: o
         failures = [JobProblem("its outcome cannot be read", job.seed, f"runs/{job.id}")]
     for problems, new in ((aggregate.unknowns, unknowns), (aggregate.harness, failures)):
         problems += [
-            RunProblem(job.id, p.why, p.seed, p.folder, p.log, at) for p in new[: PROBLEMS_MAX - len(problems)]
+            RunProblem(job.id, job.target, p.why, p.seed, p.folder, p.log, at)
+            for p in new[: PROBLEMS_MAX - len(problems)]
         ]
 
 
-def _add_coverage(
-    aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, states: set[str]
-) -> None:
-    aggregate.coverage[job.backend].add(outcome.coverage)
-    for point, count in outcome.coverage_points.items():
-        aggregate.coverage_points[point] = aggregate.coverage_points.get(point, 0) + count
-    aggregate.runs += counts.runs
-    if outcome.coverage.states:
-        states.update(outcome.coverage.states)
-        aggregate.states.append((aggregate.runs, len(states)))
-        if len(aggregate.states) > POINTS_MAX:
-            aggregate.states = aggregate.states[::2]
+def _add_to_system(aggregate: OutcomeSum, job: Job, outcome: outcomes.JobOutcome) -> None:
+    total = aggregate.of(job.backend, job.target)
+    total.system = max(outcome.system if job.kind == "hosts" else job.system, total.system, key=len)
+    if outcome.words != ZAB:
+        total.words = outcome.words
+    if not job.bug:
+        total.coverage.add(outcome.coverage)
+        for point, count in outcome.coverage_points.items():
+            aggregate.coverage_points[point] = aggregate.coverage_points.get(point, 0) + count
 
 
-def _add_reported_errors(aggregate: OutcomeSum, outcome: outcomes.JobOutcome) -> None:
+def _add_reported_errors(aggregate: OutcomeSum, job: Job, outcome: outcomes.JobOutcome) -> None:
     for error in outcome.reported_errors:
-        if error.signature in aggregate.reported_errors or len(aggregate.reported_errors) < REPORTED_ERRORS_MAX:
-            stats = aggregate.reported_errors.setdefault(error.signature, ReportedErrorStats(error, outcome.folder))
+        key = f"{job.target} {error.signature}"
+        if key in aggregate.reported_errors or len(aggregate.reported_errors) < REPORTED_ERRORS_MAX:
+            stats = aggregate.reported_errors.setdefault(key, ReportedErrorStats(error, job.target, outcome.folder))
             stats.count += error.count
             stats.runs += 1
 

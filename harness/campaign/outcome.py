@@ -20,6 +20,7 @@ from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import Valid
 from onethrone.checker.summary import LongestTimes
 from onethrone.checker.verdict import Verdict
+from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.campaign.coverage import Coverage
 from onethrone.harness.campaign.journal import Amount, Measure, RunsOfJob
 from onethrone.harness.campaign.plan import VIOLATION, Target
@@ -68,6 +69,10 @@ class Failure(msgspec.Struct, omit_defaults=True):
     """Other promises that it broke."""
     folder: str = ""
     """The run's folder, relative to the campaign; empty if it was not saved."""
+    damage: list[str] = []
+    """What it broke in plain words, worst first (`checker.damage`).  Earlier versions did not record it."""
+    codes: list[str] = []
+    """The code of each of these sentences."""
 
 
 def failure_of(verdict: Verdict, target: Target, bug: str, seed: int) -> Failure:
@@ -75,7 +80,8 @@ def failure_of(verdict: Verdict, target: Target, bug: str, seed: int) -> Failure
     first = verdict.violations[0]
     also = sorted({violation.promise for violation in verdict.violations} - {first.promise})
     signature = Signature(first.promise, first.code, target.system_name, bug, target.expect == VIOLATION)
-    return Failure(signature, first.message, seed, round(first.time / 1e9, 3), also)
+    texts, codes = [damage.text for damage in verdict.damage], [damage.code for damage in verdict.damage]
+    return Failure(signature, first.message, seed, round(first.time / 1e9, 3), also, damage=texts, codes=codes)
 
 
 class JobProblem(msgspec.Struct, omit_defaults=True):
@@ -106,6 +112,7 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
     summary: str = ""
     system: str = ""
     """Of a run on hosts, with its version if the history has one."""
+    words: Vocabulary = ZAB
     seconds: Measure = 0.0
     """Total length of the runs; simulated time in the simulator."""
     ops: Amount = 0

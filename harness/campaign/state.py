@@ -182,6 +182,8 @@ class CampaignState:
             outcome.ops, outcome.bytes, outcome.groups,
             with_errors=int(bool(outcome.reported_errors)), longest=outcome.longest,
         )  # fmt: skip
+        if not job.canary:
+            runs.system, runs.notable = outcome.system, self.totals.notable(job, outcome.failures)
         if outcome.repeat:
             runs.repeat = [*outcome.harness, *outcome.unknowns][0].why
         for failure in outcome.failures if not job.canary else ():
@@ -235,7 +237,8 @@ class CampaignState:
 
     def follow_up(self, group: FailureGroup) -> None:
         planted = f" (planted: {group.failure.signature.bug})" if group.failure.signature.bug else ""
-        self._log(f"{group.id}  a new failure{planted}: {group.failure.signature.promise}: {group.failure.message}")
+        damage = " ".join(group.failure.damage) or group.failure.message
+        self._log(f"{group.id}  a new failure of {group.target}{planted}: {damage}")
         run = group.failure.folder
         if run and registry.is_simulated(group.failure.signature.system):
             for kind in follow_up.KINDS:

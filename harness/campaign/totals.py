@@ -41,6 +41,10 @@ class RunCounts(msgspec.Struct, omit_defaults=True):
     groups: dict[str, RunsOfJob] = {}
     new: list[Failure] = []
     """The first failure of each new group."""
+    notable: list[Failure] = []
+    """Failures that showed something new for their group, target and backend: the first, or one with another code."""
+    system: str = ""
+    """Of a run on hosts, with its version."""
     saved: dict[str, list[str]] = msgspec.field(default_factory=dict, name="kept")
     """Group -> folders of its saved runs."""
     with_errors: RunsOfJob = msgspec.field(default=0, name="complained")
@@ -64,6 +68,14 @@ class RunCounts(msgspec.Struct, omit_defaults=True):
         self.longest |= other.longest
 
 
+class Occurrences(msgspec.Struct):
+    """The runs of one target, on one backend, that belong to a failure group."""
+
+    runs: int = 0
+    notable: list[Failure] = []
+    """See `RunCounts.notable`; in the order in which they were counted."""
+
+
 class FailureGroup(msgspec.Struct):
     """Failures of one signature."""
 
@@ -85,6 +97,8 @@ class FailureGroup(msgspec.Struct):
     """The results of replay and shrink: see `FollowUp`."""
     worker: str = ""
     """Where the first failure happened."""
+    occurrences: dict[tuple[str, str], Occurrences] = {}
+    """By backend and target."""
 
 
 class PendingJob(msgspec.Struct):
@@ -204,6 +218,8 @@ class Totals:
         """By backend, target and fault set."""
         self.planted: dict[str, str] = {}
         """Target -> the bug that its runs had."""
+        self.systems: dict[str, str] = {}
+        """Target -> the system of its latest run on hosts, with its version."""
         self.canary: dict[str, CanaryStats] = {}
         self.workers: dict[str, WorkerStats] = {}
         self.groups: dict[str, FailureGroup] = {}
@@ -304,6 +320,10 @@ class Totals:
         canary.since += runs.runs
         if job.bug:
             self.planted[job.target] = job.bug
+        if runs.system and len(runs.system) >= len(
+            self.systems.get(job.target, "")
+        ):  # a short run may lack the version
+            self.systems[job.target] = runs.system
         self.by_target.setdefault((job.backend, job.target, job.fault_set), RunCounts()).add(runs)
         size, runs.bytes = runs.bytes, 0
         self.overall.add(runs)
@@ -328,6 +348,30 @@ class Totals:
                 group.runs[job.backend] = group.runs.get(job.backend, 0) + count
                 group.saved += len(folders)
                 group.folders += folders[: FOLDERS_MAX - len(group.folders)]
+                seen = group.occurrences.setdefault((job.backend, job.target), Occurrences())
+                seen.runs += count
+                seen.notable += [failure for failure in runs.notable if failure.signature.key == key]
+                if not seen.notable:  # an earlier version recorded only the first failure of the whole group
+                    first = len(group.occurrences) == 1
+                    folder = group.failure.folder if first else next(iter(folders), "")
+                    seed = group.failure.seed if first else job.seed
+                    seen.notable.append(msgspec.structs.replace(group.failure, folder=folder, seed=seed))
+
+    def notable(self, job: Job, failures: Iterable[Failure]) -> list[Failure]:
+        """Those failures of a job that belong in `RunCounts.notable`.  An unsaved one must not hide a saved one."""
+        known = {
+            (key, code, bool(failure.folder))
+            for key, group in self.groups.items()
+            for failure in group.occurrences.get((job.backend, job.target), Occurrences()).notable
+            for code in ("", *failure.codes)
+        }
+        notable = []
+        for failure in failures:
+            shows = {(failure.signature.key, code, bool(failure.folder)) for code in ("", *failure.codes)}
+            if shows - known:
+                known |= shows
+                notable.append(failure)
+        return notable
 
     def _replace(self, job: Job, runs: RunCounts) -> None:
         """Count a repeat instead of the run that it repeats.  Raises JournalError."""

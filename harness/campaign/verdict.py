@@ -18,18 +18,23 @@ until its one repeat replaces it.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from onethrone.checker.catalog import rank
+from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Valid
 from onethrone.checker.summary import Summary, append_sentences
+from onethrone.harness.campaign import by_system
+from onethrone.harness.campaign.by_system import WHERE, SystemFailure, SystemResult, judged
 from onethrone.harness.campaign.journal import HOSTS, SIMULATOR
-from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan
+from onethrone.harness.campaign.plan import CampaignPlan
 from onethrone.harness.campaign.totals import TIME_UP, CanaryStats, FailureGroup, Totals, WorkerStats, quantity
 from onethrone.harness.common import exit_codes
 
 _ERRORS_FAIL = "the plan counts these as failures."
+NAMED_MAX = 4
+"""Maximum number of systems that a sentence names."""
 
 
 @dataclass(frozen=True)
@@ -45,7 +50,11 @@ class CampaignVerdict:
     harness_failed: int
     """Runs that failed in the harness, the canary's among them."""
     groups: tuple[FailureGroup, ...]
-    """Distinct failures: unexpected ones first, then violations of safety, then the most frequent."""
+    """Groups of failing runs: unexpected ones first, then violations of safety, then the most frequent."""
+    systems: tuple[SystemResult, ...]
+    """Each system on each backend, the failed ones first."""
+    failures: tuple[SystemFailure, ...]
+    """Distinct failures, the worst first."""
     expected: frozenset[str]
     """Targets that expect a violation."""
     fail_on_reported_errors: bool = False
@@ -67,16 +76,12 @@ class CampaignVerdict:
 
 def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
     """The verdict on the journal so far."""
-    expected = frozenset(target.name for target in plan.targets if target.expect == VIOLATION)
-    broken = sum(counts.invalid for (_, target, _), counts in totals.by_target.items() if target not in expected)
-    with_errors = sum(
-        counts.with_errors for (_, target, _), counts in totals.by_target.items() if target not in expected
-    )
-    failing = with_errors if plan.fail_on_reported_errors else 0
-    repeated = sum(bool(repeat.word) for repeat in totals.repeats.values())
+    expected = by_system.expecting(plan)
     canary_missed = _canary_missed(plan, totals)
-    doubts = tuple(_doubts(plan, totals, expected, canary_missed))
-    valid: Valid = False if broken or failing else "unknown" if doubts else True
+    failures = by_system.failures(plan, totals)
+    systems = by_system.results(plan, totals, failures, canary_missed)
+    doubts = tuple(_doubts(plan, totals, systems, canary_missed))
+    valid: Valid = False if any(system.word == "invalid" for system in systems) else "unknown" if doubts else True
     groups = sorted(
         totals.groups.values(),
         key=lambda group: (
@@ -86,25 +91,21 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
             -sum(group.runs.values()),
         ),
     )
-    errors = _errors_sentence(with_errors, failing=bool(failing)) if with_errors else ""
-    if failing and not broken:
-        sentences = _two_parts(
-            f"Invalid: servers themselves reported errors in {quantity(with_errors, 'run')}", _ERRORS_FAIL
-        )
-    else:
-        sentences = append_sentences(_summary(totals, valid, broken, doubts, groups, expected), errors)
-    sentences = append_sentences(
-        sentences,
-        totals.overall.longest.sentence,
+    repeated = sum(bool(repeat.word) for repeat in totals.repeats.values())
+    summary = append_sentences(
+        _summary(systems, failures, doubts, plan.fail_on_reported_errors, expected),
+        systems[0].counts.longest.sentence if len(systems) == 1 else "",  # every output lists those of each system
         f"Repeated because of the hosts: {quantity(repeated, 'run')}." if repeated else "",
     )
     return CampaignVerdict(
         valid,
-        sentences,
+        summary,
         doubts,
         canary_missed,
         totals.overall.harness + sum(stats.harness for stats in totals.canary.values()),
         tuple(groups),
+        tuple(systems),
+        tuple(failures),
         expected,
         plan.fail_on_reported_errors,
     )
@@ -134,17 +135,17 @@ def _canary_missed(plan: CampaignPlan, totals: Totals) -> tuple[str, ...]:
 
 
 def _doubts(
-    plan: CampaignPlan, totals: Totals, expected: frozenset[str], canary_missed: tuple[str, ...]
+    plan: CampaignPlan, totals: Totals, systems: Sequence[SystemResult], canary_missed: tuple[str, ...]
 ) -> Iterator[str]:
-    total = totals.overall
-    if not total.runs:
+    if not totals.overall.runs:
         yield "nothing was run"
     yield from _worker_doubts(plan, totals)
-    if total.unknown:
-        harness = f", {total.harness} of them because the harness failed" if total.harness else ""
-        yield f"{quantity(total.unknown, 'run is', 'runs are')} unknown{harness}"
+    for system in systems:
+        if unknown := system.counts.unknown:
+            harness = f", {system.counts.harness} of them because the harness failed" if system.counts.harness else ""
+            yield f"{_runs_of(system, unknown)} {'is' if unknown == 1 else 'are'} unknown{harness}"
     yield from _canary_doubts(plan, totals, canary_missed)
-    yield from _target_doubts(plan, totals, expected)
+    yield from _target_doubts(plan, totals, by_system.expecting(plan))
     if totals.stop_reason not in (None, "", TIME_UP):
         yield f"it stopped early: {totals.stop_reason}"
     uncounted = sum(pending.started and pending.job.kind == "simulate" for pending in totals.pending.values())
@@ -176,7 +177,7 @@ def _target_doubts(plan: CampaignPlan, totals: Totals, expected: frozenset[str])
 
 
 def _canary_doubts(plan: CampaignPlan, totals: Totals, canary_missed: tuple[str, ...]) -> Iterator[str]:
-    for backend, where in ((HOSTS, "on hosts"), (SIMULATOR, "in the simulator")):
+    for backend, where in WHERE.items():
         stats = totals.canary.get(backend, CanaryStats())
         if backend in canary_missed:
             runs = quantity(stats.runs, "run")
@@ -187,39 +188,50 @@ def _canary_doubts(plan: CampaignPlan, totals: Totals, canary_missed: tuple[str,
 
 
 def _summary(
-    totals: Totals,
-    valid: Valid,
-    broken: int,
-    doubts: tuple[str, ...],
-    groups: list[FailureGroup],
+    systems: Sequence[SystemResult],
+    failures: Sequence[SystemFailure],
+    doubts: Sequence[str],
+    errors_fail: bool,
     expected: frozenset[str],
 ) -> Summary:
-    total = totals.overall
-    hosts = sum(counts.runs for key, counts in totals.by_target.items() if key[0] == HOSTS)
-    runs = f"{quantity(total.runs, 'run')} ({quantity(hosts, 'on hosts', 'on hosts')})"
-    if valid is False:
-        unexpected = [group for group in groups if group.target not in expected]
-        real = sum(1 for group in unexpected if not group.failure.signature.bug)
-        planted = len(unexpected) - real
-        if not real:
-            kinds = f"only planted bugs failed, in {quantity(planted, 'distinct way')}"
-        else:
-            kinds = quantity(real, "distinct failure") + (f", and {planted} of planted bugs" if planted else "")
-        return _two_parts(f"Invalid: {kinds}", f"{quantity(broken, 'of', 'of')} {runs} broke a promise.")
-    if valid == "unknown":
+    """The headline is about the worst system.  The details name the others."""
+    held = _list([_runs_of(system, judged(system.counts)) for system in systems if system.word == "valid"])
+    as_expected = _list([_runs_of(system, system.counts.invalid) for system in systems if system.word == "expected"])
+    with_errors = [system for system in systems if system.counts.with_errors and system.target not in expected]
+    errors = _list([_runs_of(system, system.counts.with_errors) for system in with_errors])
+    failed = list(_failed(systems, failures))
+    details = [
+        *failed[1:NAMED_MAX],
+        f"{quantity(len(failed) - NAMED_MAX, 'more system')} failed." if len(failed) > NAMED_MAX else "",
+        held and f"Every promise held in {held}.",
+        as_expected and f"As the plan expects, {as_expected} failed.",
+        errors and f"Servers themselves reported errors in {errors}{f'; {_ERRORS_FAIL}' if errors_fail else '.'}",
+    ]
+    if failed:
+        headline = f"Invalid: {failed[0]}"
+    elif errors and errors_fail:
+        headline, details[-1] = f"Invalid: servers themselves reported errors in {errors}.", _ERRORS_FAIL.capitalize()
+    elif doubts:
         more = f" (and {quantity(len(doubts) - 1, 'more reason')})" if len(doubts) > 1 else ""
-        return _two_parts(f"Unknown: {doubts[0]}{more}", f"{runs}.")
-    as_expected = sum(counts.invalid for (_, target, _), counts in totals.by_target.items() if target in expected)
-    exception = f", except for {quantity(as_expected, 'run')} with an expected violation" if expected else ""
-    sentence = f"Valid: every promise held in {runs}{exception}."
-    return Summary(sentence, sentence, "")
+        headline = f"Unknown: {doubts[0]}{more}."
+    else:
+        headline, details[-3] = f"Valid: every promise held in {held}." if held else "Valid.", ""
+    return append_sentences(Summary(headline, headline, ""), *details)
 
 
-def _two_parts(headline: str, details: str) -> Summary:
-    return Summary(f"{headline}; {details}", headline, details[:1].upper() + details[1:])
+def _failed(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) -> Iterator[str]:
+    """For each system that broke a promise: how often, and its worst damage."""
+    broken = [system for system in systems if system.word == "invalid" and system.counts.invalid]
+    for target, name in {system.target: system.name for system in broken}.items():
+        rates = " and ".join(str(system.rate) for system in broken if system.target == target)
+        damage = next((f" {failure.damage[0]}" for failure in failures if failure.target == target), "")
+        yield f"{name} failed in {rates}.{damage}"
 
 
-def _errors_sentence(runs: int, *, failing: bool) -> str:
-    """What servers themselves reported, as a sentence that follows the verdict."""
-    predicate = f"themselves reported errors in {quantity(runs, 'run')}"
-    return f"Besides, servers {predicate}; {_ERRORS_FAIL}" if failing else f"Servers {predicate}."
+def _runs_of(system: SystemResult, count: int) -> str:
+    return f"{quantity(count, 'simulated run' if system.backend == SIMULATOR else 'run')} of {system.name}"
+
+
+def _list(parts: Sequence[str]) -> str:
+    more = [f"the runs of {quantity(len(parts) - NAMED_MAX, 'more system')}"] if len(parts) > NAMED_MAX else []
+    return join_with_and([*parts[:NAMED_MAX], *more])

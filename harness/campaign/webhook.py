@@ -67,25 +67,14 @@ def send(campaign: Path, event: str) -> int:
 
 def body(campaign: Path, event: str) -> dict[str, Any]:
     """The JSON body of the request.  Raises UsageError."""
+    from onethrone.harness.campaign.summary_file import failure_fields, system_fields  # the controller stays small
+
     plan, totals = read_plan(campaign / PLAN), read_totals(campaign)
     verdict = decide(plan, totals)
-    failures = [
-        {
-            "promise": group.failure.signature.promise,
-            "code": group.failure.signature.code,
-            "message": group.failure.message,
-            "system": group.failure.signature.system,
-            "bug": group.failure.signature.bug,
-            "expected": group.target in verdict.expected,
-            "runs": sum(group.runs.values()),
-            "folder": group.failure.folder,
-        }
-        for group in verdict.groups[:FAILURES_MAX]
-    ]
     sentence = verdict.sentence
     if event == FIRST_FAILURE:
-        first = next(group.failure for group in verdict.groups if group.target not in verdict.expected)
-        sentence = f"First failure: {first.signature.promise}: {first.message}"
+        first = next((failure for failure in verdict.failures if not failure.expected), None)
+        sentence = f"First failure: {first.name}: {' '.join(first.damage)}" if first else sentence
     return {
         "event": event,
         "id": f"{campaign.parent.name}/{campaign.name}/{event}/{totals.sessions}",
@@ -95,7 +84,8 @@ def body(campaign: Path, event: str) -> dict[str, Any]:
         "summary": verdict.sentence,
         "ended": totals.stop_reason,
         "runs": totals.overall.runs,
-        "failures": failures,
+        "systems": [system_fields(system) for system in verdict.systems],
+        "failures": [failure_fields(failure) for failure in verdict.failures[:FAILURES_MAX]],
     }
 
 

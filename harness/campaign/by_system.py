@@ -1,0 +1,234 @@
+"""A campaign's results by system: how each one fared, and its distinct failures.
+
+A *system* here is a target of the plan, since two targets may be two releases of one program, or two sets of its
+settings.  Its runs on hosts and its simulated runs are counted apart.
+
+The journal groups runs by their first violation.  One bug often breaks several promises in one run, and which comes
+first is chance.  So two groups of a system are one *failure* if the first violation of one also occurred in a run of
+the other:
+
+    g1  epoch-decreased, then two-leaders and lost-write     one failure: "Lost 35 of 164 acknowledged writes."
+    g2  two-leaders
+    g3  no-leader                                            another
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterator
+from typing import NamedTuple
+
+from onethrone.checker.catalog import CODES, Severity, rank
+from onethrone.checker.damage import SENTENCES
+from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
+from onethrone.harness.campaign.outcome import Failure
+from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan
+from onethrone.harness.campaign.totals import FailureGroup, RunCounts, Totals, quantity
+
+WHERE = {HOSTS: "on hosts", SIMULATOR: "in the simulator"}
+_ORDER = {code: position for position, code in enumerate(SENTENCES)}
+_WORDS = ("invalid", "unknown", "expected", "valid")
+
+
+class Rate(NamedTuple):
+    """How many of a system's runs failed, on one backend."""
+
+    backend: str
+    failed: int
+    runs: int
+
+    def __str__(self) -> str:
+        noun = "simulated run" if self.backend == SIMULATOR else "run"
+        return f"{self.failed:,} of {quantity(self.runs, noun)}"
+
+
+class SystemFailure(NamedTuple):
+    """One way in which a system failed."""
+
+    target: str
+    name: str
+    """What people call the system, as in `SystemResult`."""
+    expected: bool
+    groups: tuple[FailureGroup, ...]
+    rates: tuple[Rate, ...]
+    first: Failure
+    worst: Failure
+    """The first run, and the one with the worst damage."""
+
+    @property
+    def bug(self) -> str:
+        return self.first.signature.bug
+
+    @property
+    def damage(self) -> list[str]:
+        """What the worst run broke, in sentences, worst first."""
+        signature = self.worst.signature
+        title = CODES[signature.code].title if signature.code in CODES else f"the promise {signature.promise} broke"
+        return self.worst.damage or [f"{title[0].upper()}{title[1:]}."]
+
+    @property
+    def severity(self) -> Severity | None:
+        """None for a failure of a version without codes."""
+        code = _worst_code(self.worst)
+        return CODES[code].severity if code in CODES else None
+
+    @property
+    def rate(self) -> str:
+        """Such as "2 of 3 runs and 40 of 812 simulated runs"."""
+        return " and ".join(map(str, self.rates))
+
+
+class SystemResult(NamedTuple):
+    """The runs of one system on one backend."""
+
+    target: str
+    backend: str
+    name: str
+    """Such as "etcd 3.4.23".  It includes the planted bug, and the target if that tells two systems apart."""
+    bug: str
+    counts: RunCounts
+    word: str
+    """"valid", "invalid", "unknown", or "expected": it failed, as the plan expects."""
+    outcome: str
+    """How it failed, or why it is unknown, or that every promise held; in sentences."""
+
+    @property
+    def rate(self) -> Rate:
+        return Rate(self.backend, self.counts.invalid, judged(self.counts))
+
+    @property
+    def label(self) -> str:
+        """The name, and whether it was simulated."""
+        return f"{self.name}, simulated" if self.backend == SIMULATOR else self.name
+
+
+def judged(runs: RunCounts) -> int:
+    """The number of runs that have a verdict: all but the aborted ones."""
+    return runs.runs - runs.aborted
+
+
+def names(plan: CampaignPlan, totals: Totals) -> dict[str, str]:
+    """What people call each target's system."""
+    systems = {target: target for _, target, _ in totals.by_target}
+    systems |= {target.name: target.system_name for target in plan.targets} | totals.systems
+    bugs = {target.name: target.ensemble.bug for target in plan.targets} | totals.planted
+    labels = {
+        target: f"{system} with the planted bug {bugs[target]}" if bugs.get(target) else system
+        for target, system in systems.items()
+    }
+    uses = Counter(labels.values())
+    return {target: label if uses[label] == 1 else f"{label} ({target})" for target, label in labels.items()}
+
+
+def failures(plan: CampaignPlan, totals: Totals) -> list[SystemFailure]:
+    """All distinct failures: unexpected ones first, real before planted, then by severity, then the most frequent."""
+    runs, labels, expected = counts(plan, totals), names(plan, totals), expecting(plan)
+    distinct = []
+    for target, name in labels.items():
+        for groups in _related([group for group in totals.groups.values() if _notable(group, target)], target):
+            failed = {backend: sum(_runs(group, backend, target) for group in groups) for backend in BACKENDS}
+            rates = tuple(Rate(backend, n, judged(runs[backend, target])) for backend, n in failed.items() if n)
+            notable = [failure for group in groups for failure in _notable(group, target)]
+            worst = min(notable, key=lambda failure: (_badness(failure), not failure.folder))
+            distinct.append(SystemFailure(target, name, target in expected, groups, rates, notable[0], worst))
+    return sorted(distinct, key=lambda f: (f.expected, bool(f.bug), _badness(f.worst), -f.rates[0].failed))
+
+
+def results(
+    plan: CampaignPlan, totals: Totals, distinct: Collection[SystemFailure], canary_missed: Collection[str]
+) -> list[SystemResult]:
+    """A result for each system and backend: the failed ones first, in the order of `distinct`."""
+    labels = names(plan, totals)
+    ours = {target.name for target in plan.targets if target.system_name == plan.canary.system}
+    rows = []
+    for (backend, target), runs in counts(plan, totals).items():
+        own = [f for f in distinct if f.target == target and any(rate.backend == backend for rate in f.rates)]
+        bug, expected = totals.planted.get(target, ""), target in expecting(plan)
+        if runs.invalid:
+            word, outcome = "expected" if expected else "invalid", _describe_failures(own)
+        elif runs.with_errors and plan.fail_on_reported_errors and not expected:
+            word, outcome = "invalid", f"Its servers reported errors in {quantity(runs.with_errors, 'run')}."
+        elif doubt := _doubt(runs, bool(bug) or expected, target in ours and backend in canary_missed):
+            word, outcome = "unknown", doubt
+        else:
+            word, outcome = "valid", "Every promise held."
+        if runs.with_errors and word != "invalid":
+            outcome += f" Its servers reported errors in {quantity(runs.with_errors, 'run')}."
+        rows.append(SystemResult(target, backend, labels[target], bug, runs, word, outcome))
+    order = [*(failure.target for failure in distinct), *labels]
+    return sorted(rows, key=lambda row: (_WORDS.index(row.word), order.index(row.target), row.backend))
+
+
+def expecting(plan: CampaignPlan) -> frozenset[str]:
+    """The targets that expect a violation."""
+    return frozenset(target.name for target in plan.targets if target.expect == VIOLATION)
+
+
+def counts(plan: CampaignPlan, totals: Totals) -> dict[tuple[str, str], RunCounts]:
+    """By backend and target.  A target without any run is there too."""
+    sums: dict[tuple[str, str], RunCounts] = {}
+    for (backend, name, _), of_fault_set in totals.by_target.items():
+        sums.setdefault((backend, name), RunCounts()).add(of_fault_set)
+    for target in plan.targets:
+        if not any((backend, target.name) in sums for backend in BACKENDS):
+            sums[HOSTS if HOSTS in target.on and plan.hosts.ensembles else SIMULATOR, target.name] = RunCounts()
+    return sums
+
+
+def _describe_failures(own: list[SystemFailure]) -> str:
+    if not own:  # there are more groups than `GROUPS_MAX`
+        return "It broke a promise."
+    others = f" It failed in {quantity(len(own) - 1, 'other way')}, too." if len(own) > 1 else ""
+    return " ".join(own[0].damage[:2]) + others
+
+
+def _doubt(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str:
+    """Why a system that broke no promise is not valid; empty if it is."""
+    if not judged(runs):
+        return "No run was completed."
+    if runs.unknown:
+        harness = f" The harness failed in {runs.harness}." if runs.harness else ""
+        return f"{quantity(runs.unknown, 'run')} showed too little to tell.{harness}"
+    if should_fail:
+        return "It should have failed, and did not."
+    return "Every promise held, but the planted test bug was missed too." if canary_missed else ""
+
+
+def _related(groups: list[FailureGroup], target: str) -> Iterator[tuple[FailureGroup, ...]]:
+    """The groups of each distinct failure, in their order."""
+    remaining = list(groups)
+    while remaining:
+        related = [remaining.pop(0)]
+        for member in related:  # it grows
+            linked = [group for group in remaining if _shows(member, group, target) or _shows(group, member, target)]
+            related += linked
+            remaining = [group for group in remaining if group not in linked]
+        yield tuple(group for group in groups if group in related)
+
+
+def _shows(group: FailureGroup, other: FailureGroup, target: str) -> bool:
+    """Whether a run of `group` had the first violation of `other`.  Without codes, the promise stands for it."""
+    first = other.failure.signature
+    return group.failure.signature.bug == first.bug and any(
+        first.code in failure.codes if failure.codes else first.promise in failure.also
+        for failure in _notable(group, target)
+    )
+
+
+def _notable(group: FailureGroup, target: str) -> list[Failure]:
+    return [failure for (_, name), seen in group.occurrences.items() if name == target for failure in seen.notable]
+
+
+def _runs(group: FailureGroup, backend: str, target: str) -> int:
+    seen = group.occurrences.get((backend, target))
+    return seen.runs if seen else 0
+
+
+def _worst_code(failure: Failure) -> str:
+    return failure.codes[0] if failure.codes else failure.signature.code
+
+
+def _badness(failure: Failure) -> tuple[int, int]:
+    """A sort key: the worst first."""
+    code = _worst_code(failure)
+    return rank(CODES[code].promise if code in CODES else failure.signature.promise), _ORDER.get(code, len(_ORDER))

@@ -1,0 +1,178 @@
+"""The tables and charts of one system on the morning page: its runs over time, its elections, and its faults.
+
+A statistic needs enough samples: a median `MEDIAN_MIN`, and the 95th percentile `P95_MIN`.  Positions are in percent.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
+
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.campaign import coverage
+from onethrone.harness.campaign.by_system import SystemResult
+from onethrone.harness.campaign.coverage import Coverage, Histogram
+from onethrone.harness.campaign.metrics import CampaignMetrics
+from onethrone.harness.campaign.summary_file import time_of_day
+from onethrone.nemesis.faults import KINDS
+
+MEDIAN_MIN, P95_MIN = 5, 20
+SLOTS, SLOT_S = 96, 15.0
+"""Maximum number and minimum length of the periods in the chart over time."""
+LOW_MS, HIGH_MS = 10.0, 100_000.0
+"""The ends of the logarithmic axis."""
+
+_TARGETS = {
+    coverage.LINKS: "links only",
+    coverage.SUBSTITUTE: "another server",
+    "random": "any server",
+    "all": "all servers",
+}
+
+
+class Slot(NamedTuple):
+    """The runs that ended within one period.  `word` is their worst verdict."""
+
+    x: float
+    width: float
+    word: str
+    title: str
+
+
+class Times(NamedTuple):
+    """Times without a leader, in milliseconds.  A statistic is None if there are too few."""
+
+    after: str
+    number: int
+    median_ms: float | None
+    p95_ms: float | None
+    max_ms: float
+    dots: list[tuple[float, float]]
+    """Position and opacity."""
+
+
+class Matrix(NamedTuple):
+    """Counts by kind of fault and something else.  It has no empty row or column."""
+
+    columns: list[str]
+    rows: dict[str, list[int]]
+
+
+def slots(results: CampaignMetrics, system: SystemResult) -> list[Slot]:
+    """A system's runs over the time of the campaign."""
+    first, span_s = _span(results)
+    number = max(1, min(SLOTS, int(span_s / SLOT_S)))
+    verdicts: dict[int, Counter[str]] = {}
+    for at, job, counts in results.timeline:
+        if (job.backend, job.target) == (system.backend, system.target):
+            slot = verdicts.setdefault(min(number - 1, max(0, int(number * (at - first) / span_s))), Counter())
+            slot += Counter({word: getattr(counts, word) for word in ("invalid", "unknown", "valid", "aborted")})
+    marks = []
+    for index, counted in sorted(verdicts.items()):
+        worst = next((word for word in ("invalid", "unknown", "valid") if counted[word]), "aborted")
+        title = ", ".join(f"{count:,} {word}" for word, count in counted.items())
+        word = "expected" if worst == "invalid" and system.word == "expected" else worst
+        title = f"{time_of_day(first + span_s * index / number)}: {title}"
+        marks.append(Slot(round(100 * index / number, 2), round(85 / number, 2), word, title))
+    return marks
+
+
+def time_axis(results: CampaignMetrics) -> list[str]:
+    """Five times of day, evenly spaced from the campaign's start to its end."""
+    first, span_s = _span(results)
+    return [time_of_day(first + span_s * n / 4)[: 5 if span_s > 1200 else 8] for n in range(5)]
+
+
+def _span(results: CampaignMetrics) -> tuple[float, float]:
+    return results.totals.started_at, max(1.0, results.totals.last_at - results.totals.started_at)
+
+
+def elections(covered: Coverage) -> list[Times]:
+    """The times after each kind of fault, then after the end of each, then at startup."""
+    order = sorted(covered.elections, key=lambda after: (after == "start", after.endswith(" over"), after))
+    return [times(covered.elections[after], after) for after in order if covered.elections[after].count]
+
+
+def times(histogram: Histogram, after: str = "") -> Times:
+    """The statistics of a histogram."""
+    highest = max(histogram.bins.values(), default=0) or 1
+    return Times(
+        describe_after(after),
+        histogram.count,
+        histogram.quantile(0.5) if histogram.count >= MEDIAN_MIN else None,
+        histogram.quantile(0.95) if histogram.count >= P95_MIN else None,
+        histogram.max_ms,
+        [
+            (_position((index + 0.5) / coverage.BINS_PER_DECADE), round(0.3 + 0.6 * count / highest, 2))
+            for index, count in sorted(histogram.bins.items())
+        ],
+    )
+
+
+def _position(log_ms: float) -> float:
+    return round(100 * min(1.0, max(0.0, (log_ms - math.log10(LOW_MS)) / math.log10(HIGH_MS / LOW_MS))), 1)
+
+
+def describe_after(after: str) -> str:
+    """The words for a key of `Coverage.elections`.
+
+    >>> [describe_after(after) for after in ("kill", "kill over", "start")]
+    ['kill', 'end of kill', 'startup']
+    """
+    kind = after.removesuffix(" over")
+    return "startup" if after == "start" else noun(kind) if kind == after else f"end of {noun(kind)}"
+
+
+def noun(kind: str) -> str:
+    """What people call a kind of fault."""
+    return (KINDS[kind].noun if kind in KINDS else "") or kind
+
+
+def by_target(covered: Coverage, words: Vocabulary) -> Matrix:
+    """Verified faults by whom they aimed at."""
+    cells = ((kind, target, n) for kind, counts in covered.faults.items() for target, n in counts.items())
+    return _matrix((kind, _describe_target(target, words), n) for kind, target, n in cells)
+
+
+def by_state(covered: Coverage, words: Vocabulary) -> Matrix:
+    """The servers that faults hit, by their state at that moment."""
+    cells = ((kind, state, n) for kind, counts in covered.victims.items() for state, n in counts.items())
+    return _matrix((kind, _describe_state(state, words), n) for kind, state, n in cells)
+
+
+def untried(covered: Coverage, kinds: Collection[str], words: Vocabulary) -> list[str]:
+    """The faults that a storm of these kinds can draw, and that did not happen."""
+    possible, _, shapes = coverage.reachable(kinds)
+    missing = {
+        kind: [t for t in targets if t not in covered.faults.get(kind, {})] for kind, targets in possible.items()
+    }
+    lines = [
+        f"{noun(kind)}: {', '.join(_describe_target(target, words) for target in targets)}"
+        for kind, targets in missing.items()
+        if targets
+    ]
+    shapes = [shape for shape in shapes if shape not in covered.partitions]
+    return [*lines, f"shapes of partition: {', '.join(shapes)}"] if shapes else lines
+
+
+def _describe_target(target: str, words: Vocabulary) -> str:
+    return _TARGETS.get(target) or " ".join(
+        {"leader": words.leader, "follower": words.follower}.get(word, word) for word in target.split("-")
+    )
+
+
+def _describe_state(state: str, words: Vocabulary) -> str:
+    role = state.partition(" ")[0].upper()
+    if role == "LOOKING":
+        return f"without a {words.leader}"
+    return words.role(role) if role in ("LEADING", "FOLLOWING") and not words.zab else state
+
+
+def _matrix(cells: Iterable[tuple[str, str, int]]) -> Matrix:
+    table: dict[str, Counter[str]] = {}
+    for kind, column, count in cells:
+        table.setdefault(noun(kind), Counter())[column] += count
+    columns = [column for column, _ in sum(table.values(), Counter()).most_common()]
+    return Matrix(columns, {kind: [counts[column] for column in columns] for kind, counts in sorted(table.items())})

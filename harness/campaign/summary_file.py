@@ -1,0 +1,331 @@
+"""`summary.json`: a campaign's results for programs.
+
+`by_system` and `failures` have what the page shows.  The other counts are totals of the whole campaign.  Times are never
+mixed: `without_leader` and `elections` are null for a backend on which several systems were measured.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from onethrone.checker.catalog import CODES
+from onethrone.harness.campaign import coverage, metrics
+from onethrone.harness.campaign.by_system import SystemFailure, SystemResult
+from onethrone.harness.campaign.coverage import Coverage, Histogram
+from onethrone.harness.campaign.failure_details import FailureDetails
+from onethrone.harness.campaign.journal import BACKENDS
+from onethrone.harness.campaign.metrics import CampaignMetrics
+from onethrone.harness.campaign.plan import CampaignPlan, simulator_settings
+from onethrone.harness.campaign.totals import FailureGroup, RunCounts, Totals
+from onethrone.harness.campaign.verdict import CampaignVerdict
+from onethrone.harness.common import files
+from onethrone.harness.common.rerun import rerun_command
+from onethrone.harness.report.formatting import visible
+from onethrone.harness.results import version
+from onethrone.harness.simulator import coverage_points
+
+
+def summary(
+    campaign: Path,
+    plan: CampaignPlan,
+    results: CampaignMetrics,
+    verdict: CampaignVerdict,
+    failures: Sequence[FailureDetails],
+) -> dict[str, Any]:
+    """The object in `summary.json`."""
+    totals, aggregate = results.totals, results.aggregate
+    return {
+        "valid": verdict.valid,
+        "summary": verdict.sentence,
+        "doubts": list(verdict.doubts),
+        "by_system": [system_fields(system) | _measured(aggregate, system) for system in verdict.systems],
+        "failures": [failure_fields(each.failure) | _advice(each) for each in failures],
+        "name": plan.name,
+        "campaign": str(campaign),
+        "program": version.full(),
+        "systems": sorted({total.system for total in aggregate.by_system} - {""}),
+        "running": totals.stop_reason is None,
+        "stop_reason": totals.stop_reason or "",
+        "started": date(totals.started_at),
+        "updated": date(totals.last_at),
+        "active_s": totals.active_s,
+        "length_s": plan.length_s,
+        "sessions": totals.sessions,
+        "disk_mb": totals.overall.bytes / 1e6,
+        "rss_mb": totals.rss_mb,
+        "harness_failed": verdict.harness_failed,
+        "groups": [_group(group, plan, verdict) for group in verdict.groups],
+        "reported_errors": _reported_errors(aggregate),
+        **_runs(plan, totals, aggregate),
+        **_covered(aggregate, plan.kinds()),
+        **_times(aggregate),
+        "slowest": [
+            {"ms": slow.ms, "after": slow.after, "at_s": slow.at_s, "run": slow.run}
+            | {"backend": total.backend, "target": total.target, "rerun": _rerun_command(campaign, plan, slow)}
+            for total in aggregate.by_system
+            for slow in total.coverage.slowest
+        ],
+    }
+
+
+def system_fields(system: SystemResult) -> dict[str, Any]:
+    """A system's result, as `summary.json` and the webhook have it."""
+    return {
+        "system": system.name,
+        "target": system.target,
+        "backend": system.backend,
+        "verdict": system.word,
+        "outcome": system.outcome,
+        **_counts(system.counts),
+        "longest": msgspec.to_builtins(system.counts.longest),
+    }
+
+
+def failure_fields(failure: SystemFailure) -> dict[str, Any]:
+    """A distinct failure, as `summary.json` and the webhook have it.  The code and message are its first run's."""
+    first = failure.first
+    return {
+        "system": first.signature.system,
+        "name": failure.name,
+        "target": failure.target,
+        "damage": failure.damage,
+        "severity": failure.severity,
+        "promise": first.signature.promise,
+        "code": first.signature.code,
+        "message": first.message,
+        "bug": failure.bug,
+        "expected": failure.expected,
+        "runs": sum(rate.failed for rate in failure.rates),
+        "rates": [rate._asdict() for rate in failure.rates],
+        "groups": [group.id for group in failure.groups],
+        "folder": first.folder,
+    }
+
+
+def _advice(details: FailureDetails) -> dict[str, Any]:
+    return {
+        "follow_up": f"{details.replay} {details.shrink}".strip(),
+        "smallest": details.smallest,
+        "finding": details.finding and details.finding._asdict(),
+        "next_steps": [step._asdict() for step in details.steps],
+    }
+
+
+def _measured(aggregate: metrics.OutcomeSum, system: SystemResult) -> dict[str, Any]:
+    covered = aggregate.of(system.backend, system.target).coverage
+    return {
+        "faults": covered.verified(),
+        "epochs": covered.epochs,
+        "faults_by_kind": covered.faults,
+        "without_leader": _distribution(covered.without_leader()),
+        "elections": {after: _distribution(times) for after, times in covered.elections.items()},
+    }
+
+
+def _times(aggregate: metrics.OutcomeSum) -> dict[str, Any]:
+    measured = [total for total in aggregate.by_system if total.coverage.elections]
+    backends = [total.backend for total in measured]
+    only = dict.fromkeys(BACKENDS, Coverage())
+    only |= {total.backend: total.coverage for total in measured if backends.count(total.backend) == 1}
+    return {
+        "without_leader": {backend: _distribution(covered.without_leader()) for backend, covered in only.items()},
+        "elections": [
+            {"after": after, **{backend: _distribution(only[backend].elections.get(after)) for backend in BACKENDS}}
+            for after in sorted({after for covered in only.values() for after in covered.elections})
+        ],
+    }
+
+
+def _distribution(times: Histogram | None) -> dict[str, Any] | None:
+    if times is None or not times.count:
+        return None
+    lengths = {"median_ms": times.quantile(0.5), "p95_ms": times.quantile(0.95), "max_ms": times.max_ms}
+    return {"count": times.count, **{name: round(ms, 1) for name, ms in lengths.items()}}
+
+
+def _runs(plan: CampaignPlan, totals: Totals, aggregate: metrics.OutcomeSum) -> dict[str, Any]:
+    return {
+        "runs": {backend: _counts(_of_backend(totals.by_target, backend)) for backend in BACKENDS},
+        "canary": {
+            backend: {"bug": plan.canary.bug, "runs": stats.runs, "found": stats.detected}
+            for backend, stats in sorted(totals.canary.items())
+        },
+        "targets": [
+            {
+                "backend": backend,
+                "target": target,
+                "fault_set": fault_set,
+                "bug": totals.planted.get(target, ""),
+                **_counts(counts),
+            }
+            for (backend, target, fault_set), counts in sorted(totals.by_target.items())
+        ],
+        "rows_left_out": aggregate.rows_left_out,
+        "unknowns": [_problem(problem) for problem in aggregate.unknowns],
+        "harness": [_problem(problem) for problem in aggregate.harness],
+        "repeats": [
+            {
+                "id": name,
+                "seed": repeat.job.seed,
+                "why": visible(repeat.first.repeat),
+                "by": repeat.by,
+                "result": repeat.word,
+            }
+            for name, repeat in totals.repeats.items()
+        ],
+    }
+
+
+def _reported_errors(aggregate: metrics.OutcomeSum) -> list[dict[str, Any]]:
+    return [
+        {
+            "target": error.target,
+            "signature": visible(error.first.signature),
+            "description": visible(error.description),
+            "count": error.count,
+            "runs": error.runs,
+            "run": error.run,
+            "at_s": error.first.time / 1e9,
+            "hosts": error.first.hosts,
+            "line": visible(error.first.line),
+        }
+        for error in sorted(aggregate.reported_errors.values(), key=lambda error: -error.runs)
+    ]
+
+
+def _covered(aggregate: metrics.OutcomeSum, kinds: list[str]) -> dict[str, Any]:
+    """The coverage of the whole campaign."""
+    both, by_backend = Coverage(), {backend: Coverage() for backend in BACKENDS}
+    for total in aggregate.by_system:
+        both.add(total.coverage)
+        by_backend[total.backend].add(total.coverage)
+    faults, victims, _ = coverage.reachable(kinds)
+    points = aggregate.coverage_points
+    return {
+        "faults": both.verified(),
+        "epochs": both.epochs,
+        "states_seen": len(both.states),
+        "faults_by_kind": _matrix(faults, {backend: covered.faults for backend, covered in by_backend.items()}),
+        "victims": _matrix(victims, {backend: covered.victims for backend, covered in by_backend.items()}),
+        "partitions": {
+            shape: {
+                side: {backend: by_backend[backend].partitions.get(shape, {}).get(side, 0) for backend in BACKENDS}
+                for side in sorted(sides)
+            }
+            for shape, sides in sorted(both.partitions.items())
+        },
+        "coverage_points": dict(sorted(points.items(), key=lambda item: item[1])),
+        "never_reached": coverage.unreached(both, kinds)
+        | {"coverage_points": coverage_points.unreached(points) if points else []},
+    }
+
+
+def _matrix(expected: coverage.Table, tables: dict[str, coverage.Table]) -> dict[str, Any]:
+    """Kinds of fault by target or state.  A cell is None if it was neither expected nor reached."""
+    sources = [expected, *tables.values()]
+    columns = dict.fromkeys(column for table in sources for counts in table.values() for column in counts)
+
+    def cell(kind: str, column: str) -> dict[str, int] | None:
+        counts = {backend: table.get(kind, {}).get(column, 0) for backend, table in tables.items()}
+        both = sum(counts.values())
+        return counts | {"both": both, "shade": shade(both)} if both or column in expected.get(kind, {}) else None
+
+    return {kind: {column: cell(kind, column) for column in columns} for table in sources for kind in table}
+
+
+def shade(count: int) -> int:
+    """How dark a cell with this count is, from 0 to 5."""
+    return min(5, 1 + int(math.log10(count) * 1.25)) if count else 0
+
+
+def _group(group: FailureGroup, plan: CampaignPlan, verdict: CampaignVerdict) -> dict[str, Any]:
+    failure = group.failure
+    return {
+        "id": group.id,
+        "promise": failure.signature.promise,
+        "code": visible(failure.signature.code),
+        "severity": CODES[failure.signature.code].severity if failure.signature.code in CODES else None,
+        "message": visible(failure.message),
+        "bug": failure.signature.bug,
+        "system": failure.signature.system,
+        "target": group.target,
+        "expected": group.target in verdict.expected,
+        "servers": group.servers,
+        "fault_set": group.fault_set,
+        "kinds": list(plan.fault_sets.get(group.fault_set, ())),
+        "seed": failure.seed,
+        "at_s": failure.at_s,
+        "first_seen": date(group.at),
+        "also": failure.also,
+        "runs": group.runs,
+        "first": failure.folder,
+        "folders": [folder for folder in group.folders if folder != failure.folder],
+        "replay": _follow_up(group.follow_ups.get("replay")),
+        "shrink": _follow_up(group.follow_ups.get("shrink")),
+    }
+
+
+def _follow_up(result: dict[str, Any] | None) -> dict[str, Any] | None:
+    """The result of a replay or a shrink, from the journal; None if there is none yet."""
+    if result is None:
+        return None
+    names = {"words": "message", "story": "narrative", "why": "explanation"}
+    defaults = {"message": "", "narrative": "", "folder": "", "test": ""}
+    return defaults | {names.get(key, key): value for key, value in result.items()}
+
+
+def _counts(counts: RunCounts) -> dict[str, Any]:
+    names = ("runs", "valid", "invalid", "unknown", "aborted", "harness")
+    return {name: getattr(counts, name) for name in names} | {"seconds": round(counts.seconds, 1)}
+
+
+def _of_backend(by: dict[tuple[str, str, str], RunCounts], backend: str) -> RunCounts:
+    total = RunCounts()
+    for key, counts in by.items():
+        if key[0] == backend:
+            total.add(counts)
+    return total
+
+
+def _problem(problem: metrics.RunProblem) -> dict[str, Any]:
+    fields: dict[str, Any] = msgspec.to_builtins(problem)
+    return fields | {"at": time_of_day(problem.at), "why": visible(problem.why.strip())}
+
+
+def _rerun_command(campaign: Path, plan: CampaignPlan, election: coverage.SlowElection) -> str:
+    """The command that repeats a simulated run, or "" if none can.  Saves the run's inputs in the campaign's folder."""
+    if election.fault_set not in plan.fault_sets or all(target.name != election.target for target in plan.targets):
+        return ""
+    from onethrone.harness.simulator.parameters import draw_parameters
+    from onethrone.harness.simulator.run import schedule_for_seed
+    from onethrone.harness.simulator.simulated_run import INPUTS, RunInputs
+
+    folder = campaign / "slowest" / str(election.seed)
+    if folder.is_symlink() or folder.parent.is_symlink():  # the folder may come from anybody
+        return ""
+    if not (folder / INPUTS).exists():
+        parameters = draw_parameters(election.seed, plan.fault_sets[election.fault_set])
+        simulation = simulator_settings(plan, plan.target(election.target), election.servers)
+        schedule, simulation = schedule_for_seed(election.seed, election.servers, simulation, parameters)
+        if coverage.checksum(schedule) != election.drawn:
+            return ""
+        folder.mkdir(parents=True, exist_ok=True)
+        files.write_atomically(folder / "schedule.json", schedule.to_json().encode())
+        inputs = RunInputs(election.seed, election.servers, "", simulation, parameters)
+        files.write_atomically(folder / INPUTS, msgspec.json.encode(inputs) + b"\n")
+    return rerun_command(folder)
+
+
+def date(at: float) -> str:
+    """A Unix time to the minute; empty for 0."""
+    return datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%d %H:%M UTC") if at else ""
+
+
+def time_of_day(at: float) -> str:
+    return datetime.fromtimestamp(at, UTC).strftime("%H:%M:%S")

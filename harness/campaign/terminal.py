@@ -1,0 +1,57 @@
+"""A campaign on a terminal: its status while it runs, and its result."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from onethrone.harness.campaign import by_system
+from onethrone.harness.campaign.journal import SIMULATOR
+from onethrone.harness.campaign.plan import CampaignPlan
+from onethrone.harness.campaign.totals import Totals
+from onethrone.harness.campaign.verdict import CampaignVerdict
+
+SHOWN_MAX = 8
+"""Maximum number of systems in the status, and of failures in the result."""
+
+
+def status(plan: CampaignPlan, totals: Totals) -> str:
+    """A line for each system, such as "etcd 3.4.23: 12 valid, 1 invalid (running h00014)"."""
+    names, lines = by_system.names(plan, totals), []
+    for (backend, target), counts in sorted(by_system.counts(plan, totals).items(), key=lambda item: item[0][::-1]):
+        numbers = {word: getattr(counts, word) for word in ("valid", "invalid", "unknown")}
+        verdicts = ", ".join(f"{count:,} {word}" for word, count in numbers.items() if count) or "no result yet"
+        doing = ", ".join(dict.fromkeys(_activities(totals, backend, target)))
+        name = f"{names[target]}, simulated" if backend == SIMULATOR else names[target]
+        lines.append(f"{name}: {verdicts} ({doing})" if doing else f"{name}: {verdicts}")
+    more = [f"and {len(lines) - SHOWN_MAX} more"] if len(lines) > SHOWN_MAX else []
+    return "\n".join([*lines[:SHOWN_MAX], *more])
+
+
+def _activities(totals: Totals, backend: str, target: str) -> Iterator[str]:
+    for job in (pending.job for pending in totals.pending.values() if pending.started):
+        if job.is_run and (job.backend, job.target) == (backend, target):
+            yield "self-test" if job.canary else f"running {job.id}"
+        elif job.kind == "shrink" and (group := totals.group(job.group)) and (backend, target) in group.occurrences:
+            yield f"shrinking {job.group}"
+
+
+def result(campaign: Path, totals: Totals, verdict: CampaignVerdict) -> str:
+    """The verdict, a line for each system, and each failure with its first command."""
+    from onethrone.harness.campaign.failure_details import details  # it reads runs, which the controller never does
+
+    rows = [(system.word, system.label, f"{system.rate} failed") for system in verdict.systems]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    lines = [verdict.sentence, ""]
+    for row, system in zip(rows, verdict.systems, strict=True):
+        times = system.counts.longest.sentence if len(rows) > 1 else ""
+        lines.append("  ".join(["", *map(str.ljust, row, widths), times]).rstrip())
+    for about in details(campaign, totals, verdict)[:SHOWN_MAX]:
+        failure = about.failure
+        facts = [about.finding.sentence if about.finding else "", about.shrink]
+        facts += [f"{step.label}: {step.command}" for step in about.steps[:1]]
+        lines += ["", f"{failure.name}, in {failure.rate}: {' '.join(failure.damage)}"]
+        lines += [f"  {fact}" for fact in facts if fact]
+    if len(verdict.failures) > SHOWN_MAX:
+        lines += ["", f"The report has {len(verdict.failures) - SHOWN_MAX} more."]
+    return "\n".join([*lines, ""])
