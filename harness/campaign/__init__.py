@@ -18,7 +18,7 @@
     metrics            coverage and election times of the whole campaign
     report, figures    the morning page
     summary_file, junit, markdown, webhook, terminal    the other outputs
-    compare            two campaigns side by side
+    compare, compare_report    two campaigns side by side
 
 The controller stays small. Anything that reads a history, simulates or renders runs in a child process, which may hang
 or die without harm.

@@ -62,9 +62,7 @@ class SystemFailure(NamedTuple):
     @property
     def damage(self) -> list[str]:
         """What the worst run broke, in sentences, worst first."""
-        signature = self.worst.signature
-        title = CODES[signature.code].title if signature.code in CODES else f"the promise {signature.promise} broke"
-        return self.worst.damage or [f"{title[0].upper()}{title[1:]}."]
+        return damage(self.worst)
 
     @property
     def severity(self) -> Severity | None:
@@ -100,6 +98,13 @@ class SystemResult(NamedTuple):
     def label(self) -> str:
         """The name, and whether it was simulated."""
         return f"{self.name}, simulated" if self.backend == SIMULATOR else self.name
+
+
+def damage(failure: Failure) -> list[str]:
+    """What a run broke, in sentences, worst first.  Of an earlier version's run, only the first violation is known."""
+    signature = failure.signature
+    title = CODES[signature.code].title if signature.code in CODES else f"the promise {signature.promise} broke"
+    return failure.damage or [f"{title[0].upper()}{title[1:]}."]
 
 
 def judged(runs: RunCounts) -> int:

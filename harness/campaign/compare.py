@@ -2,11 +2,12 @@
 
 The rules:
 
-1.  A failure is the same in both campaigns if its code, system and planted bug are. Versions before 0.3 had no codes,
-    so against their campaigns the promise stands for the code.
+1.  Everything is compared system by system, on hosts and in the simulator apart. Targets are the same system if their
+    program and planted bug are, so a campaign of one release can be compared with one of the next. Where a plan has
+    several such targets, their names must match too. A failure is the same if its code is. Versions before 0.3 had no
+    codes, so against their campaigns the promise stands for the code.
 2.  The p-value of a failure that only one campaign shows is the probability that all its runs fall into that campaign
-    if both are equally bad (Fisher's exact test). Only runs of its system and planted bug count, on the backends where
-    it occurred.
+    if both are equally bad (Fisher's exact test).
 3.  A failure of the earlier campaign is *gone* only if the later one made such runs. Otherwise it was *not run*.
 4.  A new failure is *worse* if the plan does not expect it, and either its system did not fail in the earlier campaign,
     or its p-value is below `ALPHA`, which all failures share. One bug breaks promises in several ways, some of them
@@ -20,48 +21,50 @@ The rules:
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Literal, NamedTuple
 
 import msgspec
 
 from onethrone.checker.catalog import legacy_name
+from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import metrics
+from onethrone.harness.campaign.by_system import SystemResult, damage
 from onethrone.harness.campaign.coverage import BINS_PER_DECADE, Coverage, Histogram
-from onethrone.harness.campaign.journal import BACKENDS
+from onethrone.harness.campaign.figures import describe_after
+from onethrone.harness.campaign.journal import SIMULATOR
 from onethrone.harness.campaign.metrics import CampaignMetrics
+from onethrone.harness.campaign.outcome import Failure
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
-from onethrone.harness.campaign.totals import FailureGroup, quantity
+from onethrone.harness.campaign.totals import quantity
 from onethrone.harness.campaign.verdict import decide
 from onethrone.harness.experiments.failover.baseline import ALPHA, Change, judge
-from onethrone.nemesis.formatting import join_names
-
-LISTED_MAX = 30
-"""Maximum number of faults to list that only one campaign injected."""
 
 
 class FailureChange(msgspec.Struct, frozen=True):
-    """A failure that only one of the campaigns shows."""
+    """A failure of one campaign, and whether the other one shows it."""
 
-    change: Literal["new", "gone", "not run"]
+    change: Literal["new", "gone", "not run", "in both"]
     worse: bool
     """The failure is new, unexpected, and statistically significant."""
     promise: str
     code: str
     """Empty where a campaign has no codes."""
     message: str
+    damage: list[str]
     system: str
     bug: str
     expected: bool
     """Whether the plan of its campaign expects it."""
     failed: int
-    """Number of runs with this failure."""
     runs: int
-    """Number of runs that could have had it, in its campaign and in the other one."""
+    """Number of runs with this failure, and of those that could have had it: in the later campaign, if that has it."""
+    failed_in_other: int
     runs_of_other: int
     p_value: float
     folder: str
@@ -70,6 +73,7 @@ class FailureChange(msgspec.Struct, frozen=True):
 class ElectionTimeChange(msgspec.Struct, frozen=True):
     """Times without a leader after one kind of fault."""
 
+    system: str
     backend: str
     after: str
     before_ms: float
@@ -82,9 +86,10 @@ class ElectionTimeChange(msgspec.Struct, frozen=True):
 
 
 class CoverageSummary(msgspec.Struct, frozen=True):
-    """What a campaign covered."""
+    """What a campaign covered, of one system or in all."""
 
     runs: int
+    failed: int
     faults: int
     """Number of verified faults."""
     epochs: int
@@ -94,155 +99,217 @@ class CoverageSummary(msgspec.Struct, frozen=True):
     """Faults by target, and partitions, that the other campaign never had."""
 
 
+class SystemChange(msgspec.Struct, frozen=True):
+    """One system on one backend, in both campaigns."""
+
+    name: str
+    """With both versions, if they differ."""
+    backend: str
+    result: Literal["worse", "unknown", "better", "same"]
+    outcome: str
+    """What changed, in sentences."""
+    doubts: list[str]
+    failures: list[FailureChange]
+    times: list[ElectionTimeChange]
+    coverage: tuple[CoverageSummary, CoverageSummary]
+    """Of the earlier campaign, and of the later one."""
+
+
 class CampaignComparison(msgspec.Struct, frozen=True, kw_only=True):
-    """What `onethrone compare --json` prints."""
+    """What `onethrone compare --json` prints.  `failures`, `times` and `coverage` are those of all `systems`."""
 
     before: str
     after: str
     valid: Valid
     """False: something got worse.  "unknown": the later campaign could not have shown it."""
     summary: str
+    systems: list[SystemChange]
+    """The worse ones first."""
     doubts: list[str]
     notes: list[str]
     failures: list[FailureChange]
+    """Those that only one campaign shows."""
     in_both: int
-    """Failures that both campaigns show."""
     times: list[ElectionTimeChange]
     alpha: float
     """The significance level of each comparison of times."""
     coverage: tuple[CoverageSummary, CoverageSummary]
 
 
-class _Identity(NamedTuple):
-    """What makes a failure the same in two campaigns. `code` is the promise if a campaign has no codes."""
+class _Key(NamedTuple):
+    """What makes a system the same in two campaigns.  `target` is empty unless it is needed to tell two apart."""
 
-    code: str
     system: str
     bug: str
+    target: str
+    backend: str
+
+
+class _Side(msgspec.Struct):
+    """One system on one backend, in one campaign."""
+
+    name: str = ""
+    runs: int = 0
+    failed: int = 0
+    expected: bool = False
+    covered: Coverage = msgspec.field(default_factory=Coverage)
+    failures: dict[str, tuple[Failure, int]] = {}
+    """By code: the first run, and the number of runs."""
 
 
 class _Campaign:
     """One of the two campaigns, read from its folder."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder = folder
         self.plan: CampaignPlan = read_plan(folder / PLAN)
         self.metrics: CampaignMetrics = metrics.read(folder)
-        self.verdict = decide(self.plan, self.metrics.totals)
-        self.covered = Coverage()
-        for coverage in self.metrics.aggregate.coverage.values():
-            self.covered.add(coverage)
-        self.systems = {target.name: target.system_name for target in self.plan.targets}
-        for _, target, _ in self.metrics.totals.by_target:
-            if target not in self.systems:
+        totals = self.metrics.totals
+        self.verdict = decide(self.plan, totals)
+        self.programs = {
+            target.name: (target.system_name, totals.planted.get(target.name, target.ensemble.bug))
+            for target in self.plan.targets
+        }
+        for _, target, _ in totals.by_target:
+            if target not in self.programs:
                 message = f"the campaign ran the target {target!r}, which this plan does not have"
                 raise UsageError(message, where=str(folder / PLAN), remedy="Restore the plan that it ran with.")
 
-    def failures(self, *, by_code: bool) -> dict[_Identity, list[FailureGroup]]:
-        """The groups of each failure, unexpected ones first."""
-        failures: dict[_Identity, list[FailureGroup]] = {}
+    def sides(self, ambiguous: set[tuple[str, str]], *, by_code: bool) -> dict[_Key, _Side]:
+        """The systems that had a run with a verdict."""
+        sides = {}
+        for system in self.verdict.systems:
+            program = self.programs[system.target]
+            if system.counts.valid or system.counts.invalid:
+                key = _Key(*program, system.target if program in ambiguous else "", system.backend)
+                sides[key] = self._side(system, by_code)
+        return sides
+
+    def _side(self, system: SystemResult, by_code: bool) -> _Side:
+        counts, expected = system.counts, system.target in self.verdict.expected
+        covered = self.metrics.aggregate.of(system.backend, system.target).coverage
+        side = _Side(system.name, counts.valid + counts.invalid, counts.invalid, expected, covered)
         for group in self.verdict.groups:
-            signature = group.failure.signature
-            code = signature.code if by_code else legacy_name(signature.promise)
-            failures.setdefault(_Identity(code, signature.system, signature.bug), []).append(group)
-        return failures
-
-    def runs(self) -> dict[tuple[str, str], int]:
-        """By backend and system."""
-        runs: dict[tuple[str, str], int] = {}
-        for (backend, target, _), counts in self.metrics.totals.by_target.items():
-            key = (backend, self.systems[target])
-            runs[key] = runs.get(key, 0) + counts.valid + counts.invalid
-        return {key: count for key, count in runs.items() if count}
-
-    def runs_of(self, failure: _Identity, backends: Collection[str]) -> int:
-        """The judged runs of its system, with the same planted bug, in these backends."""
-        totals = self.metrics.totals
-        return sum(
-            counts.valid + counts.invalid
-            for (backend, target, _), counts in totals.by_target.items()
-            if backend in backends
-            and (self.systems[target], totals.planted.get(target, "")) == (failure.system, failure.bug)
-        )
-
-    def has_failed(self, failure: _Identity) -> bool:
-        """Whether its system, with the same planted bug, failed in any way."""
-        signatures = (group.failure.signature for group in self.verdict.groups)
-        return any((signature.system, signature.bug) == (failure.system, failure.bug) for signature in signatures)
-
-    def injected(self) -> set[str]:
-        """Every fault with its target, and every shape of partition, that took effect."""
-        faults = {f"{kind} of {target}" for kind, targets in self.covered.faults.items() for target in targets}
-        return faults | {f"partition {shape}" for shape in self.covered.partitions}
+            if seen := group.occurrences.get((system.backend, system.target)):
+                signature = group.failure.signature
+                code = signature.code if by_code else legacy_name(signature.promise)
+                first, runs = side.failures.get(code, (seen.notable[0], 0))
+                side.failures[code] = (first, runs + seen.runs)
+        return side
 
 
 def compare(before: Path, after: Path) -> CampaignComparison:
     """Compare two campaigns' folders.  Raises UsageError."""
     old, new = _Campaign(before), _Campaign(after)
     by_code = all(group.failure.signature.code for campaign in (old, new) for group in campaign.verdict.groups)
-    earlier, later = old.failures(by_code=by_code), new.failures(by_code=by_code)
-    failure_alpha = ALPHA / max(1, len(earlier | later))
-    failures = [
-        *(_new(key, groups, new, old, failure_alpha) for key, groups in later.items() if key not in earlier),
-        *(_only_in(old, new, key, groups) for key, groups in earlier.items() if key not in later),
+    ambiguous = {program for each in (old, new) for program, n in Counter(each.programs.values()).items() if n > 1}
+    earlier, later = old.sides(ambiguous, by_code=by_code), new.sides(ambiguous, by_code=by_code)
+    pairs = {key: (earlier.get(key, _Side()), later.get(key, _Side())) for key in later | earlier}
+    failure_alpha = ALPHA / max(1, sum(len(one.failures | other.failures) for one, other in pairs.values()))
+    alpha = ALPHA / max(1, sum(len(_timed(*pair)) for pair in pairs.values()))
+    had_failed = {key[:3] for key, side in earlier.items() if side.failures}  # on either backend
+    systems = [
+        _system(key, *pair, failure_alpha if key[:3] in had_failed else math.inf, alpha) for key, pair in pairs.items()
     ]
-    pairs = list(_pairs(old.metrics.aggregate.coverage, new.metrics.aggregate.coverage))
-    alpha = ALPHA / max(1, len(pairs))
-    times = [_time(backend, fault, old_times, new_times, alpha) for backend, fault, old_times, new_times in pairs]
-    regressions = [failure for failure in failures if failure.worse]
-    slower = [time for time in times if time.result == "worse"]
-    doubts = list(_doubts(old, new))
-    valid: Valid = False if regressions or slower else "unknown" if doubts else True
-    worse = [
-        *([quantity(len(regressions), "new failure")] if regressions else []),
-        *([f"{quantity(len(slower), 'time')} without a leader got longer"] if slower else []),
-    ]
-    rare = sum(failure.change == "new" and not (failure.worse or failure.expected) for failure in failures)
-    fine = "Nothing got worse" + (
-        f", except for {quantity(rare, 'new failure')} that may be due to chance" if rare else ""
-    )
+    systems.sort(key=lambda system: ("worse", "unknown", "better", "same").index(system.result))
+    doubts = [*(doubt for system in systems for doubt in system.doubts), *_doubts(earlier, new)]
+    failures = [failure for system in systems for failure in system.failures]
+    old_total, new_total = _total(earlier.values()), _total(later.values())
     return CampaignComparison(
         before=str(before),
         after=str(after),
-        valid=valid,
-        summary=f"Worse: {', '.join(worse)}" if worse else f"Unknown: {doubts[0]}" if doubts else fine,
+        valid=False if any(system.result == "worse" for system in systems) else "unknown" if doubts else True,
+        summary=_summary(systems, doubts),
+        systems=systems,
         doubts=doubts,
         notes=["the two plans have different targets or fault sets"] if _differ(old.plan, new.plan) else [],
-        failures=failures,
-        in_both=len(earlier.keys() & later.keys()),
-        times=times,
+        failures=[failure for failure in failures if failure.change != "in both"],
+        in_both=sum(failure.change == "in both" for failure in failures),
+        times=[time for system in systems for time in system.times],
         alpha=alpha,
-        coverage=(_coverage_summary(old, new), _coverage_summary(new, old)),
+        coverage=(_coverage_summary(old_total, new_total), _coverage_summary(new_total, old_total)),
     )
 
 
-def _only_in(campaign: _Campaign, other: _Campaign, key: _Identity, groups: list[FailureGroup]) -> FailureChange:
-    """A failure that only `campaign` shows, as if that were the earlier one."""
-    first = groups[0]
-    failed = sum(count for group in groups for count in group.runs.values())
-    backends = {backend for group in groups for backend in group.runs}
-    runs, others = campaign.runs_of(key, backends), other.runs_of(key, backends)
+def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: float) -> SystemChange:
+    name = f"{old.name} → {new.name}" if old.name and new.name and old.name != new.name else new.name or old.name
+    name += ", simulated" if key.backend == SIMULATOR else ""
+    failures = [_failure(key, code, old, new, failure_alpha) for code in new.failures | old.failures]
+    times = [_time(key, after, old, new, alpha) for after in _timed(old, new)]
+    doubts = []
+    if not new.runs:
+        doubts.append(f"the later campaign made no runs of {name}")
+    elif kinds := sorted(old.covered.faults.keys() - new.covered.faults.keys()):
+        doubts.append(f"only the earlier campaign injected {join_with_and(kinds)} into {name}")
+    result: Literal["worse", "unknown", "better", "same"] = "same"
+    if any(failure.worse for failure in failures) or any(time.result == "worse" for time in times):
+        result = "worse"
+    elif doubts:
+        result = "unknown"
+    elif old.failed and not new.failed and failure_p_value(old.failed, old.runs, new.runs) < ALPHA:
+        result = "better"
+    outcome = " ".join(_changes(failures, times, doubts)) or ("No change." if old.runs else "It is new, and held.")
+    coverage = (_coverage_summary(old, new), _coverage_summary(new, old))
+    return SystemChange(name, key.backend, result, outcome, doubts, failures, times, coverage)
+
+
+def _failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float) -> FailureChange:
+    side, other = (new, old) if code in new.failures else (old, new)
+    first, failed = side.failures[code]
+    change: Literal["new", "gone", "not run", "in both"] = "new" if side is new else "gone" if new.runs else "not run"
+    failed_in_other, p_value = 0, failure_p_value(failed, side.runs, other.runs)
+    if code in other.failures:
+        change, failed_in_other, p_value = "in both", other.failures[code][1], 1.0
     return FailureChange(
-        change="gone" if others else "not run",
-        worse=False,
-        promise=first.failure.signature.promise,
-        code=first.failure.signature.code,
-        message=first.failure.message,
+        change=change,
+        worse=change == "new" and not new.expected and p_value < alpha,
+        promise=first.signature.promise,
+        code=first.signature.code,
+        message=first.message,
+        damage=damage(first),
         system=key.system,
         bug=key.bug,
-        expected=first.target in campaign.verdict.expected,
+        expected=side.expected,
         failed=failed,
-        runs=runs,
-        runs_of_other=others,
-        p_value=failure_p_value(failed, runs, others),
-        folder=first.failure.folder,
+        runs=side.runs,
+        failed_in_other=failed_in_other,
+        runs_of_other=other.runs,
+        p_value=p_value,
+        folder=first.folder,
     )
 
 
-def _new(key: _Identity, groups: list[FailureGroup], new: _Campaign, old: _Campaign, alpha: float) -> FailureChange:
-    failure = _only_in(new, old, key, groups)
-    worse = not failure.expected and (not old.has_failed(key) or failure.p_value < alpha)
-    return msgspec.structs.replace(failure, change="new", worse=worse)
+def _changes(failures: list[FailureChange], times: list[ElectionTimeChange], doubts: list[str]) -> Iterator[str]:
+    """What changed for one system, the worst first."""
+    new = sorted((failure for failure in failures if failure.change == "new"), key=lambda failure: not failure.worse)
+    if new:
+        chance = "" if new[0].worse else ", as expected" if new[0].expected else ", perhaps by chance"
+        more = f" {quantity(len(new) - 1, 'more failure is', 'more failures are')} new." if len(new) > 1 else ""
+        yield f"New{chance}: {new[0].damage[0]}{more}"
+    if slower := [describe_after(time.after) for time in times if time.result == "worse"]:
+        yield f"Elections are slower after {join_with_and(slower)}."
+    if gone := [failure for failure in failures if failure.change == "gone"]:
+        chance = ", perhaps by chance" if any(failure.p_value >= ALPHA for failure in gone) else ""
+        yield f"{quantity(len(gone), 'failure is', 'failures are')} gone{chance}."
+    if shared := [failure for failure in failures if failure.change == "in both"]:
+        yield f"It still fails: {shared[0].damage[0]}"
+    yield from (f"{doubt[0].upper()}{doubt[1:]}." for doubt in doubts)
+
+
+def _summary(systems: list[SystemChange], doubts: list[str]) -> str:
+    worse = []
+    for system in systems:
+        regressions = sum(failure.worse for failure in system.failures)
+        changes = [quantity(regressions, "new failure")] if regressions else []
+        changes += ["slower elections"] if any(time.result == "worse" for time in system.times) else []
+        worse += [f"{join_with_and(changes)} in {system.name}"] if changes else []
+    if worse:
+        return f"Worse: {'; '.join(worse)}"
+    if doubts:
+        return f"Unknown: {doubts[0]}"
+    rare = sum(failure.change == "new" and not failure.expected for system in systems for failure in system.failures)
+    return "Nothing got worse" + (
+        f", except for {quantity(rare, 'new failure')} that may be due to chance" * bool(rare)
+    )
 
 
 def failure_p_value(failed: int, runs: int, other_runs: int) -> float:
@@ -259,20 +326,17 @@ def failure_p_value(failed: int, runs: int, other_runs: int) -> float:
     return math.exp(stats.hypergeom.logpmf(drawn, runs + other_runs, runs, drawn))
 
 
-def _pairs(old: dict[str, Coverage], new: dict[str, Coverage]) -> Iterator[tuple[str, str, Histogram, Histogram]]:
-    """Backend, fault, and the times of both campaigns, where both have any."""
-    for backend in BACKENDS:
-        for after, histogram in sorted(new[backend].elections.items()):
-            before = old[backend].elections.get(after)
-            if before is not None and before.count and histogram.count:
-                yield backend, after, before, histogram
+def _timed(old: _Side, new: _Side) -> list[str]:
+    """The faults after which both campaigns measured an election."""
+    earlier, later = ({after for after, times in side.covered.elections.items() if times.count} for side in (old, new))
+    return sorted(earlier & later)
 
 
-def _time(backend: str, fault: str, old: Histogram, new: Histogram, alpha: float) -> ElectionTimeChange:
+def _time(key: _Key, after: str, old_side: _Side, new_side: _Side, alpha: float) -> ElectionTimeChange:
+    old, new = old_side.covered.elections[after], new_side.covered.elections[after]
     p_value, result = judge(_sample(new), _sample(old), alpha)
-    return ElectionTimeChange(
-        backend, fault, old.quantile(0.5), new.quantile(0.5), old.count, new.count, p_value, result
-    )
+    medians = (old.quantile(0.5), new.quantile(0.5))
+    return ElectionTimeChange(key.system, key.backend, after, *medians, old.count, new.count, p_value, result)
 
 
 def _sample(histogram: Histogram) -> dict[float, int]:
@@ -280,87 +344,32 @@ def _sample(histogram: Histogram) -> dict[float, int]:
     return {10 ** ((index + 0.5) / BINS_PER_DECADE): count for index, count in histogram.bins.items()}
 
 
-def _doubts(old: _Campaign, new: _Campaign) -> Iterator[str]:
-    """Why the later campaign could have missed what the earlier one would have shown."""
-    for backend, system in sorted(old.runs().keys() - new.runs().keys()):
-        yield f"the later campaign made no runs of {system} ({backend})"
-    if not old.runs():
+def _doubts(earlier: dict[_Key, _Side], new: _Campaign) -> Iterator[str]:
+    """Why the comparison as a whole could miss a regression."""
+    if not earlier:
         yield "the earlier campaign made no runs"
     if new.verdict.canary_missed:
         yield "the later campaign did not detect its planted test bug (the canary), so it may have missed failures"
-    if kinds := sorted(old.covered.faults.keys() - new.covered.faults.keys()):
-        yield f"only the earlier campaign injected {join_names(kinds)}, runs with a planted bug aside"
 
 
 def _differ(old: CampaignPlan, new: CampaignPlan) -> bool:
     return (old.targets, old.fault_sets) != (new.targets, new.fault_sets)
 
 
-def _coverage_summary(campaign: _Campaign, other: _Campaign) -> CoverageSummary:
-    covered = campaign.covered
-    only = sorted(campaign.injected() - other.injected())
-    return CoverageSummary(sum(campaign.runs().values()), covered.verified(), covered.epochs, len(covered.states), only)
+def _total(sides: Iterable[_Side]) -> _Side:
+    total = _Side()
+    for side in sides:
+        total.runs, total.failed = total.runs + side.runs, total.failed + side.failed
+        total.covered.add(side.covered)
+    return total
 
 
-# ---- the table -------------------------------------------------------------------------------------------------------
+def _coverage_summary(side: _Side, other: _Side) -> CoverageSummary:
+    covered, only = side.covered, sorted(_injected(side.covered) - _injected(other.covered))
+    return CoverageSummary(side.runs, side.failed, covered.verified(), covered.epochs, len(covered.states), only)
 
 
-_TITLES = {
-    "new": "New failures:",
-    "gone": "Gone failures:",
-    "not run": "Failures that the later campaign did not test:",
-}
-
-
-def table(comparison: CampaignComparison) -> str:
-    """The comparison for the terminal."""
-    lines = [f"{comparison.summary}.", "", *_columns(comparison)]
-    for change, title in _TITLES.items():
-        failures = [failure for failure in comparison.failures if failure.change == change]
-        if failures:
-            lines += ["", title, *map(_failure, failures)]
-    if comparison.in_both:
-        lines += ["", f"{quantity(comparison.in_both, 'failure')} in both campaigns."]
-    if comparison.times:
-        lines += ["", f"Median time without a leader, by the fault before it (worse is p < {comparison.alpha:.2g}):"]
-        lines += map(_times, comparison.times)
-    for campaign, covered in zip(("earlier", "later"), comparison.coverage, strict=True):
-        if covered.only:
-            left_out = f" and {len(covered.only) - LISTED_MAX} more" if len(covered.only) > LISTED_MAX else ""
-            lines += ["", f"Only the {campaign} campaign had: {', '.join(covered.only[:LISTED_MAX])}{left_out}."]
-    return "\n".join([*lines, *_bullets("Not shown:", comparison.doubts), *_bullets("Notes:", comparison.notes)])
-
-
-def _bullets(title: str, lines: Iterable[str]) -> list[str]:
-    items = [f"  - {line}" for line in lines]
-    return ["", title, *items] if items else []
-
-
-def _columns(comparison: CampaignComparison) -> list[str]:
-    before, after = comparison.coverage
-    rows = [(name, getattr(before, name), getattr(after, name)) for name in ("runs", "faults", "epochs", "states")]
-    return [
-        f"{name:8}{old_count:>10}{new_count:>10}" for name, old_count, new_count in [("", "earlier", "later"), *rows]
-    ]
-
-
-def _failure(failure: FailureChange) -> str:
-    planted = f" (planted: {failure.bug})" if failure.bug else ""
-    expected = ", expected" if failure.expected else ""
-    other = f"none of {failure.runs_of_other} in the other campaign; p = {failure.p_value:.2g}"
-    return (
-        f"  {failure.promise}: {failure.message}{planted}{expected}\n"
-        f"    {failure.failed} of {quantity(failure.runs, 'run')}, "
-        f"{other if failure.runs_of_other else 'and the other campaign made no such runs'}"
-    )
-
-
-def _times(time: ElectionTimeChange) -> str:
-    medians = f"{_duration(time.before_ms)} ({time.count_before}) -> {_duration(time.after_ms)} ({time.count_after})"
-    return (
-        f"  {time.backend}, {time.after}: {medians}, {time.result.replace('rounds', 'times')} (p = {time.p_value:.2g})"
-    )
-
-
-def _duration(ms: float) -> str:
-    return f"{ms:.0f} ms" if ms < 1000 else f"{ms / 1000:.2f} s"
+def _injected(covered: Coverage) -> set[str]:
+    """Every fault with its target, and every shape of partition, that took effect."""
+    faults = {f"{kind} of {target}" for kind, targets in covered.faults.items() for target in targets}
+    return faults | {f"partition {shape}" for shape in covered.partitions}

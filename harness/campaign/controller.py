@@ -34,7 +34,7 @@ from types import FrameType
 import msgspec
 
 from onethrone.harness import HarnessError
-from onethrone.harness.campaign import follow_up, host_shrink
+from onethrone.harness.campaign import follow_up, host_shrink, terminal
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.batch import abandon
 from onethrone.harness.campaign.child import ChildProcess, stop_orphans
@@ -47,10 +47,11 @@ from onethrone.harness.campaign.plan import CampaignPlan, hosts_of, run_lengths_
 from onethrone.harness.campaign.state import BALLAST_BYTES, MB, CampaignState
 from onethrone.harness.campaign.totals import TIME_UP, PendingJob, Totals, quantity
 from onethrone.harness.campaign.webhook import Notifier
-from onethrone.harness.common import durations, exit_codes, signals
+from onethrone.harness.common import durations, exit_codes, progress, signals
 from onethrone.harness.plan import trust
 
 POLL_S = 0.1
+STATUS_S = 0.5
 HEARTBEAT_S = 30.0
 BACKOFF_S, BACKOFF_MAX_S = 2.0, 300.0
 OVERTIME_S = 900.0
@@ -110,7 +111,7 @@ class Controller:
         self._signals = self._signals_seen = 0
         self._disk_full = False
         """The disk is full. The next session counts whatever this one cannot."""
-        self._heartbeat_at = 0.0
+        self._heartbeat_at = self._status_at = 0.0
         self._report: ChildProcess | None = None
         self._report_at = time.monotonic() + plan.report_s
         self.workers = [Worker(ensemble, "hosts") for ensemble in plan.hosts.ensembles]
@@ -149,8 +150,22 @@ class Controller:
                 self._assign(worker)
         self._write_report()
         self._notifier.poll()
+        self._show_status()
         busy = any(worker.child is not None for worker in self.workers)
         return busy or not (self._stop_reason and not self._follow_ups_left())
+
+    def _show_status(self) -> None:
+        now = time.monotonic()
+        if now - self._status_at < STATUS_S:
+            return
+        self._status_at, elapsed_s = now, now - self._started_at
+        if not self._stop_reason:
+            left = progress.time_left(about_s=max(1.0, self._length_s - elapsed_s))
+        elif self._is_overtime():
+            left = f"finishing, {progress.time_left(at_most_s=self._length_s + OVERTIME_S - elapsed_s)}"
+        else:
+            left = "finishing"
+        progress.current().update(terminal.status(self.plan, self.state.totals), round(elapsed_s), left)
 
     def _handle_signals(self) -> None:
         if self._signals > self._signals_seen:

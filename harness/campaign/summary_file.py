@@ -1,7 +1,7 @@
 """`summary.json`: a campaign's results for programs.
 
-`by_system` and `failures` have what the page shows.  The other counts are totals of the whole campaign.  Times are never
-mixed: `without_leader` and `elections` are null for a backend on which several systems were measured.
+`by_system` and `failures` have what the page shows.  The other counts are totals of the whole campaign.  Times are
+never mixed: `without_leader` and `elections` are null for a backend on which several systems were measured.
 """
 
 from __future__ import annotations

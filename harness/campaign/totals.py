@@ -320,10 +320,8 @@ class Totals:
         canary.since += runs.runs
         if job.bug:
             self.planted[job.target] = job.bug
-        if runs.system and len(runs.system) >= len(
-            self.systems.get(job.target, "")
-        ):  # a short run may lack the version
-            self.systems[job.target] = runs.system
+        if runs.system:  # a short run may lack the version
+            self.systems[job.target] = max(runs.system, self.systems.get(job.target, ""), key=len)
         self.by_target.setdefault((job.backend, job.target, job.fault_set), RunCounts()).add(runs)
         size, runs.bytes = runs.bytes, 0
         self.overall.add(runs)

@@ -17,12 +17,12 @@ import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.campaign import forecast, journal
+from onethrone.harness.campaign import forecast, journal, terminal
 from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.plan import PLAN
 from onethrone.harness.campaign.plan_template import TEMPLATE, short_plan
-from onethrone.harness.campaign.totals import quantity, read_totals
+from onethrone.harness.campaign.totals import Totals, read_totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.webhook import url_of
 from onethrone.harness.cli import system_option
@@ -300,7 +300,8 @@ def _run_session(
 ) -> int:
     from onethrone.harness.results import folder as folders
 
-    log = Progress(quiet=quiet).log
+    progress = Progress(quiet=quiet)
+    log = progress.log
     run_folder = folders.reopen(folder)
     session = Controller(folder, plan, length_s, log)
     log(f"this campaign is saved in {folder}, and its report in {folder / 'report.html'}")
@@ -308,27 +309,24 @@ def _run_session(
         suggest_compiling()
     if resumed and length_s and plan.hosts.ensembles:  # the session has the lock: no other controller uses these hosts
         _check_again(plan, log)
-    with run_folder.in_progress():
+    with run_folder.in_progress(), progress.task(round(length_s) or None):
         totals = session.run()
     verdict = decide(plan, totals)
-    return _print(verdict, _result(folder, verdict), as_json)
+    return _print(folder, totals, verdict, _result(folder, verdict), as_json)
 
 
 def check_campaign(folder: Path, as_json: bool) -> int:
     """Print the verdict that a campaign's journal gives so far, and return its exit code.  Raises UsageError."""
-    verdict = decide(plans.read(folder / PLAN), read_totals(folder))
-    return _print(verdict, _essentials(folder, verdict), as_json)
+    plan, totals = plans.read(folder / PLAN), read_totals(folder)
+    verdict = decide(plan, totals)
+    return _print(folder, totals, verdict, _essentials(folder, verdict), as_json)
 
 
-def _print(verdict: CampaignVerdict, result: dict[str, Any], as_json: bool) -> int:
+def _print(folder: Path, totals: Totals, verdict: CampaignVerdict, result: dict[str, Any], as_json: bool) -> int:
     if as_json:
         click.echo(json.dumps(result))
     else:
-        click.echo(result["summary"])
-        for group in verdict.groups:
-            planted = f" (planted: {group.failure.signature.bug})" if group.failure.signature.bug else ""
-            signature, runs = group.failure.signature, quantity(sum(group.runs.values()), "run")
-            click.echo(f"  {group.id}{planted}  {signature.name}, {runs}: {group.failure.message}")
+        click.echo(terminal.result(folder, totals, verdict))
         click.echo(result["report"])
     return verdict.exit_code
 
