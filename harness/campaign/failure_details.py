@@ -19,6 +19,7 @@ from onethrone.harness.campaign.verdict import CampaignVerdict
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.next_steps import KnownFinding, NextStep, known_finding, next_steps
+from onethrone.harness.report.story import NO_STORY, story_of
 
 READ_MAX = 12
 """Maximum number of failures whose runs are read again.  The others get one command."""
@@ -41,6 +42,8 @@ class FailureDetails(NamedTuple):
     story: str
     """What happens in the smallest case."""
     explanation: list[str]
+    why: str
+    """The cause in one sentence, from the same run as the commands."""
     finding: KnownFinding | None
     steps: list[NextStep]
 
@@ -59,9 +62,9 @@ def _details(campaign: Path, totals: Totals, failure: SystemFailure, read_run: b
     smallest = kept(campaign, shrunk.get("run") or shrunk.get("folder", ""))
     saved = (kept(campaign, folder) for group in groups for folder in group.folders)
     run = smallest or worst or first
-    finding, steps = _advice(campaign / run, read_run) if run else (None, [])
+    why, finding, steps = _advice(campaign / run, read_run) if run else ("", None, [])
     if smallest and worst and not finding:  # the smallest case may lack a part of the symptom
-        finding, _ = _advice(campaign / worst, read_run)
+        _, finding, _ = _advice(campaign / worst, read_run)
     return FailureDetails(
         failure,
         first,
@@ -72,6 +75,7 @@ def _details(campaign: Path, totals: Totals, failure: SystemFailure, read_run: b
         smallest,
         shrunk.get("story", ""),
         shrunk.get("why", []),
+        why,
         finding,
         steps,
     )
@@ -87,14 +91,15 @@ def kept(campaign: Path, folder: str) -> str:
     return folder if inside else ""
 
 
-def _advice(run: Path, read_run: bool) -> tuple[KnownFinding | None, list[NextStep]]:
+def _advice(run: Path, read_run: bool) -> tuple[str, KnownFinding | None, list[NextStep]]:
     if not read_run:
-        return None, [NextStep("Run it again", rerun_command(run))]
+        return "", None, [NextStep("Run it again", rerun_command(run))]
     try:
         verdict, timeline = check(run), Timeline.of(read(run))
+        why = (story_of(read(run), verdict) or NO_STORY).why
     except (HistoryError, InvalidValue):
-        return None, []
-    return known_finding(verdict, timeline), next_steps(run, verdict, timeline)
+        return "", None, []
+    return why, known_finding(verdict, timeline), next_steps(run, verdict, timeline)
 
 
 def _describe_replay(groups: list[FailureGroup]) -> str:

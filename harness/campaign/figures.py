@@ -19,7 +19,7 @@ from onethrone.harness.campaign.summary_file import time_of_day
 from onethrone.nemesis.faults import KINDS
 
 MEDIAN_MIN, P95_MIN = 5, 20
-SLOTS, SLOT_S = 96, 15.0
+SLOTS, SLOT_S = 96, 5.0
 """Maximum number and minimum length of the periods in the chart over time."""
 LOW_MS, HIGH_MS = 10.0, 100_000.0
 """The ends of the logarithmic axis."""

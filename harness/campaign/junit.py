@@ -1,4 +1,4 @@
-"""JUnit XML for CI: test cases for the verdict, each system, each run on hosts, each simulated fault set, and the canary.
+"""JUnit XML for CI: test cases for the verdict, each system, each run on hosts, simulated runs, and the canary.
 
     <testsuites> <testsuite name="hosts"> <testcase> [<failure> | <error> | <skipped>] ...
 

@@ -46,6 +46,7 @@ def _failure(about: FailureDetails) -> str:
     failure, first = about.failure, about.failure.first
     facts = [
         f"In {failure.rate}." + (" The plan expects this." if failure.expected else ""),
+        about.why,
         f"First with seed {first.seed}, after {first.at_s:.3f} s: {first.message}.",
         about.finding.sentence if about.finding else "",
         f"{about.replay} {about.shrink}".strip(),

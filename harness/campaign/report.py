@@ -34,6 +34,8 @@ class SystemView(NamedTuple):
     """All that the page shows of one system on one backend."""
 
     result: SystemResult
+    release: str
+    """Its version, which the names from an earlier version's journal lack."""
     words: Vocabulary
     covered: Coverage
     failure: str
@@ -104,6 +106,7 @@ def _system(
     targets = tuple(target for target in plan.targets if target.name == system.target)
     return SystemView(
         system,
+        total.system.partition(" ")[2],
         words,
         covered,
         next(cards, "") if system.counts.invalid else "",

@@ -110,6 +110,7 @@ def failure_fields(failure: SystemFailure) -> dict[str, Any]:
 
 def _advice(details: FailureDetails) -> dict[str, Any]:
     return {
+        "why": details.why,
         "follow_up": f"{details.replay} {details.shrink}".strip(),
         "smallest": details.smallest,
         "finding": details.finding and details.finding._asdict(),

@@ -36,11 +36,15 @@ def _activities(totals: Totals, backend: str, target: str) -> Iterator[str]:
             yield f"shrinking {job.group}"
 
 
+def _failed(rate: by_system.Rate) -> str:
+    return f"{rate} failed" if rate.runs else "no runs"
+
+
 def result(campaign: Path, totals: Totals, verdict: CampaignVerdict) -> str:
     """The verdict, a line for each system, and each failure with its first command."""
     from onethrone.harness.campaign.failure_details import details  # it reads runs, which the controller never does
 
-    rows = [(system.word, system.label, f"{system.rate} failed") for system in verdict.systems]
+    rows = [(system.word, system.name, _failed(system.rate)) for system in verdict.systems]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     lines = [verdict.sentence, ""]
     for row, system in zip(rows, verdict.systems, strict=True):
@@ -48,7 +52,7 @@ def result(campaign: Path, totals: Totals, verdict: CampaignVerdict) -> str:
         lines.append("  ".join(["", *map(str.ljust, row, widths), times]).rstrip())
     for about in details(campaign, totals, verdict)[:SHOWN_MAX]:
         failure = about.failure
-        facts = [about.finding.sentence if about.finding else "", about.shrink]
+        facts = [about.why, about.finding.sentence if about.finding else "", about.shrink]
         facts += [f"{step.label}: {step.command}" for step in about.steps[:1]]
         lines += ["", f"{failure.name}, in {failure.rate}: {' '.join(failure.damage)}"]
         lines += [f"  {fact}" for fact in facts if fact]

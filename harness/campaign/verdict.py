@@ -32,7 +32,7 @@ from onethrone.harness.campaign.plan import CampaignPlan
 from onethrone.harness.campaign.totals import TIME_UP, CanaryStats, FailureGroup, Totals, WorkerStats, quantity
 from onethrone.harness.common import exit_codes
 
-_ERRORS_FAIL = "the plan counts these as failures."
+_ERRORS_FAIL = "The plan counts these as failures."
 NAMED_MAX = 4
 """Maximum number of systems that a sentence names."""
 
@@ -200,23 +200,28 @@ def _summary(
     with_errors = [system for system in systems if system.counts.with_errors and system.target not in expected]
     errors = _list([_runs_of(system, system.counts.with_errors) for system in with_errors])
     failed = list(_failed(systems, failures))
-    details = [
-        *failed[1:NAMED_MAX],
-        f"{quantity(len(failed) - NAMED_MAX, 'more system')} failed." if len(failed) > NAMED_MAX else "",
-        held and f"Every promise held in {held}.",
-        as_expected and f"As the plan expects, {as_expected} failed.",
-        errors and f"Servers themselves reported errors in {errors}{f'; {_ERRORS_FAIL}' if errors_fail else '.'}",
-    ]
+    details = {
+        "failed": " ".join(failed[1:NAMED_MAX]),
+        "more": f"{quantity(len(failed) - NAMED_MAX, 'more system')} failed." if len(failed) > NAMED_MAX else "",
+        "held": held and f"Every promise held in {held}.",
+        "expected": as_expected and f"As the plan expects, {as_expected} failed.",
+        "errors": errors and f"Servers themselves reported errors in {errors}.",
+        "rule": _ERRORS_FAIL if errors and errors_fail else "",
+    }
     if failed:
         headline = f"Invalid: {failed[0]}"
-    elif errors and errors_fail:
-        headline, details[-1] = f"Invalid: servers themselves reported errors in {errors}.", _ERRORS_FAIL.capitalize()
+    elif details["rule"]:
+        headline = f"Invalid: {_lower(details.pop('errors'))}"
     elif doubts:
         more = f" (and {quantity(len(doubts) - 1, 'more reason')})" if len(doubts) > 1 else ""
         headline = f"Unknown: {doubts[0]}{more}."
     else:
-        headline, details[-3] = f"Valid: every promise held in {held}." if held else "Valid.", ""
-    return append_sentences(Summary(headline, headline, ""), *details)
+        headline = f"Valid: {_lower(details.pop('held') or details.pop('expected'))}"
+    return append_sentences(Summary(headline, headline, ""), *details.values())
+
+
+def _lower(sentence: str) -> str:
+    return sentence[:1].lower() + sentence[1:]
 
 
 def _failed(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) -> Iterator[str]:

@@ -16,6 +16,7 @@ from werkzeug.exceptions import InternalServerError, RequestedRangeNotSatisfiabl
 from werkzeug.wrappers import Response as BaseResponse
 from werkzeug.wsgi import wrap_file
 
+from onethrone.harness.results.explanation_file import PASSING
 from onethrone.harness.serve import pages
 from onethrone.harness.serve.catalog import SORTS, Catalog, Query
 from onethrone.harness.serve.live import LiveRuns
@@ -169,15 +170,24 @@ class Site:
             response.headers["Content-Range"] = f"bytes {start}-{stop - 1}/{size}"
         return response
 
+    def _has_page(self, folder: Path) -> bool:
+        """A real report is in a run's own folder.  Files from hosts are in the folders below it.
+
+        A simulated run has no hosts, and may have the passing run that its report compares it with.
+        """
+        if folder.name == PASSING and folder != self.tree.root and (row := self.catalog.row(folder.parent)):
+            return row.kind in ("simulated", "shrunk")
+        return self.catalog.row(folder) is not None
+
     def _content_headers(self, file: BinaryIO, path: Path) -> dict[str, str]:
         """Text is plain text, whatever its name says.  Other files are downloads, except reports and PNG images."""
-        # A real report is in the run's own folder.  Files from hosts are in the folders below it.
-        if path.name == "report.html" and self.catalog.row(path.parent) is not None:
+        if path.name == "report.html" and self._has_page(path.parent):
             return {"Content-Type": "text/html; charset=utf-8", "Content-Security-Policy": REPORT_POLICY}
         suffix = path.suffix.lower()
         if suffix == ".png":
             return {"Content-Type": "image/png"}
-        if suffix not in _ARCHIVES and b"\0" not in file.read(SNIFFED_BYTES):
+        # A power cut may leave zeros in a log, and a report's sandbox cannot start a download.
+        if suffix == ".log" or (suffix not in _ARCHIVES and b"\0" not in file.read(SNIFFED_BYTES)):
             return {"Content-Type": "text/plain; charset=utf-8"}
         return {"Content-Type": _ARCHIVES.get(suffix, "application/octet-stream"), "Content-Disposition": "attachment"}
 

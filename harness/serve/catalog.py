@@ -1,9 +1,10 @@
 """Every run and campaign of a results folder, as rows of a table.
 
 A folder with a history or `results.json` is a run. One with a file of `_SERIES` instead is a series of runs: a
-campaign, a failover measurement, a bisection or a preflight. Every folder except a run's is searched for more. A row is
-built from `results.json` (or the file of the series) and the history's first line, and is cached until one of these
-files changes. So a rescan costs two `stat` calls per finished run, and reads no history.
+campaign, a comparison of two, a failover measurement, a bisection, a preflight, or a search for a smaller case on
+hosts. Every folder except a run's is searched for more, and the rows in a series are listed below it. A row is built
+from `results.json` (or the file of the series) and the history's first line, and is cached until one of these files
+changes. So a rescan costs two `stat` calls per finished run, and reads no history.
 
 A run without `results.json` is "running" while its history grows. After that it has no verdict.
 """
@@ -15,9 +16,10 @@ import re
 import threading
 import time
 import tomllib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from itertools import accumulate
 from pathlib import Path
 from typing import Any
 
@@ -30,7 +32,8 @@ from onethrone.harness.experiments.failover.metrics import decode as decode_fail
 from onethrone.harness.experiments.failover.report import headline
 from onethrone.harness.serve.tree import NotFound, Tree
 
-DEPTH_MAX = 6
+DEPTH_MAX = 8
+"""Deep enough for the runs with which a campaign shrinks a failure on hosts."""
 ROWS_MAX = 20_000
 """Maximum number of rows.  The page says if there are more folders."""
 
@@ -48,13 +51,15 @@ _STAMP = re.compile(r"(\d{8}T\d{6})Z(?:-\d+)?")
 
 _SEED = re.compile(r"(?<!\S)seed\s+(\d+)(?!\S)")
 
-_RUNS = ("run", "simulated")
+_RUNS = ("run", "simulated", "shrunk")
 _SERIES = {
     "summary.json": "campaign",
     "campaign.jsonl": "campaign",
     "failover.json": "failover",
     "bisect.json": "bisect",
     "preflight.json": "preflight",
+    "compare.json": "comparison",
+    "tried.jsonl": "shrink",
 }
 """The kind of series by the file that marks its folder."""
 
@@ -70,7 +75,7 @@ class CatalogRow:
     location: str
     """The same path, not URL-encoded."""
     kind: str
-    """ "run", "simulated", or a kind of series: "campaign", "failover", "bisect", "preflight"."""
+    """ "run", "simulated", "shrunk", or a kind of series (a value of `_SERIES`)."""
     verdict: str
     """ "valid", "invalid", "unknown", "running", or "none"."""
     when: float
@@ -87,7 +92,10 @@ class CatalogRow:
     first: str = ""
     """The message of the first violation."""
     first_s: float | None = None
-    report: bool = False
+    damage: str = ""
+    """The worst of what it broke, in plain words."""
+    report: str = ""
+    """The path of its page, from its folder; empty if it has none."""
     search_text: str = field(default="", repr=False)
 
     @property
@@ -113,6 +121,10 @@ class _Result(msgspec.Struct):
     stats: dict[str, Any] = {}
 
 
+class _Damage(msgspec.Struct):
+    text: str = ""
+
+
 class _Results(msgspec.Struct):
     """The part of `results.json` that the table shows."""
 
@@ -121,14 +133,16 @@ class _Results(msgspec.Struct):
     run: dict[str, Any] = {}
     counts: dict[str, Any] = {}
     results: dict[str, _Result] = {}
+    damage: list[_Damage] = []
 
 
 class _Summary(msgspec.Struct):
-    """The part of a campaign's `summary.json`, or of `preflight.json`, that the table shows."""
+    """The part of `summary.json`, `compare.json` or `preflight.json` that the table shows."""
 
     valid: bool | str
     summary: str = ""
     system: str = ""
+    systems: list[Any] = []
 
 
 class _FirstOp(msgspec.Struct):
@@ -236,6 +250,8 @@ def _settled(status: os.stat_result, now: float) -> bool:
 def _name(parts: tuple[str, ...]) -> str:
     """The name of a run at `<name>/<time>`, or in a campaign at `<campaign>/<time>/runs/.../<name>/<time>`."""
     name = parts[-2] if len(parts) > 1 else parts[-1]
+    if name == "compared" or "failures" in parts[-3:-2]:
+        return f"{parts[0]} {'against' if name == 'compared' else name} {parts[-1]}"
     return f"{parts[0]} {name}" if "runs" in parts[2:] else name
 
 
@@ -278,16 +294,17 @@ def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogRow:
     fields: dict[str, Any] = {
         "path": tree.url_path(folder),
         "location": "/".join(folder.relative_to(tree.root).parts),
-        "kind": "simulated" if "simulated.json" in names else "run",
+        "kind": "shrunk" if "story.txt" in names else "simulated" if "simulated.json" in names else "run",
         "name": _name(folder.relative_to(tree.root).parts),
         "when": _started_at(folder),
         "verdict": "none",
-        "report": "report.html" in names,
+        "report": "report.html" if "report.html" in names else "",
     }
     try:
         if file := _series_file(names):
             fields |= {"kind": _SERIES[file], "sentence": "It has no summary yet."}
             fields |= _of_series(_SERIES[file], _read(tree, folder / file)) if file.endswith(".json") else {}
+            fields |= _of_main_run(tree, folder, _SERIES[file])
         else:
             fields |= _of_run(tree, folder, names)
             if "results.json" in names:
@@ -298,7 +315,10 @@ def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogRow:
         fields["sentence"] = "Its results cannot be read: no regular file"
     except (*JSON_ERRORS, OverflowError) as error:
         fields["sentence"] = f"Its results cannot be read: {describe_json_error(error)}"
-    texts = (fields.get(name) for name in ("location", "kind", "verdict", "name", "system", "bug", "sentence", "first"))
+    texts = (
+        fields.get(name)
+        for name in ("location", "kind", "verdict", "name", "system", "bug", "sentence", "first", "damage")
+    )
     search_text = " ".join(filter(None, texts)) + (f" seed {fields['seed']}" if fields.get("seed") else "")
     return CatalogRow(**fields, search_text=search_text.casefold())
 
@@ -358,6 +378,7 @@ def _of_results(text: bytes) -> dict[str, Any]:
         "faults": sum(n for n in numbers if isinstance(n, int)) if verified is not None else None,
         "epochs": _count(unique.stats.get("epochs")) if unique else None,
         "violations": sum(len(result.violations) + result.more_violations for result in broken),
+        "damage": " ".join(damage.text for damage in results.damage[:2]),
         "first": first.message if first else "",
         "first_s": first.time / 1e9 if first else None,
     }
@@ -379,8 +400,18 @@ def _of_series(kind: str, text: bytes) -> dict[str, Any]:
     return {
         "verdict": VERDICTS.get(summary.valid, "unknown"),
         "sentence": summary.summary,
-        "system": _text(summary.system),
+        "system": _text(summary.system or ", ".join(name for name in summary.systems if isinstance(name, str))),
     }
+
+
+def _of_main_run(tree: Tree, folder: Path, kind: str) -> dict[str, Any]:
+    """A preflight's page is that of its run.  That of a search on hosts is a failing run of its smallest case."""
+    pattern = {"preflight": "runs/*/2*/report.html", "shrink": "failing/report.html"}.get(kind)
+    for page in folder.glob(pattern) if pattern else ():
+        run = tree.real(page).parent
+        verdict = _of_results(_read(tree, run / "results.json")) if kind == "shrink" else {}
+        return verdict | {"report": tree.url_path(page).removeprefix(f"{tree.url_path(folder)}/")}
+    return {}
 
 
 def _text(value: object) -> str:
@@ -432,7 +463,10 @@ class Query:
 
 
 def select(rows: list[CatalogRow], query: Query) -> list[CatalogRow]:
-    """The matching rows, sorted.  Rows without a value in the sort column come last; ties go by date, newest first."""
+    """The matching rows, sorted.  Rows without a value in the sort column come last; ties go by date, newest first.
+
+    The rows inside a series follow it, in the same order among themselves.
+    """
     terms, seeds = _parse_search(query.q)
     matches = [
         row
@@ -445,7 +479,15 @@ def select(rows: list[CatalogRow], query: Query) -> list[CatalogRow]:
     matches.sort(key=lambda row: (-row.when, row.path))
     sortable = [row for row in matches if key(row) is not None]
     sortable.sort(key=key, reverse=query.descending)
-    return sortable + [row for row in matches if key(row) is None]
+    ordered = sortable + [row for row in matches if key(row) is None]
+    position = {row.path: index for index, row in enumerate(ordered)}
+    return sorted(ordered, key=lambda row: [position[path] for path in lineage(row, position)])
+
+
+def lineage(row: CatalogRow, paths: Container[str]) -> list[str]:
+    """Those of the paths that the row lies in, the outermost first, and then its own."""
+    above = accumulate(row.path.split("/")[:-1], "{}/{}".format)
+    return [*(path for path in above if path in paths), row.path]
 
 
 def _parse_search(text: str) -> tuple[list[str], list[str]]:

@@ -13,7 +13,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from onethrone.harness.report.formatting import duration, thousands, timestamp
 from onethrone.harness.serve import trends
-from onethrone.harness.serve.catalog import FILTERS, CatalogRow, Query, choices, select
+from onethrone.harness.serve.catalog import FILTERS, CatalogRow, Query, choices, lineage, select
 from onethrone.harness.serve.live import LiveRun
 from onethrone.harness.serve.tree import NotFound, Tree
 from onethrone.harness.watch.status import PHASES, WINDOW_NS, RunStatus
@@ -34,8 +34,8 @@ COLUMNS = {
     "seed": "Seed",
     "lasted": "Lasted",
     "faults": "Faults",
-    "epochs": "Epochs",
-    "first": "First violation",
+    "epochs": "Elections",
+    "first": "What happened",
 }
 NUMBERS = frozenset({"seed", "lasted", "faults", "epochs"})
 
@@ -80,6 +80,7 @@ def size(number: int) -> str:
 def table(rows: list[CatalogRow], query: Query, page: int, results: str, *, more: bool, part: bool) -> bytes:
     """The runs and campaigns that fit the query; with `part`, without the page around."""
     matches = select(rows, query)
+    paths = {row.path for row in matches}
     pages = max(1, -(-len(matches) // PAGE_ROWS))
     page = min(max(page, 1), pages)
     return _render(
@@ -91,7 +92,8 @@ def table(rows: list[CatalogRow], query: Query, page: int, results: str, *, more
         query=query,
         page=page,
         pages=pages,
-        columns=COLUMNS,
+        columns={name: label for name, label in COLUMNS.items() if name != "bug" or any(row.bug for row in rows)},
+        depth=lambda row: min(2, len(lineage(row, paths)) - 1),
         numbers=NUMBERS,
         choices=choices(rows),
         filters=FILTERS,
@@ -110,7 +112,7 @@ def _link(query: Query, **change: Any) -> str:
 
 def campaigns(tree: Tree, rows: list[CatalogRow]) -> bytes:
     """How the results of each campaign changed over time."""
-    return _render("campaigns.html", campaigns=trends.campaigns(tree, rows), backends=trends.BACKENDS)
+    return _render("campaigns.html", campaigns=trends.campaigns(tree, rows))
 
 
 # ---- a folder ------------------------------------------------------------------------------------------------------

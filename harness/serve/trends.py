@@ -9,17 +9,18 @@ from typing import NamedTuple
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.campaign.journal import Measure
+from onethrone.harness.campaign.by_system import WHERE
+from onethrone.harness.campaign.figures import MEDIAN_MIN
+from onethrone.harness.campaign.journal import Amount, Measure
 from onethrone.harness.serve.catalog import FILE_MAX, CatalogRow
 from onethrone.harness.serve.tree import NotFound, Tree
 
 EXECUTIONS_MAX = 60
 """Maximum number of executions to show of one campaign, the latest ones."""
 CAMPAIGNS_MAX = 20
+SYSTEMS_MAX = 8
 BARS_MIN = 14
 """Minimum number of bars that a chart has room for, so that one bar does not fill it."""
-
-BACKENDS = {"hosts": "on hosts", "simulator": "in the simulator"}
 
 
 class _CountedRuns(msgspec.Struct):
@@ -41,7 +42,20 @@ class _FailureGroup(msgspec.Struct):
 class _WithoutLeader(msgspec.Struct):
     count: int
     median_ms: Measure
-    p95_ms: Measure
+
+
+class _System(msgspec.Struct):
+    system: str
+    target: str
+    backend: str
+    runs: Amount = 0
+    invalid: Amount = 0
+    without_leader: _WithoutLeader | None = None
+
+    @property
+    def median_ms(self) -> float | None:
+        times = self.without_leader
+        return times.median_ms if times and times.count >= MEDIAN_MIN else None
 
 
 class _Summary(msgspec.Struct):
@@ -49,10 +63,9 @@ class _Summary(msgspec.Struct):
 
     runs: dict[str, _CountedRuns] = {}
     groups: list[_FailureGroup] = []
-    faults: int = 0
-    states_seen: int = 0
-    without_leader: dict[str, _WithoutLeader | None] = {}
-    """By backend.  Earlier versions did not write it."""
+    failures: list[msgspec.Raw] | None = None
+    by_system: list[_System] = []
+    """Earlier versions wrote neither of these."""
 
 
 _decoder = msgspec.json.Decoder(_Summary)
@@ -70,8 +83,8 @@ class CampaignExecution(NamedTuple):
         return sum(counts.runs for counts in self.summary.runs.values())
 
     @property
-    def invalid(self) -> int:
-        return sum(counts.invalid for counts in self.summary.runs.values())
+    def failures(self) -> int:
+        return len(self.summary.groups if self.summary.failures is None else self.summary.failures)
 
 
 class TrendBar(NamedTuple):
@@ -88,6 +101,8 @@ class Trend(NamedTuple):
 
     kind: str
     caption: str
+    top: str
+    """The label at the top of the vertical axis."""
     bars: list[TrendBar]
 
 
@@ -126,22 +141,24 @@ def _executions(tree: Tree, rows: Sequence[CatalogRow]) -> list[CampaignExecutio
 
 
 def _trends(executions: Sequence[CampaignExecution]) -> Iterable[Trend]:
-    yield _trend(
-        executions, "failures", "distinct failures", [len(execution.summary.groups) for execution in executions]
-    )
-    for backend, label in BACKENDS.items():
-        times = [execution.summary.without_leader.get(backend) for execution in executions]
-        if any(times):
-            medians = [time.median_ms if time else None for time in times]
-            yield _trend(executions, backend, f"ms without a leader {label}, median", medians)
+    """For each system of the latest execution: how often it failed, and how long its elections took."""
+    by_key = [{(each.target, each.backend): each for each in execution.summary.by_system} for execution in executions]
+    dates = [execution.row.date for execution in executions]
+    for key, latest in list(by_key[-1].items())[:SYSTEMS_MAX]:
+        systems, name = [each.get(key) for each in by_key], f"{latest.system} {WHERE.get(latest.backend, '')}"
+        failed = [100 * system.invalid / system.runs if system and system.runs else None for system in systems]
+        if any(failed):
+            yield _trend(dates, "failures", f"{name}: runs that failed", "%", failed)
+        if any(medians := [system.median_ms if system else None for system in systems]):
+            yield _trend(dates, "elections", f"{name}: median election", "ms", medians)
 
 
-def _trend(executions: Sequence[CampaignExecution], kind: str, caption: str, numbers: Sequence[float | None]) -> Trend:
+def _trend(dates: Sequence[str], kind: str, caption: str, unit: str, numbers: Sequence[float | None]) -> Trend:
     """A chart with a bar for each number that is not None."""
-    highest, width = max(filter(None, numbers), default=1), 100 / max(len(executions), BARS_MIN)
+    highest, width = max(filter(None, numbers)), 100 / max(len(dates), BARS_MIN)
     bars = [
-        TrendBar(round(n * width, 2), round(0.8 * width, 2), round(100 * number / highest, 1), f"{date}: {number:.0f}")
-        for n, (date, number) in enumerate(zip([execution.row.date for execution in executions], numbers, strict=True))
-        if number is not None
+        TrendBar(round(n * width, 2), round(0.8 * width, 2), round(100 * y / highest, 1), f"{date}: {y:.0f} {unit}")
+        for n, (date, y) in enumerate(zip(dates, numbers, strict=True))
+        if y is not None
     ]
-    return Trend(kind, f"{caption}; the highest bar is {highest:.0f}" if any(numbers) else f"{caption}: none", bars)
+    return Trend(kind, caption, f"{highest:.0f} {unit}" if highest >= 10 else f"{highest:.2g} {unit}", bars)

@@ -9,7 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from onethrone.harness.campaign.compare import compare, failure_p_value, table
+from onethrone.harness.campaign.compare import compare, failure_p_value
+from onethrone.harness.campaign.compare_report import table
 from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.outcome import Failure, Signature
 from onethrone.harness.campaign.plan import VIOLATION, Target
@@ -19,6 +20,7 @@ from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, make_fail
 FELL = make_failure("epoch-decreased", "n1's accepted epoch fell from 2 (op 56) to 0 (op 70)")
 SAME = make_failure("epoch-decreased", "n3's accepted epoch fell from 9 (op 8) to 1 (op 99)")
 LOST = make_failure("lost-write", "value 7 was lost")
+WITH_BUG = msgspec.structs.replace(PLAN_OF_ONE, targets=(Target(), Target(name="planted")))
 
 
 def covering(*kinds: str, leaderless_ms: tuple[float, ...] = ()) -> Coverage:
@@ -46,17 +48,15 @@ def test_one_more_way_to_fail_is_worse_only_if_it_is_significant(tmp_path: Path)
     before = fake_campaign(tmp_path / "a", *[FELL] * 10, *[None] * 10)
     rare = compare(before, fake_campaign(tmp_path / "b", *[FELL] * 10, LOST, *[None] * 9))
     assert (rare.valid, rare.summary) == (True, "Nothing got worse, except for 1 new failure that may be due to chance")
-    assert "value 7 was lost" in table(rare)
+    assert "New, perhaps by chance: Committed values were lost." in table(rare)
     frequent = compare(before, fake_campaign(tmp_path / "c", *[FELL] * 10, *[LOST] * 10))
-    assert (frequent.valid, frequent.summary) == (False, "Worse: 1 new failure")
+    assert (frequent.valid, frequent.summary) == (False, "Worse: 1 new failure in onethrone")
 
 
 def test_a_planted_bug_does_not_excuse_a_failure_of_the_correct_server(tmp_path: Path) -> None:
     planted = make_failure("lost-write", "value 7 was lost", bug="trunc-skipped")
-    assert (
-        compare(fake_campaign(tmp_path / "a", planted, None), fake_campaign(tmp_path / "b", planted, LOST)).valid
-        is False
-    )
+    earlier = fake_campaign(tmp_path / "a", planted, None, plan=WITH_BUG)
+    assert compare(earlier, fake_campaign(tmp_path / "b", planted, LOST, plan=WITH_BUG)).valid is False
 
 
 def test_a_failure_is_not_gone_if_its_system_did_not_run(tmp_path: Path) -> None:
@@ -64,7 +64,9 @@ def test_a_failure_is_not_gone_if_its_system_did_not_run(tmp_path: Path) -> None
     comparison = compare(fake_campaign(tmp_path / "a", LOST), fake_campaign(tmp_path / "b", None, plan=other))
     assert (comparison.valid, [failure.change for failure in comparison.failures]) == ("unknown", ["not run"])
     assert "Gone" not in table(comparison)
-    planted = fake_campaign(tmp_path / "c", make_failure("lost-write", "value 7 was lost", bug="trunc-skipped"))
+    planted = fake_campaign(
+        tmp_path / "c", make_failure("lost-write", "value 7 was lost", bug="trunc-skipped"), plan=WITH_BUG
+    )
     assert [failure.change for failure in compare(planted, fake_campaign(tmp_path / "d", None)).failures] == ["not run"]
 
 
@@ -81,7 +83,7 @@ def test_a_failure_that_is_gone_has_a_p_value(tmp_path: Path) -> None:
     comparison = compare(fake_campaign(tmp_path / "a", LOST, None), fake_campaign(tmp_path / "b", None, None))
     assert comparison.valid is True
     assert comparison.failures[0].p_value == pytest.approx(0.5)
-    assert "1 of 2 runs, none of 2 in the other campaign; p = 0.5" in table(comparison)
+    assert "Gone: Committed values were lost. (1 of 2 runs -> 0 of 2 runs; p = 0.5)" in table(comparison)
     assert failure_p_value(0, 10, 10) == 1.0
     assert failure_p_value(1000, 1000, 100_000) == 0.0
 
@@ -97,7 +99,7 @@ def test_a_leader_that_comes_later_is_worse_and_one_that_comes_as_before_is_not(
     quick = covering("kill", leaderless_ms=tuple(range(500, 560, 3)))
     slow = covering("kill", leaderless_ms=tuple(range(800, 860, 3)))
     before = fake_campaign(tmp_path / "a", quick)
-    assert compare(before, fake_campaign(tmp_path / "b", slow)).summary == "Worse: 1 time without a leader got longer"
+    assert compare(before, fake_campaign(tmp_path / "b", slow)).summary == "Worse: slower elections in onethrone"
     assert compare(before, fake_campaign(tmp_path / "c", quick)).valid is True
     few = compare(before, fake_campaign(tmp_path / "d", covering("kill", leaderless_ms=(2000.0,))))
     assert (few.valid, few.times[0].result) == (True, "too few rounds")
@@ -108,12 +110,10 @@ def test_a_campaign_that_could_not_have_shown_a_failure_is_unknown(tmp_path: Pat
     narrower = compare(before, fake_campaign(tmp_path / "b", covering("kill")))
     assert (narrower.valid, narrower.doubts) == (
         "unknown",
-        ["only the earlier campaign injected pause, runs with a planted bug aside"],
+        ["only the earlier campaign injected pause into onethrone"],
     )
     assert narrower.coverage[0].only == ["pause of leader"]
-    assert (
-        "the later campaign made no runs of onethrone (hosts)" in compare(before, fake_campaign(tmp_path / "c")).doubts
-    )
+    assert "the later campaign made no runs of onethrone" in compare(before, fake_campaign(tmp_path / "c")).doubts
 
 
 @pytest.mark.parametrize(("later", "code"), [((None,), 0), ((LOST,), 1), ((), 2)])

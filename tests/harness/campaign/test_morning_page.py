@@ -15,8 +15,9 @@ from onethrone.harness.campaign import report
 from onethrone.harness.campaign.coverage import Coverage, Histogram, SlowElection
 from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, JobProblem, Signature
-from onethrone.harness.campaign.plan import PLAN, CampaignPlan
+from onethrone.harness.campaign.plan import PLAN, CampaignPlan, Target
 from onethrone.harness.campaign.totals import RunCounts
+from tests.support.paths import HISTORIES
 
 pytestmark = pytest.mark.browser
 
@@ -38,13 +39,27 @@ class SampleCampaign:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.journal = CampaignJournal(folder)
-        (folder / PLAN).write_text(CampaignPlan(name="night").to_toml(), encoding="utf-8")
+        (folder / PLAN).write_text(
+            CampaignPlan(name="night", targets=(Target(), Target("planted"))).to_toml(), encoding="utf-8"
+        )
         self.journal.write("session", pid=1, length_s=28800)
 
     def job(self, id_: str, found: JobOutcome, *, bug: str = "", canary: bool = False, seeds: int = 1) -> None:
         kind = "hosts" if id_.startswith("h") else "simulate"
         worker = "lab:5" if kind == "hosts" else SIMULATOR
-        job = Job(id_, kind, worker, "plain", 5, "all", 7, seeds, "onethrone", bug, canary)
+        job = Job(
+            id_,
+            kind,
+            worker,
+            "planted" if bug and not canary else "plain",
+            5,
+            "all",
+            7,
+            seeds,
+            "onethrone",
+            bug,
+            canary,
+        )
         (self.folder / "runs" / id_).mkdir(parents=True)
         outcomes.save(found, self.folder / "runs" / id_)
         self.journal.write("plan", job=msgspec.to_builtins(job))
@@ -85,6 +100,7 @@ def sample(tmp_path: Path) -> SampleCampaign:
     message = f"epoch 7 has two established leaders: n1 and n4 {HOSTILE}"
     messages.job("h00002", failed(REAL, message, str(saved.relative_to(tmp_path))))
     saved.mkdir(parents=True)
+    (saved / "history.jsonl").write_bytes((HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").read_bytes())
     (saved / "report.html").write_text("<title>the run's report</title>")
     messages.job("s00002", failed(PLANTED, "n2's accepted epoch fell from 2 to 1", ""), bug="forgets-epoch")
     coverage = Coverage(
@@ -128,74 +144,64 @@ def page(chromium: Browser, sample: SampleCampaign) -> Iterator[Page]:
     assert reported_errors == []
 
 
-def test_the_verdict_comes_first_and_real_failures_stand_before_planted_ones(page: Page) -> None:
-    expect(page.locator("h1")).to_contain_text("Invalid: 1 distinct failure, and 1 of planted bugs")
+def test_the_systems_come_first_and_real_failures_stand_before_planted_ones(page: Page) -> None:
+    expect(page.locator("h1")).to_contain_text("Invalid: onethrone failed in 1 of 2 runs. Two leaders shared an epoch.")
     expect(page).to_have_title("invalid · night · Onethrone")
-    cards = page.locator("article.violation")
-    expect(cards).to_have_count(2)
-    expect(cards.nth(0)).to_contain_text("unique-leader")
-    expect(cards.nth(0)).to_contain_text("not planted")
-    expect(cards.nth(1)).to_contain_text("planted: forgets-epoch")
-    expect(cards.nth(1)).to_contain_text("replayed, and not the same")
+    expect(page.locator("#systems tbody th")).to_have_text(
+        ["onethrone", "onethrone with the planted bug forgets-epoch, simulated", "onethrone, simulated"]
+    )
+    expect(page.locator("#systems .status")).to_have_text(["Invalid", "Invalid", "Valid"])
+    cards = page.locator("article.failure")
+    expect(cards.locator(".severity")).to_have_text(["critical", "high"])
+    expect(cards.nth(1)).to_contain_text("Replayed, and not the same.")
     expect(cards.nth(1)).to_contain_text("its 12 faults broke nothing in 102 simulated worlds")
 
 
-def test_a_failure_is_told_by_its_shortest_story_and_leads_to_its_run(page: Page) -> None:
-    card = page.locator("#g1")
+def test_the_first_screen_has_the_worst_failure_its_story_its_run_and_a_command(page: Page) -> None:
+    card = page.locator("#f1")
     expect(card.locator(".narrative")).to_contain_text("n3 leads epoch 1; n3 is cut off")
-    expect(card).to_contain_text("2 of 18 faults, 3 servers")
-    expect(card).to_contain_text("with the same result")
-    card.get_by_role("link", name="plain, 5 servers, all, seed 7").click()
+    expect(card).to_contain_text("Its replay had the same result. Shrunk from 18 faults to 2, on 3 servers.")
+    expect(card.locator("code").first).to_be_in_viewport()
+    expect(card.locator("code").first).to_contain_text("runs/h00002/h00002/20261128T000000Z")
+    card.get_by_role("link", name="Report of seed 7").click()
     expect(page).to_have_title("the run's report")
 
 
 def test_nothing_that_came_from_a_host_is_markup(page: Page) -> None:
-    expect(page.locator("#g1 .message")).to_contain_text("<script>document.title='owned'</script>")
+    expect(page.locator("#f1 .message")).to_contain_text("<script>document.title='owned'</script>")
     expect(page.locator("#harness")).to_contain_text("<img src=x onerror=alert(1)>")
-    expect(page.locator("#g1 .message")).to_contain_text("\\u202e")
+    assert "\u202e" not in page.content()
     assert page.locator("img, script").count() == 0
     expect(page).not_to_have_title("owned")
 
 
 def test_coverage_shows_what_came_and_what_never_did(page: Page) -> None:
-    folded = page.locator("#coverage details")
-    assert folded.evaluate_all("all => all.map((one) => one.open)") == [False] * 4
-    expect(folded.first).to_contain_text("not reached")
-    folded.first.locator("summary").click()
-    row = page.locator("#coverage table.cells").first.locator(
-        "tr", has=page.get_by_role("rowheader", name="kill", exact=True)
-    )
-    expect(row.locator("td").first).to_have_text("1\u202f204")
-    assert row.locator("td.s0").count() > 3
-    for text in ("kill of all", "kill while down"):  # dashed cells; a list would only repeat them
-        expect(page.locator("#never")).not_to_contain_text(text)
-    expect(page.locator("#never")).to_contain_text("majorities-ring")
-    expect(page.locator("#election-table")).to_contain_text("4.00 s")
-    expect(page.locator("#election-table svg.hist rect").first).to_be_visible()
+    folded = page.locator("#coverage details").first
+    folded.locator("summary").click()
+    expect(folded.locator("table.cells").first.locator("tbody tr")).to_have_text(["kill1\u202f204"])
+    expect(folded.locator(".untried")).to_contain_text("majorities-ring")
+    expect(page.locator("#elections table").first).to_contain_text("4.00 s")
+    expect(page.locator("#elections circle").first).to_be_visible()
 
 
 def test_what_failed_in_the_harness_is_told_apart_with_its_log(page: Page) -> None:
     expect(page.locator("#harness")).to_contain_text("n2: no connection")
     assert page.locator("#harness a", has_text="log").get_attribute("href") == "runs/h00003/log"
-    expect(page.locator("#harness")).to_contain_text("42 MB")
+    expect(page.locator("footer")).to_contain_text("42 MB")
 
 
-def test_bars_over_time_have_a_colour_for_every_way_to_end(page: Page) -> None:
-    for word in ("valid", "invalid", "planted", "unknown"):
-        assert page.locator(f"svg.bars rect.w-{word}").count() >= 1, word
-    colours = {
-        page.locator(f"svg.bars rect.w-{word}").first.evaluate("e => getComputedStyle(e).fill")
-        for word in ("valid", "invalid", "planted", "unknown")
-    }
-    assert len(colours) == 4
+def test_each_system_has_its_runs_over_a_labeled_time_axis(page: Page) -> None:
+    expect(page.locator("#time svg")).to_have_count(3)
+    expect(page.locator("#time .axis span")).to_have_count(5)
+    marks = [page.locator(f"#time rect.{word}").first for word in ("valid", "invalid")]
+    assert len({mark.evaluate("e => getComputedStyle(e).fill") for mark in marks}) == 2
 
 
 def test_the_keyboard_leads_through_the_page(page: Page) -> None:
     page.keyboard.press("Tab")
-    expect(page.locator("nav a").first).to_be_focused()
     page.keyboard.press("Enter")
-    assert page.evaluate("location.hash") == "#failures"
-    summary = page.locator("#never summary").last
+    assert page.evaluate("location.hash") == "#f1"
+    summary = page.locator("#coverage summary").last
     before = summary.locator("..").evaluate("e => e.open")
     summary.focus()
     page.keyboard.press("Enter")
@@ -210,7 +216,6 @@ def test_dark_narrow_and_printed_it_stays_within_the_page(page: Page) -> None:
     assert page.evaluate("document.documentElement.scrollWidth <= window.innerWidth")
     page.emulate_media(media="print", color_scheme="dark")
     assert page.locator("body").evaluate("e => getComputedStyle(e).backgroundColor") == "rgb(255, 255, 255)"
-    expect(page.locator("nav")).to_be_hidden()
 
 
 def test_a_campaign_that_continues_says_so(chromium: Browser, sample: SampleCampaign) -> None:

@@ -446,17 +446,18 @@ def test_what_runs_left_is_added_up_once_and_again_from_the_start_when_the_sum_i
         outcomes.save(JobOutcome(valid=1, coverage=Coverage(faults={"kill": {"leader": 2}}, states={"x": 1})), folder)
         write_run(state, job, valid=1)
         once = metrics.read(tmp_path).aggregate
-        assert once.coverage[SIMULATOR].faults == {"kill": {"leader": 2 * number}}
+        assert once.of(SIMULATOR, "plain").coverage.faults == {"kill": {"leader": 2 * number}}
     assert metrics.read(tmp_path).aggregate == once
     (tmp_path / metrics.CACHE).write_text("{")
     assert metrics.read(tmp_path).aggregate == once
-    assert once.coverage[HOSTS] == Coverage()
+    assert once.of(HOSTS, "plain").coverage == Coverage()
 
 
 def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_fault_set_and_target(tmp_path: Path) -> None:
-    from onethrone.harness.campaign import batch, metrics, plan, report
+    from onethrone.harness.campaign import batch, metrics, plan, summary_file
     from onethrone.harness.campaign.journal import Job
     from onethrone.harness.campaign.totals import Totals
+    from onethrone.harness.campaign.verdict import decide
     from onethrone.harness.simulator.run import simulate
     from onethrone.harness.simulator.source_run import load_source_run
 
@@ -464,8 +465,8 @@ def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_fault_set_a
     job = Job("s00001", "simulate", SIMULATOR, "plain", 3, "kills", 68, system="onethrone")
     outcome = batch._Batch(kills, job, tmp_path, tmp_path, {}).next(68)
     total = metrics.CampaignMetrics(Totals(), metrics.OutcomeSum(), [])
-    total.aggregate.coverage[SIMULATOR].add(outcome.coverage)
-    row = report.build(tmp_path, kills, total)["slowest"][0]
+    total.aggregate.of(SIMULATOR, "plain").coverage.add(outcome.coverage)
+    row = summary_file.summary(tmp_path, kills, total, decide(kills, Totals()), [])["slowest"][0]
     folder = tmp_path / "slowest" / "68"
     assert row["rerun"] == f"onethrone simulate --schedule {folder}"
     again = load_source_run(folder)
@@ -477,4 +478,4 @@ def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_fault_set_a
     shutil.rmtree(folder)
     for election in total.aggregate.coverage[SIMULATOR].slowest:
         election.drawn = 0  # as in a campaign of version 0.2, whose seeds drew other faults
-    assert report.build(tmp_path, kills, total)["slowest"][0]["rerun"] == ""
+    assert summary_file.summary(tmp_path, kills, total, decide(kills, Totals()), [])["slowest"][0]["rerun"] == ""

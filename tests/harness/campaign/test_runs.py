@@ -62,7 +62,7 @@ def campaign_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_a_planted_bug_is_found_grouped_and_replayed_and_the_rest_is_valid(campaign_folder: Path) -> None:
     result = summary(campaign_folder)
     assert result["valid"] is False
-    assert result["summary"].startswith("Invalid: only planted bugs failed, in 1 distinct way")
+    assert result["summary"].startswith("Invalid: onethrone with the planted bug forgets-epoch failed in ")
     (group,) = result["groups"]
     assert group["bug"] == "forgets-epoch"
     assert group["promise"] == "epochs"

@@ -140,7 +140,7 @@ def test_a_planted_bug_that_was_expected_makes_the_campaign_valid_and_one_that_w
     job.target = "planted"
     result = verdict(CANARY, PASSED, counted(job, invalid=1), over(), plan=planted)
     assert (result.valid, result.exit_code) == (True, 0)
-    assert "1 run with an expected violation" in result.sentence
+    assert "As the plan expects, 1 run of onethrone with the planted bug half-quorum failed." in result.sentence
     assert verdict(CANARY, PASSED, counted(job, valid=1), over(), plan=planted).valid == "unknown"
     assert verdict(CANARY, PASSED, over(), plan=planted).valid == "unknown"  # it never ran
     unexpected = msgspec.structs.replace(ON_HOSTS, targets=(Target(), Target(name="planted")))
@@ -177,10 +177,10 @@ WITH_BUG = msgspec.structs.replace(make_job(8, bug="half-quorum"), target="other
 FOUND, MISSED = counted(WITH_BUG, invalid=1), counted(WITH_BUG, valid=1)
 
 OF_PLANS: dict[str, tuple[str, Entries, Any, str]] = {
-    "an expected bug was found": (EXPECTED, FOUND, True, "1 run with an expected violation"),
+    "an expected bug was found": (EXPECTED, FOUND, True, "As the plan expects, 1 run of"),
     "an expected bug was not found": (EXPECTED, MISSED, "unknown", "was not found in 1 run"),
-    "an expected bug and another were found": (EXPECTED, FOUND + BROKEN, False, "1 of 3 runs"),
-    "a planted bug was not expected": (PLANTED, FOUND, False, "1 of 2 runs"),
+    "an expected bug and another were found": (EXPECTED, FOUND + BROKEN, False, "onethrone failed in 1 of 2 runs"),
+    "a planted bug was not expected": (PLANTED, FOUND, False, "half-quorum failed in 1 of 1 run"),
     "one of two workers completed no run": (TWO_PLACES, [], "unknown", "lab:5 completed no run"),
     "a target completed no run": (TWO_SETTINGS, [], "unknown", "'other' completed no run"),
 }
@@ -221,7 +221,7 @@ def every_output_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: p
         folder = (tmp_path / "latest").resolve()
         verdict = decide(load(file), read_totals(folder))
         assert (verdict.valid, VALID[verdict.word], code) == (valid, valid, {True: 0, False: 1, "unknown": 2}[valid])
-        assert out.splitlines() == [verdict.sentence, str(folder / "report.html")]
+        assert (out.splitlines()[0], out.splitlines()[-1]) == (verdict.sentence, str(folder / "report.html"))
         assert out.startswith(f"{verdict.word.capitalize()}: ")
         messages = msgspec.json.decode((folder / "summary.json").read_bytes())
         assert (messages["valid"], messages["summary"], messages["doubts"]) == (
@@ -269,5 +269,5 @@ def test_what_servers_report_is_shown_and_fails_a_campaign_only_if_its_plan_says
     assert COMPLAINT.line in page
     cases = ET.parse(tmp_path / "latest" / "junit.xml").getroot().iter("testcase")
     assert [case.get("name") for case in cases if case.find("failure") is not None] == (
-        ["the campaign is valid", "h00009: plain, 3 servers, all, seed 9"] if fail else []
+        ["the campaign is valid", "onethrone", "h00009: plain, 3 servers, all, seed 9"] if fail else []
     )

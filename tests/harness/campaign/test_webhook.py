@@ -106,7 +106,7 @@ def test_the_body_says_which_campaign_what_broke_and_where_it_is(tmp_path: Path)
         assert send(folder, "first-failure") == 0
         assert send(folder, "end") == 0
     first, end = server.bodies
-    assert first["text"].endswith(": First failure: epochs: n1's epoch fell")
+    assert first["text"].endswith(": First failure: onethrone: A server's epoch decreased.")
     assert (end["event"], end["id"], end["valid"], end["ended"], end["runs"]) == (
         "end", "n/1/end/1", False, "the time is up", 2
     )  # fmt: skip

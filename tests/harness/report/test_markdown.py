@@ -68,10 +68,10 @@ def test_a_night_lists_each_distinct_failure_and_what_was_not_shown(
     output = markdown(
         fake_campaign(tmp_path / "n", lost, lost, make_failure("epoch-decreased", "n2's epoch fell"), None), capsys
     )
-    assert output.startswith("## Invalid: 2 distinct failures; 3 of 4 runs")
-    assert "### durability broken: value 7 was lost by n1" in output
-    assert "2 runs of onethrone, first with 3 servers, fault set all, seed 7, after 1.500 s." in output
-    assert "### epochs broken" in output
+    assert output.startswith("## Invalid: onethrone failed in 3 of 4 runs. Committed values were lost.")
+    assert "### onethrone: Committed values were lost.\n\n- In 2 of 4 runs." in output
+    assert "First with seed 7, after 1.500 s: value 7 was lost by n1." in output
+    assert "### onethrone: A server's epoch decreased." in output
     ran_nothing = "### Not shown\n\n- nothing was run\n- the ensemble lab:3 completed no run\n"
     assert markdown(fake_campaign(tmp_path / "v"), capsys).endswith(ran_nothing)
 

@@ -34,7 +34,9 @@ def test_the_reports_of_a_run_and_of_its_night_name_both_versions(
     host_run.judge(campaign, folder, "whole", "")
     report.write(campaign)
     command(capsys, "report", run)
-    for shown in (facts(run), facts(campaign)):
-        assert (shown["system"], shown["judged by"]) == ("thing 3.4.5", f"Onethrone {version.full()}")
+    shown, morning = facts(run), (campaign / "report.html").read_text(encoding="utf-8")
+    assert (shown["system"], shown["judged by"]) == ("thing 3.4.5", f"Onethrone {version.full()}")
+    assert ">3.4.5<" in morning
+    assert f"Judged by Onethrone {version.full()}" in morning
     summary = json.loads((campaign / "summary.json").read_bytes())
     assert (summary["systems"], summary["program"]) == (["thing 3.4.5"], version.full())

@@ -267,3 +267,17 @@ def test_it_is_usable_on_a_telephone_and_in_the_dark(visit: Visit, scheme: str) 
     background = page.evaluate("getComputedStyle(document.body).backgroundColor")
     red = int(re.findall(r"\d+", background)[0])
     assert red > 200 if scheme == "light" else red < 60
+
+
+def test_a_report_leads_to_its_servers_logs_which_stay_text(chromium: Browser, tmp_path: Path) -> None:
+    run = put_run(tmp_path, "nightly", "20261127T180000Z", "good-run", judged=False)
+    (run / "n1").mkdir()
+    (run / "n1" / "server.log").write_text(f"2026-11-27 18:00:01,000 INFO started\n\0\0{EVIL}\n")
+    (run / "results.json").write_text(check(run).to_json())
+    write_report(run, check(run), run / "report.html", "onethrone run")
+    with serving(tmp_path) as server, chromium.new_context() as context:
+        page = context.new_page()
+        page.goto(f"{server.url}r/nightly/20261127T180000Z/report.html")
+        page.locator("a.log-file").first.click()
+        expect(page.locator("pre")).to_contain_text(EVIL)
+        assert page.url.endswith("/n1/server.log")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import shutil
 import signal
@@ -11,7 +12,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-from onethrone.harness.serve.server import ResultsServer
+import pytest
+
+from onethrone.harness.serve.server import ResultsServer, serving
 from tests.support.paths import HISTORIES
 from tests.support.serving import LATER, get, put_run, results, server, until
 
@@ -232,3 +235,43 @@ def test_a_folder_that_is_not_there_is_an_error(tmp_path: Path) -> None:
     )
     assert process.returncode == 254
     assert "there is no such folder" in process.stderr
+
+
+def test_all_that_has_a_page_is_listed_below_its_campaign(tmp_path: Path) -> None:
+    campaign = tmp_path / "night" / "20261127T200000Z"
+    put_run(campaign / "runs" / "h00001", "h00001", "20261127T200100Z")
+    put_run(tmp_path, "later", "20261127T200030Z")
+    small, compared = campaign / "failures" / "g1" / "small", campaign / "compared" / "night-1"
+    put_run(small / "runs", "h00001", "20261127T200200Z")
+    (small / "tried.jsonl").touch()
+    (small / "failing").symlink_to("runs/h00001/20261127T200200Z")
+    compared.mkdir(parents=True)
+    for file in (campaign / "summary.json", compared / "compare.json"):
+        file.write_text(json.dumps({"valid": True, "summary": "Fine"}))
+        file.with_name("report.html").write_text("<p>a page")
+    os.utime(small, (2e9, 2e9))
+    os.utime(compared, (1e9, 1e9))
+    with serving(tmp_path) as server:
+        links = re.findall(r'depth-(\d)"><a class="open" href="/r/(.*?)/report.html"', get(server, "/").body)
+        assert [(int(depth), path.removeprefix("night/20261127T200000Z")) for depth, path in links] == [
+            (0, "later/20261127T200030Z"),
+            (0, ""),
+            (1, "/failures/g1/small/failing"),
+            (2, "/failures/g1/small/runs/h00001/20261127T200200Z"),
+            (1, "/runs/h00001/h00001/20261127T200100Z"),
+            (1, "/compared/night-1"),
+        ]
+        for _, path in links:
+            assert get(server, f"/r/{path}/report.html").headers["content-type"].startswith("text/html")
+
+
+@pytest.mark.parametrize(("simulated", "media_type"), [(True, "text/html"), (False, "text/plain")])
+def test_the_passing_run_of_a_simulation_is_a_page_and_a_host_of_that_name_has_none(
+    tmp_path: Path, simulated: bool, media_type: str
+) -> None:
+    run = put_run(tmp_path, "a", "20261127T200000Z")
+    (run / ("simulated.json" if simulated else "schedule.json")).touch()
+    (run / "passing").mkdir()
+    (run / "passing" / "report.html").write_text("<p>a page")
+    with serving(tmp_path) as server:
+        assert get(server, "/r/a/20261127T200000Z/passing/report.html").headers["content-type"].startswith(media_type)
