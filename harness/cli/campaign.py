@@ -35,6 +35,7 @@ from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.systems import registry
 from onethrone.nemesis.schedule import SEED_MAX
 
@@ -326,7 +327,10 @@ def _print(folder: Path, totals: Totals, verdict: CampaignVerdict, result: dict[
     if as_json:
         click.echo(json.dumps(result))
     else:
-        click.echo(terminal.result(folder, totals, verdict))
+        text = verdict.sentence
+        with warn_on_error(f"{folder}: the failures cannot be described"):
+            text = terminal.result(folder, totals, verdict)
+        click.echo(text)
         click.echo(result["report"])
     return verdict.exit_code
 
