@@ -41,10 +41,6 @@ class RunCounts(msgspec.Struct, omit_defaults=True):
     groups: dict[str, RunsOfJob] = {}
     new: list[Failure] = []
     """The first failure of each new group."""
-    notable: list[Failure] = []
-    """Failures that showed something new for their group, target and backend: the first, or one with another code."""
-    system: str = ""
-    """Of a run on hosts, with its version."""
     saved: dict[str, list[str]] = msgspec.field(default_factory=dict, name="kept")
     """Group -> folders of its saved runs."""
     with_errors: RunsOfJob = msgspec.field(default=0, name="complained")
@@ -52,6 +48,10 @@ class RunCounts(msgspec.Struct, omit_defaults=True):
     repeat: str = ""
     """Why the run is unknown, if that is because of its hosts.  It counts until its repeat does."""
     longest: LongestTimes = LongestTimes()
+    notable: list[Failure] = []
+    """Failures that showed something new for their group, target and backend: the first, or one with another code."""
+    system: str = ""
+    """Of a run on hosts, with its version."""
 
     @property
     def runs(self) -> int:

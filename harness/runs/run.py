@@ -379,7 +379,8 @@ class _Phases:
             )
             self.not_undone = driver.not_undone
             try:
-                driver.run()
+                with self.showing_time_left(schedule):
+                    driver.run()
             finally:
                 self.save_times(driver.timeline.recorded())
             errors = [
@@ -405,6 +406,12 @@ class _Phases:
                 files.write_atomically(self.folder.schedule, recorded.to_json().encode())
             except OSError as error:
                 self.progress.log(f"the times of this run are not saved: {_describe_error(error, self.folder)}")
+
+    def showing_time_left(self, schedule: Schedule) -> contextlib.AbstractContextManager[object]:
+        """A terminal has it in the live view."""
+        if self.progress.terminal is not None:
+            return contextlib.nullcontext()
+        return self.progress.working("the schedule is running", usually_s=schedule.expected_s)
 
     def start_servers(self, schedule: Schedule) -> None:
         """Returns when all servers follow one leader.  Raises HarnessError."""

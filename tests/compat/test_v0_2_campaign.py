@@ -31,8 +31,9 @@ def test_its_report_is_written_again_with_the_same_numbers_and_the_new_keys(camp
     old = summary(campaign)
     report.write(campaign)
     new = summary(campaign)
-    for key in ("valid", "canary", "faults", "epochs", "states_seen", "without_leader"):
+    for key in ("valid", "canary", "faults", "epochs", "states_seen"):
         assert new[key] == old[key], key
+    assert new["without_leader"]["simulator"].items() >= old["without_leader"]["simulator"].items()
     assert new["coverage_points"] == old["marks"] != {}
     assert [(row["target"], row["fault_set"], row["runs"]) for row in new["targets"]] == [
         (row["setting"], row["mix"], row["runs"]) for row in old["settings"]

@@ -476,6 +476,6 @@ def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_fault_set_a
     )
     assert batch.coverage_of(run, job) == outcome.coverage
     shutil.rmtree(folder)
-    for election in total.aggregate.coverage[SIMULATOR].slowest:
+    for election in total.aggregate.of(SIMULATOR, "plain").coverage.slowest:
         election.drawn = 0  # as in a campaign of version 0.2, whose seeds drew other faults
     assert summary_file.summary(tmp_path, kills, total, decide(kills, Totals()), [])["slowest"][0]["rerun"] == ""
