@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import gzip
+import json
 import re
-import tarfile
 from pathlib import Path
 
 import pytest
 
 from onethrone.harness.cli.commands import main
 from onethrone.harness.report.markdown import fenced, text
+from tests.journeys.record import unpack
 from tests.support.campaign_folders import fake_campaign, make_failure
-from tests.support.paths import HISTORIES, RECORDED, TESTS
+from tests.support.paths import HISTORIES, RECORDED
 
 
 def markdown(path: Path, capsys: pytest.CaptureFixture[str]) -> str:
@@ -44,15 +45,16 @@ def test_a_bug_report_has_the_order_of_the_page(tmp_path: Path, capsys: pytest.C
     assert str(tmp_path) not in output
 
 
-def test_a_bug_report_quotes_the_servers_lines(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with tarfile.open(TESTS / "journeys" / "recorded" / "real-system.tar.xz") as archive:
-        archive.extractall(tmp_path)
-    folder = next(tmp_path.rglob("history.jsonl")).parent
+def test_a_bug_report_quotes_the_servers_lines(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    folder = unpack("real-system")
     quoted = markdown(folder, capsys).split("### From the servers' logs")[1].split("###")[0]
-    places = re.findall(r" s  (n\d/server\.log):(\d+)  (.*)", quoted)
-    assert places
-    for file, number, message in places:
-        assert message[:40] in (folder / file).read_text().splitlines()[int(number) - 1]
+    places = re.findall(r" s  (n\d/\S+):(\d+)  role=0 term=0 ", quoted)
+    assert places, "a server starts without its term"
+    for file, number in places:
+        assert json.loads((folder / file).read_text().splitlines()[int(number) - 1])["term"] == 0
 
 
 def test_a_run_that_proves_nothing_says_why(capsys: pytest.CaptureFixture[str]) -> None:
