@@ -417,7 +417,8 @@ def _any_run(plan: CampaignPlan, target: Target) -> Plan | None:
 def run_plan(plan: CampaignPlan, hosts: HostsPlan, target: Target, fault_set: str, seed: int, name: str) -> Plan:
     """The plan of one run on hosts."""
     run = _run_with_any_faults(plan, hosts, target)
-    kinds, unsupported = plan.fault_sets[fault_set], _unsupported(plan, run)
+    kinds = plan.fault_sets[fault_set]
+    unsupported = _unsupported(plan, run) if kinds else {}
     kinds = tuple(kind for kind in kinds if kind not in unsupported) or kinds  # none at all would mean every kind
     return run.replace(name=name, seed=seed, nemesis=msgspec.structs.replace(run.nemesis, kinds=kinds))
 
@@ -672,6 +673,8 @@ def _wrong_runs(plan: CampaignPlan, target: Target, number: int) -> list[Problem
         for fault_set in valid_sets:
             run = run_plan(reduced, hosts, target, fault_set, 0, plan.name)
             problems += [problem._replace(within=f"targets {number}") for problem in checks.problems(run)]
+            if any(problem.key == "system" for problem in problems):
+                return problems  # every other run would only repeat it, perhaps with a download that fails
     return problems
 
 

@@ -64,8 +64,8 @@ def with_absolute_paths(document: Document, folder: Path) -> Document:
 def _upgrade_lab(document: Document, *, simulated: bool) -> dict[str, str]:
     """Before 0.3, `[hosts] lab = 5` stood for a lab, or for the servers of a simulated run.  Returns the renaming."""
     hosts = document.get("hosts")
-    if isinstance(hosts, dict) and not hosts.get("make") and (count := hosts.pop("lab", 0)):
-        hosts |= {"simulated": count} if simulated else {"make": f"lab:{count}"}
+    if isinstance(hosts, dict) and (count := hosts.pop("lab", 0)):
+        hosts |= {"simulated": count} if simulated else {"make": hosts.get("make") or f"lab:{count}"}
         return {f"lab = {count}": f'make = "lab:{count}"'}
     return {}
 
