@@ -30,6 +30,7 @@ from onethrone.harness.campaign.plan import CampaignPlan
 from onethrone.harness.campaign.totals import FailureGroup, FollowUp, Status, Totals
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import ShrunkOnHosts
+from onethrone.nemesis.faults import KINDS
 
 RUN_MIN_S = 20.0
 """Seconds that even a short run takes.  The search starts none when less time is left."""
@@ -156,9 +157,10 @@ def _describe(search: ShrunkOnHosts, status: Status, ending: str) -> str:
 
 
 def _narrative(search: ShrunkOnHosts) -> str:
-    if len(search.kinds) > KINDS_LISTED:
-        return ""
-    return f"{join_with_and(search.kinds) or 'no fault at all'}: {search.promise} is broken"
+    """The smallest case's faults, if they are few, and its damage."""
+    nouns = [(KINDS[kind].noun if kind in KINDS else "") or kind for kind in search.kinds]
+    faults = f"{'Its only fault' if len(nouns) == 1 else 'Its faults'}: {join_with_and(nouns) or 'none'}."
+    return f"{faults if len(nouns) <= KINDS_LISTED else ''} {search.damage}".strip()
 
 
 def _group(job: Job, totals: Totals) -> FailureGroup:

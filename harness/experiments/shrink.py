@@ -65,6 +65,8 @@ class Trial(msgspec.Struct, frozen=True):
     """A digest of what was tested; "" in a file of an earlier version."""
     broken: tuple[str, ...] | None = None
     """Every promise that it broke; None in a file of an earlier version, which knows only of `promise`."""
+    damage: str = ""
+    """The worst that happened in it, as a sentence."""
 
     def broke(self, promise: str) -> bool | None:
         """Whether it broke the promise; None if that was not recorded."""
@@ -180,7 +182,10 @@ class HostSearch:
         if outcome.interrupted:
             raise KeyboardInterrupt(outcome.failure)
         run, broken = str(outcome.folder.path.relative_to(self._folder)), tuple(outcome.verdict.broken)
-        trial = Trial(schedule.to_json(), promise, outcome_of(outcome.verdict, promise), run, self._program, broken)
+        damage = next((damage.text for damage in outcome.verdict.damage), "")
+        trial = Trial(
+            schedule.to_json(), promise, outcome_of(outcome.verdict, promise), run, self._program, broken, damage
+        )
         self._trials.append(trial)
         files.write_atomically(self._folder / TRIED, b"".join(msgspec.json.encode(t) + b"\n" for t in self._trials))
         self.save()
@@ -206,10 +211,11 @@ class HostSearch:
     def save(self, *, whole: bool = False, interrupted: bool = False) -> ShrunkOnHosts:
         """Save the smallest case so far, and the result.  Raises OSError."""
         promise, smallest = self._best()
-        failing = ""
+        failing = damage = ""
         if smallest is not None:
             text = smallest.to_json()
-            failing = next(trial.run for trial in self._trials if trial.schedule == text and trial.broke(promise))
+            trial = next(trial for trial in self._trials if trial.schedule == text and trial.broke(promise))
+            failing, damage = trial.run, trial.damage
             files.write_atomically(self._folder / SCHEDULE, text.encode())
             save(_with_schedule(self._plan, SCHEDULE), self._folder / PLAN)
             (self._folder / FAILING).unlink(missing_ok=True)
@@ -234,6 +240,7 @@ class HostSearch:
             took_s=round(time.monotonic() - self._started, 1),
             whole=whole,
             interrupted=interrupted,
+            damage=damage,
         )
         shrink_file.save(result, self._folder)
         return result

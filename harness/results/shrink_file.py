@@ -38,6 +38,8 @@ class ShrunkOnHosts(msgspec.Struct, frozen=True):
     whole: bool
     """The search finished: neither the budget nor an interruption ended it."""
     interrupted: bool = False
+    damage: str = ""
+    """The worst that happened in the failing run, as a sentence."""
 
     @property
     def rates(self) -> str:

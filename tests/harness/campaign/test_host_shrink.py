@@ -74,6 +74,7 @@ def test_every_ending_is_recorded(state: CampaignState, fields: dict[str, Any], 
     result = finish(state, **fields)
     assert (result.status, result.ok) == (status, status == "shrunk")
     assert words in result.message
+    assert result.narrative == ("Its only fault: kill." if result.ok else "")
     assert result.run == ("" if "failing" in fields else "failures/g1/small/runs/x/1")
 
 
