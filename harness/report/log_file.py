@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO
 
+from onethrone.checker.history.op import TIME_MAX
 from onethrone.harness.common import files
 from onethrone.harness.systems import log_layout
 from onethrone.harness.systems.log_layout import DAY_NS, LEVELS, SECOND_NS
@@ -62,7 +63,7 @@ class LogFile:
             elif stamp is not None or not log_layout.is_continuation(line):
                 level = INFO
             if stamp is not None:
-                previous = stamp[0] if previous is None else nearest_day(stamp[0], previous)
+                previous = stamp[0] if previous is None or abs(previous) > TIME_MAX else nearest_day(stamp[0], previous)
                 self.resolution_ns = min(self.resolution_ns, stamp[1])
             self.stamps.append(NO_STAMP if stamp is None or previous is None else previous)
             self.levels.append(level)

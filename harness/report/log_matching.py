@@ -37,8 +37,11 @@ VOTING_OPS = 12
 LOOKAHEAD_LINES = 3_000
 """The number of ops that choose an offset, and the number of lines that they choose among."""
 NEXT_LINES = 5
+"""The number of lines after the last match in which an op's words count at any time."""
 SEARCHES_MAX = 60
 """Maximum number of searches through LOOKAHEAD_LINES lines for one log."""
+MISSES_MAX = 200
+"""Maximum number of ops that are looked for in vain in a log without timestamps."""
 CANDIDATES_MAX = 100
 """Maximum number of lines with the right time whose words are compared."""
 
@@ -191,7 +194,7 @@ class Matcher:
 
     def _by_words(self) -> Iterator[tuple[ServerOp, int]]:
         lines: dict[int, bytes] = {}
-        start = 0
+        start = misses = 0
 
         def is_new(row: int) -> bool:
             return lines[row] != lines.get(row - 1)
@@ -208,3 +211,5 @@ class Matcher:
                 if not op.quote:
                     self.doubtful.add(op.op)
                 yield op, row
+            elif (misses := misses + 1) > MISSES_MAX:
+                return

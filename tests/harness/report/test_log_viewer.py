@@ -58,13 +58,13 @@ def test_the_logs_open_at_the_violation_and_follow_the_cursor_both_ways(open_rep
     assert seconds_around_the_cursor(page) == pytest.approx((30, 30), abs=3)
 
     row = page.locator(".log-row").nth(12)
-    time = row.locator(".when").inner_text()
+    time = row.locator(".when").inner_text().lstrip("≈ ")
     row.click()
-    expect(page.locator("#instant-status")).to_contain_text(time)
+    expect(page.locator("#instant-h")).to_contain_text(time)
     page.keyboard.press("End")
     last = page.locator(".log-row").last
     expect(last).to_have_attribute("aria-selected", "true")
-    expect(page.locator("#instant-status")).to_contain_text(last.locator(".when").inner_text())
+    expect(page.locator("#instant-h")).to_contain_text(last.locator(".when").inner_text().lstrip("≈ "))
     page.keyboard.press("ArrowUp")
     expect(page.locator(".log-row").nth(-2)).to_have_attribute("aria-selected", "true")
     assert page.locator(".log-row").count() < 50

@@ -17,7 +17,7 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.checker.results import Violation
 from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.report import log_excerpt, logs
+from onethrone.harness.report import log_excerpt, log_file, logs
 from onethrone.harness.report.logs import LogLine, ServerLogs
 from onethrone.harness.results import log_index
 from onethrone.harness.systems.log_parsing import unix_ns
@@ -173,6 +173,12 @@ def test_links_and_pipes_are_not_read_and_the_notes_say_so(tmp_path: Path) -> No
         "n1/pipe.log cannot be read: it is a pipe, not a file.",
         "There is no log of n1, n2, n3: nothing was logged, or the log was not fetched from the host.",
     ]
+
+
+def test_timestamps_that_run_away_do_not_overflow(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_file, "TIME_MAX", 2 * 86_400 * S)
+    run_with(tmp_path, ["00:00:00 a\n", "08:00:00 b\n", "16:00:00 c\n"] * 10)
+    assert max(logs_of(tmp_path)[0].files[0].stamps) < 3 * 86_400 * S
 
 
 def test_a_log_without_end_is_read_up_to_a_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

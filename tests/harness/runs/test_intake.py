@@ -485,6 +485,7 @@ def test_the_index_says_when_lines_appeared_and_which_ops_came_from_them(hosts: 
     assert (one.host, one.file, one.offset, one.count) == ("n1", "events.jsonl", 0, 4)
     assert one.ops == [(0, started.index), (3, states[0].index)]
     assert (two.offset, two.count, two.ops) == (sum(map(len, first)), 1, [(0, states[1].index)])
-    assert (one.wall, two.wall) == (pytest.approx(time.time_ns(), abs=60e9), None)
+    assert abs((one.wall or 0) - time.time_ns()) < 60e9
+    assert two.wall is None
     assert one.since < two.since < two.until
     assert before - 10**7 < two.until < hosts.record.now() + 10**7
