@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from onethrone.harness import UsageError
 from onethrone.harness.plan.hosts import HostsPlan
@@ -32,3 +33,16 @@ def test_a_fault_that_the_run_would_refuse_for_the_system_is_refused(tmp_path: P
     nemesis = NemesisPlan(schedule=str(file)) if options else NemesisPlan(kinds=("step-down",))
     with pytest.raises(UsageError, match="has no way to ask its leader to step down"):
         dry_run(Plan(system="zookeeper", hosts=HostsPlan(simulated=3), nemesis=nemesis))
+
+
+def test_held_faults_are_named_and_recorded_times_replace_them_only_on_request(tmp_path: Path) -> None:
+    held = Schedule(1, 3, 4.0, 1.0, 2.0, 3.0, (Fault("f1", "kill", 1.0, 0.5, "leader", until="converged"),))
+    file = tmp_path / "schedule.json"
+    by_conditions = Plan(hosts=HostsPlan(make="lab:3"), nemesis=NemesisPlan(schedule=str(file)))
+    by_times = by_conditions.replace(nemesis=NemesisPlan(schedule=str(file), repeat="times"))
+    held.save(file)
+    with pytest.raises(UsageError, match="no recorded times"):
+        dry_run(by_times)
+    replace(held, waited_s={"f1.stop": 2.0}).save(file)
+    assert "kill (leader) held for at least 0.5 s" in dry_run(by_conditions).text
+    assert "kill (leader) for 2.5 s" in dry_run(by_times).text

@@ -7,6 +7,7 @@ import json
 import os
 import re
 import signal
+import statistics
 import subprocess
 import sys
 import time
@@ -19,6 +20,8 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.nemesis import schedule as schedules
+from onethrone.nemesis.timeline import timed
 from tests.journeys.record import unpack
 from tests.support.lab_runs import (
     faults,
@@ -56,6 +59,16 @@ def test_a_minute_of_chaos_holds_a_dozen_verified_faults_of_four_kinds_and_five_
     convergence = next(result for result in verdict.results if result.name == "convergence")
     assert verdict.valid is True
     assert convergence.stats["proving"] >= 2
+
+
+def test_a_minute_holds_five_faults_until_the_cluster_has_answered_and_records_their_times(minute: Path) -> None:
+    steps = [op for op in read(minute) if op.process == "nemesis" and op.type == "invoke"]
+    assert sum("held" in op.value for op in steps) >= 5
+    began_ns = next(op.time for op in read(minute) if op.f == "phase")
+    repeat = {(step.fault.id, step.step): step.at_s for step in timed(schedules.load(minute / "schedule.json")).steps()}
+    assert {fault for fault, _ in repeat} == {op.value["fault"] for op in steps}
+    late_s = [(op.time - began_ns) / 1e9 - repeat[op.value["fault"], op.value["step"]] for op in steps]
+    assert abs(statistics.median(late_s)) < 0.5
 
 
 def test_a_run_leaves_everything_that_its_folder_promises(minute: Path) -> None:
@@ -127,7 +140,7 @@ def broken(run: Path) -> set[str]:
     ("bug", "schedule", "promise"),
     [
         ("forgets-epoch", "kill-all.json", "epochs"),
-        ("never-steps-down", "isolate-leader.json", "stepping-down"),
+        ("never-steps-down", "held-cut.json", "stepping-down"),
     ],
 )
 def test_a_planted_bug_is_found_and_the_promise_that_it_breaks_is_named(
