@@ -44,7 +44,7 @@ from onethrone.harness.report.log_excerpt import excerpt
 from onethrone.harness.report.logs import ServerLogs
 from onethrone.harness.report.messages import Messages, read_messages, undelivered
 from onethrone.harness.report.next_steps import known_finding, next_steps
-from onethrone.harness.report.story import NO_STORY, tell
+from onethrone.harness.report.story import tell
 from onethrone.harness.report.violations import (
     FORMULA_0_1,
     ViolationRow,
@@ -144,7 +144,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
     }
     on_timeline = {name: index for index, name in enumerate([*groups[:1], *other_groups])}
     elections = election_view(timeline, account, run.logs, violations)
-    opening = rows[0].story if rows else elections.story if verdict.valid is True else NO_STORY
+    opening = rows[0].story if rows else elections.story
     return {
         "run": facts,
         "folder": str(folders.resolve(history)),

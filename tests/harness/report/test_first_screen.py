@@ -107,7 +107,7 @@ def test_the_time_before_the_first_start_and_after_the_last_stop_is_not_without_
 
 def test_a_raft_system_is_described_in_its_own_words(open_report: Open, tmp_path: Path) -> None:
     story = two_leaders(3)
-    story.entries[0][2].value["words"] = {"epoch": "term", "leader": "primary", "looking": "a candidate"}
+    story.entries[0][2].value["vocabulary"] = {"epoch": "term", "leader": "primary", "looking": "a candidate"}
     page = open_story(open_report, story, tmp_path)
     page.evaluate("() => document.querySelectorAll('details').forEach((e) => { e.open = true; })")
     page.evaluate("() => document.querySelectorAll('#history, .quote, #about, .command').forEach((e) => e.remove())")

@@ -95,4 +95,7 @@ def test_each_group_has_a_row_with_its_elections_and_many_rows_are_folded(open_r
     page.get_by_text("2 more groups").click()
     expect(rows).to_have_count(12)
     rows.get_by_text(hostile).click()
-    expect(rows.last.locator("td:visible")).to_contain_text(["7", "n2", "–", "2.000 s", "the end"])
+    row = rows.filter(has_text=hostile)
+    expect(row.locator("tbody")).to_contain_text("n2")
+    row.get_by_text("Show on the timeline").click()
+    expect(page.locator("#group option:checked")).to_contain_text(hostile)

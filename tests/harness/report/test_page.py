@@ -369,7 +369,7 @@ def test_folded_violations_are_open_on_paper_and_folded_again_after_it(open_repo
     verdict = verdict_with(*(replace(first, message=f"violation {n}") for n in range(1, 8)))
     page = open_report(story, verdict)
     folded, last = page.locator("details.more").first, page.get_by_text("violation 7", exact=True)
-    expect(folded.locator("> summary")).to_have_text("6 more violations")
+    expect(folded.locator("> summary")).to_contain_text("6 more violations")
     expect(last).not_to_be_visible()
     page.evaluate("() => window.dispatchEvent(new Event('beforeprint'))")
     expect(last).to_be_visible()

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
+from onethrone.checker.vocabulary import ZAB
 from onethrone.harness.report.build import _summary, build
 from onethrone.harness.report.columns import StringTable
 from onethrone.harness.report.formatting import duration, format_field, timestamp, visible
@@ -26,7 +27,7 @@ from tests.support.verdicts import verdict_with
 @pytest.mark.parametrize("role", ["LOOKING", "FOLLOWING"])
 def test_what_a_server_did_not_report_is_left_out(role: str) -> None:
     op = Op(0, 0, "n1", "info", "state", {"role": role})
-    assert _summary(op) == role
+    assert _summary(op, ZAB) == role
     assert describe_op(op) == f"n1 is {role}"
 
 
