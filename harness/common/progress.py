@@ -36,6 +36,8 @@ LOG = logging.getLogger("onethrone")
 LINE_EVERY_S = 5.0
 LINE_EVERY_MAX_S = 60.0
 """Seconds between updates that are printed as lines: a tenth of the time so far, within these limits."""
+REPEAT_AFTER_S = 30.0
+"""Minimum seconds between lines that differ only in the time left."""
 REDRAW_EVERY_S = 0.1
 BAR_AFTER_S = 1.0
 """Seconds before work that blocks gets a bar."""
@@ -133,6 +135,7 @@ class Progress:
         self._diverted: Callable[[str], object] | None = None
         self._bar: rich.progress.Progress | None = None
         self._works: list[Work] = []
+        self._last_update = ""
 
     @property
     def terminal(self) -> TextIO | None:
@@ -211,8 +214,10 @@ class Progress:
                 self._shown_at = now
                 with contextlib.suppress(OSError):
                     bar.refresh()
-        elif now - self._shown_at >= min(max(LINE_EVERY_S, (now - self._created) / 10), LINE_EVERY_MAX_S):
-            self._shown_at = now
+            return
+        least_s = REPEAT_AFTER_S if text == self._last_update else LINE_EVERY_S
+        if now - self._shown_at >= min(max(least_s, (now - self._created) / 10), LINE_EVERY_MAX_S):
+            self._shown_at, self._last_update = now, text
             self.log("; ".join(filter(None, [*text.splitlines(), left])))
 
     @contextlib.contextmanager

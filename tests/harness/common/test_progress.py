@@ -48,6 +48,19 @@ def test_a_pipe_gets_an_update_only_now_and_then(
     assert re.fullmatch(r" +[\d.]+s  started\n +[\d.]+s  2 of 3\n", capsys.readouterr().err)
 
 
+def test_a_pipe_gets_news_sooner_than_the_same_update_again(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(progress, "LINE_EVERY_S", 0)
+    display = Progress()
+    for text in ("etcd: 1 valid\nnats: 1 valid", "etcd: 1 valid\nnats: 1 valid", "etcd: 2 valid"):
+        time.sleep(0.02)
+        monkeypatch.setattr(display, "_created", time.monotonic())
+        display.update(text, left="about 5 s left")
+    lines = [line.partition("s  ")[2] for line in capsys.readouterr().err.splitlines()]
+    assert lines == ["etcd: 1 valid; nats: 1 valid; about 5 s left", "etcd: 2 valid; about 5 s left"]
+
+
 def test_quiet_prints_nothing(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(progress, "LINE_EVERY_MAX_S", 0)
     display = Progress(quiet=True)
