@@ -171,6 +171,7 @@ class Controller:
         if self._signals > self._signals_seen:
             again, self._signals_seen = self._signals_seen > 0, self._signals
             self._stop_reason = INTERRUPTED
+            progress.current().print("onethrone: stopping; continue later with --resume")  # even with --quiet
             for worker in self.workers:
                 if worker.child is not None and not worker.judging:
                     if again:
@@ -571,7 +572,6 @@ class Controller:
 
         def stop(number: int, _: FrameType | None) -> None:
             self._signals += 1
-            os.write(2, b"onethrone: stopping; continue later with --resume\n")
 
         with signals.handled(signals.TERMINATING, stop):
             yield

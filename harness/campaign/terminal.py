@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from onethrone.harness.campaign import by_system
@@ -13,6 +13,7 @@ from onethrone.harness.campaign.verdict import CampaignVerdict
 
 SHOWN_MAX = 8
 """Maximum number of systems in the status, and of failures in the result."""
+_HEADINGS = ("verdict", "system", "failed", "longest: no leader", "healthy majority waiting", "no write")
 
 
 def status(plan: CampaignPlan, totals: Totals) -> str:
@@ -36,20 +37,23 @@ def _activities(totals: Totals, backend: str, target: str) -> Iterator[str]:
             yield f"shrinking {job.group}"
 
 
-def _failed(rate: by_system.Rate) -> str:
-    return f"{rate} failed" if rate.runs else "no runs"
+def _table(systems: Sequence[by_system.SystemResult]) -> list[str]:
+    """It has no empty column."""
+    rows: list[tuple[str, ...]] = [_HEADINGS]
+    for system in systems:
+        longest = system.counts.longest
+        times = (f"{s:.1f} s" if s else "" for s in (longest.leaderless_s, longest.wait_s, longest.without_write_s))
+        rows.append((system.word, system.name, str(system.rate) if system.rate.runs else "no runs", *times))
+    columns = [column for column in zip(*rows, strict=True) if any(column[1:])]
+    padded = [[cell.ljust(max(map(len, column))) for cell in column] for column in columns]
+    return ["  ".join(["", *row]).rstrip() for row in zip(*padded, strict=True)]
 
 
 def result(campaign: Path, totals: Totals, verdict: CampaignVerdict) -> str:
     """The verdict, a line for each system, and each failure with its first command."""
     from onethrone.harness.campaign.failure_details import details  # it reads runs, which the controller never does
 
-    rows = [(system.word, system.name, _failed(system.rate)) for system in verdict.systems]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    lines = [verdict.sentence, ""]
-    for row, system in zip(rows, verdict.systems, strict=True):
-        times = system.counts.longest.sentence if len(rows) > 1 else ""
-        lines.append("  ".join(["", *map(str.ljust, row, widths), times]).rstrip())
+    lines = [verdict.sentence, "", *_table(verdict.systems)]
     for about in details(campaign, totals, verdict)[:SHOWN_MAX]:
         failure = about.failure
         facts = [about.why, about.finding.sentence if about.finding else "", about.shrink]

@@ -65,7 +65,7 @@ def _rounded(seconds: float, rounding: Callable[[float], int]) -> str:
         step = 1 if seconds < 20 else 5
         return f"{max(1, step * rounding(seconds / step))} s"
     hours, minutes = divmod(rounding(seconds / 60), 60)
-    return f"{hours} h {minutes} min" if hours else f"{minutes} min"
+    return " ".join(f"{number} {unit}" for number, unit in ((hours, "h"), (minutes, "min")) if number)
 
 
 class Work:

@@ -30,7 +30,7 @@ from onethrone.harness.results.folder import STAMP
 ENTRY = "main.js"
 """The module of static/ that imports the others."""
 
-OPS_PER_S = 40_000
+OPS_PER_S = 15_000
 """Ops that a report is built from in a second, roughly."""
 STARTING_OPS = 1000
 """Maximum number of ops in which to look for the versions that servers log when they start."""
@@ -60,17 +60,17 @@ def write_report(
     """
     with working("writing the report", usually_s=verdict.run.get("ops", 0) / OPS_PER_S):
         view = build(Path(history_path), verdict, group)
-    view["run"]["system"] = system_and_version(Path(history_path))
-    out = Path(out_path)
-    # A simulated run is a function of its seed, and so is its report.
-    started = "" if view["run"]["simulated"] else start_time(Path(history_path))
-    view["folder_url"] = _folder_url(Path(history_path), out)
-    temporary = files.temporary_path(out)
-    try:
-        temporary.write_text(render(view, rerun_command, title, started), encoding="utf-8", errors="replace")
-        temporary.replace(out)
-    finally:
-        temporary.unlink(missing_ok=True)
+        view["run"]["system"] = system_and_version(Path(history_path))
+        out = Path(out_path)
+        # A simulated run is a function of its seed, and so is its report.
+        started = "" if view["run"]["simulated"] else start_time(Path(history_path))
+        view["folder_url"] = _folder_url(Path(history_path), out)
+        temporary = files.temporary_path(out)
+        try:
+            temporary.write_text(render(view, rerun_command, title, started), encoding="utf-8", errors="replace")
+            temporary.replace(out)
+        finally:
+            temporary.unlink(missing_ok=True)
     return out
 
 
