@@ -231,7 +231,10 @@ def compare(before: Path, after: Path) -> CampaignComparison:
 
 
 def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: float) -> SystemChange:
-    name = f"{old.name} → {new.name}" if old.name and new.name and old.name != new.name else new.name or old.name
+    # The journal of an earlier version names no release.
+    name = (
+        f"{old.name} → {new.name}" if new.name and old.name not in ("", key.system, new.name) else new.name or old.name
+    )
     name += ", simulated" if key.backend == SIMULATOR else ""
     failures = [_failure(key, code, old, new, failure_alpha) for code in new.failures | old.failures]
     times = [_time(key, after, old, new, alpha) for after in _timed(old, new)]
@@ -239,7 +242,7 @@ def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: floa
     if not new.runs:
         doubts.append(f"the later campaign made no runs of {name}")
     elif kinds := sorted(old.covered.faults.keys() - new.covered.faults.keys()):
-        doubts.append(f"only the earlier campaign injected {join_with_and(kinds)} into {name}")
+        doubts.append(f"only the earlier campaign injected {join_with_and(kinds)} into {new.name}")
     result: Literal["worse", "unknown", "better", "same"] = "same"
     if any(failure.worse for failure in failures) or any(time.result == "worse" for time in times):
         result = "worse"

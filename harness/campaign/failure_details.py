@@ -6,6 +6,7 @@ otherwise of the worst run.
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -19,7 +20,7 @@ from onethrone.harness.campaign.verdict import CampaignVerdict
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.next_steps import KnownFinding, NextStep, known_finding, next_steps
-from onethrone.harness.report.story import NO_STORY, story_of
+from onethrone.harness.report.story import NO_STORY, Story, story_of
 
 READ_MAX = 12
 """Maximum number of failures whose runs are read again.  The others get one command."""
@@ -62,7 +63,9 @@ def _details(campaign: Path, totals: Totals, failure: SystemFailure, read_run: b
     smallest = kept(campaign, shrunk.get("run") or shrunk.get("folder", ""))
     saved = (kept(campaign, folder) for group in groups for folder in group.folders)
     run = smallest or worst or first
-    why, finding, steps = _advice(campaign / run, read_run) if run else ("", None, [])
+    story, finding, steps = _advice(campaign / run, read_run) if run else (NO_STORY, None, [])
+    if smallest and shrunk.get("complete") is False:
+        steps[1:1] = _continue_shrinking(campaign, groups, shrunk)
     if smallest and worst and not finding:  # the smallest case may lack a part of the symptom
         _, finding, _ = _advice(campaign / worst, read_run)
     return FailureDetails(
@@ -73,9 +76,9 @@ def _details(campaign: Path, totals: Totals, failure: SystemFailure, read_run: b
         _describe_replay(groups),
         _describe_shrink(best) if shrunk else _describe_pending(groups, totals) or _describe_shrink(best),
         smallest,
-        shrunk.get("story", ""),
+        " ".join(line.text for line in story.lines if smallest) or shrunk.get("story", ""),
         shrunk.get("why", []),
-        why,
+        story.why,
         finding,
         steps,
     )
@@ -91,15 +94,24 @@ def kept(campaign: Path, folder: str) -> str:
     return folder if inside else ""
 
 
-def _advice(run: Path, read_run: bool) -> tuple[str, KnownFinding | None, list[NextStep]]:
+def _advice(run: Path, read_run: bool) -> tuple[Story, KnownFinding | None, list[NextStep]]:
     if not read_run:
-        return "", None, [NextStep("Run it again", rerun_command(run))]
+        return NO_STORY, None, [NextStep("Run it again", rerun_command(run))]
     try:
         verdict, timeline = check(run), Timeline.of(read(run))
-        why = (story_of(read(run), verdict) or NO_STORY).why
+        story = story_of(read(run), verdict) or NO_STORY
     except (HistoryError, InvalidValue):
-        return "", None, []
-    return why, known_finding(verdict, timeline), next_steps(run, verdict, timeline)
+        return NO_STORY, None, []
+    return story, known_finding(verdict, timeline), next_steps(run, verdict, timeline)
+
+
+def _continue_shrinking(campaign: Path, groups: list[FailureGroup], shrunk: dict[str, Any]) -> list[NextStep]:
+    """The command that goes on with a search on hosts that ran out of time."""
+    first = next(group.failure.folder for group in groups if group.follow_ups.get("shrink") is shrunk)
+    run, out = kept(campaign, first), kept(campaign, shrunk.get("folder", ""))
+    promise = ["--promise", str(shrunk["promise"])] if shrunk.get("promise") else []
+    command = shlex.join(["onethrone", "shrink", str(campaign / run), "--out", str(campaign / out), *promise])
+    return [NextStep("Shrink it further", command)] if run and out else []
 
 
 def _describe_replay(groups: list[FailureGroup]) -> str:

@@ -19,7 +19,7 @@ def of_campaign(folder: Path) -> str:
     """The Markdown of a campaign's folder.  Raises UsageError."""
     plan, totals = read_plan(folder / PLAN), read_totals(folder)
     verdict = decide(plan, totals)
-    about = f"Campaign {plan.name}, {date(totals.started_at)} to {date(totals.last_at)}."
+    about = f"{plan.name}, {date(totals.started_at)} to {date(totals.last_at)}."
     table = [
         "| system | verdict | runs that failed | what happened |",
         "|---|---|---|---|",

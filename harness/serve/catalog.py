@@ -142,7 +142,6 @@ class _Summary(msgspec.Struct):
     valid: bool | str
     summary: str = ""
     system: str = ""
-    systems: list[Any] = []
 
 
 class _FirstOp(msgspec.Struct):
@@ -250,8 +249,10 @@ def _settled(status: os.stat_result, now: float) -> bool:
 def _name(parts: tuple[str, ...]) -> str:
     """The name of a run at `<name>/<time>`, or in a campaign at `<campaign>/<time>/runs/.../<name>/<time>`."""
     name = parts[-2] if len(parts) > 1 else parts[-1]
-    if name == "compared" or "failures" in parts[-3:-2]:
-        return f"{parts[0]} {'against' if name == 'compared' else name} {parts[-1]}"
+    if name == "compared":
+        return f"against {parts[-1].rpartition('-')[2]}"
+    if parts[-3:-2] == ("failures",):
+        return f"{parts[0]} {name}"
     return f"{parts[0]} {name}" if "runs" in parts[2:] else name
 
 
@@ -400,7 +401,7 @@ def _of_series(kind: str, text: bytes) -> dict[str, Any]:
     return {
         "verdict": VERDICTS.get(summary.valid, "unknown"),
         "sentence": summary.summary,
-        "system": _text(summary.system or ", ".join(name for name in summary.systems if isinstance(name, str))),
+        "system": _text(summary.system),
     }
 
 

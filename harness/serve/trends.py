@@ -121,7 +121,9 @@ def campaigns(tree: Tree, rows: Iterable[CatalogRow]) -> list[CampaignHistory]:
     for name, of_name in groupby(rows, key=lambda row: row.name):
         executions = _executions(tree, list(of_name)[-EXECUTIONS_MAX:])
         if executions:
-            histories.append(CampaignHistory(name, executions[::-1], list(_trends(executions))))
+            histories.append(
+                CampaignHistory(name, executions[::-1], list(_trends(executions)) if executions[1:] else [])
+            )
     return sorted(histories, key=lambda campaign: -campaign.executions[0].row.when)[:CAMPAIGNS_MAX]
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import shutil
 from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree as ET
@@ -14,11 +16,13 @@ from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.campaign import markdown, report, terminal, webhook
 from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.failure_details import kept
+from onethrone.harness.campaign.journal import CampaignJournal
 from onethrone.harness.campaign.outcome import JobOutcome
 from onethrone.harness.campaign.plan import PLAN, Target, read
 from onethrone.harness.campaign.totals import read_totals
 from tests.support.campaign_folders import counted_campaign, failing
 from tests.support.outputs import command, texts
+from tests.support.paths import HISTORIES
 
 TARGETS = tuple(
     Target(name=name, system=system, on=("hosts",), servers=(3,))
@@ -121,6 +125,28 @@ def test_one_failure_of_two_releases_has_a_rate_for_each(tmp_path: Path) -> None
         ("pysyncobj 0.3.14", 1, 1),
         ("pysyncobj 0.3.15", 1, 2),
     ]
+
+
+@pytest.mark.parametrize("complete", [True, False])
+def test_a_shrunk_failure_has_the_commands_of_its_smallest_case_and_one_to_finish_the_search(
+    tmp_path: Path, complete: bool
+) -> None:
+    outcome, small = broke("two-leaders"), "failures/g1/small"
+    outcome.failures[0].folder = "runs/h00001"
+    night = counted_campaign(tmp_path / "n", TARGETS[1:2], ("old", outcome))
+    trial = night / small / "runs" / "a" / "1"
+    trial.mkdir(parents=True)
+    shutil.copy(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", trial / "history.jsonl")
+    for file in (trial / "schedule.json", night / small / "tried.jsonl"):
+        file.touch()
+    assert "stopped before it was shrunk" in summary_of(night)["failures"][0]["follow_up"]
+    result = {"ok": True, "status": "shrunk", "words": "Shrunk.", "folder": small, "run": f"{small}/runs/a/1"}
+    with contextlib.closing(CampaignJournal(night)) as journal:
+        journal.write("count", id="g1-shrink", said=result | {"complete": complete})
+    (failure,) = summary_of(night)["failures"]
+    commands = [step["command"] for step in failure["next_steps"]]
+    assert (failure["follow_up"], commands[0]) == ("Shrunk.", f"onethrone run --schedule {trial}")
+    assert (f"onethrone shrink {night}/runs/h00001 --out {night / small}" in commands) is not complete
 
 
 def test_the_status_has_a_line_for_each_system(night: Path) -> None:
