@@ -123,12 +123,12 @@ def elections_of(timeline: Timeline, account: TimeAccount) -> list[Election]:
         account: That group's closed account of time, with `record` set.
     """
     group = _Group(timeline, account)
-    leaderships = [leadership for leadership in _leaderships(timeline) if leadership.since < group.shutdown]
+    leaderships = [leadership for leadership in group_leaderships(timeline) if leadership.since < group.shutdown]
     pairs = pairwise([None, *leaderships, None])
     return [election for old, new in pairs if (election := group.election(old, new))]
 
 
-def _leaderships(timeline: Timeline) -> list[Leadership]:
+def group_leaderships(timeline: Timeline) -> list[Leadership]:
     """Including those without an epoch.  A leadership that only a failed poll has interrupted counts once."""
     leaderships: list[Leadership] = []
     for leadership in timeline.leaderships_of(timeline.group) or _without_epochs(timeline):

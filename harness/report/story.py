@@ -1,11 +1,11 @@
 """The story of a violation: why it happened, in one sentence, and how, in at most five lines.
 
-    n2 and n3 forgot their term when they restarted, so n1 could win an election without the writes.
+    n2 and n3 forgot their term when they restarted, so n1 could win an election with an outdated log (inferred).
     26.252 s  n1 is killed, and misses the writes. [f2]
-    26.410 s  Write 102, the first that is lost, is acknowledged while n2 leads term 4.
+    26.376 s  Write 102, the first that is lost, is acknowledged while n2 leads term 4.
     28.239 s  n2 and n3 are killed, and restart without their term (0, down from 4). [f3]
     38.771 s  n1 becomes the leader of term 3 without the writes. (inferred)
-    63.732 s  The final read on n1 lacks 35 writes.
+    53.732 s  The final read on n1 lacks 35 writes.
 
 `harness.report.causes` does the reasoning.  The rules of a story:
 
@@ -45,8 +45,8 @@ REASONING: dict[str, Callable[[Group, Violation, list[Op]], Cause | None]] = {
     "vote-not-stored": elections.not_stored,
     "leader-behind": elections.leader_behind,
     "lost-write": writes.lost_write,
-    "aborted-read": writes.bad_read,
-    "garbage-read": writes.bad_read,
+    "aborted-read": writes.aborted_read,
+    "garbage-read": writes.garbage_read,
     "no-quorum": elections.without_quorum,
     "no-evidence": elections.without_quorum,
     "no-leader": waits.no_leader,

@@ -67,10 +67,10 @@ def epoch_not_accepted(group: Group, violation: Violation, proof: list[Op]) -> C
     """A current epoch above the accepted one."""
     op, numbers, epoch = proof[-1], violation.numbers, group.words.epoch
     host = str(op.process)
-    text = f"{host} reports current {epoch} {numbers.get('current_epoch')}, above {numbers.get('accepted_epoch')}"
+    text = f"{host} is in {epoch} {numbers.get('current_epoch')}, but has only accepted {numbers.get('accepted_epoch')}"
     setbacks = [setback for setback in group.setbacks(op.time, op.time) if setback.after.host == host]
     why = forgot(group, setbacks) if setbacks else f"{host} entered a new {epoch} before it had accepted it"
-    context = setback_lines(group, setbacks) or [departure_line(group, host, op.time)]
+    context = [*setback_lines(group, setbacks)] if setbacks else [departure_line(group, host, op.time)]
     return Cause(why, [StoryLine(op.time, text, op.index, host), *context], (op.time, op.time), not setbacks)
 
 
@@ -117,7 +117,7 @@ def _occasion(group: Group, host: str, since: int, time: int) -> tuple[str, list
     near = time + SLACK_NS
     for leader in dict.fromkeys([host, group.leader_of(group.state_at(host, time - SLACK_NS)) or host]):
         fall = group.departure(leader, near)
-        if fall and fall.before.established and fall.after.time >= time - SLACK_NS and fall.after.is_report:
+        if fall and fall.before.role == "LEADING" and fall.after.time >= time - SLACK_NS and fall.after.is_report:
             step = StoryLine(fall.after.time, f"{leader} steps down{quote(fall.after)}", fall.after.op, leader)
             who = "it" if leader == host else f"its {group.words.leader}, {leader},"
             return f" when {who} stepped down", [fault_line(group.cause_of(fall)), step]

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from onethrone.checker.schema import Granted
 from onethrone.harness.common.timeline import InjectedFault, Leadership, Transition
 from onethrone.harness.report.causes.record import SLACK_NS, Group, Hit, Setback
+from onethrone.harness.report.elections import NO_EPOCH
 from onethrone.harness.report.faults import cut_off, fault_name, fault_noun, style
 from onethrone.harness.report.formatting import duration, truncate
 from onethrone.nemesis.faults import KINDS
@@ -51,7 +52,7 @@ class Cause(NamedTuple):
 
 def fault_clause(fault: InjectedFault, begins: bool = True) -> str:
     """The start or the end of a fault: "n2 is killed", "n3 is cut off from n1 and n2"."""
-    if fault.kind not in KINDS or (fault.links and not begins):
+    if not _can_describe(fault) or (fault.links and not begins):
         return f"the {fault_noun(fault) if fault.links else fault_name(fault)} {'begins' if begins else 'ends'}"
     hosts = sorted(fault.links)
     if style(fault) == "cut" and len(hosts) > 2 and all(len(fault.links[host]) == len(hosts) - 1 for host in hosts):
@@ -59,6 +60,11 @@ def fault_clause(fault: InjectedFault, begins: bool = True) -> str:
     return cut_off(fault) or KINDS[fault.kind].describe(
         begins, _targets(fault), fault.parameters | {"grudge": fault.links}
     )
+
+
+def _can_describe(fault: InjectedFault) -> bool:
+    """Whether this version knows the kind, and the history has the links or the servers that its clause needs."""
+    return fault.kind in KINDS and bool(fault.links if KINDS[fault.kind].shaped else _targets(fault))
 
 
 def _targets(fault: InjectedFault) -> list[str]:
@@ -69,6 +75,8 @@ def _targets(fault: InjectedFault) -> list[str]:
 
 def subjects(fault: InjectedFault) -> list[str]:
     """The servers that are the subject of a fault's clause."""
+    if not _can_describe(fault):
+        return []
     if not fault.links:
         return sorted(_targets(fault))
     return sorted(fault.links[max(fault.links.values(), key=len)[0]]) if cut_off(fault) else []
@@ -115,7 +123,8 @@ def departure_line(group: Group, host: str, time: int) -> StoryLine | None:
 
 def elected_line(group: Group, leadership: Leadership, detail: str = "") -> StoryLine:
     """The line for the start of a leadership."""
-    text = f"{leadership.host} becomes the {group.words.leader} of {group.words.epoch} {leadership.epoch}{detail}"
+    epoch = "" if leadership.epoch == NO_EPOCH else f" of {group.words.epoch} {leadership.epoch}"
+    text = f"{leadership.host} becomes the {group.words.leader}{epoch}{detail}"
     return StoryLine(leadership.since, text, leadership.op, leadership.host)
 
 

@@ -28,6 +28,7 @@ from onethrone.checker.promises.votes import may_succeed
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import EnsembleSettings, Granted, RunOp
 from onethrone.harness.common.timeline import InjectedFault, Leadership, Timeline, Transition
+from onethrone.harness.report.elections import group_leaderships
 from onethrone.harness.report.fault_index import FaultIndex, Impact
 from onethrone.harness.report.outages import Stretches
 
@@ -74,9 +75,9 @@ class Departure(NamedTuple):
 
 def settled(state: Transition | None) -> bool:
     """Whether the server is an established leader, or follows one and has caught up."""
-    if state is None or state.role not in ("FOLLOWING", "OBSERVING"):
-        return state is not None and state.established
-    return state.phase in ("broadcast", None)
+    if state is None or state.role not in ("LEADING", "FOLLOWING", "OBSERVING"):
+        return False
+    return state.established or state.phase in ("broadcast", None)
 
 
 class Record:
@@ -166,13 +167,13 @@ class Group:
         self.words = timeline.words
         self.run = timeline.run or RunOp({}, EnsembleSettings())
         self.voters = self.run.voters if name is None else timeline.members.get(name, self.run.voters)
-        self.leaderships = timeline.leaderships_of(name)
         self.states: defaultdict[str, list[Transition]] = defaultdict(list)
         for state in transitions:
             self.states[state.host].append(state)
         self.timeline = copy.copy(timeline)
         """The run's timeline, with the transitions of this group."""
         self.timeline.group, self.timeline.transitions = name, self.states
+        self.leaderships = group_leaderships(self.timeline)
 
     # ---- servers -------------------------------------------------------------------------------------------------
 
@@ -297,7 +298,7 @@ class Group:
             return self._cause_of_fall(host, since, time)
         hit = self.kept_apart(host, leader or host, since, time)
         fall = self.departure(leader, time + SLACK_NS) if leader else None
-        if (hit is None or not hit.hard) and fall and fall.before.established and fall.after.time >= since:
+        if (hit is None or not hit.hard) and fall and fall.before.role == "LEADING" and fall.after.time >= since:
             return self.cause_of(fall) or hit
         return hit
 
@@ -347,8 +348,10 @@ def _setbacks(states: Sequence[Transition]) -> Iterator[Setback]:
     down: Transition | None = None
     for state in states:
         down = state if state.role == "down" else down
+        # A zxid whose counter is 0 only marks the start of an epoch, and is in no log.
+        zxid = None if state.last_zxid and not state.last_zxid & 0xFFFFFFFF else state.last_zxid
         values: dict[Literal["epoch", "vote", "log"], int | Granted | None]
-        values = {"epoch": state.accepted_epoch, "vote": state.granted, "log": state.last_zxid}
+        values = {"epoch": state.accepted_epoch, "vote": state.granted, "log": zxid}
         for what, value in values.items():
             if value is None:
                 continue

@@ -35,7 +35,7 @@ class _Wait:
     def __init__(self, group: Group, violation: Violation, since: int) -> None:
         self.group, self.violation, self.since = group, violation, since
         states = {host: group.state_at(host, violation.time) for host in violation.servers}
-        self.leaders = [host for host, state in states.items() if state and state.established]
+        self.leaders = [host for host, state in states.items() if state and state.role == "LEADING" and settled(state)]
         joined = [host for host, state in states.items() if settled(state) and group.leader_of(state) in self.leaders]
         stragglers = [host for host in states if host not in joined]
         self.stuck = self.leaders if len(self.leaders) > 1 else stragglers or violation.servers
@@ -131,8 +131,14 @@ def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause | No
     origins = [fault_line(wait.absent_leader(host)) for host in wait.stuck]
     origins += [departure_line(group, host, violation.time) for host in wait.stuck]
     origins += [fault_line(wait.absent_member(host)) for host in group.voters if host not in violation.servers]
-    origin, *others = [line for line in origins if line is not None] or [None]
-    lines = [wait.overdue_line(), origin, start, _ending(group, violation, until, _op_near(proof, until)), *others]
+    known = [line for line in origins if line is not None]
+    lines = [
+        wait.overdue_line(),
+        *known[:1],
+        start,
+        _ending(group, violation, until, _op_near(proof, until)),
+        *known[1:],
+    ]
     return Cause(wait.why(healed), lines, (since, until), bool(wait.backoff_ns), wait.stuck)
 
 

@@ -31,6 +31,7 @@ from onethrone.harness.report.causes.lines import (
     setback_lines,
 )
 from onethrone.harness.report.causes.record import SLACK_NS, Group, Setback, settled
+from onethrone.harness.report.elections import NO_EPOCH
 
 ELECTIONS_MAX = 200
 """Maximum number of elections after a write in which its loss is looked for."""
@@ -86,10 +87,11 @@ def _commit_line(group: Group, write: _Write, value: object, lost: int) -> Story
     if op.f != "create":
         text = f"{subject} was never acknowledged, but a client reads it{f' from {op.server}' if op.server else ''}"
         return StoryLine(op.time, text, op.index, op.server)
-    leads = f" while {leadership.host} leads {group.words.epoch} {leadership.epoch}" if leadership else ""
-    return StoryLine(
-        op.time, f"{subject} is acknowledged{leads}", op.index, leadership.host if leadership else op.server
-    )
+    if leadership is None:
+        return StoryLine(op.time, f"{subject} is acknowledged", op.index, op.server)
+    epoch = "" if leadership.epoch == NO_EPOCH else f" {group.words.epoch} {leadership.epoch}"
+    text = f"{subject} is acknowledged while {leadership.host} leads{epoch}"
+    return StoryLine(op.time, text, op.index, leadership.host)
 
 
 def _later_leaderships(group: Group, write: _Write) -> list[Leadership]:
@@ -115,13 +117,20 @@ def _stale_winner(group: Group, write: _Write, lacking: set[str]) -> Cause | Non
         since = absence.time if absence else write.sent
         enabler, lines = _enabler(group, write, leadership, since)
         why = f"{enabler}, so {host} could win an election with an outdated log"
-        if not enabler:
-            why = f"{host} won an election without {write.noun}, and the others adopted its log"
-        if not enabler and write.leadership and leadership.since < write.done:
-            why = f"{write.leadership.host} acknowledged {write.noun} after {host} had taken over"
+        why = why if enabler else _overtaken(group, write, leadership)
         moment = leadership.elected, leadership.since
         return Cause(why, [election, *lines[:1], absence, *lines[1:]], moment, inferred, [host])
     return None
+
+
+def _overtaken(group: Group, write: _Write, winner: Leadership) -> str:
+    """The cause if nothing was wrong with the election: the old leader should not have acknowledged the write."""
+    old = write.leadership.host if write.leadership else None
+    if old and winner.since < write.done:
+        return f"{old} acknowledged {write.noun} after {winner.host} had taken over"
+    if old and group.cut_from_quorum(old, write.sent, write.sent):
+        return f"{old} acknowledged {write.noun} although it had no quorum, and then {winner.host} took over"
+    return f"{winner.host} won an election without {write.noun}, and the others adopted its log"
 
 
 def _lacks(group: Group, write: _Write, state: Transition) -> bool:
@@ -155,7 +164,7 @@ def _was_away(group: Group, write: _Write, host: str) -> bool:
 def _rejoined(group: Group, write: _Write, host: str, until: int) -> Transition | None:
     """When a server next caught up with a leader after the write was sent."""
     states = group.between(host, write.sent, until)
-    return next((state for state in states if settled(state) and not state.established), None)
+    return next((state for state in states if settled(state) and state.role != "LEADING"), None)
 
 
 def _absence_line(group: Group, write: _Write, host: str) -> StoryLine | None:
@@ -171,7 +180,11 @@ def _absence_line(group: Group, write: _Write, host: str) -> StoryLine | None:
 def _enabler(group: Group, write: _Write, winner: Leadership, since: int) -> tuple[str, list[StoryLine | None]]:
     """What let a server win without the write, as a clause and its lines.  The clause is empty if nothing shows."""
     host = winner.host
-    setbacks = [setback for setback in group.setbacks(since, winner.since) if setback.down or setback.what != "vote"]
+    setbacks = [
+        setback
+        for setback in group.setbacks(since, winner.since)
+        if setback.what == "epoch" or (setback.down and setback.down.time >= write.done)
+    ]
     setbacks.sort(key=lambda setback: (setback.after.host == host, setback.what == "vote"))
     if setbacks:
         return forgot(group, setbacks), [*setback_lines(group, setbacks)]
@@ -186,9 +199,8 @@ def _enabler(group: Group, write: _Write, winner: Leadership, since: int) -> tup
         return forgot(group, restarts), [*setback_lines(group, restarts)]
     election = range(winner.elected, winner.since + SLACK_NS)
     flaws = {other.code for other in group.record.violations if other.time in election and host in other.servers}
-    return next((flaw for code, flaw in _FLAWS.items() if code in flaws), ""), [
-        departure_line(group, host, winner.elected)
-    ]
+    flaw = next((flaw for code, flaw in _FLAWS.items() if code in flaws), "")
+    return flaw, [departure_line(group, host, winner.elected)]
 
 
 def _early_epoch(group: Group, write: _Write, winner: Leadership) -> Transition | None:
@@ -258,7 +270,7 @@ def _one_server(group: Group, write: _Write, host: str) -> Cause:
     """A server lost the write in a restart, or did not get it when it caught up."""
     final = max(op.time for op in group.record.ops.values())
     setbacks = [setback for setback in group.setbacks(write.done, final) if setback.after.host == host]
-    setbacks = setbacks or group.setbacks(0, write.done)[-1:]
+    setbacks = setbacks or [setback for setback in group.setbacks(0, write.done) if setback.what == "epoch"][-1:]
     if setbacks and (setbacks[0].what == "log" or not group.words.zab):
         moment = setbacks[0].after.time, setbacks[0].after.time
         why = f"{forgot(group, setbacks)}, and {host}'s log no longer matched the others'"
@@ -281,31 +293,36 @@ def _one_server(group: Group, write: _Write, host: str) -> Cause:
     return Cause(why, [_absence_line(group, write, host)], (write.sent, write.done), True)
 
 
-def bad_read(group: Group, violation: Violation, proof: list[Op]) -> Cause:
-    """A read of a value whose write had failed, or that nobody wrote."""
-    op, value = proof[-1], violation.numbers.get("first")
-    create = group.record.writes.get(int(-1 if value is None else value), {})
-    host, subject = op.server or "a server", "a value" if value is None else f"the value {value}"
-    if violation.code == "garbage-read":
-        line = StoryLine(op.time, f"A client reads {subject} from {host}, which nobody wrote", op.index, op.server)
-        disk = [hit for hit in group.hits(host, 0, op.time) if hit.effect == "disk"][-1:]
-        why = f"{host} returned data that no client of this run sent: it is corrupt, or left from an earlier run"
-        return Cause(why, [line, *map(fault_line, disk)], (op.time, op.time), True)
-    failed = create.get("fail", op)
-    lines = [
-        StoryLine(failed.time, f"A client is told that its write of {subject} failed", failed.index, failed.server)
+# ---- reads -----------------------------------------------------------------------------------------------------------
+
+
+def garbage_read(group: Group, violation: Violation, proof: list[Op]) -> Cause:
+    """A read of a value that nobody wrote."""
+    read = proof[-1]
+    host = read.server or "a server"
+    text = f"A client reads {_value(violation)} from {host}, although nobody wrote it"
+    disk = [hit for hit in group.hits(host, 0, read.time) if hit.effect == "disk"][-1:]
+    why = f"{host} returned data that no client of this run sent: it is corrupt, or left from an earlier run"
+    lines = [StoryLine(read.time, text, read.index, read.server), *map(fault_line, disk)]
+    return Cause(why, lines, (read.time, read.time), True)
+
+
+def aborted_read(group: Group, violation: Violation, proof: list[Op]) -> Cause:
+    """A read of a value whose write had failed.  The proof is the read or the failure, whichever came later."""
+    create = group.record.writes.get(int(violation.numbers.get("first", -1)), {})
+    last = proof[-1]
+    lines: list[StoryLine | None] = [
+        StoryLine(op.time, f"A client {event} {_value(violation)}", op.index, op.server)
+        for op, event in ((create.get("fail"), "fails to write"), (None if last.f == "create" else last, "reads"))
+        if op is not None
     ]
-    if op.f != "create":
-        lines = [
-            *lines[: op is not failed],
-            StoryLine(op.time, f"A client reads {subject} from {host}", op.index, op.server),
-        ]
-    sent = create.get("invoke", failed).time
-    departure = group.departure(failed.server or host, failed.time + SLACK_NS)
-    context = (
-        departure_line(group, departure.after.host, departure.after.time)
-        if departure and departure.after.time >= sent
-        else None
-    )
-    why = "The write took effect although its client was told that it had definitely failed"
-    return Cause(why, [*lines, context], (sent, failed.time))
+    failed = create.get("fail", last)
+    sent, host = create.get("invoke", failed).time, failed.server or ""
+    if (departure := group.departure(host, failed.time + SLACK_NS)) and departure.after.time >= sent:
+        lines.append(departure_line(group, host, departure.after.time))
+    why = "The write took effect, although its client was told that it had definitely failed"
+    return Cause(why, lines, (sent, failed.time))
+
+
+def _value(violation: Violation) -> str:
+    return f"the value {violation.numbers['first']}" if "first" in violation.numbers else "a value"

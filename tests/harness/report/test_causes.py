@@ -205,6 +205,29 @@ def test_the_one_server_that_does_not_follow_is_named_with_its_reason(tmp_path: 
     assert 'n1 started over 3 times ("refused\\u001b[2J")' in str(story)
 
 
+@pytest.mark.parametrize(
+    ("cut_off_at", "why"),
+    [(1.5, "n3 acknowledged the write although it had no quorum"), (2.5, "n3 acknowledged the write before a quorum")],
+)
+def test_a_lost_write_is_explained_in_a_system_that_reports_only_roles(
+    cut_off_at: float, why: str, tmp_path: Path
+) -> None:
+    history = histories.Story(3)
+    for at, leader, hosts in ((1, "n3", "n1 n2 n3"), (3, "n1", "n1 n2"), (5, "n1", "n3")):
+        for host in hosts.split():
+            state = {"role": "LEADING" if host == leader else "FOLLOWING", "leader": history.sid(leader)}
+            history.add(host, "info", "state", state, at=at)
+    history.fault("f1", "partition", cut("n3", "n1 n2"), begin=cut_off_at, end=4.5)
+    history.create(1, at=2, server="n3")
+    history.phase("everyone", at=6)
+    for host in history.hosts:
+        history.read_all(host, [], at=7)
+    story = story_in(history, tmp_path, "durability")
+    assert story.why.startswith(why)
+    assert story.faults == ["f1"]
+    assert "epoch" not in str(story)
+
+
 def test_a_valid_run_has_no_story(tmp_path: Path) -> None:
     assert story_of(list[Op](), histories.good().check(tmp_path)) is None
 
