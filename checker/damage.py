@@ -73,9 +73,9 @@ def damage_of(results: Sequence[Result], words: Vocabulary) -> list[Damage]:
     """Returns a sentence for each type of violation among the judged promises, worst first; none if all held."""
     by_name = {result.name: result for result in results}
     damage, number = [], 1
-    for code, same in groupby(worst_first(results), key=lambda violation: violation.code):
+    for (promise, code), same in groupby(worst_first(results), key=lambda v: (v.promise, v.code)):
         violations = list(same)
-        damage.append(Damage(_sentence(violations, by_name[violations[0].promise], words), code, number))
+        damage.append(Damage(_sentence(violations, by_name[promise], words), code, number))
         number += len(violations)
     return damage
 
