@@ -129,8 +129,8 @@ class TimeAccount:
         """The finished times without a leader, as (since, until) in ns of the run."""
         self.stretch: WaitingStretch | None = None
         """The stretch that is in progress."""
-        self.elections: list[tuple[int, int]] = []
-        """Of each of those that a healthy majority ended by electing a leader, the part since it had that majority."""
+        self.elections: list[tuple[int, int, bool]] = []
+        """The parts of those in which there was a healthy majority, and whether it ended each by electing a leader."""
         self.electing_since: int | None = None
         """The start of the election that is in progress, if they are recorded."""
         self.stretches: list[WaitingStretch] = []
@@ -193,7 +193,7 @@ class TimeAccount:
         if self._is_open:
             now = max(now, self._state_since)
             self._enter(None, now)
-            self.electing_since = None
+            self._is_open = False
             self._count_leaderless(now, True)
             for host in self.cluster.effects.hosts_in(self._booting):
                 self._stop_boot_clock(host, now)
@@ -273,8 +273,8 @@ class TimeAccount:
             self.electing_since = now if since is None else since
             return
         self.electing_since = None
-        if has_majority and since is not None:
-            self.elections.append((since, now))
+        if since is not None:
+            self.elections.append((since, now, has_majority and self._is_open))
 
     def _time_boots(self, now: int) -> None:
         """Times the boots.  The clock of a boot runs while no verified fault impairs the server."""

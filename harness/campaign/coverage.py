@@ -333,8 +333,9 @@ class _CoverageReader:
     def _track_election(self) -> None:
         account = self._account
         if account.elections:
-            since, until = account.elections.pop()
-            self._record_election((until - since) / 1e6, self._election_after, since / 1e9)
+            since, until, elected = account.elections.pop()
+            if elected:  # a majority that was broken up before it had a leader says nothing about election times
+                self._record_election((until - since) / 1e6, self._election_after, since / 1e9)
         if account.electing_since is not None and not self._electing:
             self._election_after = self._after
         self._electing = account.electing_since is not None

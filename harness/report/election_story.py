@@ -34,7 +34,10 @@ def most_notable(elections: Sequence[Election], bound_ns: int) -> Election | Non
     for election in elections:
         if whole and not whole[-1].served:
             before = whole.pop()
-            whole.append(election._replace(fall=before.fall, since=before.since, noticed=before.noticed))
+            parts = [*before.with_majority, *election.with_majority]
+            whole.append(
+                election._replace(fall=before.fall, since=before.since, noticed=before.noticed, with_majority=parts)
+            )
         else:
             whole.append(election)
 
@@ -98,10 +101,13 @@ def _wait(election: Election, stretches: Stretches, words: Vocabulary) -> Iterat
     if noticed and election.detection_ns:
         text = f"{noticed.host} is the first to notice, after {duration(election.detection_ns)}."
         yield StoryLine(noticed.time, text, noticed.op, noticed.host)
-    if election.no_majority_ns:
-        since = max(since, election.since + election.no_majority_ns)
-        text = f"There is a healthy majority again, {duration(election.no_majority_ns)} after the fall."
-        yield StoryLine(election.since + election.no_majority_ns, text)
+    if election.no_majority_ns and election.with_majority:
+        restored = max(election.with_majority, key=lambda part: part[1] - part[0])[0]
+        if 2 * (restored - election.since) > election.no_majority_ns:
+            since = max(since, restored)
+            yield StoryLine(
+                restored, f"There is a healthy majority again, {duration(restored - election.since)} after the fall."
+            )
     hosts = [election.winner.host] if election.winner else stretches.voters
     activities = [activity for host in hosts for activity in stretches.activities(host, since, election.until)]
     telling = [a for a in activities if a.doing != "following" and 10 * a.duration_ns > election.leaderless_ns]

@@ -37,6 +37,8 @@ from onethrone.nemesis.faults import KINDS
 
 NO_EPOCH = -1
 """The epoch of a leadership in a system that reports none."""
+SUSPECT_TIMEOUTS = 2
+"""A fault is a suspect for this many of the system's detection timeouts after it ended."""
 
 Cause = Literal[
     "killed", "stopped", "paused", "asked", "cut-off", "lost-quorum", "crashed", "deposed", "abandoned", "resigned",
@@ -83,8 +85,8 @@ class Election(NamedTuple):
     """The first report in which a server gave up on the old leader; None if none did."""
     served: bool
     """Whether a quorum came to follow the winner.  If not, `until` is the winner's own fall, or the end of the run."""
-    majority_since: int | None
-    """Since when a healthy majority had been without a leader; None if no such majority ended the election."""
+    with_majority: Sequence[tuple[int, int]]
+    """The parts of it in which there was a healthy majority."""
 
     @property
     def leaderless_ns(self) -> int:
@@ -93,8 +95,8 @@ class Election(NamedTuple):
 
     @property
     def no_majority_ns(self) -> int:
-        """The time until a healthy majority existed; 0 if that is little more than it takes to verify a fault."""
-        ns = (self.majority_since or self.since) - self.since
+        """The time without a healthy majority; 0 if that is little more than it takes to verify a fault."""
+        ns = self.leaderless_ns - sum(until - since for since, until in self.with_majority)
         return ns if ns > max(self.leaderless_ns / 10, 100e6) else 0
 
     @property
@@ -190,8 +192,7 @@ class _Group:
         else:
             return None
         until, served = self._end(since, new)
-        majority_since = self._majority_since(until) if served else None
-        return Election(fall, new, since, max(since, until), noticed, served, majority_since)
+        return Election(fall, new, since, max(since, until), noticed, served, self._with_majority(since, until))
 
     def _ended_early(self, leadership: Leadership) -> bool:
         return leadership.until is not None and leadership.until < self.shutdown
@@ -209,10 +210,11 @@ class _Group:
         fell = min(self._timeline.until(winner), self.shutdown)
         return (until, True) if until < fell or until == winner.since else (fell, False)
 
-    def _majority_since(self, until: int) -> int | None:
-        elections = self._account.elections
-        position = bisect_left(elections, until, key=lambda election: election[1])
-        return elections[position][0] if position < len(elections) and elections[position][1] == until else None
+    def _with_majority(self, since: int, until: int) -> list[tuple[int, int]]:
+        parts = self._account.elections
+        first = bisect_right(parts, since, key=lambda part: part[1])
+        overlapping = parts[first : bisect_left(parts, until, key=lambda part: part[0])]
+        return [(max(start, since), min(end, until)) for start, end, _ in overlapping]
 
     # ---- servers -------------------------------------------------------------------------------------------------
 
@@ -241,7 +243,8 @@ class _Group:
 
     def _not_following(self, leadership: Leadership, time: int) -> set[str]:
         states = {host: self._timeline.state_at(host, time) for host in self._voters if host != leadership.host}
-        return {host for host, state in states.items() if not self._supports(state, leadership)}
+        synchronized = {host for host, state in states.items() if state and state.phase in (None, "broadcast")}
+        return {host for host in states if host not in synchronized or not self._supports(states[host], leadership)}
 
     def _not_running(self, time: int) -> set[str]:
         states = {host: self._timeline.state_at(host, time) for host in self._voters}
@@ -270,13 +273,14 @@ class _Group:
         if ended_by and not ended_by.is_report and ended_by.time - decided < self._timeout_ns:
             takers = [i for i in self._faults.during(decided, ended_by.time) if leadership.host in i.down]
             if not takers and ended_by.time < self.shutdown:
-                return fall._replace(cause="crashed", fault=_suspect(impacts, [leadership.host], on_links=False))
+                faults = (impact.fault for impact in impacts if leadership.host in impact.fault.affected("disk"))
+                return fall._replace(cause="crashed", fault=next(faults, None))
         challenge = self._challenge(leadership, time, end)
         for impact, cause in by_faults:
             long_enough = cause.cause == "asked" or 2 * (impact.until - impact.since) >= self._timeout_ns
             if long_enough and not (challenge and challenge.since < impact.since):
                 return cause._replace(inferred=True)
-        fall = self._deposed(fall, challenge) if challenge else self._given_up(fall, noticed, impacts)
+        fall = self._deposed(fall, challenge) if challenge else self._given_up(fall, noticed)
         return fall if fall.fault else fall._replace(starved=self._starved(time))
 
     def _by_fault(self, fall: Fall, impact: Impact, impacts: Sequence[Impact]) -> Fall | None:
@@ -349,22 +353,43 @@ class _Group:
         impacts = self._faults.during(challenge.since - self._timeout_ns, fall.time)
         parting = [impact for impact in impacts if impact.keeps_from(leader, challenge.host)]
         last = max(parting, key=lambda impact: impact.until, default=None)
-        fault = last.fault if last else _suspect(impacts, [challenge.host, leader])
+        fault = last.fault if last else self._suspect([challenge.host, leader], challenge.since)
         returned = last is not None and (last.fault.stop_requested or last.until + 1) <= fall.time
         fall = fall._replace(cause="deposed", fault=fault, servers=(challenge.host,), epoch=challenge.epoch)
         return fall._replace(inferred=not stated, returned=returned)
 
-    def _given_up(self, fall: Fall, noticed: Transition | None, impacts: Sequence[Impact]) -> Fall:
-        leadership = fall.leadership
-        gone = self._not_following(leadership, fall.time)
-        fall = fall._replace(fault=_suspect(impacts, [leadership.host, *self._in_order(gone)]))
-        if noticed is not None and noticed.host == leadership.host and noticed.time == fall.time:
+    def _given_up(self, fall: Fall, noticed: Transition | None) -> Fall:
+        leader, time = fall.leadership.host, fall.time
+        impacts = self._faults.during(time, time)
+        kept = {host for host in self._voters if any(impact.keeps_from(leader, host) for impact in impacts)}
+        absent = (kept | self._not_running(time)) - {leader}
+        left = self._in_order(self._not_following(fall.leadership, time) - absent)
+        fall = fall._replace(fault=self._suspect([leader, *left], time))
+        if noticed is not None and noticed.host == leader and noticed.time == time:
             return fall._replace(cause="resigned")
-        if self._is_quorum_without(gone) or not self._account.outages:
+        if self._is_quorum_without({*absent, *left}):
             return fall
-        if gone <= self._not_running(fall.time):
-            return fall._replace(cause="lost-quorum", fault=None, servers=self._in_order(gone))
-        return fall._replace(cause="abandoned", servers=self._in_order(gone), report=noticed or fall.report)
+        if not left:
+            return fall._replace(cause="lost-quorum", fault=None, servers=self._in_order(absent))
+        return fall._replace(cause="abandoned", servers=left, report=noticed or fall.report)
+
+    def _suspect(self, hosts: Sequence[str], time: int) -> InjectedFault | None:
+        """The fault that most likely upset one of these servers at `time`, without being enough to cause a fall.
+
+        A bad clock or disk comes before a bad link, and a fault in force before one that had ended.  A fault that stops
+        a server or cuts a link counts only if it had just begun or ended: the group had lived with it until then.
+        """
+        since = time - SUSPECT_TIMEOUTS * self._timeout_ns
+
+        def rank(impact: Impact) -> tuple[bool, bool, int]:
+            in_force = impact.until >= time
+            return in_force and not impact.impaired.isdisjoint(hosts), in_force, impact.until - impact.since
+
+        def is_recent(impact: Impact) -> bool:
+            return bool(impact.impaired or impact.degraded) or impact.since >= since or impact.until <= time
+
+        impacts = [i for i in self._faults.during(since, time) if is_recent(i) and any(map(i.touches, hosts))]
+        return max(impacts, key=rank).fault if impacts else None
 
     def _starved(self, time: int) -> tuple[str, ...]:
         starvation, since = self._account.cluster.fault_state.starvation, time - self._timeout_ns
@@ -377,12 +402,3 @@ class _Group:
 def _claimed_epoch(state: Transition) -> int | None:
     """The epoch in which a server asks for votes, or leads.  With phases, a leader has none until it is elected."""
     return state.epoch if state.role == "LEADING" and state.phase is None else state.candidate_epoch
-
-
-def _suspect(impacts: Sequence[Impact], hosts: Sequence[str], on_links: bool = True) -> InjectedFault | None:
-    """The longest fault that touched the first of these hosts that any fault touched."""
-    for host in hosts:
-        touching = [impact for impact in impacts if (impact.touches(host) if on_links else host in impact.impaired)]
-        if touching:
-            return max(touching, key=lambda impact: impact.until - impact.since).fault
-    return None

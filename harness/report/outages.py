@@ -87,6 +87,9 @@ class Stretches:
 
     def _parts(self, host: str, since: int, until: int) -> Iterator[Activity]:
         times = {state.time for state in self._states(host, since, until)}
+        for peer in self.voters:  # it can answer from its first report until it goes down
+            changes = pairwise(self._states(peer, since, until))
+            times |= {after.time for before, after in changes if before.is_report != after.is_report}
         impacts = self._faults.during(since - BACKOFF_MAX_NS, until)
         backoffs = [(impact.until, delay) for impact in impacts if (delay := _backoff_ns(impact.fault, host))]
         # A connection that the servers did without for most of its silence was not what they waited for.

@@ -141,7 +141,7 @@ def rival_of_the_same_term(story: Raft) -> None:
         (crashes, "n1 crashed, although no fault had taken it down.", False),
         (crashes_on_a_full_disk, "n1 crashed, although no fault had taken it down, during full disk f1.", False),
         (follower_times_out, "n1 was probably deposed by n2's higher term 3, during packet loss f1.", True),
-        (resigns_beside_an_isolated_candidate, "n1 stepped down by itself, during partition f1.", False),
+        (resigns_beside_an_isolated_candidate, "n1 stepped down by itself.", False),
         (
             followers_give_up,
             "n1 lost its quorum when n2 and n3 gave up on it, just after n1 ran short of CPU time.",
@@ -201,6 +201,18 @@ def test_the_phases_add_up_to_the_checkers_time_without_a_leader(tmp_path: Path)
     assert second.leaderless_ns == 630 * MS == round(verdict.longest.leaderless_s * 1e9)
 
 
+def test_time_without_a_healthy_majority_is_told_apart_from_time_with_one(tmp_path: Path) -> None:
+    story = Raft()
+    story.fault("f1", "kill", [{"down": ["n1"]}], begin=4.98)
+    story.fault("f2", "pause", [{"paused": ["n2"]}], begin=6, end=9.98)
+    story.replaced(at=11.79)
+    view = elections(story, tmp_path)
+    election = view.rows[1].election
+    assert election.with_majority == [(5_000 * MS, 6_000 * MS), (10_000 * MS, 12_000 * MS)]
+    assert election.no_majority_ns == 4_000 * MS
+    assert "There is a healthy majority again, 5.00 s after the fall." in [line.text for line in view.story.lines]
+
+
 def test_the_shutdown_is_no_fall_and_a_run_without_one_has_no_story(tmp_path: Path) -> None:
     story = Raft()
     story.says("n1", "LOOKING", 20.1)
@@ -246,6 +258,21 @@ def test_a_long_stretch_says_what_each_server_waited_for(tmp_path: Path) -> None
         "n3 followed n1 for 980 ms, without hearing from it (kill f1); "
         "it campaigned up to term 9 for 7.02 s, with no answers from n1 and n2 (kill f1, pause f2).",
     ]
+
+
+def test_a_peer_answers_from_its_first_report_after_a_restart(tmp_path: Path) -> None:
+    story = Raft()
+    story.fault("f1", "kill", [{"down": ["n1", "n2"]}], begin=5, end=6)
+    story.campaigns("n3", 3, at=5.02)
+    for host in ("n1", "n2"):
+        story.started(host, at=6.1)
+        story.says(host, "LOOKING", 7.02)
+    story.wins("n3", 3, at=10.02)
+    (stretch,) = elections(story, tmp_path).stretches
+    assert stretch.servers[2].text == (
+        "n3 campaigned up to term 3 for 2.00 s, with no answers from n1 and n2 (kill f1); "
+        "it campaigned up to term 3 for 3.00 s, waiting for votes."
+    )
 
 
 def test_the_servers_of_a_real_violation_waited_for_tcp() -> None:
