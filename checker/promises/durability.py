@@ -188,7 +188,7 @@ class Durability:
         self.committed_at: dict[int, list[int]] = {}
         """Lost value -> the ops that show it to be committed."""
 
-    def feed_clients(self, ops: Iterator[Op], phase: str | None, others: list[Op]) -> Op | None:  # noqa: PLR0912
+    def feed_clients(self, ops: Iterator[Op], phase: str | None, others: list[Op]) -> Op | None:  # noqa: PLR0912, PLR0915
         """Consumes ops up to the next one of the controller, which may start another phase.
 
         `_feed_client` has all the rules.  This loop inlines the ordinary create and read, which are the bulk of a
@@ -235,7 +235,11 @@ class Durability:
                         elif op.type == "ok" and page[at] == TRIED and not open_reads:
                             page[at] = ACKNOWLEDGED
                             acknowledged += 1
-                            self._time_acknowledgement(op.time)
+                            if op.time - self.waiting_since > self.longest_wait[1] or not self.unanswered:
+                                self._time_acknowledgement(op.time)
+                            else:
+                                self.unanswered -= 1
+                                self.waiting_since = op.time if self.unanswered else FOREVER
                             continue
                 elif op.f == "read" and op.type == "invoke":
                     continue

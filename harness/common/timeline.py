@@ -130,10 +130,7 @@ class Leadership(msgspec.Struct):
     """When the server won the election, before a quorum acknowledged its epoch."""
     votes: list[str] = []
     epoch_acks: list[str] = []
-    newleader_acks: list[str] = []
     """The sids in the leader's evidence."""
-    serving: int | None = None
-    """When it reached the broadcast phase."""
     ended_by: Transition | None = None
 
     @property
@@ -418,9 +415,6 @@ class Timeline:
             events.append(LeadershipStart(leading[group]))
         leadership = leading[group]
         leadership.epoch_acks = leadership.epoch_acks or _sids(evidence.get("epoch_acks"))
-        leadership.newleader_acks = leadership.newleader_acks or _sids(evidence.get("newleader_acks"))
-        if leadership.serving is None and transition.phase == "broadcast":
-            leadership.serving = transition.time
         return events
 
     def _forget(self) -> None:

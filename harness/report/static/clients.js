@@ -10,7 +10,7 @@ import { view, xOf } from './view.js';
 /* Heights. */
 const KEY = 16;
 const LATENCY = 60;
-const BETWEEN = 12;
+const BETWEEN = 18;
 const THROUGHPUT = 40;
 /* A bar of throughput is at least this many pixels wide, and holds this many requests on average if there is room. */
 const BAR_MIN = 5;
@@ -32,6 +32,8 @@ const SERIES = [
   { name: 'failed', color: 'bad', shape: cross },
 ];
 const MARK = 2.5;
+/* More successes than this are drawn paler, so that failures stand out among them. */
+const CROWDED = 2000;
 
 let plots = null;
 let top = 0;
@@ -75,8 +77,8 @@ const paint = ({ color, shape }) => {
   if (shape === dot) ctx.fill();
   else ctx.stroke();
 };
-const drawRule = (y) => {
-  ctx.fillStyle = colors.line;
+const drawRule = (y, color = colors.line) => {
+  ctx.fillStyle = color;
   ctx.fillRect(size.gutter, Math.round(y), size.width - size.gutter, 1);
 };
 const drawKey = () => {
@@ -109,7 +111,9 @@ const drawLatencies = (i) => {
     const y = yOfLatency((high[k] + 0.5) / plots.perDecade);
     shape(x, y - MARK / 2, width, yOfLatency((low[k] + 0.5) / plots.perDecade) - y + MARK);
   }
+  ctx.globalAlpha = shape === dot && bins.length > CROWDED ? 0.5 : 1;
   paint(SERIES[i]);
+  ctx.globalAlpha = 1;
 };
 
 /* The bars in view, as [their number, a count for each series], and the microseconds in each. */
@@ -171,7 +175,9 @@ const shadeFaults = () => {
   for (const [since, until] of plots.faulted) {
     if (until < view.from || since > view.until) continue;
     const x = Math.max(xOf(since), size.gutter);
-    ctx.fillRect(x, latencyTop(), Math.min(xOf(until), size.width) - x, LATENCY + BETWEEN + THROUGHPUT);
+    const width = Math.min(xOf(until), size.width) - x;
+    ctx.fillRect(x, latencyTop(), width, LATENCY);
+    ctx.fillRect(x, throughputTop(), width, THROUGHPUT);
   }
   ctx.globalAlpha = 1;
 };
@@ -181,7 +187,7 @@ export const drawClients = () => {
   shadeFaults();
   for (let decade = plots.low; decade <= plots.high; decade++) drawRule(yOfLatency(decade));
   drawRule(throughputTop());
-  drawRule(throughputTop() + THROUGHPUT);
+  for (const y of [latencyTop() + LATENCY, throughputTop() + THROUGHPUT]) drawRule(y, colors.looking);
   drawKey();
   for (const i of [1, 0, 2, 3]) drawLatencies(i);
   drawThroughput();

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from playwright.sync_api import expect
 
 from onethrone.checker.history import Op
 from onethrone.checker.verdict import check
@@ -17,6 +18,7 @@ from onethrone.harness.report.clients import ClientRequests, RequestRow
 from onethrone.harness.report.page import render
 from tests.checker.story import Story
 from tests.harness.report.test_build import expand
+from tests.support.browser import Open
 
 Request = tuple[str, str | None, float, float]
 """Its `f`, its outcome or None, and the seconds at which it was sent and answered."""
@@ -98,3 +100,28 @@ def test_many_requests_take_bounded_room_and_a_rare_failure_keeps_its_time(monke
         1000,
         [70_010],
     )
+
+
+MARKS = """([color, y]) => {
+  const canvas = document.getElementById('lanes');
+  const wanted = getComputedStyle(document.documentElement).getPropertyValue(color).trim();
+  const { data } = canvas.getContext('2d').getImageData(0, canvas.height - y, canvas.width, 1);
+  const { from, until, gutter } = canvas.dataset;
+  const xs = [...Array(canvas.width).keys()].filter(
+    (x) => `#${[...data.slice(4 * x, 4 * x + 3)].map((c) => c.toString(16).padStart(2, '0')).join('')}` === wanted,
+  );
+  return [xs[0], xs.at(-1)].map((x) => (+from + ((x - gutter) / (canvas.width - gutter)) * (until - from)) / 1e6);
+}"""
+"""The first and the last second at which a color appears, this many pixels above the bottom of the timeline."""
+
+
+@pytest.mark.browser
+def test_the_plots_follow_the_timelines_axis(open_report: Open, tmp_path: Path) -> None:
+    story = story_of(*(write("fail" if 14 <= n / 10 < 16 else "ok", n / 10, n / 10 + 0.01) for n in range(10, 240)))
+    page = open_report(tmp_path, check(story.write(tmp_path / "history.jsonl")))
+    for key in "0+":
+        before = page.locator("#lanes").get_attribute("data-until")
+        page.keyboard.press(key)
+        if key == "+":
+            expect(page.locator("#lanes")).not_to_have_attribute("data-until", before or "")
+        assert page.evaluate(MARKS, ["--bad", 14]) == pytest.approx([14, 16], abs=0.6)
