@@ -63,10 +63,17 @@ const openTarget = () => {
 /* The commands name the run's folder as it was when the page was made.  If the page lies in that folder still, they
    get the path that it has now, so that they work from any directory and on any machine. */
 const UNQUOTED = /^[\w@%+=:,./-]+$/;
+const pathOfPage = () => {
+  try {
+    return decodeURIComponent(location.pathname);
+  } catch {
+    return ''; // not UTF-8
+  }
+};
 const locate = (word) => {
   const { folder } = document.querySelector('main').dataset;
   if (location.protocol !== 'file:' || !UNQUOTED.test(folder) || !`${word}/`.startsWith(`${folder}/`)) return word;
-  const here = decodeURIComponent(location.pathname).replace(/\/[^/]*$/, '');
+  const here = pathOfPage().replace(/\/[^/]*$/, '');
   if (here.split('/').pop() !== folder.split('/').pop()) return word;
   return (UNQUOTED.test(here) ? here : `'${here.replaceAll("'", "'\\''")}'`) + word.slice(folder.length);
 };

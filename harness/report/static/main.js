@@ -16,7 +16,7 @@ import { bindPointer } from './pointer.js';
 import { readRest, readTimeline, run } from './run.js';
 import { initSpaceTime } from './spacetime.js';
 import { bindResize, bindTheme, redraw } from './theme.js';
-import { schedule, selection, showFocus, view } from './view.js';
+import { schedule, selection, showOpening, view } from './view.js';
 
 const nextTask = () =>
   new Promise((done) => {
@@ -49,7 +49,7 @@ const listen = () => {
 };
 const load = async () => {
   await readTimeline();
-  showFocus();
+  showOpening();
   const times = [...run.violations.slice(0, 1), ...[...run.story].reverse()].map(({ t }) => t);
   const [leadership] = run.leaderships;
   selection.instant = times.find((t) => view.from <= t && t <= view.until) ?? leadership?.a ?? view.from;

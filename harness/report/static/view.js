@@ -55,12 +55,14 @@ export const pan = (share) => {
   const by = (view.until - view.from) * share;
   setView(view.from + by, view.until + by);
 };
-/* The window that the page opens with: the story's, or else the time in which servers ran. */
-export const showFocus = () => {
-  const [from, until] = run.focus || run.observed;
-  const margin = (until - from) * 0.03;
-  if (!run.focus && until - from > run.end * 0.9) setView(0, run.end);
-  else setView(from - margin, until + margin);
+const showWithMargin = ([from, until]) => setView(from - (until - from) * 0.03, until + (until - from) * 0.03);
+export const showFocus = () => showWithMargin(run.focus || run.observed);
+/* The page opens on the story of the worst violation.  Without one, the verdict is about all the time in which servers
+   ran. */
+export const showOpening = () => {
+  const [since, until] = run.observed;
+  if (run.focus && run.allViolations.length) showFocus();
+  else showWithMargin(until - since > run.end * 0.9 ? [0, run.end] : run.observed);
 };
 /* Shows all of a span, or an instant, with something around it. */
 export const show = (from, until) => {

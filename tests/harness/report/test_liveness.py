@@ -52,6 +52,7 @@ def test_a_violation_of_liveness_is_shown_whole_wherever_it_is_jumped_to(open_re
 
 def test_hovering_the_bar_of_a_violation_of_liveness_shows_it(open_report: Open) -> None:
     page = open_report(a_minute(), without_leader(20, 33))
+    page.keyboard.press("0")
     x, _ = lane_point(page, 0, 25)
     box = page.locator("#lanes").bounding_box()
     assert box

@@ -66,7 +66,7 @@ def test_colors_say_what_a_server_is_and_only_what_is_wrong_is_red(open_report: 
     for name in ("--leader", "--follower", "--leaderless", "--fault"):
         assert pixels(page, name) > 100, name
     expect(page.locator("#legend li:visible")).to_have_text(
-        ["leader", "follower", "no leader", "down", "paused or cut off", "fault", "link cut"]
+        ["leader", "follower", "no leader", "down", "paused or cut off", "fault", "fault in the story", "link cut"]
     )
     story = Story(3)
     story.elect("n3", epoch=1, at=0.5)
@@ -276,6 +276,7 @@ def test_text_from_a_host_stays_text_wherever_it_stands(open_report: Open) -> No
     expect(page.locator(".system b")).to_have_text(shown)
     expect(page.locator("#elections")).to_contain_text(shown)
     expect(page.locator("#violation-1 .message span").last).to_have_text(shown)
+    page.keyboard.press("0")
     x, y = lane_point(page, 4, reason["time"] / 1e9 + 0.05)
     page.mouse.move(x, y)
     expect(page.locator("#tip .reason")).to_have_text(shown)
