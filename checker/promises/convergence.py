@@ -367,22 +367,11 @@ class Convergence:
                         f"({ending}; {wait.describe_bound(self.bound_ns)}; from op {suspect.first_op}): "
                         f"{suspect.description}"
                     )
-                    span, numbers = (wait.since, wait.until), wait.numbers(self.bound_ns)
-                    if suspect.leaders:
-                        numbers["leaders"] = suspect.leaders
-                    if ending == RECOVERED:
-                        numbers["recovered_s"] = seconds(wait.until)
-                    violations.add(
-                        "no-leader",
-                        message,
-                        suspect.ops,
-                        members,
-                        suspect.faults,
-                        wait.overdue_at,
-                        span,
-                        None,
-                        **numbers,
-                    )
+                    numbers: dict[str, Any] = wait.numbers(self.bound_ns)
+                    numbers["leaders"] = suspect.leaders or None
+                    numbers["recovered_s"] = seconds(wait.until) if ending == RECOVERED else None
+                    ops, span = suspect.ops, (wait.since, wait.until)
+                    violations.add("no-leader", message, ops, members, suspect.faults, wait.overdue_at, span, **numbers)
         violations.count += self.overflow if violations.listed else 0
         return violations
 

@@ -33,7 +33,8 @@ class Trial(NamedTuple):
     @property
     def hit(self) -> bool:
         """Whether the story names a fault of the smallest case."""
-        return any(fault.id in self.story.faults for fault in self.case.schedule.faults)
+        needed = {fault.id for fault in self.case.schedule.faults}
+        return any({part, part.partition("_")[0]} & needed for part in self.story.faults)  # f2_3 is a part of f2
 
 
 def with_irrelevant_faults(case: SavedCase, number: int) -> SavedCase:

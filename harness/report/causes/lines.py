@@ -100,7 +100,7 @@ def down_line(group: Group, down: Transition, outcome: str = "", hosts: Sequence
     if hit := group.took_down(down):
         if not any(state.role == "starting" for state in group.between(down.host, hit.since + SLACK_NS, down.time - 1)):
             return fault_line(hit, hosts or [down.host], outcome) or line
-        line = line._replace(text=f"{down.host} goes down again while it restarts", fault=hit.fault.id)
+        line = line._replace(text=f"{down.host} goes down again as it starts", fault=hit.fault.id)
     return line._replace(text=f"{line.text}, and {outcome}") if outcome and len(hosts) < 2 else line
 
 

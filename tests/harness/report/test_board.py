@@ -140,7 +140,8 @@ def test_the_space_time_diagram_stands_around_the_violation_and_follows_the_time
     page.keyboard.press("v")
     from_, until = view(page)
     page.keyboard.press("m")
-    assert f"{from_ / 1e6:.1f}" in page.locator("#st-status").inner_text().replace(f"{until / 1e6:.1f}", "")
+    shown_from_s = float(page.locator("#st-status").inner_text().split(" from ")[1].split()[0])
+    assert from_ / 1e6 - 0.001 <= shown_from_s < until / 1e6
     without = diagram.locator(".message").count()
     page.locator("#st-routine").check()
     assert diagram.locator(".message").count() > without

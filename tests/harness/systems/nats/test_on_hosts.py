@@ -31,7 +31,7 @@ def test_a_release_that_forgets_votes_is_caught(tmp_path: Path) -> None:
     assert verdict["valid"] is False
     broken = [name for name, result in verdict["results"].items() if result["judged"] and result["valid"] is False]
     assert broken == ["votes", "stored"]
-    assert "no vote in epoch" in verdict["summary"]
+    assert "no vote in term" in verdict["summary"]
 
 
 def test_the_next_release_is_accused_of_nothing(tmp_path: Path) -> None:
