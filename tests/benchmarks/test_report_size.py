@@ -21,7 +21,7 @@ from statistics import median
 from typing import NamedTuple
 
 import pytest
-from playwright.sync_api import Browser
+from playwright.sync_api import Browser, Page
 
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
@@ -79,7 +79,7 @@ ZOOMS = """async () => {
     await frame();
     lanes.getContext('2d').getTransform();
     const draws = performance.getEntriesByName('draw').map((e) => e.duration);
-    took.push([performance.now() - began, Math.max(...draws)]);
+    took.push([performance.now() - began, Math.max(0, ...draws)]);
   }
   return took;
 }"""
@@ -116,20 +116,32 @@ class Timing(NamedTuple):
     draws: list[float]
     frames: list[float]
     """For each key of ZOOMS."""
+    zoom_cpu: float
+    """The CPU time of all of them, with layout and painting.  Other work on the machine hardly changes it."""
 
     def __str__(self) -> str:
         return (
             f"timeline drawn after {self.drawn:.0f} ms, ready after {self.ready:.0f} ms, "
             f"{f'logs after {self.logs:.0f} ms, ' if self.logs else ''}{len(self.draws)} zooms and jumps: "
             f"draw {median(self.draws):.1f} ms median, {max(self.draws):.1f} worst; "
-            f"key to frame {median(self.frames):.1f} ms median, {max(self.frames):.1f} worst"
+            f"key to frame {median(self.frames):.1f} ms median, {max(self.frames):.1f} worst; {self.zoom_cpu:.0f} ms of CPU"
         )
+
+
+def zoom(page: Page) -> tuple[list[list[float]], float]:
+    """The result of ZOOMS, and the milliseconds of CPU time that the page took for them."""
+    page.locator("#lanes").focus()
+    session = page.context.new_cdp_session(page)
+    session.send("Performance.enable", {"timeDomain": "threadTicks"})
+    took = page.evaluate(ZOOMS)
+    metrics = {metric["name"]: metric["value"] for metric in session.send("Performance.getMetrics")["metrics"]}
+    return took, metrics["TaskDuration"] * 1e3
 
 
 def timings(chromium: Browser, *reports: Path) -> list[Timing]:
     """The reports take turns, so that they meet the same load."""
     openings: dict[Path, list[list[float]]] = {report: [] for report in reports}
-    rounds: dict[Path, list[list[list[float]]]] = {report: [] for report in reports}
+    rounds: dict[Path, list[tuple[list[list[float]], float]]] = {report: [] for report in reports}
     for turn, report in product(range(8), reports):
         with chromium.new_page(viewport={"width": 1400, "height": 900}) as page:
             page.goto(report.as_uri())
@@ -137,14 +149,13 @@ def timings(chromium: Browser, *reports: Path) -> list[Timing]:
             openings[report].append(page.evaluate(MARKS))
             assert page.evaluate("performance.getEntriesByName('drawn')[0].detail.transitions") >= TRANSITIONS * 0.99
             if turn < 4:
-                page.locator("#lanes").focus()
-                rounds[report].append(page.evaluate(ZOOMS))
+                rounds[report].append(zoom(page))
     results = []
     for report in reports:
         drawn, ready, logs = (min(column) for column in zip(*openings[report], strict=True))
-        by_key = list(zip(*rounds[report], strict=True))
+        by_key = list(zip(*(took for took, _ in rounds[report]), strict=True))
         frames, draws = ([min(took[part] for took in key) for key in by_key] for part in (0, 1))
-        results.append(Timing(drawn, ready, logs, draws, frames))
+        results.append(Timing(drawn, ready, logs, draws, frames, min(cpu for _, cpu in rounds[report])))
     return results
 
 
@@ -207,6 +218,7 @@ def test_fifty_megabytes_of_logs_leave_the_report_small_and_fast(chromium: Brows
             "ready": now.ready / old.ready,
             "drawing of all zooms": sum(now.draws) / sum(old.draws),
             "key to frame": sum(now.frames) / sum(old.frames),
+            "CPU time of zooms": now.zoom_cpu / old.zoom_cpu,
         }
         print(f"older: {old}\nnow / older:", ", ".join(f"{name} {ratio:.2f}" for name, ratio in ratios.items()))
         assert max(ratios.values()) <= 1.5

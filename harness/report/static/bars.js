@@ -29,13 +29,15 @@ const colorOf = (state) => (isEstablished(state) ? 'leader' : COLORS[roleOf(stat
 const paintThin = ({ s, y }) => {
   const { claims, dots } = picture;
   const { width } = size;
+  const leader = pixels.leader;
+  const byRole = COLORS.map((name) => pixels[name]);
   let rows = 0;
   for (let x = 0; x < width; x++) {
     const k = claims[x];
     if (k < 0) continue;
     const row = heightOf(s[k]);
     if (!rows) dots.fill(0);
-    dots[row * width + x] = pixels[colorOf(s[k])];
+    dots[row * width + x] = isEstablished(s[k]) ? leader : byRole[roleOf(s[k])];
     rows |= 1 << row;
   }
   if (!rows) return;
@@ -86,13 +88,15 @@ const drawText = (lane, k, x, width) => {
   drawLabel(labelsOf(lane, k), x + 5 + crown, middle, width - 8 - crown, colors.sheet, true);
 };
 
+let rolesDrawn = 0; // a bit for each
+
 /* The bar of a lane's transition k, or as much of it as can be seen. */
 const drawBar = (lane, k, left, right) => {
   const x0 = Math.max(size.gutter - 2, left);
   const x1 = Math.min(size.width + 2, right);
   if (x1 < size.gutter || x1 <= x0) return;
   const width = Math.max(x1 - x0, 1);
-  used.add(ENTRIES[roleOf(lane.s[k])]);
+  rolesDrawn |= 1 << roleOf(lane.s[k]);
   if (width <= THIN) {
     claim(lane.ranks, k, x0, x1);
     return;
@@ -128,4 +132,6 @@ export const drawBars = (lane) => {
     k = next;
   }
   paintThin(lane);
+  for (let role = 0; role < ENTRIES.length; role++) if ((rolesDrawn >> role) & 1) used.add(ENTRIES[role]);
+  rolesDrawn = 0;
 };

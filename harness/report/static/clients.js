@@ -17,7 +17,7 @@ const BAR_MIN = 5;
 const REQUESTS_MIN = 4;
 
 /* In the order of report/clients.py.  The shapes tell them apart without color. */
-const dot = (x, y, width, height) => ctx.rect(x, y, width, height);
+const dot = (x, y, width, height) => ctx.fillRect(x, y, width, height); // a path of thousands is slow to fill
 const box = (x, y, width, height) => ctx.rect(x - 1, y - 1, width + 2, height + 2);
 const cross = (x, y, width, height) => {
   ctx.moveTo(x - 1.5, y - 1.5);
@@ -32,6 +32,7 @@ const SERIES = [
   { name: 'failed', color: 'bad', shape: cross },
 ];
 const MARK = 2.5;
+const RATE = new Intl.NumberFormat('en', { maximumSignificantDigits: 2 });
 /* More successes than this are drawn paler, so that failures stand out among them. */
 const CROWDED = 2000;
 
@@ -71,11 +72,11 @@ export const layoutClients = (y) => {
   return plots ? throughputTop() + THROUGHPUT + 6 : y;
 };
 
-const paint = ({ color, shape }) => {
+/* Begins the marks of a series.  `ctx.stroke` ends them. */
+const beginMarks = ({ color }) => {
   ctx.fillStyle = ctx.strokeStyle = colors[color];
   ctx.lineWidth = 1.2;
-  if (shape === dot) ctx.fill();
-  else ctx.stroke();
+  ctx.beginPath();
 };
 const drawRule = (y, color = colors.line) => {
   ctx.fillStyle = color;
@@ -86,9 +87,9 @@ const drawKey = () => {
   let x = size.gutter + 10;
   SERIES.forEach((series, i) => {
     if (!plots.series[i].bins.length) return;
-    ctx.beginPath();
+    beginMarks(series);
     series.shape(x, top + 4, 4, 4);
-    paint(series);
+    ctx.stroke();
     ctx.fillStyle = colors.dim;
     ctx.fillText(series.name, x + 10, top + 6.5);
     x += ctx.measureText(series.name).width + 24;
@@ -101,18 +102,28 @@ const drawLatencies = (i) => {
   const { bin, bins, low, high } = plots.series[i];
   const width = Math.max(MARK, xOf(bin) - xOf(0));
   const shape = width > 2 * MARK && SERIES[i].shape === cross ? box : SERIES[i].shape;
-  const drawnAt = []; // by level: marks that would cover each other are drawn once
-  ctx.beginPath();
-  for (let k = lastAtMost(bins, view.from / bin - 1) + 1; k < bins.length && bins[k] * bin <= view.until; k++) {
-    const x = xOf((bins[k] + 0.5) * bin) - width / 2;
-    const level = low[k] * 256 + high[k];
-    if (x - drawnAt[level] < MARK) continue;
-    drawnAt[level] = x;
+  const gap = shape === dot ? width + 1 : 0;
+  const drawRun = ({ k, first, last }) => {
     const y = yOfLatency((high[k] + 0.5) / plots.perDecade);
-    shape(x, y - MARK / 2, width, yOfLatency((low[k] + 0.5) / plots.perDecade) - y + MARK);
-  }
+    shape(first, y - MARK / 2, last - first + width, yOfLatency((low[k] + 0.5) / plots.perDecade) - y + MARK);
+  };
+  // By level, the latest run of marks: dots that touch are drawn as one, and marks that would be covered not at all.
+  const runs = new Map();
+  beginMarks(SERIES[i]);
   ctx.globalAlpha = shape === dot && bins.length > CROWDED ? 0.5 : 1;
-  paint(SERIES[i]);
+  const [origin, step] = [xOf(bin / 2) - width / 2, xOf(bin) - xOf(0)];
+  for (let k = lastAtMost(bins, view.from / bin - 1) + 1; k < bins.length && bins[k] * bin <= view.until; k++) {
+    const x = origin + bins[k] * step;
+    const level = low[k] * 256 + high[k];
+    const latest = runs.get(level);
+    if (latest && x - latest.last <= gap) latest.last = x;
+    else if (!latest || x - latest.last >= MARK) {
+      if (latest) drawRun(latest);
+      runs.set(level, { k, first: x, last: x });
+    }
+  }
+  runs.forEach(drawRun);
+  ctx.stroke();
   ctx.globalAlpha = 1;
 };
 
@@ -142,14 +153,14 @@ const drawThroughput = () => {
   rateMax = roundUp((peak * 1e6) / step);
   const scale = (THROUGHPUT * 1e6) / step / rateMax;
   const width = xOf(step) - xOf(0) - 1;
-  for (const [number, counts] of bars) {
-    let y = throughputTop() + THROUGHPUT;
-    for (const i of [0, 2, 3, 1]) {
+  const tops = bars.map(() => throughputTop() + THROUGHPUT);
+  for (const i of [0, 2, 3, 1]) {
+    ctx.fillStyle = colors[SERIES[i].color];
+    ctx.globalAlpha = i === 1 ? 0.45 : 1;
+    bars.forEach(([number, counts], k) => {
       const height = counts[i] && Math.max(1, counts[i] * scale);
-      ctx.fillStyle = colors[SERIES[i].color];
-      ctx.globalAlpha = i === 1 ? 0.45 : 1;
-      if (height) ctx.fillRect(xOf(number * step), (y -= height), width, height);
-    }
+      if (height) ctx.fillRect(xOf(number * step), (tops[k] -= height), width, height);
+    });
   }
   ctx.globalAlpha = 1;
 };
@@ -176,6 +187,7 @@ const shadeFaults = () => {
     if (until < view.from || since > view.until) continue;
     const x = Math.max(xOf(since), size.gutter);
     const width = Math.min(xOf(until), size.width) - x;
+    if (width < 0.5) continue; // too faint to see
     ctx.fillRect(x, latencyTop(), width, LATENCY);
     ctx.fillRect(x, throughputTop(), width, THROUGHPUT);
   }
@@ -214,7 +226,7 @@ export const drawClientsGutter = () => {
   for (let decade = plots.high; decade >= plots.low; decade -= every) {
     ctx.fillText(latencyLabel(decade), right, yOfLatency(decade));
   }
-  ctx.fillText(`${Number(rateMax.toPrecision(2)).toLocaleString('en')}/s`, right, throughputTop() + 2);
+  ctx.fillText(`${RATE.format(rateMax)}/s`, right, throughputTop() + 2);
   ctx.fillText('0', right, throughputTop() + THROUGHPUT);
   ctx.textAlign = 'left';
 };

@@ -2,7 +2,7 @@
 
    A name is never cut.  It stands in its bar, or else beside it, and a shorter one is used where the next fault is too
    near.  The faults that the story blames are solid. */
-import { STRIP, ctx, drawLabel, size, widthOf } from './canvas.js';
+import { STRIP, THIN, ctx, drawLabel, size, widthOf } from './canvas.js';
 import { colors } from './colors.js';
 import { used } from './legend.js';
 import { run } from './run.js';
@@ -12,6 +12,7 @@ const ROWS_MIN = 3;
 const ROWS_MAX = 6;
 const ROW = STRIP + 2;
 const PADDING = 5;
+const NAME_MIN = 20;
 let top = 0;
 let rows = []; // the faults of each, by time
 
@@ -53,6 +54,10 @@ export const faultAt = (x, y) => {
 /* Pale while the fault is possibly in force, and stronger from its verification until it is undone. */
 const drawBar = ({ t, blamed }, x0, x1, y) => {
   ctx.fillStyle = colors.fault;
+  if (x1 - x0 <= THIN && x0 >= size.gutter) {
+    ctx.fillRect(Math.round(x0), y, 2, STRIP); // its edge is all that shows
+    return;
+  }
   ctx.globalAlpha = blamed ? 0.75 : 0.16;
   ctx.fillRect(x0, y, x1 - x0, STRIP);
   const sure = Math.max(xOf(t[1]), x0);
@@ -88,7 +93,7 @@ const drawRow = (faults, y) => {
     const right = n + 1 < faults.length ? Math.min(size.width, xOf(faults[n + 1].t[0])) : size.width;
     used.add(fault.blamed ? 'blamed' : 'fault');
     drawBar(fault, x0, x1, y);
-    left = Math.max(left, right - left < 20 ? x1 : drawName(fault, [left, x0, x1, right], y));
+    left = Math.max(left, right - left < NAME_MIN ? x1 : drawName(fault, [left, x0, x1, right], y));
   });
 };
 export const drawFaults = () => {

@@ -11,24 +11,27 @@ const HALF = BAR / 2;
 const LABEL = 110;
 
 /* The longest part of a span that no leadership covers.  A leader that is cut off is drawn over an outage. */
-const widestGap = (from, until) => {
+const widestGap = (leaderships, from, until) => {
   let widest = [from, from];
   let free = from;
-  for (const { a, b } of [...run.leaderships.filter((r) => r.a < until && r.b > from), { a: until, b: until }]) {
+  for (const { a, b } of [...leaderships.filter((r) => r.a < until && r.b > from), { a: until, b: until }]) {
     if (a - free > widest[1] - widest[0]) widest = [free, a];
     free = Math.max(free, b);
   }
   return widest;
 };
-const drawOutages = (top, extent) => {
-  for (const [a, b] of run.outages) {
-    const x0 = size.gutter + (a - view.from) * extent;
-    const x1 = size.gutter + (b - view.from) * extent;
+const drawOutages = (inView, top, extent) => {
+  const wide = [];
+  ctx.fillStyle = colors.leaderless;
+  for (const outage of run.outages) {
+    const x0 = size.gutter + (outage[0] - view.from) * extent;
+    const x1 = size.gutter + (outage[1] - view.from) * extent;
     if (x1 < size.gutter || x0 > size.width || x1 - x0 < 0.5) continue;
-    ctx.fillStyle = colors.leaderless;
     ctx.fillRect(x0, top, x1 - x0, BAR);
-    if (x1 - x0 < 30) continue;
-    const [start, end] = widestGap(Math.max(a, view.from), Math.min(b, view.until)).map(xOf);
+    if (x1 - x0 >= 30) wide.push(outage);
+  }
+  for (const [a, b] of wide) {
+    const [start, end] = widestGap(inView, Math.max(a, view.from), Math.min(b, view.until)).map(xOf);
     const texts = [`no ${run.words.leader} for ${duration(b - a)}`, duration(b - a)];
     drawLabel(texts, start + 5, top + HALF + 0.5, end - start - 8, colors.ink);
   }
@@ -79,8 +82,10 @@ const drawName = (r, x0, x1, top) => {
 /* While the leader before it still leads, a leader has only the lower half of the row. */
 const drawLeadership = (r, x0, x1, top) => {
   const joint = Math.min(Math.max(xOf(r.joint), x0), x1);
-  ctx.fillStyle = colors.sheet;
-  if (joint > x0) ctx.fillRect(x0 - 1, top + HALF - 1, joint - x0 + 1, HALF + 1);
+  if (joint > x0) {
+    ctx.fillStyle = colors.sheet;
+    ctx.fillRect(x0 - 1, top + HALF - 1, joint - x0 + 1, HALF + 1);
+  }
   ctx.fillStyle = r.shared ? colors.bad : colors.leader;
   if (joint > x0) ctx.fillRect(x0, top + HALF, joint - x0, HALF);
   ctx.fillRect(joint, top, Math.max(0, x1 - joint - 1), BAR);
@@ -90,18 +95,34 @@ const drawLeadership = (r, x0, x1, top) => {
 
 export const drawLeaderships = (top) => {
   const extent = (size.width - size.gutter) / (view.until - view.from);
-  drawOutages(top, extent);
-  let last = -1;
-  for (const r of run.leaderships) {
+  const inView = run.leaderships.filter((r) => r.b >= view.from && r.a <= view.until);
+  drawOutages(inView, top, extent);
+  // Thin leaderships that touch are drawn as one rectangle, from `start` to `end`.
+  let start = 0;
+  let end = 0;
+  const flush = () => {
+    if (end === start) return;
+    ctx.fillStyle = colors.leader;
+    ctx.fillRect(start, top, end - start, BAR);
+    start = end;
+  };
+  for (const r of inView) {
     const x0 = Math.max(size.gutter + (r.a - view.from) * extent, size.gutter - 2);
     const x1 = Math.min(size.gutter + (r.b - view.from) * extent, size.width + 2);
-    if (x1 < size.gutter || x0 > size.width) continue;
-    if (r.shared) used.add('shared');
+    const left = Math.floor(x0);
+    if (x1 - x0 > THIN || left > end) flush();
     if (x1 - x0 > THIN) drawLeadership(r, x0, x1, top);
-    else if (Math.floor(x0) !== last || r.shared) {
-      last = Math.floor(x0);
-      ctx.fillStyle = r.shared ? colors.bad : colors.leader;
-      ctx.fillRect(last, top, Math.max(1, Math.round(x1 - x0)), BAR);
+    else {
+      if (left > end) start = left;
+      end = Math.max(end, left + Math.max(1, Math.round(x1 - x0)));
     }
+  }
+  flush();
+  for (const r of inView) {
+    if (!r.shared) continue;
+    used.add('shared');
+    const width = xOf(r.b) - xOf(r.a);
+    ctx.fillStyle = colors.bad;
+    if (width <= THIN) ctx.fillRect(Math.floor(xOf(r.a)), top, Math.max(1, Math.round(width)), BAR);
   }
 };

@@ -19,6 +19,7 @@ import { drawWith, selection, view, xOf } from './view.js';
 
 const SPANS_TOP = AXIS + PHASE;
 let leadersTop = 0;
+const shortened = new Map(); // the names as they fit into the gutter
 
 export const isOnLeaders = (y) => y >= leadersTop && y < leadersTop + BAR;
 /* The row of spans of violations at `y`; -1: none. */
@@ -33,6 +34,7 @@ export const layoutTimeline = () => {
   size.width = stage.clientWidth;
   if (size.width < 1) return;
   size.gutter = size.width < 640 ? 58 : 92;
+  shortened.clear();
   leadersTop = layoutFaults(layoutStory(SPANS_TOP + run.spanRows * SPAN + 3));
   let y = leadersTop + BAR + 2 * GAP + 2;
   for (const lane of run.lanes) y = layoutLane(lane, y) + GAP;
@@ -51,9 +53,12 @@ export const layoutTimeline = () => {
 const drawName = (text, y, color, height, bold) => {
   ctx.font = `${bold ? '600 ' : ''}${height}px ${size.font}`;
   ctx.fillStyle = color;
-  let shown = text;
-  while (shown.length > 2 && ctx.measureText(shown).width > size.gutter - 14) shown = `${shown.slice(0, -2)}…`;
-  ctx.fillText(shown, 12, y);
+  if (!shortened.has(text)) {
+    let shown = text;
+    while (shown.length > 2 && ctx.measureText(shown).width > size.gutter - 14) shown = `${shown.slice(0, -2)}…`;
+    shortened.set(text, shown);
+  }
+  ctx.fillText(shortened.get(text), 12, y);
 };
 const drawGutter = () => {
   ctx.fillStyle = colors.sheet;
