@@ -124,7 +124,8 @@ class Timing(NamedTuple):
             f"timeline drawn after {self.drawn:.0f} ms, ready after {self.ready:.0f} ms, "
             f"{f'logs after {self.logs:.0f} ms, ' if self.logs else ''}{len(self.draws)} zooms and jumps: "
             f"draw {median(self.draws):.1f} ms median, {max(self.draws):.1f} worst; "
-            f"key to frame {median(self.frames):.1f} ms median, {max(self.frames):.1f} worst; {self.zoom_cpu:.0f} ms of CPU"
+            f"key to frame {median(self.frames):.1f} ms median, {max(self.frames):.1f} worst; "
+            f"{self.zoom_cpu:.0f} ms of CPU time"
         )
 
 
