@@ -44,6 +44,8 @@ PAST_BOUND: Final = 4 / 3
 STABLE: Final = 1 / 3
 DETECTED: Final = 1.2
 """The times of rules 1 and 2, as multiples of `detect_s`."""
+UNCLAIMED: Final = 2
+"""How long to wait between faults for a leader that the system does not promise, as a multiple of `detect_s`."""
 WRITE_WAIT_NS: Final = 2_500_000_000
 """Longer than a client waits for a server that does not answer."""
 
@@ -118,6 +120,8 @@ class ConvergenceWatch:
             return ""
         if all(self._stayed_stable(group, now_ns) for group in groups):
             return BOUND if any(group.overdue() for group in groups) else CONVERGED
+        if all(group.may_rest_leaderless() for group in groups):
+            patience_ns = min(patience_ns, UNCLAIMED * self._detect_ns)
         joined_ns = max((group.cluster.joined.time for group in groups if group.cluster.joined), default=0)
         return BOUND if min(since_step_ns, now_ns - joined_ns) >= patience_ns else ""
 
@@ -147,17 +151,17 @@ class _Group:
         self.cluster = cluster = convergence.cluster
         self._convergence = convergence
         self._stepping_down = stepping_down
-        self._reports_followers = convergence.name not in cluster.run.unjudged
+        self._claims_convergence = convergence.name not in cluster.run.unjudged
         self._losses = [] if stepping_down.name in cluster.run.unjudged else list(stepping_down.open_losses.values())
         booting = cluster.health.booting & cluster.servers & ~cluster.fault_state.unhealthy
-        self._booting = cluster.effects.hosts_in(booting if self._reports_followers else 0)
+        self._booting = cluster.effects.hosts_in(booting if self._claims_convergence else 0)
 
     def clock_runs(self, now_ns: int) -> bool:
         """Whether a host has yet to answer the nemesis, or the servers owe something and still have time for it."""
         fault_state, stretch = self.cluster.fault_state, self._convergence.account.stretch
         boot_ns = PAST_BOUND * self.cluster.run.boot_ns
         clocks = [(loss.hosts, loss.since, self._stepping_down.bound_ns) for loss in self._losses]
-        if stretch is not None and self._reports_followers:
+        if stretch is not None and self._claims_convergence:
             clocks.append((stretch.hosts, stretch.since, self._convergence.bound_ns))
         return (
             bool(fault_state.unanswered)
@@ -174,10 +178,15 @@ class _Group:
         """Given that no clock runs: whether a leader has not stepped down, or a server has not booted."""
         return bool(self._losses or self._booting)
 
+    def may_rest_leaderless(self) -> bool:
+        """Whether the storm has paused, in a system that promises no leader: some elect one only for a failover."""
+        fault_state = self.cluster.fault_state
+        return not (self._claims_convergence or fault_state.possible or fault_state.phase in RECOVERY_PHASES)
+
     def stable(self) -> bool:
         """Whether the group has a leader now, or owes none."""
         cluster, phase = self.cluster, self.cluster.fault_state.phase
-        if not self._reports_followers or cluster.health.partly_connected:
+        if not self._claims_convergence or cluster.health.partly_connected:
             return cluster.has_leader()
         if phase in RECOVERY_PHASES and phase not in self._convergence.recovered_phases:
             return False

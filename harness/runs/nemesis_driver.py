@@ -193,7 +193,7 @@ class NemesisDriver:
         with self._lock:
             self._scheduler.on_waited(entry, outcome)
         if outcome == BOUND and not entry.holds:
-            self._progress.log("the cluster has not converged, and the bound has passed; going on")
+            self._progress.log("the cluster has not converged in time; going on")
         return max(0.0, time.monotonic() - due)
 
     def _await_servers(self) -> float:

@@ -75,6 +75,13 @@ def test_followers_that_keep_their_lost_leader_are_held_past_the_bound(unjudged:
     assert ending(story, 2.0) == (BOUND, about(2.02 + 4 / 3 * CONVERGENCE_S))
 
 
+def test_between_faults_a_leader_that_is_not_promised_is_waited_for_only_briefly() -> None:
+    for unjudged, wait_s in ((["convergence"], 2 * DETECT_S), ([], 4 / 3 * CONVERGENCE_S)):
+        story = Story(3, unjudged=unjudged)
+        story.fault("f1", "pause", [{"paused": ["n1"]}], begin=1.0, end=2.0)
+        assert ending(story, 2.0) == (BOUND, about(2.02 + wait_s))
+
+
 def test_an_excuse_moves_the_bound_by_its_length() -> None:
     story = leader_cut_off(elected_s=None)
     story.add("n1", "info", "starved", {"late_ns": 100_000_000}, at=3.0)
