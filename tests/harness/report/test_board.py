@@ -142,9 +142,9 @@ def test_the_space_time_diagram_stands_around_the_violation_and_follows_the_time
     page.keyboard.press("m")
     shown_from_s = float(page.locator("#st-status").inner_text().split(" from ")[1].split()[0])
     assert from_ / 1e6 - 0.001 <= shown_from_s < until / 1e6
-    without = diagram.locator(".message").count()
+    without = diagram.locator(".message.routine").count()
     page.locator("#st-routine").check()
-    assert diagram.locator(".message").count() > without
+    assert diagram.locator(".message.routine").count() > without
     page.emulate_media(media="print")
     expect(diagram.locator("svg").last).to_be_visible()
 
