@@ -50,7 +50,8 @@ export const rowsWith = (hosts, level, pattern) => {
   const isShown = logs.files.map((file) => hosts.has(file.host));
   const lowest = Number(level);
   const hasLevel = (row) => (level === 'ops' ? logs.op[row] >= 0 : logs.flags[row] % ESTIMATED <= lowest);
-  const hasText = (row) => pattern.test(logs.text[row]) || (logs.message[row].length && pattern.test(logs.message[row]));
+  const matches = (text) => typeof text === 'string' && pattern.test(text);
+  const hasText = (row) => matches(logs.text[row]) || matches(logs.message[row]);
   const rows = [];
   for (let row = 0; row < logs.t.length; row++) {
     if (!isShown[logs.file[row]]) continue;
