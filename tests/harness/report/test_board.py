@@ -11,9 +11,10 @@ from playwright.sync_api import Page, expect
 
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.simulator.run import simulate
-from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.nemesis.schedule import load
 from tests.harness.report.pages import VALID, lane_point, view
 from tests.support.browser import Open
+from tests.support.paths import SCHEDULES
 from tests.support.stories import a_minute
 
 pytestmark = pytest.mark.browser
@@ -23,7 +24,7 @@ pytestmark = pytest.mark.browser
 def failed(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Verdict]:
     """The folder of a simulated run that broke promises, and its verdict."""
     folder = tmp_path_factory.mktemp("failed")
-    simulate(7, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder)
+    simulate(7, bug="half-quorum", schedule=load(SCHEDULES / "one-burst.json"), save_to=folder)
     return folder, check(folder)
 
 
