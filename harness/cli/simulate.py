@@ -166,7 +166,7 @@ class _Options:
 @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
 @click.option("--quiet", is_flag=True, help="Print nothing but the result.")
 def simulate_command(**values: Any) -> int:
-    """Run our election server in a deterministic simulator, where a minute takes under 0.2 s.
+    """Run our election server in a deterministic simulator, where a minute takes a fraction of a second.
 
     \b
       onethrone simulate --seed 7

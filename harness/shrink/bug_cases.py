@@ -96,6 +96,7 @@ def page(folder: Path, trials_file: Path) -> str:
         "number of random seeds in 1,000 that break the promise; seeds have five servers and three in turn.",
         "*Random* and *guided* are the median seconds of one core until the bug is found. *Reproduced* is the last",
         "day on which a trial found it. A *rare* bug gets a [guided search](search.md#guided-search) by default.",
+        search_trials.PROVENANCE,
         "",
         "*Faults* and *servers* describe the smallest known case, `tests/bugs/NAME.json`: with the bug, it breaks the",
         "promise; with the correct server, it breaks none. CI runs every case.",

@@ -13,6 +13,8 @@ FILE = Path("tests/benchmarks/search.jsonl")
 RANDOM, GUIDED = "random", "guided"
 CENSORED_S = 60.0
 """Seconds of one core after which a trial is given up."""
+PROVENANCE = "The trials are from commit 7ac3c3d, whose seeds drew faults with fixed times."
+"""For the pages that quote `FILE`.  Change it when you empty that file."""
 
 
 class SearchTrial(msgspec.Struct, frozen=True):

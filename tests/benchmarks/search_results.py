@@ -108,6 +108,7 @@ def page(tried: Tried) -> str:
 
 Made from `{search_trials.FILE}` by `python -m tests.benchmarks.search_results`; do not edit.
 [Search](search.md#what-it-is-worth) says what the figures mean. `make search` runs the trials that are missing.
+{search_trials.PROVENANCE}
 
 A trial searches for one bug until it finds it, or for {CENSORED_S:.0f} s of one core.
 Medians are in seconds. *A12* is the probability that a guided trial ends sooner than one of the other arm. *p* is from
