@@ -106,12 +106,16 @@ class Work:
         self._deadline = time.monotonic() + left_s
 
     @property
+    def elapsed_s(self) -> float:
+        return time.monotonic() - self._started
+
+    @property
     def left(self) -> str:
         """The estimate, as `time_left` gives it."""
         now = time.monotonic()
         about_s, at_most_s = (None if end is None else end - now for end in (self._expected_end, self._deadline))
         if self.share:
-            about_s = max(1.0, (now - self._started) * (1 - self.share) / self.share)
+            about_s = max(1.0, self.elapsed_s * (1 - self.share) / self.share)
         return time_left(about_s, at_most_s)
 
 
@@ -222,7 +226,9 @@ class Progress:
 
     @contextlib.contextmanager
     def working(self, text: str, *, usually_s: float | None = None, at_most_s: float | None = None) -> Iterator[Work]:
-        """Shows `text` and the time left for as long as the block lasts.  Of nested blocks, the innermost is shown.
+        """Shows `text` and the time left for as long as the block lasts.
+
+        Of nested blocks, the innermost that has lasted for some seconds is shown.
 
         Args:
             text: What the block does, such as "compiling".
@@ -249,7 +255,7 @@ class Progress:
             return
         with self._bar_shown(None if outermost.share is None else 100):
             while not done.wait(TICK_S):
-                work = (outermost, *self._works)[-1]
+                work = (outermost, *(work for work in self._works.copy() if work.elapsed_s >= LINE_EVERY_S))[-1]
                 percent = None if work.share is None else int(100 * work.share)
                 self.update(work.text if percent is None else f"{work.text}: {percent} %", percent, work.left)
 

@@ -250,7 +250,7 @@ def _name(parts: tuple[str, ...]) -> str:
     """The name of a run at `<name>/<time>`, or in a campaign at `<campaign>/<time>/runs/.../<name>/<time>`."""
     name = parts[-2] if len(parts) > 1 else parts[-1]
     if name == "compared":
-        return f"against {parts[-1].rpartition('-')[2]}"
+        return "comparison"
     if parts[-3:-2] == ("failures",):
         return f"{parts[0]} {name}"
     return f"{parts[0]} {name}" if "runs" in parts[2:] else name
