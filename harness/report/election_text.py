@@ -155,7 +155,7 @@ def describe_activities(host: str, activities: Sequence[Activity], words: Vocabu
 
 def quote_of(fall: Fall, logs: ServerLogs) -> Quote | None:
     """The line that says most about a fall; None if no server said anything."""
-    return fall.report and quote_reason(fall.report, logs, fall.leadership.since)
+    return quote_reason(fall.report, logs, fall.leadership.since) if fall.report else None
 
 
 def quote_reason(report: Transition, logs: ServerLogs, since: int = 0) -> Quote | None:

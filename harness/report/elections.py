@@ -367,7 +367,7 @@ class _Group:
         fall = fall._replace(fault=self._suspect([leader, *left], time))
         if noticed is not None and noticed.host == leader and noticed.time == time:
             return fall._replace(cause="resigned")
-        if self._is_quorum_without({*absent, *left}):
+        if self._is_quorum_without({*absent, *left}) or (left and noticed is None):  # it may report no followers
             return fall
         if not left:
             return fall._replace(cause="lost-quorum", fault=None, servers=self._in_order(absent))

@@ -105,7 +105,9 @@ def test_many_requests_take_bounded_room_and_a_rare_failure_keeps_its_time(monke
 MARKS = """([color, y]) => {
   const canvas = document.getElementById('lanes');
   const wanted = getComputedStyle(document.documentElement).getPropertyValue(color).trim();
-  const { data } = canvas.getContext('2d').getImageData(0, canvas.height - y, canvas.width, 1);
+  const row = new OffscreenCanvas(canvas.width, 1).getContext('2d');
+  row.drawImage(canvas, 0, y - canvas.height);
+  const { data } = row.getImageData(0, 0, canvas.width, 1);
   const { from, until, gutter } = canvas.dataset;
   const xs = [...Array(canvas.width).keys()].filter(
     (x) => `#${[...data.slice(4 * x, 4 * x + 3)].map((c) => c.toString(16).padStart(2, '0')).join('')}` === wanted,

@@ -229,6 +229,13 @@ def test_a_failed_poll_is_no_election(tmp_path: Path) -> None:
     assert elections(story, tmp_path).elections == 1
 
 
+def test_followers_that_never_reported_are_not_said_to_have_given_up(tmp_path: Path) -> None:
+    story = Raft()
+    story.drop("state", at=1.01)
+    story.says("n2", "LEADING", 5, epoch=2, established=True)
+    assert elections(story, tmp_path).rows[1].why == "n1 was replaced, and the history does not show why."
+
+
 def test_leaders_without_epochs_fall_too(tmp_path: Path) -> None:
     story = Raft()
     story.drop("state", at=1)
