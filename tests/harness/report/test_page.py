@@ -83,7 +83,10 @@ def test_however_many_transitions_share_a_pixel_an_established_leader_is_seen_on
     leading = [op for op in story.ops if op["f"] == "state" and op["value"]["established"]]
     # A leader's bar is lower before broadcast, and the mark of the instant stands on the first one.
     high = [op for op in leading if op["value"]["phase"] == "broadcast" and op["time"] - leading[0]["time"] > 20 * S]
-    at = [(hosts.index(op["process"]), op["time"] // 1000) for op in high]
+    # So do the lines of the story, on theirs.
+    marked = page.locator("#story a.time").evaluate_all("links => links.map((link) => link.dataset.from * 1000)")
+    clear = [op for op in high if all(abs(op["time"] - time) > 30 * S for time in marked)]
+    at = [(hosts.index(op["process"]), op["time"] // 1000) for op in clear]
     missing, leaders = page.evaluate(
         """(leaders) => {
           const canvas = document.getElementById('lanes'), {gutter, from, until, lanes} = canvas.dataset;
