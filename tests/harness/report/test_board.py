@@ -109,15 +109,19 @@ def test_messages_are_drawn_when_zoomed_in_and_say_what_they_are_under_the_point
     inside = re.compile(r"n(\d) to n(\d): (.*)\. Sent at ([\d.]+) s, arrived ([\d.]+) ms later", re.DOTALL)
     matches = [inside.fullmatch(text) for text in page.locator("#st .message.vote title").all_text_contents()]
     margin = (until - from_) / 140e6  # five pixels
-    source, target, text, sent, took = next(
+    votes = [
         match.groups() for match in matches if match and from_ / 1e6 + margin < float(match[4]) < until / 1e6 - margin
-    )
-    start = lane_point(page, int(source) - 1, float(sent))
-    end = lane_point(page, int(target) - 1, float(sent) + float(took) / 1e3)
-    down = 12 if end[1] > start[1] else -12  # an arrow goes from the edge of a bar to the edge of another
-    y0, y1 = start[1] + 2 + down, end[1] + 2 - down
-    page.mouse.move(start[0] * 0.55 + end[0] * 0.45, y0 * 0.55 + y1 * 0.45)
-    expect(page.locator("#tip")).to_contain_text(f"n{source} to n{target}: {text}")
+    ]
+
+    def is_named_under_the_pointer(source: str, target: str, text: str, sent: str, took: str) -> bool:
+        start = lane_point(page, int(source) - 1, float(sent))
+        end = lane_point(page, int(target) - 1, float(sent) + float(took) / 1e3)
+        down = 12 if end[1] > start[1] else -12  # an arrow goes from the edge of a bar to the edge of another
+        y0, y1 = start[1] + 2 + down, end[1] + 2 - down
+        page.mouse.move(start[0] * 0.55 + end[0] * 0.45, y0 * 0.55 + y1 * 0.45)
+        return f"n{source} to n{target}: {text}" in (page.locator("#tip").text_content() or "")
+
+    assert any(is_named_under_the_pointer(*vote) for vote in votes)  # arrows may lie on top of each other
     expect(page.locator("#tip")).to_contain_text("arrived")
 
 
