@@ -110,7 +110,8 @@ def test_the_junit_file_has_a_failure_for_what_failed_and_counts_that_add_up(cam
     assert all(case.attrib["name"] and case.attrib["classname"] and float(case.attrib["time"]) >= 0 for case in cases)
     failed = [case.attrib["name"] for case in cases if case.find("failure") is not None]
     assert failed[0] == "the campaign is valid"
-    assert [name.partition(":")[0] for name in failed[1:]] == ["planted, crashes"]
+    assert "with the planted bug forgets-epoch" in failed[1]
+    assert {name.partition(":")[0] for name in failed[2:]} == {"planted, crashes"}
 
 
 def test_the_controller_imports_little_and_stays_small(campaign_folder: Path) -> None:
