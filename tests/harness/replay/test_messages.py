@@ -18,9 +18,14 @@ from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.simulator.topology import Pipe
 from onethrone.harness.simulator.world import World
+from onethrone.nemesis.schedule import Schedule, load
 from onethrone.node.agent.journal import Journal
 from onethrone.node.protocol import describe
 from onethrone.node.protocol.events import Received, Send
+from tests.support.paths import SCHEDULES
+
+ONE_BURST = load(SCHEDULES / "one-burst.json")
+"""Under these faults seed 7 has no two equal dials at once, which journals cannot tell apart."""
 
 Truth = Counter[tuple[str, int, str, int, str]]
 """Sender, line of its journal, receiver, line of its journal, and the message's text."""
@@ -58,12 +63,14 @@ class Traffic:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("seed", "bug"), [(3, ""), (7, "half-quorum"), (4, ""), (22, "")])
+@pytest.mark.parametrize(
+    ("seed", "bug", "schedule"), [(3, "", None), (7, "half-quorum", ONE_BURST), (4, "", None), (22, "", None)]
+)
 def test_every_message_that_a_simulated_network_carried_is_found_with_both_its_ends_and_no_other_arrived(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int, bug: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int, bug: str, schedule: Schedule | None
 ) -> None:
     carried = Traffic(monkeypatch)
-    simulate(seed, bug=bug, settings=SimulatorSettings(duration_s=35), save_to=tmp_path)
+    simulate(seed, bug=bug, schedule=schedule, settings=SimulatorSettings(duration_s=35), save_to=tmp_path)
     exchanged = exchange(tmp_path)
     arrived = Counter(
         (m.sender, m.sent_line, m.receiver, m.received_line, m.text) for m in exchanged if m.received_line is not None
@@ -76,7 +83,7 @@ def test_every_message_that_a_simulated_network_carried_is_found_with_both_its_e
 @pytest.fixture(scope="module")
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("run")
-    simulate(7, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder)
+    simulate(7, bug="half-quorum", schedule=ONE_BURST, save_to=folder)
     return folder
 
 
