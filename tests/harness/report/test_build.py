@@ -152,7 +152,7 @@ def test_packets_that_a_fault_of_links_hit_are_added_up_and_a_cut_that_hit_none_
     path = tmp_path / "history.jsonl"
     assert [row["packets"] for row in view_of(story, tmp_path)["faults"]["rows"]] == [12, 0]
     page = write_report(path, VALID, tmp_path / "report.html", "onethrone run")
-    assert page.read_text().count("No packet was dropped by this cut.") == 1
+    assert page.read_text().count("This cut dropped no packet.") == 1
 
 
 def test_the_order_of_a_hosts_own_clock_beats_the_jitter_of_its_mapping(tmp_path: Path) -> None:
