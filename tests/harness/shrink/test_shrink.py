@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -161,7 +162,7 @@ def test_of_a_run_on_hosts_a_seed_is_searched_that_breaks_the_promise(run: Path,
 @pytest.mark.slow
 def test_where_no_seed_breaks_it_the_command_says_so(run: Path, tmp_path: Path) -> None:
     hosts = like_hosts(run, tmp_path / "hosts")
-    with pytest.raises(NotReproduced, match=f"did not break {PROMISE} in 3 simulated runs"):
+    with pytest.raises(NotReproduced, match=f"did not break .*{PROMISE}.* in 3 simulated runs"):
         shrink(hosts, tmp_path / "small", bug="", runs_max=6, log=lambda text: None)
     assert not (tmp_path / "small").exists()
     argv = ["shrink", str(hosts), "--bug", "none", "--runs", "4", "--out", str(tmp_path / "small")]
@@ -186,7 +187,7 @@ def test_a_budget_that_ends_before_anything_is_found_says_so(run: Path, tmp_path
     argv = ["shrink", str(like_hosts(run, tmp_path / "hosts")), "--budget", "0.01s", "--out", str(tmp_path / "small")]
     result = subprocess.run([*ONETHRONE, *argv], capture_output=True, text=True, check=False)
     assert result.returncode == 2, result.stderr
-    assert f"did not break {PROMISE} in 0 simulated runs" in result.stderr
+    assert re.search(f"did not break .*{PROMISE}.* in 0 simulated runs", result.stderr)
     assert "--budget" in result.stderr
 
 

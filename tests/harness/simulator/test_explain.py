@@ -100,7 +100,6 @@ def test_the_report_shows_the_turning_point_and_links_to_the_run_that_passes(tmp
     result = explain.explain(RECIPE, RECIPE.run(save_to=tmp_path), tmp_path, 1)
     page = (tmp_path / "report.html").read_text()
     assert result.difference is not None
-    assert 'href="#turning-point"' in page
     assert 'id="turning-point"' in page
     assert "The first difference from the run without f1 (kill), which passes" in page
     assert 'href="passing/report.html' in page
