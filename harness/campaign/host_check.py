@@ -11,6 +11,7 @@ An ensemble that is lost later makes the campaign unknown (`harness.campaign.ver
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
@@ -115,8 +116,8 @@ def _start(run: Plan, folder: Path) -> None:
         raise KeyboardInterrupt
     if outcome.repair or (outcome.failure and outcome.valid is not False):
         message, _, remedy = (outcome.repair or outcome.failure).partition("\n")
-        said = _last_logged_line(outcome.folder.path)
-        raise UsageError(message + (f"\n{said}" if said else ""), remedy=remedy.strip())
+        ending = _last_logged_line(outcome.folder.path)
+        raise UsageError(message + (f"\n{ending}" if ending else ""), remedy=remedy.strip())
 
 
 def _last_logged_line(run: Path) -> str:
@@ -130,6 +131,7 @@ def _last_logged_line(run: Path) -> str:
 @contextlib.contextmanager
 def _scratch_folder(results: Path) -> Iterator[Path]:
     """A folder in the results.  It stays only after an error, and only if it has a run whose logs may explain it."""
+    existed = os.path.exists(results)
     try:
         results.mkdir(parents=True, exist_ok=True)
         folder = Path(tempfile.mkdtemp(prefix="check-", dir=results)).resolve()
@@ -144,7 +146,8 @@ def _scratch_folder(results: Path) -> Iterator[Path]:
     finally:
         if not keep:
             shutil.rmtree(folder, ignore_errors=True)
-            with contextlib.suppress(OSError):  # it holds other runs
+        if not existed:
+            with contextlib.suppress(OSError):  # it may hold this run, or another command's
                 results.rmdir()
 
 

@@ -218,7 +218,7 @@ def _resume(options: _Options) -> int:
 
 
 def _print_forecast(expected: forecast.Forecast, as_json: bool) -> int:
-    click.echo(msgspec.json.encode(expected) if as_json else "\n".join(forecast.describe(expected)))
+    click.echo(msgspec.json.encode(expected).decode() if as_json else "\n".join(forecast.describe(expected)))
     return exit_codes.VALID
 
 

@@ -25,7 +25,7 @@ EXPLANATIONS = {
     "events-missing": ("Some reports of the servers are missing.", _CONNECTION),
     "late-ops": ("Some reports of the servers arrived too late.", _CONNECTION),
     "lines-missing": ("Lines of the history are missing.", "Use a complete copy of the history, or run it again."),
-    "hindered": ("The hosts could not reach each other.", "Check the network and the firewall between them."),
+    "hindered": ("A server could not be reached or understood.", "Check the network, and the system's patterns."),
     "nothing-judged": ("No promise was judged.", "Declare which promises the system makes."),
     "crashed": ("A server crashed without a fault.", "Read the end of its log: the crash may be a bug."),
     "in-doubt": ("A fault could not be verified.", "Look at its error under Faults, and run it again."),

@@ -26,7 +26,7 @@ from onethrone.harness.report.story import tell
 from onethrone.harness.systems import findings, registry
 from onethrone.nemesis.schedule import SEED_MAX
 
-_STARVED = {"starved", "clock-error", "slow-boot", "hindered"}
+_STARVED = {"starved", "clock-error", "slow-boot"}
 _TOO_SHORT = {"not-tested", "no-recovery", "evidence-pending"}
 
 

@@ -30,7 +30,7 @@ def select_releases(text: str, released: Sequence[str]) -> list[str]:
     """The releases that `text` names, in the order of `released`.  Raises UsageError."""
     first, dots, last = text.partition("..")
     named = [word.strip() for word in text.split(",")]
-    if dots:
+    if dots and released:
         named = [first.strip() or released[0], last.strip() or released[-1]]
     for version in named:
         if version not in released:

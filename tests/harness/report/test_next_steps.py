@@ -122,6 +122,14 @@ def test_a_valid_run_offers_another_seed_only_if_the_seed_decides_its_faults(tmp
     assert commands_of(folder) == ["run --schedule RUN"]
 
 
+def test_a_busy_machine_is_not_blamed_for_a_log_that_was_not_understood(tmp_path: Path) -> None:
+    end = '"f":"end","value":{'
+    folder = run_folder(tmp_path, "out-of-order", (end, end + '"hindered":{"n1":"no state of n1 could be read"},'))
+    verdict = check(folder)
+    assert [reason.code for reason in verdict.unknown] == ["hindered"]
+    assert [step.label for step in next_steps(folder, verdict, Timeline.of(read(folder)))] == ["Run it again"]
+
+
 def test_the_terminal_gets_the_story_the_finding_and_the_next_command(tmp_path: Path) -> None:
     folder = run_folder(tmp_path, "forgets-term")
     story, finding, step = briefing(folder, check(folder)).split("\n\n")
@@ -139,3 +147,5 @@ def test_a_range_of_releases_may_be_open() -> None:
     assert select_releases("..2", ["1", "2", "3"]) == ["1", "2"]
     with pytest.raises(UsageError, match=r"3 is the newest release.*give \.\.3"):
         select_releases("3..", ["1", "2", "3"])
+    with pytest.raises(UsageError, match="there is no release"):
+        select_releases("3..", [])
