@@ -59,12 +59,17 @@ class Damage(NamedTuple):
     """The number of the worst of them, counting from 1 in the order of `worst_first`."""
 
 
+def damage_rank(promise: str, code: str) -> tuple[int, int]:
+    """Returns a sort key that puts the worst type of violation first."""
+    return rank(promise), _ORDER.get(code, len(_ORDER))
+
+
 def worst_first(results: Iterable[Result]) -> list[Violation]:
     """Returns the listed violations of the judged promises, worst first."""
 
     def badness(violation: Violation) -> tuple[int, int, float, int]:
         extent = violation.numbers.get("lost") or violation.numbers.get("duration_s", 0)
-        return rank(violation.promise), _ORDER.get(violation.code, len(_ORDER)), -extent, violation.time
+        return *damage_rank(violation.promise, violation.code), -extent, violation.time
 
     return sorted((v for r in results if r.judged and r.valid is False for v in r.violations), key=badness)
 

@@ -82,6 +82,7 @@ __all__ = [
     "check",
     "conflicts",
     "default_kinds",
+    "kind_noun",
     "register",
     "resolve",
 ]
@@ -114,6 +115,11 @@ for _kind in (Partition(), Flap(), PacketLoss(), Rate(), Slow(), Delay(), Reorde
               DiskFull(), StepDown(), Freeze(), PowerCut(), HostClockFault(),
               DiskSlow(), DiskFailing(), DiskLying()):  # fmt: skip
     register(_kind)
+
+
+def kind_noun(name: str) -> str:
+    """What a sentence calls a kind of fault, such as "packet loss".  A kind that is not registered keeps its name."""
+    return (KINDS[name].noun if name in KINDS else "") or name
 
 
 def default_kinds() -> list[str]:

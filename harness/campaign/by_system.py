@@ -18,15 +18,14 @@ from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
-from onethrone.checker.catalog import CODES, Severity, rank
-from onethrone.checker.damage import SENTENCES
+from onethrone.checker.catalog import CODES, Severity
+from onethrone.checker.damage import damage_rank
 from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.campaign.outcome import Failure
 from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan
 from onethrone.harness.campaign.totals import FailureGroup, RunCounts, Totals, quantity
 
 WHERE = {HOSTS: "on hosts", SIMULATOR: "in the simulator"}
-_ORDER = {code: position for position, code in enumerate(SENTENCES)}
 _WORDS = ("invalid", "unknown", "expected", "valid")
 
 
@@ -236,4 +235,4 @@ def _worst_code(failure: Failure) -> str:
 def _badness(failure: Failure) -> tuple[int, int]:
     """A sort key: the worst first."""
     code = _worst_code(failure)
-    return rank(CODES[code].promise if code in CODES else failure.signature.promise), _ORDER.get(code, len(_ORDER))
+    return damage_rank(CODES[code].promise if code in CODES else failure.signature.promise, code)

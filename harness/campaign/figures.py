@@ -16,7 +16,7 @@ from onethrone.harness.campaign.by_system import SystemResult
 from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.metrics import CampaignMetrics
 from onethrone.harness.campaign.summary_file import time_of_day
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import kind_noun
 
 MEDIAN_MIN, P95_MIN = 5, 20
 SLOTS, SLOT_S = 96, 5.0
@@ -122,12 +122,7 @@ def describe_after(after: str) -> str:
     ['kill', 'end of kill', 'startup']
     """
     kind = after.removesuffix(" over")
-    return "startup" if after == "start" else noun(kind) if kind == after else f"end of {noun(kind)}"
-
-
-def noun(kind: str) -> str:
-    """What people call a kind of fault."""
-    return (KINDS[kind].noun if kind in KINDS else "") or kind
+    return "startup" if after == "start" else kind_noun(kind) if kind == after else f"end of {kind_noun(kind)}"
 
 
 def by_target(covered: Coverage, words: Vocabulary) -> Matrix:
@@ -149,7 +144,7 @@ def untried(covered: Coverage, kinds: Collection[str], words: Vocabulary) -> lis
         kind: [t for t in targets if t not in covered.faults.get(kind, {})] for kind, targets in possible.items()
     }
     lines = [
-        f"{noun(kind)}: {', '.join(_describe_target(target, words) for target in targets)}"
+        f"{kind_noun(kind)}: {', '.join(_describe_target(target, words) for target in targets)}"
         for kind, targets in missing.items()
         if targets
     ]
@@ -173,6 +168,6 @@ def _describe_state(state: str, words: Vocabulary) -> str:
 def _matrix(cells: Iterable[tuple[str, str, int]]) -> Matrix:
     table: dict[str, Counter[str]] = {}
     for kind, column, count in cells:
-        table.setdefault(noun(kind), Counter())[column] += count
+        table.setdefault(kind_noun(kind), Counter())[column] += count
     columns = [column for column, _ in sum(table.values(), Counter()).most_common()]
     return Matrix(columns, {kind: [counts[column] for column in columns] for kind, counts in sorted(table.items())})

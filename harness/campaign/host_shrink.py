@@ -30,7 +30,7 @@ from onethrone.harness.campaign.plan import CampaignPlan
 from onethrone.harness.campaign.totals import FailureGroup, FollowUp, Status, Totals
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import ShrunkOnHosts
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import kind_noun
 
 RUN_MIN_S = 20.0
 """Seconds that even a short run takes.  The search starts none when less time is left."""
@@ -158,7 +158,7 @@ def _describe(search: ShrunkOnHosts, status: Status, ending: str) -> str:
 
 def _narrative(search: ShrunkOnHosts) -> str:
     """The smallest case's faults, if they are few, and its damage."""
-    nouns = [(KINDS[kind].noun if kind in KINDS else "") or kind for kind in search.kinds]
+    nouns = [kind_noun(kind) for kind in search.kinds]
     faults = f"{'Its only fault' if len(nouns) == 1 else 'Its faults'}: {join_with_and(nouns) or 'none'}."
     return f"{faults if len(nouns) <= KINDS_LISTED else ''} {search.damage}".strip()
 

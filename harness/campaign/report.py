@@ -25,6 +25,7 @@ from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.common import files
 from onethrone.harness.report.formatting import duration, thousands, visible
 from onethrone.harness.report.standalone_page import StandalonePage
+from onethrone.nemesis.faults import kind_noun
 
 SLOWEST = 3
 """Number of a system's slowest elections to show."""
@@ -131,7 +132,7 @@ def page_of(template: str) -> StandalonePage:
         thousands=thousands,
         visible=visible,
         shade=summary_file.shade,
-        noun=figures.noun,
+        noun=kind_noun,
         time_of_day=summary_file.time_of_day,
     )
 

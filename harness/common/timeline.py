@@ -1,6 +1,6 @@
 """Who led when: the states of servers, their leaderships and the faults of a run, as its history records them.
 
-The live view, the report, the narrative and the exports all read this one timeline.  It describes and never judges:
+The live view, the report, the stories and the exports all read this one timeline.  It describes and never judges:
 when a group had to have a leader, and for how long it had none, is the checker's business.
 
     n1      starting | LOOKING | LEADING, established in epoch 1 | down        transitions
@@ -321,10 +321,6 @@ class Timeline:
     def until(self, span: Leadership | InjectedFault) -> int:
         """The end of a leadership or a fault; for one that lasts, the end of the timeline."""
         return self.now if span.until is None else span.until
-
-    def faults_during(self, since: int, until: int) -> list[InjectedFault]:
-        """The faults that may have been in force at some time from `since` to `until`, both included."""
-        return [f for f in self.faults.values() if f.happened and f.since <= until and self.until(f) >= since]
 
     def feed(self, op: Op) -> list[Event]:
         """Applies the next op, which has the plain value of the file, and returns what it changed."""

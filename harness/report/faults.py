@@ -8,7 +8,7 @@ from typing import Any
 from onethrone.checker.plural import plural
 from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.report.formatting import US, compact, format_field, truncate, visible
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import KINDS, kind_noun
 from onethrone.nemesis.formatting import describe_trigger, join_names
 
 LINKS_NAMED_MAX = 5
@@ -50,7 +50,7 @@ def fault_noun(fault: InjectedFault) -> str:
     """What a sentence calls the kind of fault: `kill`, `clock jump`, `packet loss`."""
     if change := fault.parameters.get("change"):
         return f"{fault.kind.replace('-', ' ')} {change}"
-    return (KINDS[fault.kind].noun if fault.kind in KINDS else "") or fault.kind
+    return kind_noun(fault.kind)
 
 
 def summarize_fault(fault: InjectedFault) -> str:
@@ -110,7 +110,6 @@ def fault_data(fault: InjectedFault, timeline: Timeline, lane_of: Mapping[str, i
     return {
         "id": visible(fault.id),
         "kind": visible(fault.kind),
-        "noun": visible(fault_noun(fault)),
         "style": style(fault),
         "parameters": _parameters(fault),
         "description": visible(describe_fault(fault)),

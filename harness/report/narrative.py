@@ -6,9 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.checker.history import Op
-from onethrone.harness.common.timeline import (
-    PHASE_NAMES,
-)
+from onethrone.harness.common.timeline import PHASE_NAMES
 from onethrone.harness.report.formatting import as_dict
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.formatting import describe_trigger, join_names

@@ -10,7 +10,7 @@ from onethrone.nemesis.kinds.interface import PERCENT, AtSender, FaultTemplate, 
 class Corrupt(AtSender):
     name = "corrupt"
     noun = "packet corruption"
-    condition = "corrupting packets"
+    link_state = "corrupting packets"
     doc = "A random fraction of the packets has a bit flipped."
     needs = "netem"
     params = {"percent": PERCENT}

@@ -10,7 +10,7 @@ from onethrone.nemesis.kinds.interface import DELAY_MS, AtSender, FaultTemplate,
 class Delay(AtSender):
     name = "delay"
     noun = "packet delay"
-    condition = "delaying packets"
+    link_state = "delaying packets"
     doc = "Packets on the links arrive late, by the delay plus or minus the jitter."
     needs = "netem"
     params = {"delay_ms": DELAY_MS, "jitter_ms": Param("how much the delay varies", 0, 60_000, optional=True)}

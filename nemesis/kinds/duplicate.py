@@ -10,7 +10,7 @@ from onethrone.nemesis.kinds.interface import PERCENT, AtSender, FaultTemplate, 
 class Duplicate(AtSender):
     name = "duplicate"
     noun = "packet duplication"
-    condition = "duplicating packets"
+    link_state = "duplicating packets"
     doc = "A random fraction of the packets is delivered twice."
     needs = "dup"
     params = {"percent": PERCENT}

@@ -11,7 +11,7 @@ from onethrone.nemesis.kinds.interface import FaultTemplate, OnLinks, Param, Par
 class Flap(OnLinks):
     name = "flap"
     noun = "flapping partition"
-    condition = "flapping"
+    link_state = "flapping"
     doc = (
         "A partition that comes and goes on the host's own timer. The checker counts its links as unreliable "
         "throughout."

@@ -335,8 +335,8 @@ class OnLinks(Kind):
     style = "poor"
     at_sender: ClassVar[bool] = False
     """Whether the kernel does it to what a host *sends* (queues: netem, tbf), so that the senders have to act."""
-    condition: ClassVar[str] = ""
-    """What its links are, such as "losing packets"."""
+    link_state: ClassVar[str] = ""
+    """The state of its links, to follow "are": "losing packets"."""
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Effects:
         return [{self.effect: grudge}]
@@ -380,7 +380,7 @@ class OnLinks(Kind):
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         links = describe_links(value.get("grudge") or {})
-        return f"{links} {self.condition or f'disturbed ({self.name})'}" if begins else f"{links} back to normal"
+        return f"{links} {self.link_state or f'disturbed ({self.name})'}" if begins else f"{links} back to normal"
 
 
 class AtSender(OnLinks):

@@ -11,7 +11,7 @@ from onethrone.nemesis.kinds.interface import PERCENT, FaultTemplate, OnLinks, P
 class PacketLoss(OnLinks):
     name = "loss"
     noun = "packet loss"
-    condition = "losing packets"
+    link_state = "losing packets"
     doc = "A random fraction of the packets on the links is dropped."
     params = {"percent": PERCENT}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))

@@ -11,7 +11,7 @@ from onethrone.nemesis.kinds.interface import BYTES_PER_S, FaultTemplate, OnLink
 class Rate(OnLinks):
     name = "rate"
     noun = "bandwidth limit"
-    condition = "limited in bandwidth"
+    link_state = "limited in bandwidth"
     doc = "The links carry a limited number of bytes a second; the excess is dropped."
     params = {"bytes_per_s": BYTES_PER_S}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))

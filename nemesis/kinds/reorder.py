@@ -10,7 +10,7 @@ from onethrone.nemesis.kinds.interface import DELAY_MS, PERCENT, AtSender, Fault
 class Reorder(AtSender):
     name = "reorder"
     noun = "packet reordering"
-    condition = "reordering packets"
+    link_state = "reordering packets"
     doc = "A random fraction of the packets overtakes the others, which are delayed."
     needs = "netem"
     params = {"percent": PERCENT, "delay_ms": DELAY_MS}

@@ -10,7 +10,7 @@ from onethrone.nemesis.kinds.interface import BYTES_PER_S, AtSender, FaultTempla
 class Slow(AtSender):
     name = "slow"
     noun = "slow network"
-    condition = "slow"
+    link_state = "slow"
     doc = "Packets queue at their sender and arrive late, at a limited number of bytes a second."
     needs = "tbf"
     params = {"bytes_per_s": BYTES_PER_S}

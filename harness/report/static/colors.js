@@ -2,7 +2,6 @@
 import { ctx, size } from './canvas.js';
 
 const NAMES = [
-  'paper',
   'sheet',
   'ink',
   'dim',
@@ -10,7 +9,6 @@ const NAMES = [
   'faint',
   'link',
   'good',
-  'unsure',
   'bad',
   'bad-faint',
   'leader',

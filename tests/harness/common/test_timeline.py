@@ -7,6 +7,7 @@ from typing import Any
 
 from onethrone.checker.history import Op, OpType
 from onethrone.harness.common.timeline import Timeline, shared_epochs
+from onethrone.harness.report.fault_index import FaultIndex
 
 KILL = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": [{"down": ["n1"]}]}
 
@@ -39,10 +40,10 @@ def test_only_a_verified_fault_takes_a_server_down_and_it_goes_down_once() -> No
 
 def test_a_fault_that_is_armed_or_refused_was_never_in_force() -> None:
     armed = kill(1, "ok", step="arm", when={"event": "elected"})
-    assert Timeline.of([armed]).faults_during(0, 9) == []
-    assert Timeline.of([kill(2, "invoke"), kill(3, "fail")]).faults_during(0, 9) == []
+    assert FaultIndex(Timeline.of([armed])).during(0, 9) == []
+    assert FaultIndex(Timeline.of([kill(2, "invoke"), kill(3, "fail")])).during(0, 9) == []
     timeline = Timeline.of([armed, kill(2, "invoke"), kill(3, "info"), kill(5, "ok", step="stop"), leads(9, "n1", 1)])
-    assert [bool(timeline.faults_during(time, time)) for time in (1, 2, 5, 6)] == [False, True, True, False]
+    assert [bool(FaultIndex(timeline).during(time, time)) for time in (1, 2, 5, 6)] == [False, True, True, False]
 
 
 def test_a_stop_ends_the_leaderships_of_all_groups_and_a_report_only_its_own() -> None:
