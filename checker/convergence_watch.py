@@ -1,10 +1,10 @@
-"""Decides during a run whether the cluster has answered the latest step of the nemesis.
+"""Decides during a run whether the cluster has converged after the latest step of the nemesis.
 
 The model (docs/schedules.md, "Conditions").  The watch feeds the ops so far to the promises `convergence` and
 `stepping-down`, and reads their clocks.  It ends waits, and judges nothing: the verdict comes from the whole history.
 
 A wait goes on while the clock of a bound runs in any group: a healthy majority has not converged, a leader leads
-without a quorum, or a server boots.  Each clock runs to 4/3 of its bound, so that the promise can convict.  Excuses
+without a quorum, or a server boots.  Each clock runs to 4/3 of its bound, so that a violation can be proved.  Excuses
 stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when every group has been stable:
 
 1.  for a third of `detect_s` since the last step, and since a server last took a role;
@@ -13,7 +13,7 @@ stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when eve
 3.  until a client's write was acknowledged under the new leader, or for `WRITE_WAIT_NS`;
 4.  in a recovery phase, until `convergence` has seen that recovery.
 
-A group without a healthy majority owes no leader, so it is stable, unless a quorum is connected in part and has none.
+A group without a healthy majority needs no leader, so it is stable, unless a quorum is connected in part and has none.
 Otherwise the wait ends as `BOUND`.  It always ends: at the latest after the bound for booting and four of convergence.
 
 Example: the leader is cut off, `detect_s` is 1.5 s, and the bound for stepping down is 4 s.
@@ -157,7 +157,7 @@ class _Group:
         self._booting = cluster.effects.hosts_in(booting if self._claims_convergence else 0)
 
     def clock_runs(self, now_ns: int) -> bool:
-        """Whether a host has yet to answer the nemesis, or the servers owe something and still have time for it."""
+        """Whether a host has yet to answer the nemesis, or the servers still have time to meet a bound."""
         fault_state, stretch = self.cluster.fault_state, self._convergence.account.stretch
         boot_ns = PAST_BOUND * self.cluster.run.boot_ns
         clocks = [(loss.hosts, loss.since, self._stepping_down.bound_ns) for loss in self._losses]
@@ -184,7 +184,7 @@ class _Group:
         return not (self._claims_convergence or fault_state.possible or fault_state.phase in RECOVERY_PHASES)
 
     def stable(self) -> bool:
-        """Whether the group has a leader now, or owes none."""
+        """Whether the group has a leader now, or needs none."""
         cluster, phase = self.cluster, self.cluster.fault_state.phase
         if not self._claims_convergence or cluster.health.partly_connected:
             return cluster.has_leader()

@@ -218,7 +218,7 @@ def check(fault: Fault) -> None:
 def _check_conditions(fault: Fault, kind: Kind) -> None:
     for field, condition in (("after", fault.after), ("until", fault.until)):
         if condition not in ("", CONVERGED):
-            raise FaultError(field, f"there is no condition {condition!r}; there is: {CONVERGED}")
+            raise FaultError(field, f"there is no condition {condition!r}; use {CONVERGED!r}")
     if not fault.until:
         return
     if fault.for_s is None:

@@ -85,7 +85,7 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     faults: tuple[Fault, ...]
     schema: int = SCHEMA
     until: str = ""
-    """With "converged", each recovery phase goes on until the cluster has answered, or the bound has passed."""
+    """With "converged", each recovery phase goes on until the cluster has converged, or the bound has passed."""
     limit_s: float = 0.0
     """The storm ends early, so that the schedule takes this long with all its waits.  0: every fault runs."""
     waited_s: dict[str, float] = {}
@@ -272,7 +272,7 @@ def _check(schedule: Schedule, where: str) -> None:
 
 def _check_conditions(schedule: Schedule, where: str) -> None:
     if schedule.until not in ("", CONVERGED):
-        raise ScheduleError(f"{where}: until: there is no condition {schedule.until!r}; there is: {CONVERGED}")
+        raise ScheduleError(f"{where}: until: there is no condition {schedule.until!r}; use {CONVERGED!r}")
     _check_range(schedule.limit_s, 0, DURATION_MAX_S, f"{where}: limit_s")
     for name, waited_s in schedule.waited_s.items():
         _check_range(waited_s, 0, DURATION_MAX_S, f"{where}: waited_s: {name!r}")

@@ -6,7 +6,7 @@ The model.  A storm is a series of *rounds*, each of which begins when the clust
 
 A *burst* is a few short faults that overlap.  One of them is meant to depose the leader, since an ensemble that keeps
 its leader shows nothing.  Bursts test safety.  A *held* fault separates one server cleanly, and lasts until the others
-have answered it or the bound has passed.  Held faults test the promises about time.  The templates from which faults
+have converged or the bound has passed.  Held faults test the promises about time.  The templates from which faults
 are drawn are in each kind's own file (`nemesis.kinds`).
 
 The rules:

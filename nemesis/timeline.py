@@ -1,7 +1,7 @@
 """The timeline of a schedule: what is due next, while conditions delay the rest.
 
 The model (docs/schedules.md, "Conditions").  A schedule has one clock.  A condition is a *wait*: the clock stops there
-until the cluster has answered, so everything later comes later by as much.  The driver decides when a wait is over
+until the cluster has converged, so everything after it is delayed as long.  The driver decides when a wait is over
 (`checker.convergence_watch`), and tells the timeline how long it took.  There are four places for a wait:
 
     f3.start     before a fault with `after` starts           majority     at the end of majority recovery

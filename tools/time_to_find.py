@@ -4,8 +4,8 @@ COPY is a checkout of version 0.2 or later.  Without names, the bugs are ten of 
 in the order of their names.  A trial runs seeds, with five servers and three in turn, until one breaks the bug's
 promise.  Its cost is the simulated time of all those runs, so it is the same on every machine and under any load.
 
-    git worktree add /tmp/before da7cbdc
-    .venv/bin/python tools/time_to_find.py /tmp/before
+    git worktree add ../before da7cbdc
+    .venv/bin/python tools/time_to_find.py ../before
     .venv/bin/python tools/time_to_find.py .
 """
 

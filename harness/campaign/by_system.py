@@ -1,11 +1,11 @@
 """A campaign's results by system: how each one fared, and its distinct failures.
 
 A *system* here is a target of the plan, since two targets may be two releases of one program, or two sets of its
-settings.  Its runs on hosts and its simulated runs are counted apart.
+settings.  Its runs on hosts and its simulated runs are counted separately.
 
-The journal groups runs by their first violation.  One bug often breaks several promises in one run, and which comes
-first is chance.  So two groups of a system are one *failure* if the first violation of one also occurred in a run of
-the other:
+The journal groups runs by their first violation.  One bug often breaks several promises in one run, in an order
+that varies.  So two groups of a system are one *failure* if the first violation of one also occurred in a run of the
+other:
 
     g1  epoch-decreased, then two-leaders and lost-write     one failure: "Lost 35 of 164 acknowledged writes."
     g2  two-leaders

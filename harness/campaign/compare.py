@@ -2,7 +2,7 @@
 
 The rules:
 
-1.  Everything is compared system by system, on hosts and in the simulator apart. Targets are the same system if their
+1.  Everything is compared system by system, and backend by backend. Targets are the same system if their
     program and planted bug are, so a campaign of one release can be compared with one of the next. Where a plan has
     several such targets, their names must match too. A failure is the same if its code is. Versions before 0.3 had no
     codes, so against their campaigns the promise stands for the code.
@@ -250,7 +250,9 @@ def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: floa
         result = "unknown"
     elif old.failed and not new.failed and failure_p_value(old.failed, old.runs, new.runs) < ALPHA:
         result = "better"
-    outcome = " ".join(_changes(failures, times, doubts)) or ("No change." if old.runs else "It is new, and held.")
+    outcome = " ".join(_changes(failures, times, doubts)) or (
+        "No change." if old.runs else "Only the later campaign tested it."
+    )
     coverage = (_coverage_summary(old, new), _coverage_summary(new, old))
     return SystemChange(name, key.backend, result, outcome, doubts, failures, times, coverage)
 

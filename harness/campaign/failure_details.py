@@ -127,7 +127,7 @@ def _describe_pending(groups: list[FailureGroup], totals: Totals) -> str:
     if not jobs:
         return ""
     if totals.stop_reason is not None:
-        return "The campaign stopped before it was shrunk; --resume continues with that."
+        return "The campaign stopped before it was shrunk. Use --resume to shrink it."
     return "It is being run again and shrunk." if any(job.started for job in jobs) else "It is next to be shrunk."
 
 

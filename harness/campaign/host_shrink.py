@@ -39,7 +39,7 @@ HEALING_S = 5.0
 KINDS_LISTED = 6
 
 _SKIPPED: dict[Status, str] = {
-    "off": "Not shrunk: the plan gives no time to that ([shrink] share).",
+    "off": "Not shrunk: the plan allows no time for it ([shrink] share = 0).",
     "out-of-time": "Not shrunk: there was no time left for it.",
 }
 
@@ -79,7 +79,7 @@ def budget_s(job: Job, totals: Totals, plan: CampaignPlan, left_s: float, target
 
 
 def reason_to_skip(job: Job, totals: Totals, plan: CampaignPlan, budget: float) -> FollowUp | None:
-    """The result of a job that is not to run with this many seconds; None if it is."""
+    """The result to record instead of running a job that has `budget` seconds; None if the job should run."""
     group = _group(job, totals)
     last = last_result(group)
     skipped = replace(last, attempts=last.attempts + 1, source=job.run)

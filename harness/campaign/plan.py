@@ -484,7 +484,10 @@ def _default_name(target: Target, others: Collection[Target]) -> str:
 
 
 def _with_useful_fault_sets(plan: CampaignPlan, target: Target) -> Target:
-    """If the target names no fault sets, leave out each of which its system has nothing, or only part of another."""
+    """If the target names no fault sets, leave out those that are useless without the kinds that it cannot have.
+
+    A set is useless if none of its kinds remain, or if an intact set has all that do.
+    """
     try:
         unsupported = set(unsupported_faults(plan, target))
     except UsageError:  # `_wrong_workers` names it

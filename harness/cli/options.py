@@ -61,7 +61,7 @@ TRUST = click.option(
 REPEAT = click.option(
     "--repeat",
     type=click.Choice(["conditions", "times"]),
-    help="How to repeat a run's held faults: until the cluster has answered them again, or for the times that they "
+    help="How to repeat a run's held faults: until the cluster has converged again, or for the times that they "
     "took in that run. Default: conditions.",
 )
 MAX_DOWN = click.option(

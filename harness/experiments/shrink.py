@@ -7,8 +7,8 @@ fail every time. So:
 2.  The schedule is first run again, up to the violation. Then come the suspects (`harness.experiments.suspects`).
 3.  The search makes a quick pass, in which each case has no idle time and no second try, and then a thorough one.
     Faults are removed or simplified. Times are not shortened one by one, which would take hundreds of runs.
-4.  Of several broken promises, the search keeps the worst one broken that comes back at all. If that leaves more than
-    half of the faults, and a smaller case has broken a lesser one of them, the smaller case is the result.
+4.  Of several broken promises, the search aims at the worst one that breaks again. If its smallest case keeps more
+    than half of the faults, and a case with at most half broke a lesser promise, that case is the result.
 5.  Each trial is saved in `tried.jsonl` at once. A search that resumes in the same folder repeats none.
 
     schedule.json   plan.toml    the smallest case: `onethrone run --schedule FOLDER` runs it again

@@ -3,6 +3,14 @@
 `build` turns a history and its verdict into a view, and `page` renders the view with `page.html`, which includes one
 template of `sections` for each section.  Styles, script and data go into the same file.  Its content security policy
 lets only our own blocks run or style, so text from a host stays text even if a template forgets to escape it.
+
+    story, causes/            why a violation happened
+    elections, election_*     why each leader fell; `outages` has what the servers did without one
+    logs, log_*               the servers' logs on the run's clock
+    clients                   latency and throughput
+    next_steps, doubts        the commands to continue with, and why a verdict is unknown
+    drawing, lanes, faults    what the script draws on the timeline
+    markdown                  the same report as a bug report
 """
 
 from onethrone.harness.report.page import report_run, write_report

@@ -5,7 +5,7 @@ Such a log is from an earlier version, or is not the one in which its server rep
 The rules:
 
 1.  A server's ops and lines are in the same order.
-2.  Its timestamps differ from the ops' times by an offset.  That offset wins which puts the most ops on a line, and
+2.  Its timestamps differ from the ops' times by an offset.  The best offset puts the most ops on a line, and
     above all on a line that has the op's own words.  It is chosen again when ops stop fitting, as after a clock fault.
 3.  Of several lines at the same time, the op gets the one that has most of its words.
 4.  In a log without timestamps, an op gets the next line that has its words.
@@ -65,7 +65,7 @@ class ServerOp(NamedTuple):
 
     @property
     def clock(self) -> int:
-        """Its time on the clock that keeps the best step with the server's."""
+        """Its time on its host's clock if that is known, or else on the run's."""
         return self.time if self.host_time is None else self.host_time
 
     def likeness(self, line: bytes) -> int:

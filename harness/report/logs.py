@@ -156,7 +156,7 @@ class ServerLogs:
         names = [name for name, packed in logs.items() if not packed]
         names = sorted({*names, *known}, key=lambda name: (name not in known, len(name), name))[:FILES_MAX]
         if left_out := sorted(logs.keys() - names):
-            self.notes.append(visible(f"Not read, of {host}: {', '.join(left_out[:FILES_MAX])}."))
+            self.notes.append(visible(f"These logs of {host} were not read: {', '.join(left_out[:FILES_MAX])}."))
         return sorted(names, key=lambda name: name == _EVENTS)
 
     def _has_lines_for_its_ops(self, host: str) -> bool:

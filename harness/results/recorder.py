@@ -46,7 +46,7 @@ class Recorder(Writer):
         self.failure = ""
         self.failed = threading.Event()
         self.listener: Callable[[Op], None] | None = None
-        """Is called with each op that was written, in their order.  It must not block."""
+        """Called with each op that was written, in their order.  It must not block."""
         self._ended = False
         self._append_lock = threading.RLock()
 

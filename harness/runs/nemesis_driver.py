@@ -185,7 +185,7 @@ class NemesisDriver:
         return False
 
     def _await_condition(self, entry: TimelineEntry, due: float) -> float:
-        """Waits until the cluster has answered; returns the seconds since the wait was `due`, by `time.monotonic`."""
+        """Waits for convergence or the bound; returns the seconds since the wait was `due`, by `time.monotonic`."""
         assert self._watch is not None
         while not (outcome := self._watch.outcome()):
             if self._ends_within(POLL_S):

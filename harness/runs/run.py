@@ -408,7 +408,7 @@ class _Phases:
                 self.progress.log(f"the times of this run are not saved: {_describe_error(error, self.folder)}")
 
     def showing_time_left(self, schedule: Schedule) -> contextlib.AbstractContextManager[object]:
-        """A terminal has it in the live view."""
+        """Show the schedule's time left, unless a terminal's live view already does."""
         if self.progress.terminal is not None:
             return contextlib.nullcontext()
         return self.progress.working("the schedule is running", usually_s=schedule.expected_s)

@@ -116,7 +116,7 @@ def test_the_wait_before_a_fault_that_is_left_out_passes_to_the_next() -> None:
 @pytest.mark.parametrize(
     ("wrong", "message"),
     [
-        (schedule(replace(HELD, until="elected")), "until: there is no condition 'elected'; there is: converged"),
+        (schedule(replace(HELD, until="elected")), "until: there is no condition 'elected'; use 'converged'"),
         (schedule(replace(NEXT, after="f1")), "after: there is no condition 'f1'"),
         (schedule(replace(HELD, for_s=None)), "until: a fault that is held needs for_s"),
         (schedule(replace(HELD, kind="rolling-restart")), "until: a rolling-restart is several faults in a row"),

@@ -152,7 +152,7 @@ def test_rotated_logs_are_merged_and_compressed_ones_are_named(tmp_path: Path) -
     for name in ("server.log.2.gz", "zoo.cfg"):
         (tmp_path / "n1" / name).write_text("unread")
     assert [line.place for line in lines_of_n1(tmp_path)] == ["n1/server.log.1:1", "n1/server.log:1", "n1/server.log:2"]
-    assert logs_of(tmp_path)[0].notes == ["Not read, of n1: server.log.2.gz."]
+    assert logs_of(tmp_path)[0].notes == ["These logs of n1 were not read: server.log.2.gz."]
 
 
 def test_links_and_pipes_are_not_read_and_the_notes_say_so(tmp_path: Path) -> None:
