@@ -52,6 +52,7 @@ from onethrone.harness.report.violations import (
     headline,
     promise_row,
     span_of,
+    unharmed,
 )
 from onethrone.harness.results import folder as folders
 
@@ -158,6 +159,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         "server_logs": run.logs,
         "verdict": headline(verdict),
         "damage": [damage._replace(text=visible(damage.text)) for damage in verdict.damage],
+        "unharmed": unharmed(verdict),
         "violated": by_damage(rows, verdict),
         "violation_count": len(violations),
         "replay_command": _replay_command(run.folder, rows),

@@ -76,10 +76,10 @@ def thousands(number: int) -> str:
 
 
 def timestamp(ns: int | None) -> str:
-    """A time of the run: `9.350 s`, or `12:09.350` from the first minute on."""
+    """A time of the run: `9.350 s`, or `12:09.350` from ten minutes on."""
     if ns is None:
         return "–"
-    if abs(ns) < 60 * _S:
+    if abs(ns) < 600 * _S:
         return f"{ns / _S:.3f} s"
     minutes, rest = divmod((ns + _MS // 2) // _MS, 60_000)
     hours, minutes = divmod(minutes, 60)

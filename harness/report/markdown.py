@@ -62,7 +62,7 @@ def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterato
     subject = f"{system}: " if system else ""
     if damage:
         yield f"## {text(subject + damage[0])}"
-        yield text(" ".join([*damage[1:], verdict.longest.sentence]))
+        yield text(" ".join([*damage[1:], view["unharmed"], verdict.longest.sentence]))
     elif doubts := view["doubts"]:
         yield f"## {text(f'{subject}Unknown: {doubts[0].title}')}"
         yield "\n".join(f"- {text(message)}" for doubt in doubts for message in doubt.messages)

@@ -1,6 +1,6 @@
 """What to do after a run: the commands that a report offers, the most useful first.
 
-    invalid    shrink it, unless it is shrunk; run it again; try the release with the fix, or bisect; send it
+    invalid    try a known fix; shrink it, unless it is shrunk; run it again; bisect; send it
     unknown    run it again, for longer or on a quieter machine as its reason suggests
     valid      try another seed
 
@@ -103,12 +103,15 @@ def _draws_faults(plan: Path) -> bool:
 def _after_failure(folder: Path, verdict: Verdict, timeline: Timeline, again: NextStep) -> Iterator[NextStep]:
     name, system, version = str(folder), verdict.run.get("system", ""), timeline.version
     worst = ["--promise", verdict.worst_first[0].promise] if len(verdict.broken) > 1 else []
+    has_releases = bool(version) and registry.has_releases(system)
+    if has_releases and (finding := known_finding(verdict, timeline)) and finding.fixed_in:
+        yield _step(
+            "Try the release with the fix", "run", "--schedule", name, "--system", f"{system}@{finding.fixed_in}"
+        )
     if verdict.counts.get("faults_verified") and not is_shrunk(folder):
         yield _step("Find the fewest faults that break it", "shrink", name, *worst)
     yield again
-    if version and registry.has_releases(system):
-        if (finding := known_finding(verdict, timeline)) and finding.fixed_in:
-            yield _step("Try the fix", "run", "--schedule", name, "--system", f"{system}@{finding.fixed_in}")
+    if has_releases:
         yield _step("Find the release that fixes it", "bisect", name, "--versions", f"{version}..")
     yield _step("Write a bug report", "report", name, "--to", "md")
     yield _step("Pack it for a colleague", "pack", name)

@@ -86,6 +86,16 @@ def headline(verdict: Verdict) -> dict[str, Any]:
     }
 
 
+def unharmed(verdict: Verdict) -> str:
+    """For an invalid run, the worst kinds of damage that it was checked for and did not have; else empty."""
+    words, held = verdict.words, {result.name for result in verdict.results if result.status == "valid"}
+    sentences = {
+        "durability": "No acknowledged write was lost.",
+        "unique-leader": f"No {words.epoch} had two {words.leaders}.",
+    }
+    return " ".join(text for promise, text in sentences.items() if promise in held and verdict.valid is False)
+
+
 def promise_row(result: Result, explanations: Mapping[str, str], words: Vocabulary) -> dict[str, Any]:
     """`explanations` has, for each promise, where its bound comes from or why it is not judged."""
     metrics = dict(result.stats)

@@ -118,7 +118,7 @@ def _logs_out_of_order(verdict: Verdict, timeline: Timeline) -> bool:
 
 FINDINGS = (
     Finding("zookeeper", "A follower with a stale zxid wins, and values are lost", _stale_follower_wins),
-    Finding("zookeeper", "No leader for 17 s after a long partition", _waits_after_partition),
+    Finding("zookeeper", "The election stalls after a long partition", _waits_after_partition),
     Finding(
         "zookeeper",
         "A follower writes its transaction log out of order",

@@ -13,7 +13,7 @@ const STEPS_S = [
 ];
 const STEPS = STEPS_S.map((s) => s * 1e6);
 
-const FLAG = 70; // the room that the flag of a violation needs
+const FLAG = 104; // the room that the flag of a violation needs
 
 const drawPhase = (phase, i) => {
   const a = xOf(phase.t);
@@ -79,23 +79,14 @@ export const drawSpans = (top) => {
     ctx.strokeStyle = colors.bad;
     ctx.lineWidth = 1.2;
     ctx.strokeRect(x0 + 0.6, y + 0.6, x1 - x0 - 1.2, SPAN - 4.2);
-    const text = `✕ ${v.n} ${v.condition || v.promise}`;
+    const text = `✕ ${v.condition || v.promise}`;
     const room = x1 - x0 - 10;
     const y1 = y + SPAN / 2 - 1;
-    drawLabel([`${text} for ${duration(v.b - v.a)}`, text, `✕ ${v.n}`], x0 + 6, y1, room, colors.bad, true);
+    drawLabel([`${text} for ${duration(v.b - v.a)}`, text, '✕'], x0 + 6, y1, room, colors.bad, true);
   }
 };
 
-/* Numbers in order, neighbors together: 2–5, or 1, 4; or the first and how many more: 1 +3. */
-const numbersOf = (numbers) => {
-  const sorted = [...numbers].sort((a, b) => a - b);
-  const [first] = sorted;
-  const last = sorted[sorted.length - 1];
-  if (sorted.length > 1 && last - first === sorted.length - 1) return `${first}–${last}`;
-  return sorted.length > 2 ? `${first} +${sorted.length - 1}` : sorted.join(', ');
-};
-
-/* Flags that would cover each other become one: ✕ 2–5.  Only the violation that you visit has a line across. */
+/* Flags that would cover each other become one.  Only the violation that you visit has a line across. */
 export const flagViolations = () => {
   let group = [];
   const drawGroup = () => {
@@ -103,7 +94,8 @@ export const flagViolations = () => {
     used.add('violation');
     ctx.fillStyle = colors.bad;
     for (const { t, n } of group) ctx.fillRect(xOf(t) - 1, AXIS, 2, n === selection.violation ? size.height : PHASE);
-    drawFlag(xOf(group[0].t), AXIS, `✕ ${numbersOf(group.map(({ n }) => n))}`, colors.bad);
+    const text = group.length > 1 ? `${group.length} violations` : `violation ${group[0].n}`;
+    drawFlag(xOf(group[0].t), AXIS, `✕ ${text}`, colors.bad);
   };
   for (const v of [...run.violations].sort((one, other) => one.t - other.t)) {
     const x = xOf(v.t);

@@ -68,7 +68,7 @@ export const describeLinks = (lane, cluster) => {
     if (drops) cut.push(other.host.name + possibly(drops));
     else if (cluster.has('degraded', lane.index, other.index)) poor.push(other.host.name);
   }
-  return [cut.length && `cut off from ${cut.join(' ')}`, poor.length && `degraded link from ${poor.join(' ')}`]
+  return [cut.length && `cut off from ${cut.join(', ')}`, poor.length && `degraded link from ${poor.join(', ')}`]
     .filter(Boolean)
     .join('; ');
 };

@@ -6,7 +6,7 @@ export const timestamp = (us, step = 1000) => {
   const digits = step >= 1e6 ? 0 : step >= 1e5 ? 1 : step >= 1e4 ? 2 : step >= 1e3 ? 3 : 6;
   const sign = us < 0 ? '−' : '';
   const s = Math.abs(us) / 1e6;
-  if (run.end <= 60e6 || s < 59.9995) return `${sign}${s.toFixed(digits)} s`;
+  if (run.end <= 600e6 || s < 599.9995) return `${sign}${s.toFixed(digits)} s`;
   const rounded = Number(s.toFixed(digits));
   const seconds = (rounded % 60).toFixed(digits).padStart(digits ? digits + 3 : 2, '0');
   const minutes = Math.floor(rounded / 60);

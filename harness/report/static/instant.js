@@ -118,9 +118,9 @@ const drawTable = (t, cluster) => {
 };
 const describeMajority = (cluster) => {
   if (!cluster.known) return 'This page has no data on the faults at this time; the history does.';
-  if (!cluster.majority) return `No healthy majority, so no ${run.words.leader} is required.`;
-  const names = cluster.majority.map((h) => run.lanes[h].host.name).join(', ');
-  return `${cluster.majority.length === run.lanes.length ? 'All servers' : names} form a healthy majority.`;
+  if (!cluster.majority) return `No majority is up and connected, so no ${run.words.leader} is required.`;
+  if (cluster.majority.length === run.lanes.length) return 'All servers are up, and no link is cut.';
+  return `A majority is up and connected: ${cluster.majority.map((h) => run.lanes[h].host.name).join(', ')}.`;
 };
 
 /* Calls `listener` with the time whenever the instant changes, be it under the pointer or pinned. */

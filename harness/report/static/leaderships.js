@@ -75,7 +75,7 @@ const drawName = (r, x0, x1, top) => {
   const isUpper = xOf(r.rivaled) < Math.min(end, x + LABEL);
   const y = top + (isLower ? 1.5 * HALF : isUpper ? HALF / 2 : HALF) + 0.5;
   const others = (r.shared || []).filter((h) => h !== r.h).map((h) => run.hosts[h].name);
-  const shared = others.length ? [`${titleOf(r)}, also led by ${others.join(', ')}`] : [];
+  const shared = others.length ? [`${titleOf(r)}, which ${others.join(' and ')} won too`] : [];
   drawLabel([...shared, titleOf(r), run.hosts[r.h].name], x + 5, y, end - x - 8, colors.sheet, true);
 };
 

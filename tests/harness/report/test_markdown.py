@@ -57,6 +57,13 @@ def test_a_bug_report_quotes_the_servers_lines(
         assert json.loads((folder / file).read_text().splitlines()[int(number) - 1])["term"] == 0
 
 
+def test_only_damage_that_was_ruled_out_is_denied(capsys: pytest.CaptureFixture[str]) -> None:
+    assert "No acknowledged write was lost. No term had two leaders." in markdown(
+        RECORDED / "nats-votes.jsonl.gz", capsys
+    )
+    assert "No acknowledged" not in markdown(RECORDED / "stale-zxid.jsonl.gz", capsys)
+
+
 def test_a_run_that_proves_nothing_says_why(capsys: pytest.CaptureFixture[str]) -> None:
     output = markdown(HISTORIES / "unknown-no-fault-verified.jsonl", capsys)
     assert re.match(r"## (\w+: )?Unknown: ", output)

@@ -96,11 +96,11 @@ def test_the_findings_are_those_of_the_docs_with_their_fixes() -> None:
         assert f"({finding.page.removeprefix('docs/findings.md')})" in (ROOT / "docs/findings.md").read_text()
 
 
-def test_a_failure_is_shrunk_for_its_worst_damage_and_tried_with_the_fix(tmp_path: Path) -> None:
+def test_a_failure_is_tried_with_the_fix_and_shrunk_for_its_worst_damage(tmp_path: Path) -> None:
     assert commands_of(run_folder(tmp_path, "forgets-term")) == [
+        "run --schedule RUN --system pysyncobj@0.3.16",
         "shrink RUN --promise durability",
         "run --schedule RUN",
-        "run --schedule RUN --system pysyncobj@0.3.16",
         "bisect RUN --versions 0.3.14..",
         "report RUN --to md",
         "pack RUN",
@@ -135,7 +135,7 @@ def test_the_terminal_gets_the_story_the_finding_and_the_next_command(tmp_path: 
     story, finding, step = briefing(folder, check(folder)).split("\n\n")
     assert "forgot their term" in story
     assert "0.3.16" in finding
-    assert step.endswith(f"onethrone shrink {folder} --promise durability")
+    assert step.endswith(f"onethrone run --schedule {folder} --system pysyncobj@0.3.16")
 
 
 def test_a_bare_history_can_only_be_checked() -> None:
