@@ -63,7 +63,7 @@ def test_the_live_view_follows_one_group(two_groups: Path) -> None:
     for op in read(two_groups):
         status.feed(op)
     assert [event.text for event in status.events if event.kind == "leader"] == ["n1 leads epoch 5"]
-    assert status.group == "orders"
+    assert status.group == "group orders"
 
 
 def test_a_trace_has_a_track_for_each_server_in_each_group(two_groups: Path) -> None:
