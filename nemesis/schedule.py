@@ -36,6 +36,7 @@ import json
 import os
 import stat
 from collections.abc import Iterable, Mapping
+from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
@@ -276,6 +277,20 @@ def _check_conditions(schedule: Schedule, where: str) -> None:
     _check_range(schedule.limit_s, 0, DURATION_MAX_S, f"{where}: limit_s")
     for name, waited_s in schedule.waited_s.items():
         _check_range(waited_s, 0, DURATION_MAX_S, f"{where}: waited_s: {name!r}")
+    # What ends at the instant at which it begins would end first (`nemesis.timeline`).
+    if schedule.until and not _ascending(schedule.majority_at_s, schedule.everyone_at_s, schedule.duration_s):
+        raise ScheduleError(
+            f"{where}: until: each recovery phase needs a length: majority_at_s < everyone_at_s < duration_s"
+        )
+    for fault in schedule.faults if schedule.conditional else ():
+        if not _ascending(fault.at_s, schedule.end_s(fault)):
+            raise ScheduleError(
+                f"{where}: fault {fault.id}: it has to start before its end, {schedule.end_s(fault):g} s"
+            )
+
+
+def _ascending(*times_s: float) -> bool:
+    return all(round(earlier, 6) < round(later, 6) for earlier, later in pairwise(times_s))
 
 
 def _check_range(number: float, least: int, most: float, where: str) -> None:

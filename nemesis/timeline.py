@@ -12,7 +12,8 @@ The rules:
 1.  At one instant, first come the waits that prolong something, then the stops, the phase, the waits before starts,
     and the starts.
 2.  A *round* lasts from one fault with `after` to the next.  In a schedule with `limit_s`, the storm ends before the
-    first round that would not leave time for the rest.  The first round always runs.
+    first round that would not leave time for the rest.  The first round always runs, and so does one that begins
+    during the warm-up, together with the last, or in the middle of a fault that cannot be cut short.
 3.  The waits that are still to come are expected to be as long as the five longest so far.  So a run exceeds its limit
     only if the cluster is slower at the end than it ever was before.
 
@@ -38,7 +39,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.nemesis.schedule import Schedule
 
 PHASE, WAIT, START, STOP = "phase", "wait", "start", "stop"
@@ -123,7 +124,7 @@ class Timeline:
             self._delay_s += waited_s
             self._longest_waits_s = heapq.nlargest(WAITS_TO_COME, [*self._longest_waits_s, waited_s])
             self._rounds += entry.begins_round
-        if self._rounds and self._index < len(self._entries) and not self._has_time():
+        if self._rounds and self._index < len(self._entries) and not self._has_time() and self._may_end_storm():
             self._end_storm()
         self.next = self._delayed()
 
@@ -154,6 +155,16 @@ class Timeline:
         end_s = next((entry.at_s for entry in later if entry.begins_round), storm_end_s)
         rest_s = schedule.duration_s - storm_end_s + sum(self._longest_waits_s)
         return self._delay_s + end_s + rest_s <= schedule.limit_s - self._lost_s
+
+    def _may_end_storm(self) -> bool:
+        """Whether the storm can end at the next entry, and leave a schedule that repeats what has happened."""
+        schedule, wait = self._schedule, self._entries[self._index]
+        if wait.at_s < schedule.calm_s or self._entries[self._index - 1].begins_round:
+            return False
+        in_force = (fault for fault in schedule.faults if fault.at_s < wait.at_s < round(schedule.end_s(fault), 6))
+        return not any(
+            fault.when or fault.until or len(KINDS[fault.kind].parts(fault, schedule.servers)) > 1 for fault in in_force
+        )
 
     def _storm_end_s(self, after_s: float) -> float:
         """When the storm's last round is over: at the first permanent fault after this time."""

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import Fault, When
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.storm import draw
 from onethrone.nemesis.timeline import WAIT, Timeline, timed
@@ -93,6 +93,23 @@ def test_the_first_round_runs_however_late_it_is() -> None:
     assert "start f2" not in times
 
 
+@pytest.mark.parametrize(
+    "faults",
+    [
+        (replace(NEXT, id="f1", at_s=0.0), replace(NEXT, at_s=0.5)),
+        (replace(NEXT, id="f1"), NEXT),
+        (Fault("f1", "rolling-restart", 1.0, 3.0, "leader", after="converged"), NEXT),
+        (Fault("f1", "kill", 1.0, 1.0, "reporter", when=When("elected", within_s=2.0), after="converged"), NEXT),
+    ],
+    ids=["in the warm-up", "at one instant", "between parts", "during a trigger"],
+)
+def test_a_limit_ends_the_storm_only_where_it_can_end(faults: tuple[Fault, ...]) -> None:
+    late = replace(NEXT, id="f3", at_s=4.0)
+    times, recorded = walk(schedule(*faults, late, limit_s=7.0), lambda _: 50.0)
+    assert recorded.faults == faults
+    assert walk(parse(recorded.to_json()), recorded.waited_s.__getitem__)[0] == times
+
+
 def test_time_that_the_driver_lost_otherwise_counts_against_the_limit() -> None:
     for lost_s, faults in ((0.0, 2), (5.0, 1)):
         timeline = Timeline(schedule(replace(HELD, after="converged"), NEXT, limit_s=10.0))
@@ -121,6 +138,10 @@ def test_the_wait_before_a_fault_that_is_left_out_passes_to_the_next() -> None:
         (schedule(replace(HELD, for_s=None)), "until: a fault that is held needs for_s"),
         (schedule(replace(HELD, kind="rolling-restart")), "until: a rolling-restart is several faults in a row"),
         (schedule(until="ever"), "s.json: until: there is no condition 'ever'"),
+        (replace(schedule(until="converged"), everyone_at_s=5.0), "until: each recovery phase needs a length"),
+        (replace(schedule(until="converged"), duration_s=6.0), "until: each recovery phase needs a length"),
+        (schedule(replace(NEXT, at_s=6.0, for_s=None)), "fault f2: it has to start before its end, 6 s"),
+        (schedule(replace(NEXT, for_s=1e-9)), "fault f2: it has to start before its end"),
         (schedule(HELD, limit_s=-1.0), "s.json: limit_s: from 0 to"),
         (schedule(HELD, waited_s={"f1.stop": float("nan")}), "s.json: waited_s: 'f1.stop': from 0 to"),
     ],
