@@ -14,7 +14,9 @@ stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when eve
 4.  in a recovery phase, until `convergence` has seen that recovery.
 
 A group without a healthy majority needs no leader, so it is stable, unless a quorum is connected in part and has none.
-Otherwise the wait ends as `BOUND`.  It always ends: at the latest after the bound for booting and four of convergence.
+A group is not stable while the state of a server in its majority is `assumed`: one that hangs has answered nothing.
+Otherwise the wait ends as `BOUND`.  It always ends: at the latest after the bound for booting and four times the longer
+of the other two.
 
 Example: the leader is cut off, `detect_s` is 1.5 s, and the bound for stepping down is 4 s.
 
@@ -33,7 +35,8 @@ from onethrone.checker.history import Op, Process
 from onethrone.checker.promises.convergence import RECOVERY_PHASES, Convergence, bound_ns
 from onethrone.checker.promises.durability import Durability
 from onethrone.checker.promises.stepping_down import SteppingDown
-from onethrone.checker.schema import InvalidValue
+from onethrone.checker.promises.stepping_down import bound_ns as stepping_down_bound_ns
+from onethrone.checker.schema import InvalidValue, RunOp
 from onethrone.checker.time_account import FAULTED, LED
 
 CONVERGED: Final = "converged"
@@ -45,11 +48,17 @@ STABLE: Final = 1 / 3
 DETECTED: Final = 1.2
 """The times of rules 1 and 2, as multiples of `detect_s`."""
 UNCLAIMED: Final = 2
-"""How long to wait between faults for a leader that the system does not promise, as a multiple of `detect_s`."""
+"""A brief wait for a leader that the system does not promise, as a multiple of `detect_s`."""
 WRITE_WAIT_NS: Final = 2_500_000_000
 """Longer than a client waits for a server that does not answer."""
 
 _copy: Final = Op.__copy__  # type: ignore[attr-defined]  # what `copy.copy` calls once it has found it
+
+
+def longest_clock_ns(run: RunOp) -> int:
+    """How long the clock of `convergence` or of a claimed `stepping-down` may run, whichever is longer."""
+    stepping_down_ns = 0 if "stepping-down" in run.unjudged else stepping_down_bound_ns(run)
+    return round(PAST_BOUND * max(bound_ns(run), stepping_down_ns))
 
 
 class ConvergenceWatch:
@@ -72,6 +81,10 @@ class ConvergenceWatch:
         self._write_ns: int | None = None
         """The time of the last acknowledged write; None in a run without clients."""
         self._malformed = False
+        self._waiting_ns: int | None = None
+        """When the current wait began."""
+        self._stayed_leaderless = False
+        """Whether a wait for a leader has run to the bound."""
 
     def feed(self, ops: Iterable[Op]) -> None:
         """Takes the next ops of the history, with their values as they were recorded.  It does not change them."""
@@ -105,25 +118,47 @@ class ConvergenceWatch:
                 self._malformed = True
 
     def outcome(self, now_ns: int) -> str:
-        """Returns `CONVERGED` or `BOUND` if a wait is over at this time of the run; otherwise ""."""
+        """Returns `CONVERGED` or `BOUND` if a wait is over at this time of the run; otherwise "".
+
+        A wait begins with the first call after the last one's end.
+        """
         self.catch_up(now_ns)
         run = self._dispatcher.run
         if run is None:
             return ""
-        patience_ns, since_step_ns = round(PAST_BOUND * bound_ns(run)), now_ns - self._step_ns
-        if since_step_ns > (patience_ns if self._malformed else PAST_BOUND * run.boot_ns + 3 * patience_ns):
-            return BOUND
-        if self._malformed or any(op.process in ("nemesis", "controller") for op in self._held_back):
+        waiting_ns = now_ns if self._waiting_ns is None else self._waiting_ns
+        if self._malformed:
+            outcome = BOUND if now_ns - self._step_ns > longest_clock_ns(run) else ""
+        elif now_ns - max(waiting_ns, self._step_ns) > PAST_BOUND * run.boot_ns + 3 * longest_clock_ns(run):
+            outcome = BOUND
+        else:
+            outcome = self._answer(run, now_ns)
+        self._waiting_ns = None if outcome else waiting_ns
+        return outcome
+
+    def _answer(self, run: RunOp, now_ns: int) -> str:
+        if any(op.process in ("nemesis", "controller") for op in self._held_back):
             return ""
         groups = self._groups()
         if any(group.clock_runs(now_ns) for group in groups):
             return ""
         if all(self._stayed_stable(group, now_ns) for group in groups):
             return BOUND if any(group.overdue() for group in groups) else CONVERGED
-        if all(group.may_rest_leaderless() for group in groups):
-            patience_ns = min(patience_ns, UNCLAIMED * self._detect_ns)
         joined_ns = max((group.cluster.joined.time for group in groups if group.cluster.joined), default=0)
-        return BOUND if min(since_step_ns, now_ns - joined_ns) >= patience_ns else ""
+        quiet_ns = now_ns - max(self._step_ns, joined_ns)
+        if quiet_ns >= round(PAST_BOUND * bound_ns(run)):
+            self._stayed_leaderless = True
+            return BOUND
+        return BOUND if quiet_ns >= UNCLAIMED * self._detect_ns and self._may_rest_leaderless(run, groups) else ""
+
+    def _may_rest_leaderless(self, run: RunOp, groups: list[_Group]) -> bool:
+        """Whether a brief wait will do.  Some systems promise no leader, and elect one only for a failover.
+
+        That holds between faults.  Without clients, it holds everywhere once the report has one full wait to show.
+        """
+        if "convergence" not in run.unjudged or any(group.assumed() for group in groups):
+            return False
+        return (self._stayed_leaderless and self._write_ns is None) or all(group.between_faults() for group in groups)
 
     def _groups(self) -> list[_Group]:
         promises = self._dispatcher.promises
@@ -132,7 +167,7 @@ class ConvergenceWatch:
         return [_Group(*pair) for pair in zip(convergence, stepping_down, strict=True)]
 
     def _stayed_stable(self, group: _Group, now_ns: int) -> bool:
-        if not group.stable():
+        if not group.stable() or group.assumed():
             return False
         cluster = group.cluster
         elected_ns = group.last_role_ns(cluster.followers)
@@ -178,10 +213,15 @@ class _Group:
         """Given that no clock runs: whether a leader has not stepped down, or a server has not booted."""
         return bool(self._losses or self._booting)
 
-    def may_rest_leaderless(self) -> bool:
-        """Whether the storm has paused, in a system that promises no leader: some elect one only for a failover."""
+    def between_faults(self) -> bool:
+        """Whether the storm has paused."""
         fault_state = self.cluster.fault_state
-        return not (self._claims_convergence or fault_state.possible or fault_state.phase in RECOVERY_PHASES)
+        return not (fault_state.possible or fault_state.phase in RECOVERY_PHASES)
+
+    def assumed(self) -> bool:
+        """Whether a member of the healthy majority has stopped showing its state."""
+        states = [self.cluster.states[host] for host in self.cluster.majority or ()]
+        return any(state is not None and state.assumed for state in states)
 
     def stable(self) -> bool:
         """Whether the group has a leader now, or needs none."""

@@ -239,6 +239,7 @@ class State(msgspec.Struct, gc=False, kw_only=True):
     evidence: LeaderEvidence | None = None
     """Kept only for a leader, to save memory while ops wait to be sorted."""
     granted: Granted | None = None
+    assumed: bool | None = None
 
     @property
     def is_established(self) -> bool:

@@ -8,8 +8,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import schema
-from onethrone.checker.convergence_watch import PAST_BOUND
-from onethrone.checker.promises import convergence, stepping_down
+from onethrone.checker.convergence_watch import longest_clock_ns
 from onethrone.harness import UsageError
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, default_kinds
@@ -61,9 +60,7 @@ def draw(
 
 def recovery_phase_s(run: Mapping[str, Any]) -> float:
     """How long a recovery phase may take: a third longer than the claimed bounds, or it could prove nothing."""
-    run_op = msgspec.convert(run, schema.RunOp)
-    stepping_down_ns = 0 if "stepping-down" in run_op.unjudged else stepping_down.bound_ns(run_op)
-    return round(PAST_BOUND * max(convergence.bound_ns(run_op), stepping_down_ns) / 1e9, 3)
+    return round(longest_clock_ns(msgspec.convert(run, schema.RunOp)) / 1e9, 3)
 
 
 def by_times(schedule: Schedule, where: str) -> Schedule:

@@ -14,14 +14,17 @@ DETECT_S, STABLE_S, DETECTED_S = 0.6, 0.2, 0.72
 POLL_NS = 10_000_000
 
 
-def ending(story: Story, since_s: float, lag_s: float = 0.0) -> tuple[str, float]:
-    """How and when a wait ends that begins at this time."""
+def ending(story: Story, since_s: float, lag_s: float = 0.0, next_s: float = 0.0) -> tuple[str, float]:
+    """How and when a wait ends that begins at this time; or else the next one, which begins at `next_s`."""
     watch, arrivals = ConvergenceWatch(DETECT_S, lag_s), sorted(story.entries, key=lambda entry: entry[:2])
     before = [encode(op) for op in story.ops]
     for now_ns in range(round(since_s * 1e9), 100_000_000_000, POLL_NS):
         while arrivals and arrivals[0][0] * 1e9 <= now_ns:
             watch.feed([arrivals.pop(0)[2]])
-        if outcome := watch.outcome(now_ns):
+        if now_ns >= since_s * 1e9 - 1 and (outcome := watch.outcome(now_ns)):
+            if next_s:
+                since_s, next_s = next_s, 0.0
+                continue
             assert [encode(op) for op in story.ops] == before
             return outcome, now_ns / 1e9
     raise AssertionError("the wait never ends")
@@ -80,6 +83,36 @@ def test_between_faults_a_leader_that_is_not_promised_is_waited_for_only_briefly
         story = Story(3, unjudged=unjudged)
         story.fault("f1", "pause", [{"paused": ["n1"]}], begin=1.0, end=2.0)
         assert ending(story, 2.0) == (BOUND, about(2.02 + wait_s))
+
+
+def test_a_leader_that_is_not_promised_is_waited_for_in_full_only_once_unless_clients_need_it() -> None:
+    story = leader_cut_off(elected_s=None, unjudged=["convergence"])
+    story.fault("f2", "pause", [{"paused": ["n3"]}], begin=20.0)
+    assert ending(story, 2.0, next_s=20.0) == (BOUND, about(20.02 + 2 * DETECT_S))
+    story.create(1, at=1.0)
+    assert ending(story, 2.0, next_s=20.0) == (BOUND, about(20.02 + 4 / 3 * CONVERGENCE_S))
+
+
+def test_a_bound_for_stepping_down_is_waited_out_however_short_the_others_are() -> None:
+    story = leader_cut_off(steps_down_s=None, bounds={"convergence_s": 2.0, "stepping_down_s": 15.0, "boot_s": 1.0})
+    assert ending(story, 2.0) == (BOUND, about(2.02 + 20))
+
+
+def test_a_wait_that_begins_long_after_the_last_step_still_asks_the_cluster() -> None:
+    story = leader_cut_off(bounds={"boot_s": 3.0})
+    assert ending(story, 80.0) == (CONVERGED, about(80.0))
+    story.state("n2", at=79.0)
+    assert ending(story, 80.0) == (BOUND, about(79.0 + 4 / 3 * CONVERGENCE_S))
+
+
+def test_a_state_that_is_only_assumed_is_no_answer() -> None:
+    story = led()
+    story.fault("f1", "pause", [{"paused": ["n1"]}], begin=1.0, end=3.0)
+    story.add("n1", "info", "state", {"role": "FOLLOWING", "assumed": True}, at=1.5)
+    assert ending(story, 1.0) == (CONVERGED, about(1.5 + DETECTED_S)), "it is paused, so nobody expects one"
+    assert ending(story, 3.0) == (BOUND, about(3.02 + 4 / 3 * CONVERGENCE_S))
+    story.follow("n1", "n3", 1, at=5.0)
+    assert ending(story, 3.0) == (CONVERGED, about(5.0 + STABLE_S))
 
 
 def test_an_excuse_moves_the_bound_by_its_length() -> None:

@@ -10,6 +10,7 @@ The rules:
 2.  A server counts as started (the `started` op) once `ready` succeeds, or once it first reports its state.
 3.  A poll that fails or matches no pattern proves nothing.  The server's state becomes unknown, which causes no
     violation.  After SILENT_S seconds of this the poll counts as unreadable, which makes the verdict unknown.
+    The state is marked `assumed`, so that a wait for the cluster does not take it for an answer.
 4.  A server that reports only a vote has no leader.
 """
 
@@ -177,7 +178,7 @@ class PatternLogParser:
             unknown = StateReport(WHEN_READ, "FOLLOWING")
             if leads:
                 unknown = StateReport(WHEN_READ, "LEADING", self._identity, self._last.epoch, established=None)
-            yield from self._report(unknown, WHEN_READ)
+            yield from self._report(replace(unknown, extra={"assumed": True}), WHEN_READ)
         elif at_s - self._silent_since_s > SILENT_S:
             self._silent_since_s = at_s
             reason = "no pattern matches"
