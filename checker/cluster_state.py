@@ -66,6 +66,10 @@ class ServerStates:
         lead, leader_ref = self.leader_refs[leader], self.leader_refs[host]
         return lead is not None and leader_ref is not None and may_follow(leader_ref, lead)
 
+    def any_assumed(self, hosts: Iterable[str]) -> bool:
+        """Whether one of these servers has stopped showing its state."""
+        return any(state is not None and state.assumed for state in map(self.states.get, hosts))
+
     def snapshot(self) -> ServerStates:
         """Returns a copy, for a message that may have to be written later."""
         return ServerStates(

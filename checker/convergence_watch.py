@@ -14,7 +14,7 @@ stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when eve
 4.  in a recovery phase, until `convergence` has seen that recovery.
 
 A group without a healthy majority needs no leader, so it is stable, unless a quorum is connected in part and has none.
-A group is not stable while the state of a server in its majority is `assumed`: one that hangs has answered nothing.
+A group is not stable while the state of a healthy voter is `assumed`: one that hangs has answered nothing.
 Otherwise the wait ends as `BOUND`.  It always ends: at the latest after the bound for booting and four times the longer
 of the other two.
 
@@ -219,9 +219,8 @@ class _Group:
         return not (fault_state.possible or fault_state.phase in RECOVERY_PHASES)
 
     def assumed(self) -> bool:
-        """Whether a member of the healthy majority has stopped showing its state."""
-        states = [self.cluster.states[host] for host in self.cluster.majority or ()]
-        return any(state is not None and state.assumed for state in states)
+        """Whether a healthy voter has stopped showing its state."""
+        return self.cluster.any_assumed(host for host in self.cluster.voters if self.cluster.healthy(host))
 
     def stable(self) -> bool:
         """Whether the group has a leader now, or needs none."""

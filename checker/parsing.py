@@ -2,7 +2,7 @@
 
 `parse_value` rejects a malformed value, so no promise has to handle one (docs/history.md, "Malformed histories"):
 
->>> from onethrone.checker.schema import EnsembleSettings
+>>> from onethrone.checker.schema import EnsembleSettings, ServerEntry
 >>> run = RunOp(ensemble={"n1": ServerEntry(1)}, settings=EnsembleSettings(2000, 10, 5))
 >>> op = Op(4, 10**9, "n1", "info", "state", {"sid": 1, "role": "LOOKING"})
 >>> parse_value(op, run), op.value.role
@@ -37,7 +37,6 @@ from onethrone.checker.schema import (
     Phase,
     Recovered,
     RunOp,
-    ServerEntry,
     Started,
     Starved,
     State,
@@ -148,7 +147,7 @@ def _check(op: Op, value: Any, run: RunOp | None) -> None:
     elif kind is GroupLabel:
         _check_group(value.group, run)
     elif kind is State or kind is Started or kind is Stored:
-        _check_server(op.process, value, run.ensemble[str(op.process)])
+        _check_server(op.process, value, run)
         if kind is not Started:
             _check_group(value.group, run)
 
@@ -309,14 +308,17 @@ def _check_quorum(run: RunOp) -> None:
             raise InvalidValue("quorum.weights: all are 0, so there is no quorum; give some participant a weight")
 
 
-def _check_server(host: Process, value: State | Started | Stored, server: ServerEntry) -> None:
+def _check_server(host: Process, value: State | Started | Stored, run: RunOp) -> None:
+    server = run.ensemble[str(host)]
     if value.sid is not None and value.sid != server.sid:
         raise InvalidValue(f"{host} has sid {server.sid} in the run's ensemble, not {value.sid}")
     if type(value) is State:
         if value.role != "LEADING":
             value.evidence = None
-        if value.established and (value.role != "LEADING" or value.epoch is None):
-            raise InvalidValue('"established" is item of a leader, and with its "epoch"')
+        if value.established and (
+            value.role != "LEADING" or (value.epoch is None and "unique-leader" not in run.unjudged)
+        ):
+            raise InvalidValue('"established" is only for a leader, and needs its "epoch" if unique-leader is judged')
 
 
 def _compact_fault(fault: FaultOp, f: str, run: RunOp) -> None:

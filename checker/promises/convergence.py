@@ -37,7 +37,8 @@ the same three waits.
 A run ends with two recovery phases.  In majority recovery (phase `majority`) some healthy majority must be seen
 converged, and in full recovery (phase `everyone`) all voters together.  That counts only while no step of the nemesis
 is pending, after the last fault that starts in the phase, and, in full recovery, when no fault has any effect left.
-Otherwise the run has not shown that the ensemble recovers, and the result is unknown.
+A state that is only `assumed` does not count.  Otherwise the run has not shown that the ensemble recovers, and the
+result is unknown.
 
 Memory: the windows and the states (at most 200 of a server) of the last four minutes.
 """
@@ -231,7 +232,7 @@ class Convergence:
         fault_state = cluster.fault_state
         if self._converged and fault_state.phase in RECOVERY_PHASES and not fault_state.unanswered:
             whole = len(window.majority) == len(cluster.voters) and not fault_state.possible
-            if whole or fault_state.phase == "majority":
+            if (whole or fault_state.phase == "majority") and not cluster.any_assumed(window.majority):
                 self.recovered_phases.add(str(fault_state.phase))
 
     def _shorten_closed_windows(self, op: Op) -> None:

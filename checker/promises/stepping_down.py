@@ -132,7 +132,7 @@ class SteppingDown:
 
     def _end(self, loss: QuorumLoss, op: Op) -> None:
         cluster, host = self.cluster, loss.host
-        self.stepped_down += op.process == host and op.f == "state"
+        self.stepped_down += op.process == host and op.f == "state" and not op.value.assumed
         loss.interrupted = (cluster.events, cluster.state_ops[host]) if op.type == "invoke" else (-1, -1)
         self._ended[host] = loss
         self._judge(loss, op.earliest, [op.index], cluster.now)
@@ -189,8 +189,9 @@ class SteppingDown:
         for loss in self.too_long:
             for wait in loss.waits(self.cluster, self.bound_ns):
                 if wait.overdue_at is not None:
+                    epoch = "" if loss.epoch is None else f" {self.cluster.run.words.epoch} {loss.epoch}"
                     message = (
-                        f"{loss.host} led {self.cluster.run.words.epoch} {loss.epoch} without a quorum "
+                        f"{loss.host} led{epoch} without a quorum "
                         f"for {seconds(wait.until - wait.since)} s "
                         f"({wait.describe_bound(self.bound_ns)}; from op {loss.op})"
                     )

@@ -41,6 +41,7 @@ class UniqueLeader:
         """Processes the next op; see `SortedOpsPromise.feed`."""
         value, host = op.value, op.process
         if type(value) is not State or not value.established or value.epoch is None:
+            self.established += type(value) is State and value.established is True  # in a system without epochs
             if host in self.leads and not (
                 type(value) is State and value.may_be_established and value.epoch in (None, self.leads[host])
             ):

@@ -127,7 +127,8 @@ class ClusterMonitor:
             if isinstance(value.get("epoch"), int):
                 self._epochs.add((group, value["epoch"]))
             if group is None:  # one of many is no news
-                self._progress.log(f"{host} leads {self.epoch_word} {value.get('epoch')}")
+                epoch = "" if value.get("epoch") is None else f" {self.epoch_word} {value['epoch']}"
+                self._progress.log(f"{host} leads{epoch}")
         elif _leads(before) and not _leads(value) and group is None:
             self._progress.log(f"{host} stopped leading: {value.get('reason') or value.get('role')}")
 

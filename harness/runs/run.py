@@ -523,7 +523,8 @@ class _Phases:
         deadline = time.monotonic() + self.plan.time.collect_s
         if workload:
             self.final_reads(workload, reason)
-        self.progress.log(f"{plural(self.monitor.epochs, self.monitor.epoch_word)} had an established leader")
+        if self.monitor.epochs:
+            self.progress.log(f"{plural(self.monitor.epochs, self.monitor.epoch_word)} had an established leader")
         self.deployment.stop_servers(max(5.0, deadline - time.monotonic()))
         streams = self.deployment.intake.drain(max(5.0, deadline - time.monotonic()))
         reason = reason or "; ".join(map(_first_line, self.deployment.intake.errors))

@@ -478,3 +478,31 @@ def test_a_create_that_is_invoked_after_its_answer_is_refused_for_that(answer: s
     with pytest.raises(HistoryError, match="'create' of 77 was invoked or answered before") as caught:
         story.check(tmp_path)
     assert caught.value.line == op.index + 1
+
+
+def test_a_server_that_stopped_answering_has_shown_no_recovery(tmp_path: Path) -> None:
+    story = good()
+    story.drop("state", at=7.5)
+    story.add("n1", "info", "state", {"role": "FOLLOWING", "assumed": True}, at=7.5)
+    assert [reason.code for reason in story.check(tmp_path).unknown] == ["no-recovery"]
+    story.follow("n1", "n2", 2, at=7.8)
+    assert story.check(tmp_path).valid is True
+
+
+def test_a_leader_that_stopped_answering_has_not_stepped_down(tmp_path: Path) -> None:
+    story = good()
+    assert "stepping-down" not in story.check(tmp_path).summary
+    story.drop("state", at=2.3, process="n3")
+    story.add("n3", "info", "state", {"role": "LEADING", "epoch": 1, "assumed": True}, at=2.3)
+    assert "Not tested: stepping-down" in story.check(tmp_path).summary
+
+
+def test_a_leader_needs_no_epoch_unless_unique_leader_is_judged(tmp_path: Path) -> None:
+    story = good()
+    for op in story.ops:
+        if op.f == "state":
+            op.value.pop("epoch", None)
+    with pytest.raises(HistoryError, match='needs its "epoch" if unique-leader is judged'):
+        story.check(tmp_path)
+    story.ops[0].value["unjudged"] = ["unique-leader"]
+    assert story.check(tmp_path).valid is True

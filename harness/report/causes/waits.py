@@ -176,7 +176,8 @@ def stale_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause |
     start = StoryLine(since, f"From here on, {host} has no quorum", _op_near(proof, since), host)
     overdue = StoryLine(violation.time, f"The bound of {_bound(violation)} runs out, and {host} still leads", host=host)
     end = leadership.ended_by if leadership else None
-    stepped_down = end is not None and end.is_report and end.time <= until + SLACK_NS
+    healed = any(op.process == "nemesis" and op.time >= violation.time for op in proof)
+    stepped_down = not healed and end is not None and end.is_report and end.time <= until + SLACK_NS
     outcome = f"{host} steps down{quote(end)}" if stepped_down else f"{_cut_short(group, until)}; {host} still leads"
     ending = StoryLine(until, f"After {duration(until - since)}, {outcome}", _op_near(proof, until), host)
     rivals = [other for other in group.leaderships if since <= other.since <= until and other.host != host]

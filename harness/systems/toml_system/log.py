@@ -142,13 +142,19 @@ class PatternLogParser:
         try:
             granted = None if votes is None else GrantedEpoch(_integer(votes["epoch"]), votes["leader"])
             if leads is not None or (follows is not None and follows.get("leader") == self._identity):
-                epoch = _epoch(leads if leads is not None else follows)
-                return StateReport(WHEN_READ, "LEADING", self._identity, epoch, established=True, granted=granted)
+                return self._leading(_epoch(leads if leads is not None else follows), granted)
             if follows is not None:
                 return StateReport(WHEN_READ, "FOLLOWING", follows.get("leader"), _epoch(follows), granted=granted)
         except (ValueError, KeyError):
             return UnreadableLine(text[:LINE_MAX], "its epoch is not a whole number")
         return None if no_leader is None and granted is None else StateReport(WHEN_READ, "LOOKING", granted=granted)
+
+    def _leading(self, epoch: int | None, granted: GrantedEpoch | None) -> StateReport:
+        """In a system with epochs, a line that names none continues a leadership, but cannot establish one."""
+        if epoch is None and self._last is not None and self._last.role == "LEADING":
+            epoch = self._last.epoch
+        unsure = epoch is None and all("epoch" in pattern.groups for pattern in self.patterns["leads"])
+        return StateReport(WHEN_READ, "LEADING", self._identity, epoch, None if unsure else True, granted=granted)
 
     def _report(self, report: StateReport | UnreadableLine, at: HostTime) -> Iterator[ServerReport]:
         """Pass the report on, unless it repeats the previous one."""

@@ -206,6 +206,12 @@ def _claim_problems(system: SystemFile) -> Iterator[Problem]:
             yield Problem("claims", promise, f'needs the longest time that it may take, as in "10s", not {claim!r}')
         elif promise not in BOUNDED and claim != "always":
             yield Problem("claims", promise, f'needs "always", not {claim!r}')
+    yield from _unmet_needs(system)
+
+
+def _unmet_needs(system: SystemFile) -> Iterator[Problem]:
+    if "unique-leader" in system.claims and not all("<epoch>" in pattern for pattern in system.patterns.leads):
+        yield Problem("claims", "unique-leader", "needs a group epoch in [patterns] leads, to show what a server leads")
     if "votes" in system.claims and not system.patterns.votes:
         yield Problem("claims", "votes", "needs [patterns] votes, to show them")
     if "durability" in system.claims and system.clients is None:

@@ -356,7 +356,8 @@ def shows(case: Case, recovery_phase: str, snapshot: Snapshot) -> bool:
         return False
     if recovery_phase == "everyone" and (majority != set(case.ensemble.voters) or snapshot.faults.possible):
         return False
-    return snapshot.has_converged(majority)
+    assumed = any((snapshot.states[host] or {}).get("assumed") for host in majority)
+    return snapshot.has_converged(majority) and not assumed
 
 
 # Others
@@ -379,7 +380,9 @@ def stepping_down(case: Case) -> str:
             ran_out += more
             contradicted |= saved
             ending = {} if span.over is None else case.sorted[span.over]
-            tested |= (ending.get("process"), ending.get("f")) == (leader, "state")
+            tested |= (ending.get("process"), ending.get("f")) == (leader, "state") and not ending["value"].get(
+                "assumed"
+            )
             failed = [by_greatest_time(case, *places) for places in span.failed_positions]
             stretches.append(Stretch(hosts, by_greatest_time(case, span.first, span.over), failed))
         in_doubt = [

@@ -24,7 +24,7 @@ def unique_leader(case: Case) -> str:
         before = None  # the epoch in which the previous report was an established leader
         for op in reports:
             leading = op["f"] == "state" and is_established(op["value"])
-            epoch = op["value"]["epoch"] if leading else None
+            epoch = op["value"].get("epoch") if leading else None
             if op["f"] == "state" and may_be_established(op["value"]) and op["value"].get("epoch") in (None, before):
                 continue
             if epoch is not None and epoch != before:

@@ -234,3 +234,12 @@ def test_a_valid_run_has_no_story(tmp_path: Path) -> None:
 
 def test_a_cut_in_one_direction_cuts_nobody_off() -> None:
     assert not cut_off(InjectedFault("f1", "partition", 0, links={"n1": ["n2", "n3"]}))
+
+
+def test_a_leader_that_gives_up_just_after_the_heal_did_not_step_down_before_it(tmp_path: Path) -> None:
+    history = led()
+    history.fault("f1", "partition", histories.cut("n3", "n1 n2"), begin=1, end=8)
+    history.elect("n2", epoch=2, at=1.5, voters="n1 n2")
+    history.follow("n3", "n2", 2, at=8.03)
+    history.end(at=9)
+    assert story_in(history, tmp_path, "stepping-down").lines[-1].text.endswith("n3 still leads.")

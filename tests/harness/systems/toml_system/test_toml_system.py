@@ -111,6 +111,15 @@ def test_a_server_that_names_itself_as_the_leader_leads(log: LogParser) -> None:
     assert states(log, "n2 leads term 4") == [("LEADING", "n2", 4, True)]
 
 
+def test_a_line_without_an_epoch_establishes_a_leader_only_in_a_system_without_epochs(tmp_path: Path) -> None:
+    text = THING.replace("'somebody leads'", "'(?P<leader>n.) is the boss'")
+    lines = ("n2 is the boss", "I lead term 5", "n2 is the boss")
+    log = load_system(tmp_path, text).log_parser("n2")
+    assert states(log, *lines) == [("LEADING", "n2", None, None), ("LEADING", "n2", 5, True)]
+    log = load_system(tmp_path, text.replace(r"I lead term (?P<epoch>\d+)", "I lead")).log_parser("n2")
+    assert states(log, *lines) == [("LEADING", "n2", None, True)]
+
+
 def test_a_server_counts_as_started_from_its_first_state(log: LogParser) -> None:
     assert parse(log, "booting") == []
     assert [type(item) for item in parse(log, "election begins")] == [ProcessStarted, StateReport]
@@ -171,6 +180,13 @@ def test_no_pattern_takes_longer_than_its_text_allows() -> None:
 
 def answer(text: str | None, at_s: float = 1.0, took_s: float = 0.25) -> str:
     return PREFIX + json.dumps({"answer": text, "at_s": at_s, "took_s": took_s})
+
+
+def test_the_state_of_a_server_that_does_not_answer_is_marked_as_assumed(tmp_path: Path) -> None:
+    log = load_system(tmp_path, POLLED).log_parser("n2")
+    follows = answer('"leader": "n1", "term": 4')
+    reports = [report for report in parse(log, follows, answer(None), follows) if isinstance(report, StateReport)]
+    assert [report.value(2, {}).get("assumed") for report in reports] == [None, True, None]
 
 
 LEADER, FOLLOWER = '{"term": 5, "role": "leader"}', '{"leader": "n1", "term": 5}'
@@ -266,6 +282,7 @@ unique = "always"
         "7: [patterns] votes: needs the groups leader and epoch: whom the server voted for, and in which epoch",
         "8: [clients] read_all: is missing; leave out [clients], or give write, read and read_all",
         "12: [claims] unique-leader: needs \"always\", not '10s'",
+        "12: [claims] unique-leader: needs a group epoch in [patterns] leads, to show what a server leads",
         "13: [claims] convergence: needs the longest time that it may take, as in \"10s\", not 'soon'",
         "14: [claims] epochs: needs a plug-in: patterns cannot provide the data to judge it",
         "15: [claims] unique: there is no such promise (did you mean unique-leader?)",
