@@ -175,7 +175,7 @@ def _summarize_valid(label: str, held: Sequence[str], unjudged: Sequence[str], f
     faults = plural(sum(facts.verified.values()), "verified fault")
     under = f"under {faults} of {plural(len(facts.verified), 'kind')}{_unjudged(unjudged)}."
     text = f"{label}: {join_with_and(held, last_comma=True) or 'no claimed promise was broken'}, {under}"
-    if len(held) < 3:
+    if len(held) < 2:
         return _one_part(text)
     return Summary(text, f"{label}: {held[0]}", f"{', and '.join(held[1:]).capitalize()}, {under}")
 

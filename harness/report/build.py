@@ -156,7 +156,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         "finding": known_finding(verdict, timeline),
         "next_steps": next_steps(folders.resolve(history), verdict, timeline),
         "words": timeline.words,
-        "server_logs": run.logs,
+        "story_log": run.logs.leading_to(line.op for line in opening.lines if line.op is not None),
         "verdict": headline(verdict),
         "damage": [damage._replace(text=visible(damage.text)) for damage in verdict.damage],
         "unharmed": unharmed(verdict),

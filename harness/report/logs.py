@@ -13,7 +13,7 @@ import contextlib
 import os
 import re
 from bisect import bisect_left, bisect_right
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import islice
@@ -33,6 +33,9 @@ from onethrone.harness.systems.log_layout import LEVELS, Level
 
 TEXT_LENGTH_MAX = 1_000
 """Maximum number of characters of a line that are shown."""
+CONTEXT_LINES = 3
+CONTEXT_NS = 500_000_000
+"""Maximum number of lines that are quoted before the line of an op, and their maximum distance from it."""
 FILES_MAX = 8
 """Maximum number of logs of one server."""
 LINES_MAX = 3_000_000
@@ -105,6 +108,15 @@ class ServerLogs:
             if file.host == host
         )
         return merge(*of_each_file, key=lambda line: line.time)
+
+    def leading_to(self, op_indexes: Iterable[int]) -> list[LogLine]:
+        """The lines that these ops came from, each after the few that precede it, in order of time."""
+        lines: dict[str, LogLine] = {}
+        for source in filter(None, map(self.line_of, op_indexes)):
+            earlier = self.between(source.host, source.time - CONTEXT_NS, source.time)
+            context = deque((line for line in earlier if line.place != source.place), CONTEXT_LINES)
+            lines |= {line.place: line for line in (*context, source)}
+        return sorted(lines.values(), key=lambda line: (line.time, line.file, line.number))
 
     def cite(self, line: LogLine) -> LogLine:
         """Notes that the report quotes this line, so that the page has it however the logs are cut."""

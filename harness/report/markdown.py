@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -23,7 +22,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.report.build import build
 from onethrone.harness.report.formatting import duration, timestamp, truncate, visible
-from onethrone.harness.report.logs import LogLine, ServerLogs
+from onethrone.harness.report.logs import LogLine
 from onethrone.harness.report.page import start_time, system_and_version
 from onethrone.harness.report.story import Story
 from onethrone.harness.report.violations import DamageCard
@@ -34,9 +33,6 @@ PROOFS_MAX = 10
 LINE_MAX = 1000
 LOG_LINE_MAX = 300
 """Maximum lengths of a quoted op, and of a quoted line of a log."""
-CONTEXT_LINES = 3
-CONTEXT_NS = 500_000_000
-"""Before each line of a log that the story rests on, this many lines are quoted, from at most this long before."""
 
 
 def run_markdown(path: Path, verdict: Verdict) -> str:
@@ -48,7 +44,7 @@ def run_markdown(path: Path, verdict: Verdict) -> str:
         *_story(story),
         *_finding(view),
         *_commands(path, verdict),
-        *_log_lines(story, view["server_logs"]),
+        *_log_lines(view["story_log"]),
         *_violations(view["violated"]),
         "### Set-up",
         _table((name, value) for name, value in _set_up(path, system, verdict, view) if value),
@@ -94,19 +90,12 @@ def _commands(path: Path, verdict: Verdict) -> Iterator[str]:
         yield fenced([f"$ {rerun_command(path)}"], "console")
         return
     name = packed_run.name_of(path.resolve())
-    yield "The attached file, which `onethrone pack` makes of the run, holds its faults, its settings and all logs."
+    yield "Make this file with `onethrone pack` and attach it. It holds the faults, the settings and all logs."
     yield fenced([f"$ {rerun_command(path.resolve(), name)}", f"$ onethrone report {shlex.quote(name)}"], "console")
 
 
-def _log_lines(story: Story, logs: ServerLogs) -> Iterator[str]:
-    """The servers' lines from which the story's ops came, each after the few that precede it."""
-    quoted: dict[str, LogLine] = {}
-    for source in filter(None, (logs.line_of(line.op) for line in story.lines if line.op is not None)):
-        earlier = logs.between(source.host, source.time - CONTEXT_NS, source.time)
-        context = deque((line for line in earlier if line.place != source.place), CONTEXT_LINES)
-        quoted |= {line.place: line for line in (*context, source)}
-    if quoted:
-        lines = sorted(quoted.values(), key=lambda line: (line.time, line.file, line.number))
+def _log_lines(lines: Sequence[LogLine]) -> Iterator[str]:
+    if lines:
         yield "### From the servers' logs"
         yield fenced(
             (f"{timestamp(line.time)}  {line.place}  {truncate(line.message, LOG_LINE_MAX)}" for line in lines), "text"
@@ -117,7 +106,7 @@ def _violations(cards: Sequence[DamageCard]) -> Iterator[str]:
     if cards:
         yield "### What broke"
         yield "\n".join(
-            f"- **{text(card.damage)}** Promised (`{card.promise}`): {text(card.statement)} "
+            f"- **{text(card.damage)}** Promised: {text(card.statement)} "
             f"At {timestamp(card.rows[0].violation.time)}: {text(card.rows[0].message)}."
             for card in cards
         )

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.checker.history import Op
+from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.common.timeline import PHASE_NAMES
 from onethrone.harness.report.formatting import as_dict
 from onethrone.nemesis.faults import KINDS
@@ -14,7 +15,7 @@ from onethrone.nemesis.formatting import describe_trigger, join_names
 _STEP_OUTCOMES = {"invoke": "requested", "ok": "done", "fail": "refused", "info": "in doubt"}
 
 
-def describe_op(op: Op) -> str:
+def describe_op(op: Op, words: Vocabulary = ZAB) -> str:
     """One op of a server, the nemesis or the controller, as text."""
     value = as_dict(op.value)
     if op.process == "nemesis":
@@ -26,21 +27,22 @@ def describe_op(op: Op) -> str:
         return f"the phase {PHASE_NAMES.get(phase, phase)!r} begins"
     if op.f == "stopped" and value.get("reason"):
         return f"{op.process} stops: {value['reason']}"
-    predicates = {"state": f"is {_describe_state(value)}", "started": "starts", "stopped": "stops"}
+    predicates = {"state": f"is {_describe_state(value, words)}", "started": "starts", "stopped": "stops"}
     return f"{op.process} {predicates.get(op.f, f'reports {op.f!r}')}"
 
 
-def _describe_state(value: Mapping[str, Any]) -> str:
+def _describe_state(value: Mapping[str, Any], words: Vocabulary) -> str:
     def field(template: str, name: str) -> str:
         return "" if value.get(name) is None else template.format(value[name])
 
     vote = value.get("vote")
     if value.get("role") == "LOOKING":
         candidate = f", and votes for server {vote.get('leader')}" if isinstance(vote, dict) else ""
-        return f"LOOKING{field(' in round {}', 'round')}{candidate}"
+        return f"{words.looking}{field(' in round {}', 'round')}{candidate}"
     leader = "" if value.get("role") == "LEADING" else field(" server {}", "leader")
-    details = field(", in {}", "phase") + field(", epoch {}", "epoch") + field(" ({})", "reason")
-    return f"{value.get('role')}{leader}{details}"
+    details = (field(", in {}", "phase") if words.zab else "") + field(f", {words.epoch} {{}}", "epoch")
+    details += field(" ({})", "reason")
+    return f"{words.role(value.get('role'))}{leader}{details}"
 
 
 def _describe_step(kind: str, value: Mapping[str, Any]) -> str:

@@ -22,6 +22,7 @@ from typing import NamedTuple
 from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
+from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report.causes import elections, waits, writes
 from onethrone.harness.report.causes.lines import Cause, StoryLine
 from onethrone.harness.report.causes.record import Group, Record
@@ -97,7 +98,7 @@ def tell(record: Record, violation: Violation) -> Story:
     """The story of one of the record's violations."""
     proof, reasoning = record.proof(violation), REASONING.get(violation.code)
     cause = reasoning(record.group_of(violation), violation, proof) if reasoning and proof else None
-    cause = cause or _only_the_proof(violation, proof)
+    cause = cause or _only_the_proof(violation, proof, record.timeline.words)
     lines = _most_important(cause.lines)
     faults = list(dict.fromkeys(line.fault for line in lines if line.fault is not None))
     why = f"{cause.why}{' (inferred)' if cause.inferred else ''}."
@@ -112,8 +113,8 @@ def tell(record: Record, violation: Violation) -> Story:
     )
 
 
-def _only_the_proof(violation: Violation, proof: list[Op]) -> Cause:
-    lines = [StoryLine(op.time, describe_op(op), op.index) for op in proof]
+def _only_the_proof(violation: Violation, proof: list[Op], words: Vocabulary) -> Cause:
+    lines = [StoryLine(op.time, describe_op(op, words), op.index) for op in proof]
     since, until = (violation.time if time is None else time for time in (violation.since, violation.until))
     return Cause("The history does not show why", lines, (since, until))
 
