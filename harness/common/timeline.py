@@ -33,7 +33,7 @@ All times are nanoseconds of the run.
 from __future__ import annotations
 
 import re
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any, Literal, NamedTuple, TypeVar
@@ -303,6 +303,24 @@ class Timeline:
         """The release under test, from the run's settings or else from its servers; empty if neither names one."""
         return self._stated_version or "/".join(sorted(self._logged_versions))
 
+    @property
+    def voters(self) -> list[str]:
+        """The hosts that vote in the timeline's group."""
+        voters = self.run.voters if self.run else []
+        return voters if self.group is None else self.members.get(self.group, voters)
+
+    @property
+    def shutdown(self) -> int:
+        """When the run began to shut its servers down; just after `now` if it has not."""
+        return next((phase.time for phase in self.phases if phase.phase == "end"), self.now + 1)
+
+    def is_quorum(self, hosts: Iterable[str]) -> bool:
+        """Whether these servers are a quorum of the timeline's group."""
+        voters = set(hosts).intersection(self.voters)
+        if self.run is None or self.group is not None:
+            return 2 * len(voters) > len(self.voters)
+        return self.run.quorums().is_quorum({self.run.sid(host) for host in voters})
+
     def group_name(self, group: str) -> str:
         """What a sentence calls a group, such as "stream orders"."""
         return self.labels.get(group) or f"{self.words.group} {group}"
@@ -312,6 +330,12 @@ class Timeline:
         transitions = self.transitions.get(host, [])
         count = bisect_right(transitions, time, key=lambda transition: transition.time)
         return transitions[count - 1] if count else None
+
+    def between(self, host: str, since: int, until: int) -> list[Transition]:
+        """The transitions of a server from `since` to `until`, both included."""
+        transitions = self.transitions.get(host, [])
+        first = bisect_left(transitions, since, key=lambda transition: transition.time)
+        return transitions[first : bisect_right(transitions, until, first, key=lambda transition: transition.time)]
 
     def leaderships_of(self, group: str | None) -> list[Leadership]:
         """The leaderships of one group, by their start."""

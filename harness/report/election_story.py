@@ -19,7 +19,8 @@ from itertools import islice
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report.causes.lines import StoryLine, fault_clause
 from onethrone.harness.report.election_text import Quote, describe_activity, describe_fall
-from onethrone.harness.report.elections import NO_EPOCH, Election, Fall
+from onethrone.harness.report.elections import Election
+from onethrone.harness.report.falls import NO_EPOCH, Fall
 from onethrone.harness.report.formatting import duration, truncate, visible
 from onethrone.harness.report.outages import Activity, Stretches
 from onethrone.harness.report.story import LINES_MAX, Story

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.timeline import InjectedFault, Transition
-from onethrone.harness.report.elections import NO_EPOCH, Cause, Fall
+from onethrone.harness.report.falls import NO_EPOCH, Cause, Fall
 from onethrone.harness.report.faults import fault_noun
 from onethrone.harness.report.formatting import duration, truncate, visible
 from onethrone.harness.report.logs import LogLine, ServerLogs

@@ -28,7 +28,8 @@ from onethrone.harness.report.election_text import (
     quote_of,
     quote_reason,
 )
-from onethrone.harness.report.elections import NO_EPOCH, Election, elections_of
+from onethrone.harness.report.elections import Election, elections_of
+from onethrone.harness.report.falls import NO_EPOCH
 from onethrone.harness.report.formatting import visible
 from onethrone.harness.report.logs import ServerLogs
 from onethrone.harness.report.outages import Stretches

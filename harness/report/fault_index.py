@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from itertools import accumulate
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from onethrone.harness.common.timeline import InjectedFault, Timeline
+from onethrone.nemesis.faults import KINDS
 
 Links = frozenset[tuple[str, str]]
 """Pairs of hosts, each in both orders."""
@@ -26,6 +27,8 @@ class Impact(NamedTuple):
     paused: frozenset[str]
     impaired: frozenset[str]
     """The hosts whose clocks or disks it hit."""
+    asked: frozenset[str]
+    """The hosts whose servers it asked to step down."""
     cut: Links
     """Cut in at least one direction."""
     degraded: Links
@@ -66,4 +69,14 @@ def _impact(fault: InjectedFault, until: int) -> Impact:
         return frozenset(pairs | {(peer, host) for host, peer in pairs})
 
     on_hosts = hosts("down"), hosts("paused"), hosts("clock", "disk")
-    return Impact(fault, fault.since, until, *on_hosts, links("drops"), links("degraded"))
+    asked = frozenset(fault.targets if _request(fault).get("do") == "step-down" else ())
+    return Impact(fault, fault.since, until, *on_hosts, asked, links("drops"), links("degraded"))
+
+
+def is_graceful(fault: InjectedFault) -> bool:
+    """Whether a fault that takes servers down lets them shut down in order."""
+    return bool(fault.parameters.get("how", _request(fault).get("how")) == "stop")
+
+
+def _request(fault: InjectedFault) -> dict[str, Any]:
+    return getattr(KINDS.get(fault.kind), "request", {})

@@ -58,8 +58,7 @@ class Stretches:
         self._faults = FaultIndex(timeline)
         ensemble = timeline.run.ensemble if timeline.run else {}
         self._host_of = {server.sid: host for host, server in ensemble.items()}
-        voters = [host for host, server in ensemble.items() if server.role == "participant"]
-        self.voters = voters if timeline.group is None else timeline.members.get(timeline.group, voters)
+        self.voters = timeline.voters
 
     def activities(self, host: str, since: int, until: int) -> list[Activity]:
         """What a server mostly did from `since` to `until`, in the order in which it first did so."""

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from onethrone.checker.schema import Granted
 from onethrone.harness.common.timeline import InjectedFault, Leadership, Transition
 from onethrone.harness.report.causes.record import SLACK_NS, Group, Hit, Setback
-from onethrone.harness.report.elections import NO_EPOCH
+from onethrone.harness.report.falls import NO_EPOCH
 from onethrone.harness.report.faults import cut_off, fault_name, fault_noun, style
 from onethrone.harness.report.formatting import duration, truncate
 from onethrone.nemesis.faults import KINDS

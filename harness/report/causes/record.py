@@ -3,8 +3,8 @@
 A server is *settled* while it is an established leader, or follows one and has caught up.  Two kinds of event lead from
 a violation to a fault:
 
-*   A *departure*: a server ceases to be settled.  Its cause is a fault that came between the server and its leader, or
-    between a leader and its quorum, at that time or within the time that the system needs to notice.
+*   A *departure*: a server ceases to be settled.  Its cause is a fault that came between the server and its leader
+    within the time that the system needs to notice.  For a leader, `harness.report.falls` finds it.
 *   A *setback*: a server reports less than it did before, of what it must never forget: its epoch, its vote, or its
     log.  If it was down in between, the cause is the fault that took it down.
 
@@ -28,7 +28,7 @@ from onethrone.checker.promises.votes import may_succeed
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import EnsembleSettings, Granted, RunOp
 from onethrone.harness.common.timeline import InjectedFault, Leadership, Timeline, Transition
-from onethrone.harness.report.elections import group_leaderships
+from onethrone.harness.report.falls import NO_EPOCH, Falls, group_leaderships
 from onethrone.harness.report.fault_index import FaultIndex, Impact
 from onethrone.harness.report.outages import Stretches
 
@@ -40,6 +40,8 @@ _HARD = ("down", "asked", "paused", "drops")
 _SOFT = ("disk", "degraded", "clock")
 _STRENGTH = {effect: -position for position, effect in enumerate(_HARD + _SOFT)}
 """The effects of faults (`checker.fault_effects`).  A fault that lists none has only `asked` its servers to act."""
+_EFFECTS = {"killed": "down", "stopped": "down", "paused": "paused", "asked": "asked"}
+"""The effect behind each cause of a fall, other than lost links."""
 
 
 class Hit(NamedTuple):
@@ -166,13 +168,13 @@ class Group:
         self.record = record
         self.words = timeline.words
         self.run = timeline.run or RunOp({}, EnsembleSettings())
-        self.voters = self.run.voters if name is None else timeline.members.get(name, self.run.voters)
         self.states: defaultdict[str, list[Transition]] = defaultdict(list)
         for state in transitions:
             self.states[state.host].append(state)
         self.timeline = copy.copy(timeline)
         """The run's timeline, with the transitions of this group."""
         self.timeline.group, self.timeline.transitions = name, self.states
+        self.voters = self.timeline.voters
         self.leaderships = group_leaderships(self.timeline)
 
     # ---- servers -------------------------------------------------------------------------------------------------
@@ -208,14 +210,7 @@ class Group:
 
     def is_over(self, time: int) -> bool:
         """Whether the run had reached its last phase, in which it shuts the servers down."""
-        return any(phase.phase == "end" and phase.time <= time for phase in self.timeline.phases)
-
-    def is_quorum(self, hosts: Iterable[str]) -> bool:
-        """Whether these servers are a quorum of the group."""
-        voters = set(hosts).intersection(self.voters)
-        if self.timeline.group is not None:
-            return 2 * len(voters) > len(self.voters)
-        return self.run.quorums().is_quorum({self.run.sid(host) for host in voters})
+        return self.timeline.shutdown <= min(time, self.timeline.now)
 
     @cached_property
     def departures(self) -> dict[str, list[Departure]]:
@@ -272,7 +267,7 @@ class Group:
             for voter in self.voters
             if voter != leader
         }
-        if self.is_quorum([leader, *(voter for voter, hit in by_voter.items() if hit is None)]):
+        if self.timeline.is_quorum([leader, *(voter for voter, hit in by_voter.items() if hit is None)]):
             return []
         hits = [hit for hit in by_voter.values() if hit]
         voters = Counter(hit.fault.id for hit in hits)
@@ -290,26 +285,28 @@ class Group:
         host, leader, time = departure.after.host, self.leader_of(departure.before), departure.after.time
         if departure.after.role == "down":
             return self.took_down(departure.after)
+        if leader == host:
+            return self._cause_of_fall(departure)
         # An attempt may wait much longer than a settled server does.
         since = max(
             time - 2 * self.run.detection_ns if settled(departure.before) else 0, departure.before.time - SLACK_NS
         )
-        if leader == host:
-            return self._cause_of_fall(host, since, time)
         hit = self.kept_apart(host, leader or host, since, time)
         fall = self.departure(leader, time + SLACK_NS) if leader else None
         if (hit is None or not hit.hard) and fall and fall.before.role == "LEADING" and fall.after.time >= since:
             return self.cause_of(fall) or hit
         return hit
 
-    def _cause_of_fall(self, leader: str, since: int, until: int) -> Hit | None:
-        hits = self.hits(leader, since, until)
-        own = [hit for hit in hits if hit.peer is None and hit.hard]
-        if hard := own + self.cut_from_quorum(leader, since, until)[:1]:
-            return strongest(hard, since, until)
-        # A server that was away may depose the leader when it returns, and one more loss may cost a shaky quorum.
-        others = (hit for voter in self.voters for hit in self._hard_between(leader, voter, since, until))
-        return strongest([*hits, *others], since, until)
+    def _cause_of_fall(self, departure: Departure) -> Hit | None:
+        """The fault that `falls` blames for the end of a leadership, or of an attempt to lead."""
+        before, after = departure
+        epoch = NO_EPOCH if before.epoch is None else before.epoch
+        leadership = Leadership(before.host, before.group, epoch, before.time, before.op, before.time, ended_by=after)
+        fall = Falls(self.timeline, self.record.faults).fall(leadership, after.time, after.time, after)
+        if fall.fault is None:
+            return None
+        effect = "suspect" if fall.is_suspect else _EFFECTS.get(fall.cause, "drops")
+        return Hit(fall.fault, effect, None, fall.fault.took_effect, self.timeline.until(fall.fault))
 
     def interruption(self, state: Transition | None) -> Hit | None:
         """The fault that ended the attempt to lead or to follow in which a server was in this state."""

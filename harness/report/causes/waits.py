@@ -56,7 +56,7 @@ class _Wait:
         """The fault on a server outside the majority, if the others had no vote to spare without it."""
         members = self.violation.servers
         hit = self.group.kept_apart(self.stuck[0], host, self.since, self.violation.time)
-        return hit if hit and hit.hard and not self.leaders and not self.group.is_quorum(members[1:]) else None
+        return hit if hit and hit.hard and not self.leaders and not self.group.timeline.is_quorum(members[1:]) else None
 
     def awaited(self, host: str) -> str | None:
         """The leader that a server chose most often, if that is no member of the majority."""

@@ -31,7 +31,7 @@ from onethrone.harness.report.causes.lines import (
     setback_lines,
 )
 from onethrone.harness.report.causes.record import SLACK_NS, Group, Setback, settled
-from onethrone.harness.report.elections import NO_EPOCH
+from onethrone.harness.report.falls import NO_EPOCH
 
 ELECTIONS_MAX = 200
 """Maximum number of elections after a write in which its loss is looked for."""

@@ -1,0 +1,287 @@
+"""Why a leader fell.  The table of elections and the stories of violations both ask here, so they agree.
+
+The cause of a fall is the first of these that fits:
+
+1.  A fault that was in force between the fall and its detection, and that is enough by itself: it took the leader down,
+    paused it, asked it to step down, or left it without a quorum.  Of several, the one that began first.
+2.  The leader's process ended, although no fault took it down.
+3.  Such a fault as in 1, if it had only just ended, and no server had challenged the leader before it (inferred).
+4.  Another server's higher epoch.  This is inferred, unless the leader's own report names that epoch.
+5.  Its followers gave up on it, or it stepped down by itself.
+
+For 4 and 5, a lesser fault at the time, such as packet loss or a skewed clock, is named as a suspect.  The shutdown at
+the end of a run is no fall.  Nothing here changes a verdict.  All times are nanoseconds of the run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import groupby, takewhile
+from typing import Literal, NamedTuple
+
+from msgspec.structs import replace
+
+from onethrone.checker.schema import EnsembleSettings, RunOp
+from onethrone.harness.common.timeline import InjectedFault, Leadership, Timeline, Transition
+from onethrone.harness.report.fault_index import FaultIndex, Impact, is_graceful
+
+NO_EPOCH = -1
+"""The epoch of a leadership in a system that reports none."""
+SUSPECT_TIMEOUTS = 2
+"""A fault is a suspect for this many of the system's detection timeouts after it ended."""
+
+Cause = Literal[
+    "killed", "stopped", "paused", "asked", "cut-off", "lost-quorum", "crashed", "deposed", "abandoned", "resigned",
+    "unknown",
+]  # fmt: skip
+
+
+class Fall(NamedTuple):
+    """Why and when a leader lost its group."""
+
+    leadership: Leadership
+    time: int
+    cause: Cause
+    fault: InjectedFault | None = None
+    servers: tuple[str, ...] = ()
+    """The followers that it lost, or the server that deposed it."""
+    epoch: int | None = None
+    """The higher epoch that deposed it, if that is known."""
+    inferred: bool = False
+    """Whether the history only suggests the cause."""
+    report: Transition | None = None
+    """The report that says most about it: the leader's own, or else that of the first server to notice."""
+    starved: tuple[str, ...] = ()
+    """If no fault explains it, the hosts that had just been short of CPU time."""
+    returned: bool = False
+    """Whether the server that deposed it had come back from the fault, which had kept the two apart."""
+
+    @property
+    def is_suspect(self) -> bool:
+        """Whether the fault only accompanied the fall, as opposed to being enough to cause it."""
+        return self.cause in ("crashed", "deposed", "abandoned", "resigned", "unknown")
+
+
+def group_leaderships(timeline: Timeline) -> list[Leadership]:
+    """Including those without an epoch.  A leadership that only a failed poll has interrupted counts once."""
+    leaderships: list[Leadership] = []
+    for leadership in timeline.leaderships_of(timeline.group) or _without_epochs(timeline):
+        last = leaderships[-1] if leaderships else None
+        same = last is not None and (last.host, last.epoch) == (leadership.host, leadership.epoch)
+        if last and same and last.ended_by and last.ended_by.role == "LEADING":
+            leaderships[-1] = replace(last, ended_by=leadership.ended_by)
+        else:
+            leaderships.append(leadership)
+    return leaderships
+
+
+def _without_epochs(timeline: Timeline) -> list[Leadership]:
+    leaderships = []
+    for host, transitions in timeline.transitions.items():
+        changes = [next(same) for _, same in groupby(transitions, key=lambda state: state.role)]
+        for state, after in zip(changes, [*changes[1:], None], strict=False):
+            if state.role == "LEADING" and state.phase in (None, "broadcast"):
+                since = state.time
+                leaderships.append(Leadership(host, state.group, NO_EPOCH, since, state.op, since, ended_by=after))
+    return sorted(leaderships, key=lambda leadership: leadership.since)
+
+
+class _Challenge(NamedTuple):
+    """A server had stopped following the leader at `since`, and had got as far as this epoch."""
+
+    since: int
+    host: str
+    epoch: int | None
+
+
+class Falls:
+    """Explains the falls of the leaders of the timeline's group."""
+
+    def __init__(self, timeline: Timeline, faults: FaultIndex) -> None:
+        self._timeline = timeline
+        self._faults = faults
+        self._run = timeline.run or RunOp({}, EnsembleSettings())
+        self._voters = [host for host in timeline.voters if host in timeline.transitions]
+        self._timeout_ns = self._run.detection_ns
+
+    # ---- servers -------------------------------------------------------------------------------------------------
+
+    def _supports(self, state: Transition | None, leadership: Leadership) -> bool:
+        """Whether a server in this state is the leader, or follows it as far as it reports."""
+        if state is None or state.role != ("LEADING" if state.host == leadership.host else "FOLLOWING"):
+            return False
+        same_epoch = state.epoch in (None, leadership.epoch) or leadership.epoch == NO_EPOCH
+        return same_epoch and state.leader in (None, self._run.sid(leadership.host))
+
+    def first_to_give_up(self, leadership: Leadership, since: int, until: int) -> Transition | None:
+        """The first report in which the leader, or a server that followed it, does so no longer."""
+        reports = []
+        for host in self._voters:
+            if self._supports(self._timeline.state_at(host, since - 1), leadership):
+                later = (
+                    state
+                    for state in self._timeline.between(host, since, until)
+                    if not self._supports(state, leadership)
+                )
+                if (state := next(later, None)) and state.is_report:
+                    reports.append(state)
+        return min(reports, key=lambda state: (state.time, state.host != leadership.host), default=None)
+
+    def _not_following(self, leadership: Leadership, time: int) -> set[str]:
+        states = {host: self._timeline.state_at(host, time) for host in self._voters if host != leadership.host}
+        synchronized = {host for host, state in states.items() if state and state.phase in (None, "broadcast")}
+        return {host for host in states if host not in synchronized or not self._supports(states[host], leadership)}
+
+    def _not_running(self, time: int) -> set[str]:
+        states = {host: self._timeline.state_at(host, time) for host in self._voters}
+        return {host for host, state in states.items() if state is None or not state.is_report}
+
+    def _is_quorum_without(self, hosts: set[str]) -> bool:
+        return self._timeline.is_quorum(host for host in self._voters if host not in hosts)
+
+    def _in_order(self, hosts: Iterable[str]) -> tuple[str, ...]:
+        return tuple(sorted(hosts, key=self._run.sid))
+
+    # ---- causes --------------------------------------------------------------------------------------------------
+
+    def fall(self, leadership: Leadership, time: int, end: int, noticed: Transition | None) -> Fall:
+        """Why a leader fell at `time`.
+
+        Args:
+            leadership: Its leadership.
+            time: From when no quorum followed it, or else `end`.
+            end: When the leadership ended or had a successor, whichever came first.
+            noticed: The first report in which a server gave up on it.
+        """
+        decided = min(end, noticed.time) if noticed else end
+        ended_by = leadership.ended_by
+        own = ended_by if ended_by and ended_by.is_report and ended_by.time < self._timeline.shutdown else None
+        fall = Fall(leadership, time, "unknown", report=own or noticed)
+        impacts = self._faults.during(max(leadership.since, time - self._timeout_ns), decided)
+        by_faults = [(impact, cause) for impact in impacts if (cause := self._by_fault(fall, impact, impacts))]
+        for still_in_force in (noticed.time if noticed else decided, time):
+            for impact, cause in by_faults:
+                if impact.until >= still_in_force or leadership.host in impact.down:
+                    return cause._replace(report=noticed) if cause.cause == "paused" and noticed else cause
+        if ended_by and not ended_by.is_report and ended_by.time - decided < self._timeout_ns:
+            takers = [i for i in self._faults.during(decided, ended_by.time) if leadership.host in i.down]
+            if not takers and ended_by.time < self._timeline.shutdown:
+                faults = (impact.fault for impact in impacts if leadership.host in impact.fault.affected("disk"))
+                return fall._replace(cause="crashed", fault=next(faults, None))
+        challenge = self._challenge(leadership, time, end)
+        for impact, cause in by_faults:
+            long_enough = cause.cause == "asked" or 2 * (impact.until - impact.since) >= self._timeout_ns
+            if long_enough and not (challenge and challenge.since < impact.since):
+                return cause._replace(inferred=True)
+        return self._deposed(fall, challenge) if challenge else self._given_up(fall, noticed)
+
+    def _by_fault(self, fall: Fall, impact: Impact, impacts: Sequence[Impact]) -> Fall | None:
+        """The fall as this fault explains it, if it is enough, given those that had begun before it."""
+        leader, fault = fall.leadership.host, impact.fault
+        if leader in impact.down:
+            return fall._replace(cause="stopped" if is_graceful(fault) else "killed", fault=fault)
+        if leader in impact.paused:
+            return fall._replace(cause="paused", fault=fault)
+        if leader in impact.asked:
+            return fall._replace(cause="asked", fault=fault)
+        hit = {host for host in self._voters if impact.keeps_from(leader, host)}
+        if not hit:
+            return None
+        at = min(max(fall.time, impact.since), impact.until)
+        lost = self._not_running(at)
+        if impact.since <= fall.time <= (fault.started or impact.since):  # the account of time blames it, too
+            lost |= self._not_following(fall.leadership, impact.since)
+        others = [other for other in impacts if other.since <= at <= other.until and other is not impact]
+        for other in sorted(others, key=lambda other: -other.since):
+            kept = {host for host in self._voters if other.keeps_from(leader, host)}
+            lost = lost - kept if other.since > impact.since else lost | kept
+        lost.discard(leader)
+        if self._is_quorum_without(lost | hit):
+            return None
+        cut_off = impact.cut and not self._is_quorum_without(hit)
+        servers = self._in_order(hit if cut_off else lost | hit)
+        return fall._replace(cause="cut-off" if cut_off else "lost-quorum", fault=fault, servers=servers)
+
+    def _challenge(self, leadership: Leadership, time: int, end: int) -> _Challenge | None:
+        """The server whose higher epoch reached the leader or its followers."""
+        challenges = [c for host in self._voters if (c := self._challenge_by(host, leadership, time, end))]
+        if named := leadership.ended_by and leadership.ended_by.deposed_by:
+            sender = self._run.host(named.sid)
+            # A server may pass on an epoch that it has only heard of.
+            origins = [c for c in challenges if c.epoch == named.epoch] or [c for c in challenges if c.host == sender]
+            if origins:
+                return min(origins, key=lambda c: (c.host != sender, c))._replace(epoch=named.epoch)
+            if sender in self._voters:
+                return _Challenge(time, sender, named.epoch)
+        return min(challenges, key=lambda challenge: (challenge.epoch is None, challenge.since), default=None)
+
+    def _challenge_by(self, host: str, leadership: Leadership, time: int, end: int) -> _Challenge | None:
+        if host == leadership.host or self._is_isolated(host, time):
+            return None
+        backward = reversed(self._timeline.between(host, leadership.since, end))
+        apart = list(takewhile(lambda state: not self._supports(state, leadership), backward))[::-1]
+        claims = [(state.time, _claimed_epoch(state)) for state in apart]
+        higher = [(at, epoch) for at, epoch in claims if epoch is not None and epoch > leadership.epoch]
+        if higher:
+            return _Challenge(apart[0].time, host, max((e for at, e in higher if at <= time), default=higher[0][1]))
+        # Without phases, a server that has no leader usually campaigns, whether it reports that or not.
+        looking = apart and apart[-1].role == "LOOKING" and apart[-1].phase is None and apart[0].time < time
+        if not looking or leadership.until != time:
+            return None
+        ended = [impact for impact in self._faults.during(apart[0].time, time) if impact.until < time]
+        returned = any(impact.keeps_from(leadership.host, host) for impact in ended)
+        return _Challenge(apart[0].time, host, None) if returned else None
+
+    def _is_isolated(self, host: str, time: int) -> bool:
+        impacts = [i for i in self._faults.during(time, time) if (i.fault.stop_requested or i.until) >= time]
+        return all(any(i.keeps_from(peer, host) for i in impacts) for peer in self._voters if peer != host)
+
+    def _deposed(self, fall: Fall, challenge: _Challenge) -> Fall:
+        leader, own = fall.leadership.host, fall.leadership.ended_by
+        seen = [epoch for epoch in (own.epoch, own.accepted_epoch) if epoch is not None] if own else []
+        stated = own is not None and (own.deposed_by is not None or challenge.epoch in seen)
+        impacts = self._faults.during(challenge.since - self._timeout_ns, fall.time)
+        parting = [impact for impact in impacts if impact.keeps_from(leader, challenge.host)]
+        last = max(parting, key=lambda impact: impact.until, default=None)
+        fault = last.fault if last else self._suspect([challenge.host, leader], challenge.since)
+        returned = last is not None and (last.fault.stop_requested or last.until + 1) <= fall.time
+        fall = fall._replace(cause="deposed", fault=fault, servers=(challenge.host,), epoch=challenge.epoch)
+        return fall._replace(inferred=not stated, returned=returned)
+
+    def _given_up(self, fall: Fall, noticed: Transition | None) -> Fall:
+        leader, time = fall.leadership.host, fall.time
+        impacts = self._faults.during(time, time)
+        kept = {host for host in self._voters if any(impact.keeps_from(leader, host) for impact in impacts)}
+        absent = (kept | self._not_running(time)) - {leader}
+        left = self._in_order(self._not_following(fall.leadership, time) - absent)
+        fall = fall._replace(fault=self._suspect([leader, *left], time))
+        if noticed is not None and noticed.host == leader and noticed.time == time:
+            return fall._replace(cause="resigned")
+        if self._is_quorum_without({*absent, *left}) or (left and noticed is None):  # it may report no followers
+            return fall
+        if not left:
+            return fall._replace(cause="lost-quorum", fault=None, servers=self._in_order(absent))
+        return fall._replace(cause="abandoned", servers=left, report=noticed or fall.report)
+
+    def _suspect(self, hosts: Sequence[str], time: int) -> InjectedFault | None:
+        """The fault that most likely upset one of these servers at `time`, without being enough to cause a fall.
+
+        A bad clock or disk comes before a bad link, and a fault in force before one that had ended.  A fault that stops
+        a server or cuts a link counts only if it had just begun or ended: the group had lived with it until then.
+        """
+        since = time - SUSPECT_TIMEOUTS * self._timeout_ns
+
+        def rank(impact: Impact) -> tuple[bool, bool, int]:
+            in_force = impact.until >= time
+            return in_force and not impact.impaired.isdisjoint(hosts), in_force, impact.until - impact.since
+
+        def is_recent(impact: Impact) -> bool:
+            return bool(impact.impaired or impact.degraded) or impact.since >= since or impact.until <= time
+
+        impacts = [i for i in self._faults.during(since, time) if is_recent(i) and any(map(i.touches, hosts))]
+        return max(impacts, key=rank).fault if impacts else None
+
+
+def _claimed_epoch(state: Transition) -> int | None:
+    """The epoch in which a server asks for votes, or leads.  With phases, a leader has none until it is elected."""
+    return state.epoch if state.role == "LEADING" and state.phase is None else state.candidate_epoch
