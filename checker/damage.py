@@ -30,8 +30,8 @@ SENTENCES = {
     "aborted-read": "Clients read {values} whose write had failed",
     "garbage-read": "Clients read {values} that nobody wrote",
     "two-leaders": "Two {leaders}{in_epochs}",
-    "epoch-reused": "{servers} became {leader} twice{in_epochs}",
-    "double-vote": "{servers} voted twice{in_epochs}",
+    "epoch-reused": "{servers}{each} became {leader} twice{in_one_epoch}",
+    "double-vote": "{servers}{each} voted twice{in_one_epoch}",
     "leader-behind": "{behind} became {leader} with an outdated log",
     "no-quorum": "{servers} became {leader} without a quorum",
     "epoch-decreased": "{servers} went back to an earlier {epoch}",
@@ -93,23 +93,28 @@ def _sentence(violations: Sequence[Violation], result: Result, words: Vocabulary
     groups = {violation.group for violation in violations if violation.group is not None}
     epochs = sorted({int(v.numbers["epoch"]) for v in violations if "epoch" in v.numbers and len(groups) < 2})
     duration_s = worst.numbers.get("duration_s", 0)
+    servers = {server for violation in violations for server in violation.servers}
+    at_least = "at least " if result.more_violations else ""
+    values_by_first = {v.numbers.get("first"): int(v.numbers.get("values", 1)) for v in violations}  # reads repeat them
     text = SENTENCES[worst.code].format(
         epoch=words.epoch,
         leader=words.leader,
         worst=_servers(worst.servers),
-        servers=_servers(server for violation in violations for server in violation.servers),
+        servers=_servers(servers),
+        each=" each" if len(servers) > 1 else "",
         leaders=words.leaders,
         behind=_servers(violation.leader or "" for violation in violations),
-        in_epochs=_in_epochs(epochs, words),
+        in_epochs=_in_epochs(epochs, words, at_least),
+        in_one_epoch=_in_epochs(epochs, words) if len(epochs) == 1 else f" within one {words.epoch}",
         writes=_lost_writes(violations, result),
-        values=plural(int(sum(violation.numbers.get("values", 1) for violation in violations)), "value"),
+        values=plural(sum(values_by_first.values()), "value"),
         common="common " if worst.numbers.get("leaders") else "",
         duration=f"{duration_s:,.0f} s" if round(duration_s, 1) >= 10 else f"{duration_s:.1f} s",
     )
     if worst.since is not None and len(violations) > 1:
-        return f"{text} (the longest of {result.violation_count:,} times)."
+        return f"{text} ({'one' if at_least else 'the longest'} of {result.violation_count:,} times)."
     if len(groups) > 1:
-        return f"{text} in {'at least ' if result.more_violations else ''}{plural(len(groups), words.group)}."
+        return f"{text} in {at_least}{plural(len(groups), words.group)}."
     return f"{text} ({words.group} {worst.group})." if groups else f"{text}."
 
 
@@ -118,21 +123,20 @@ def _servers(names: Iterable[str]) -> str:
     return plural(len(servers), "server") if len(servers) > NAMED_MAX else join_with_and(servers) or "A server"
 
 
-def _in_epochs(epochs: Sequence[int], words: Vocabulary) -> str:
+def _in_epochs(epochs: Sequence[int], words: Vocabulary, at_least: str = "") -> str:
     if len(epochs) > NAMED_MAX:
-        return f" in each of {plural(len(epochs), words.epoch)}"
+        return f" in each of {at_least}{plural(len(epochs), words.epoch)}"
     return f" in {words.epoch}{'s' * (len(epochs) > 1)} {join_with_and(list(map(str, epochs)))}" if epochs else ""
 
 
 def _lost_writes(violations: Sequence[Violation], result: Result) -> str:
-    """What the worst final read lacks, and where, unless every server that was read lacks something."""
+    """What any final read lacks, and where, unless every server that was read lacks something."""
     numbers = violations[0].numbers
-    only_read = int(numbers.get("only_read", 0))
-    acknowledged = int(numbers.get("lost", 0)) - only_read
-    writes = f"{acknowledged:,} of {plural(int(numbers.get('acknowledged', 0)), 'acknowledged write')}"
-    if only_read:
-        more = f"{writes}, and {only_read:,} more"
-        writes = f"{more if acknowledged else plural(only_read, 'write')} that clients had read"
+    only_read = int(numbers.get("only_read_in_all", numbers.get("only_read", 0)))
+    acknowledged = int(numbers.get("lost_in_all", numbers.get("lost", 0))) - only_read
     lacking = {server for violation in violations for server in violation.servers}
-    everywhere = lacking.issuperset(result.stats.get("servers_read_at_the_end", ()))
-    return writes if everywhere else f"{writes} on {_servers(violations[0].servers)}"
+    where = "" if lacking.issuperset(result.stats.get("servers_read_at_the_end", ())) else f" on {_servers(lacking)}"
+    if only_read and not acknowledged:
+        return f"{plural(only_read, 'write')}{where} that clients had read"
+    more = f", and {only_read:,} more that clients had read" if only_read else ""
+    return f"{acknowledged:,} of {plural(int(numbers.get('acknowledged', 0)), 'acknowledged write')}{where}{more}"

@@ -196,7 +196,8 @@ def _describe_held(results: Mapping[str, Result], words: Vocabulary) -> list[str
     """Returns a phrase for each of the main promises that was judged."""
     phrases = []
     if results["unique-leader"].judged:
-        phrases.append(f"{plural(results['unique-leader'].stats['epochs'], words.epoch)} had one {words.leader} each")
+        epochs = results["unique-leader"].stats["epochs"]
+        phrases.append(f"{plural(epochs, words.epoch)} had one {words.leader}{'' if epochs == 1 else ' each'}")
     if results["convergence"].judged:
         bound_s = results["convergence"].stats["bound_s"]
         phrases.append(f"no healthy majority waited more than {bound_s} s for a {words.leader}")

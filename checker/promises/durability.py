@@ -77,6 +77,10 @@ class ValueTable:
             page = self.pages[value >> _PAGE_BITS] = bytearray(_PAGE)
         return page
 
+    def count(self, *statuses: int) -> int:
+        """The number of values that have one of these statuses, none of which is UNTRIED."""
+        return sum(page.count(status) for page in self.pages.values() for status in statuses)
+
     def inside(self, ranges: Ranges) -> Iterator[tuple[int, int, int]]:
         """The parts of existing pages that `ranges` cover: page number, first, one past the last."""
         for first, last in ranges:
@@ -183,6 +187,8 @@ class Durability:
         """The servers that were read at the end."""
         self.incomplete_reads: list[IncompleteRead] = []
         """Final reads that lack values, the first hundred."""
+        self.lost_values = ValueTable()
+        """The status of each value that some final read lacks."""
         self.phantoms: list[tuple[Op, int, list[int]]] = []
         """Reads of values that nobody tried: the op, how many values, and the first of them."""
         self.committed_at: dict[int, list[int]] = {}
@@ -392,6 +398,7 @@ class Durability:
             if value not in concurrent:
                 missing += 1
                 only_read += self.values[value] != ACKNOWLEDGED
+                self.lost_values.page(value)[value & _IN_PAGE] = self.values[value]
                 if len(sample) < LISTED_MAX:
                     sample.append(value)
         self.final_reads.add(str(op.server))
@@ -442,6 +449,8 @@ class Durability:
             unread = [host for host in self.cluster.voters if host not in self.final_reads]
             if unread:
                 reasons.append(Reason("no-final-read", f"no final read of {', '.join(unread)}", tuple(unread)))
+        lost_in_all, only_read_in_all = self.lost_values.count(*COMMITTED), self.lost_values.count(ABORTED, READ)
+        reads_differ = all(read.missing < lost_in_all for read in self.incomplete_reads)
         for read in self.incomplete_reads:
             ops = [read.op.index, *(index for value in read.sample for index in self.committed_at.get(value, []))]
             message = (
@@ -460,6 +469,8 @@ class Durability:
                 first=read.sample[0],
                 only_read=read.only_read or None,
                 acknowledged=self.acknowledged,
+                lost_in_all=lost_in_all if reads_differ else None,
+                only_read_in_all=only_read_in_all if reads_differ else None,
             )
         for op, count, sample in self.phantoms:
             listing = f"{format_ranges(sample)}{', ...' if count > len(sample) else ''}"

@@ -37,7 +37,7 @@ def may_succeed(before: Granted, after: Granted) -> bool:
     return after.epoch > before.epoch or (after.epoch == before.epoch and before.to in ("nobody", after.to))
 
 
-def _granted_twice(one: Granted, other: Granted) -> bool:
+def granted_twice(one: Granted, other: Granted) -> bool:
     return one.epoch == other.epoch and one.to != other.to and "nobody" not in (one.to, other.to)
 
 
@@ -89,7 +89,7 @@ class Votes:
         if last is not None and not may_succeed(last.value.granted, vote):
             self._add_violation(last, op)
             other.pop(host, None)
-        elif last_of_other is not None and _granted_twice(last_of_other.value.granted, vote):
+        elif last_of_other is not None and granted_twice(last_of_other.value.granted, vote):
             self._add_violation(other.pop(host), op)
 
     def _add_violation(self, first: Op, op: Op) -> None:
@@ -100,7 +100,7 @@ class Votes:
             f"{host} recorded {describe_vote(before, run)} ({where[0]}op {at}), "
             f"and then {describe_vote(vote, run)} ({where[1]}op {op.index})"
         )
-        code = "double-vote" if _granted_twice(before, vote) else "vote-forgotten"
+        code = "double-vote" if granted_twice(before, vote) else "vote-forgotten"
         self.violations.add(
             code, message, [at, op.index], [host], self.cluster.active_faults(), op.time, epoch=before.epoch
         )

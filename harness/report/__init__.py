@@ -5,7 +5,8 @@ template of `sections` for each section.  Styles, script and data go into the sa
 lets only our own blocks run or style, so text from a host stays text even if a template forgets to escape it.
 
     story, causes/            why a violation happened
-    elections, election_*     why each leader fell; `outages` has what the servers did without one
+    falls                     why a leader fell, for stories and for the table of elections
+    elections, election_*     how long each election took; `outages` has what the servers did without a leader
     logs, log_*               the servers' logs on the run's clock
     clients                   latency and throughput
     next_steps, doubts        the commands to continue with, and why a verdict is unknown

@@ -18,9 +18,9 @@ from itertools import islice
 
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report.causes.lines import StoryLine, fault_clause
-from onethrone.harness.report.election_text import Quote, describe_activity, describe_fall
+from onethrone.harness.report.election_text import Quote, describe_activity, describe_fall, describe_leadership
 from onethrone.harness.report.elections import Election
-from onethrone.harness.report.falls import NO_EPOCH, Fall
+from onethrone.harness.report.falls import Fall
 from onethrone.harness.report.formatting import duration, truncate, visible
 from onethrone.harness.report.outages import Activity, Stretches
 from onethrone.harness.report.story import LINES_MAX, Story
@@ -74,7 +74,13 @@ def _prelude(fall: Fall, stretches: Stretches, words: Vocabulary) -> Iterator[St
     fault = fall.fault
     if fault is None or not fall.is_suspect:
         return
-    yield StoryLine(fault.since, _clause(fault_clause(fault)), fault.op, fault=fault.id, inferred=not fall.returned)
+    yield StoryLine(
+        min(fault.took_effect, fall.time),
+        _clause(fault_clause(fault)),
+        fault.op,
+        fault=fault.id,
+        inferred=not fall.returned,
+    )
     if fall.returned:
         host, ended = fall.servers[0], min(fault.until or fall.time, fall.time)
         if activities := stretches.activities(host, fault.since, ended):
@@ -128,8 +134,10 @@ def _outcome(election: Election, words: Vocabulary) -> StoryLine:
     winner, without = election.winner, f"{duration(election.leaderless_ns)} without a {words.leader}"
     if winner is None:
         return StoryLine(election.until, f"The run ends after {without}.")
-    epoch = "" if winner.epoch == NO_EPOCH else f" of {words.epoch} {winner.epoch}"
     outcome = f"after {without}" if election.served else "but no quorum follows it"
     return StoryLine(
-        election.until, f"{winner.host} becomes the {words.leader}{epoch}, {outcome}.", winner.op, winner.host
+        election.until,
+        f"{winner.host} becomes {describe_leadership(winner, words)}, {outcome}.",
+        winner.op,
+        winner.host,
     )

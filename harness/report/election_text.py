@@ -11,7 +11,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.common.timeline import InjectedFault, Transition
+from onethrone.harness.common.timeline import InjectedFault, Leadership, Transition
 from onethrone.harness.report.falls import NO_EPOCH, Cause, Fall
 from onethrone.harness.report.faults import fault_noun
 from onethrone.harness.report.formatting import duration, truncate, visible
@@ -52,9 +52,14 @@ def cause_label(cause: Cause, words: Vocabulary) -> str:
         "cut-off": "cut off",
         "lost-quorum": "lost its quorum",
         "deposed": f"deposed by a higher {words.epoch}",
-        "abandoned": "was given up on",
+        "abandoned": "lost its followers",
         "resigned": "stepped down by itself",
     }.get(cause, cause)
+
+
+def describe_leadership(leadership: Leadership, words: Vocabulary) -> str:
+    """Such as `the leader of term 3`."""
+    return f"the {words.leader}" + ("" if leadership.epoch == NO_EPOCH else f" of {words.epoch} {leadership.epoch}")
 
 
 def describe_fall(fall: Fall, words: Vocabulary, in_story: bool = False) -> str:
@@ -73,16 +78,16 @@ def describe_fall(fall: Fall, words: Vocabulary, in_story: bool = False) -> str:
         "paused": f"{hit} paused",
         "asked": f"{hit} asked to step down",
         "cut-off": f"{hit} cut off from {servers}",
-        "lost-quorum": f"{f'{had} just lost' if fall.inferred else lost} its quorum, without {servers}",
+        "lost-quorum": f"{f'{had} just lost' if fall.inferred else lost} {servers}, and thus its quorum",
         "crashed": f"{crashed}, although no fault {had} taken it down",
         "deposed": f"{was} {'probably ' if fall.inferred else ''}deposed by {servers}'s {higher}",
         "abandoned": f"{lost} its quorum when {servers} {gave} up on it",
         "resigned": f"{stepped} down by itself",
-        "unknown": f"{was} replaced, and the history does not show why",
+        "unknown": f"{was} replaced for no known reason",
     }[fall.cause]
     if in_story:
-        epoch = "" if leadership.epoch == NO_EPOCH else f" of {words.epoch} {leadership.epoch}"
-        return visible(f"{leadership.host}, the {words.leader}{epoch}, {event}.")
+        starved = _circumstances(fall) if fall.starved else ""
+        return visible(f"{leadership.host}, {describe_leadership(leadership, words)}, {event}{starved}.")
     return visible(f"{leadership.host} {event}{_circumstances(fall)}.")
 
 

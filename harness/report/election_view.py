@@ -209,7 +209,7 @@ def _server_accounts(
         text, quote = describe_activities(host, stretches.activities(host, since, until), words), None
         give_ups = stretches.give_ups(host, since, until)
         if len(give_ups) > 1:
-            text += f" It went back to being {words.looking} {plural(len(give_ups), 'time')}."
+            text += f" It started over {plural(len(give_ups), 'time')}."
         if give_ups:
             reasons = Counter(report.reason for report in give_ups)
             quote = quote_reason(max(give_ups, key=lambda report: reasons[report.reason]), logs)

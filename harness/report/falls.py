@@ -3,7 +3,8 @@
 The cause of a fall is the first of these that fits:
 
 1.  A fault that was in force between the fall and its detection, and that is enough by itself: it took the leader down,
-    paused it, asked it to step down, or left it without a quorum.  Of several, the one that began first.
+    paused it, asked it to step down, or left it without a quorum.  Of several, one that took it down as it fell, or
+    else the one that began first.
 2.  The leader's process ended, although no fault took it down.
 3.  Such a fault as in 1, if it had only just ended, and no server had challenged the leader before it (inferred).
 4.  Another server's higher epoch.  This is inferred, unless the leader's own report names that epoch.
@@ -27,6 +28,8 @@ from onethrone.harness.report.fault_index import FaultIndex, Impact, is_graceful
 
 NO_EPOCH = -1
 """The epoch of a leadership in a system that reports none."""
+SAME_TIME_NS = 10_000_000
+"""A fault that is requested this soon after a fall may still have caused it."""
 SUSPECT_TIMEOUTS = 2
 """A fault is a suspect for this many of the system's detection timeouts after it ended."""
 
@@ -118,11 +121,8 @@ class Falls:
         reports = []
         for host in self._voters:
             if self._supports(self._timeline.state_at(host, since - 1), leadership):
-                later = (
-                    state
-                    for state in self._timeline.between(host, since, until)
-                    if not self._supports(state, leadership)
-                )
+                states = self._timeline.between(host, since, until)
+                later = (state for state in states if not self._supports(state, leadership))
                 if (state := next(later, None)) and state.is_report:
                     reports.append(state)
         return min(reports, key=lambda state: (state.time, state.host != leadership.host), default=None)
@@ -159,6 +159,7 @@ class Falls:
         fall = Fall(leadership, time, "unknown", report=own or noticed)
         impacts = self._faults.during(max(leadership.since, time - self._timeout_ns), decided)
         by_faults = [(impact, cause) for impact in impacts if (cause := self._by_fault(fall, impact, impacts))]
+        by_faults.sort(key=lambda pair: leadership.host not in pair[0].down or pair[0].since > time + SAME_TIME_NS)
         for still_in_force in (noticed.time if noticed else decided, time):
             for impact, cause in by_faults:
                 if impact.until >= still_in_force or leadership.host in impact.down:

@@ -80,7 +80,8 @@ def _forgets_term(verdict: Verdict, timeline: Timeline) -> bool:
 
 
 def _forgets_votes(verdict: Verdict, timeline: Timeline) -> bool:
-    return "vote-forgotten" in _codes(verdict)
+    """Releases that write an earlier term over a later one lose votes, too, and that is another bug."""
+    return "vote-forgotten" in _codes(verdict) and not {"epoch-decreased", "epoch-not-stored"} & _codes(verdict)
 
 
 def _answers_before_storing(verdict: Verdict, timeline: Timeline) -> bool:

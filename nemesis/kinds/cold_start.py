@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 import msgspec
 
+from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.interface import Fault, FaultError, FaultTemplate, OnServers, Param, Params
 
 TOGETHER, IN_TURN, ONE_LATE, STALE_VOTER = "together", "in-turn", "one-late", "stale-voter"
@@ -41,11 +43,16 @@ class ColdStart(OnServers):
     restarting = (FaultTemplate(name, "all", low=1, variant=STALE_VOTER),)
     style = "down"
     request = {"do": "kill"}
-    start_verbs = ("is taken down", "are taken down")
+    start_verbs = ("is killed", "are killed")
 
     def check_params(self, fault: Fault) -> None:
         if fault.for_s is None:
             raise FaultError("for_s", f"a {self.name} has to end")
+
+    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
+        if begins and value.get("how") == "stop":
+            return f"{join_names(hosts)} {'are' if len(hosts) > 1 else 'is'} stopped"
+        return super().describe(begins, hosts, value)
 
     def parts(self, fault: Fault, servers: int) -> Sequence[Fault]:
         start, for_s = fault.params["start"], fault.for_s or 0.0

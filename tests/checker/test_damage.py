@@ -50,7 +50,7 @@ def test_the_worst_violation_is_the_first_whenever_it_happened() -> None:
     ("one", "sentence"),
     [
         (violation("lost-write", lost=2, acknowledged=9), "Lost 2 of 9 acknowledged writes on n1."),
-        (violation("lost-write", lost=1, only_read=1, acknowledged=9), "Lost 1 write that clients had read on n1."),
+        (violation("lost-write", lost=1, only_read=1, acknowledged=9), "Lost 1 write on n1 that clients had read."),
         (violation("no-leader", duration_s=17.2), "No primary for 17 s with a healthy majority."),
         (violation("no-leader", duration_s=3.25, leaders=1), "No common primary for 3.2 s with a healthy majority."),
         (violation("two-leaders", "n1 n2", epoch=1), "Two primaries in term 1."),
@@ -58,6 +58,19 @@ def test_the_worst_violation_is_the_first_whenever_it_happened() -> None:
 )
 def test_a_sentence_is_made_from_fields_in_the_words_of_the_system(one: Violation, sentence: str) -> None:
     assert sentences(one, words=Vocabulary(epoch="term", leader="primary")) == [sentence]
+
+
+def test_a_value_that_several_reads_return_counts_once() -> None:
+    reads = [
+        violation("garbage-read", host, values=1, first=first) for host, first in (("n1", 7), ("n2", 7), ("n2", 9))
+    ]
+    assert sentences(*reads) == ["Clients read 2 values that nobody wrote."]
+
+
+def test_servers_are_not_paired_with_the_epochs_of_others() -> None:
+    first, second = violation("double-vote", "n1", epoch=3), violation("double-vote", "n2", epoch=1)
+    assert sentences(first) == ["n1 voted twice in epoch 3."]
+    assert sentences(first, second) == ["n1 and n2 each voted twice within one epoch."]
 
 
 def test_the_epochs_of_different_groups_are_not_listed_together() -> None:

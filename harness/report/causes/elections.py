@@ -37,14 +37,19 @@ def forgetting(group: Group, violation: Violation, proof: list[Op]) -> Cause:
     host, moment = str(second.process), (second.time, second.time)
     lines = [_report_line(group, violation, op, op is first) for op in (first, second)]
     disk = _disk_line(group, host, first.time, second.time)
-    state = group.state_at(host, first.time)
+    state, deed = group.state_at(host, first.time), _deed(group, violation, second)
     if down := state if state and state.role == "down" else group.went_down(host, first.time, second.time):
         why = f"{host} forgot its {group.words.epoch if violation.code == 'epoch-decreased' else 'vote'}"
-        why += " when it restarted" + (", and voted again" if violation.code == "double-vote" else "")
-        return Cause(why, [*lines, down_line(group, down, "restarts"), disk], moment)
+        why += " when it restarted"
+        if violation.code == "double-vote":
+            setbacks = group.setbacks(down.time, second.time)
+            has_forgotten = any(s.down and s.after.host == host and not s.is_second_vote for s in setbacks)
+            why = f"{why}, and voted again" if has_forgotten else f"{host} restarted, and then {deed}"
+        if second.f == "state":
+            lines[1] = lines[1]._replace(text=f"After its restart, {lines[1].text}")
+        return Cause(why, [*lines, down_line(group, down), disk], moment)
     occasion, context = _occasion(group, host, first.time, second.time)
-    why = f"{host} {_deed(group, violation, second)}{occasion}"
-    return Cause(why, [*lines, *context, disk], moment)
+    return Cause(f"{host} {deed}{occasion}", [*lines, *context, disk], moment)
 
 
 def not_stored(group: Group, violation: Violation, proof: list[Op]) -> Cause:
@@ -59,7 +64,7 @@ def not_stored(group: Group, violation: Violation, proof: list[Op]) -> Cause:
         if earlier.code == "vote-forgotten" and same_server and report.time - SLACK_NS <= earlier.time < disk.time:
             cause = forgetting(group, earlier, group.record.proof(earlier))
             return cause._replace(lines=[*lines, *cause.lines[1:]])
-    why = f"{host} reported its {what} before that was safely on its disk"
+    why = f"{host} reported its {what} before it had stored it safely"
     return Cause(why, [*lines, death, _disk_line(group, host, report.time, disk.time)], (disk.time, disk.time), True)
 
 
@@ -75,7 +80,7 @@ def epoch_not_accepted(group: Group, violation: Violation, proof: list[Op]) -> C
 
 
 def _deed(group: Group, violation: Violation, op: Op) -> str:
-    """What a running server did in the second of its two reports."""
+    """What a server did in the second of its two reports."""
     epoch, vote = group.words.epoch, _vote(op)
     where = " on its disk" if op.f == "stored" else ""
     if violation.code == "double-vote":
@@ -120,6 +125,8 @@ def _occasion(group: Group, host: str, since: int, time: int) -> tuple[str, list
         if fall and fall.before.role == "LEADING" and fall.after.time >= time - SLACK_NS and fall.after.is_report:
             step = StoryLine(fall.after.time, f"{leader} steps down{quote(fall.after)}", fall.after.op, leader)
             who = "it" if leader == host else f"its {group.words.leader}, {leader},"
+            if group.is_over(fall.after.time):
+                return f" when {who} stepped down at the end of the run", [step]
             return f" when {who} stepped down", [fault_line(group.cause_of(fall)), step]
     earlier = group.state_at(host, since)
     lines = [None if settled(earlier) else fault_line(group.interruption(earlier), [host], "has to start over")]
@@ -132,6 +139,8 @@ def _occasion(group: Group, host: str, since: int, time: int) -> tuple[str, list
         return " while it ran", lines
     if (followed := group.leader_of(change)) is None:
         return f" while it had no {group.words.leader}", lines
+    if group.leader_of(group.state_at(host, time - SLACK_NS)) == followed and settled(earlier):
+        return " while it led" if followed == host else f" while it followed {followed}", lines
     return " when it tried to lead" if followed == host else f" when it began to follow {followed}", lines
 
 
@@ -155,13 +164,15 @@ def second_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause 
         if setback.what != "log" and setback.after.host in (supporters or group.voters)
     ]
     if setbacks:
-        setbacks.sort(key=lambda setback: (setback.down is None, setback.what != "epoch"))
+        setbacks.sort(key=lambda s: (s.down is None, s.what != "epoch", s.after.time > second.since))
         why = f"{forgot(group, setbacks)}, so {epoch} could be won a second time"
         context = setback_lines(group, setbacks)
         if not setbacks[0].down:
             context[1:1] = filter(None, _why_again(group, first, second, backers))
         return Cause(why, [*lines, *context], moment)
-    why = f"{epoch} was granted a second time, although no server is known to have forgotten the first"
+    why = f"{epoch} was won a second time, although no server reported that it had forgotten the first election"
+    if "no-quorum" in group.flaws(second):
+        why = f"{second.host} took {epoch} without a quorum, although {first.host} had already won it"
     return Cause(why, [*lines, *_why_again(group, first, second, backers)], moment)
 
 

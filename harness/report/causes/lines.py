@@ -8,7 +8,8 @@ from typing import NamedTuple
 from onethrone.checker.schema import Granted
 from onethrone.harness.common.timeline import InjectedFault, Leadership, Transition
 from onethrone.harness.report.causes.record import SLACK_NS, Group, Hit, Setback
-from onethrone.harness.report.falls import NO_EPOCH
+from onethrone.harness.report.election_text import describe_leadership
+from onethrone.harness.report.fault_index import is_graceful
 from onethrone.harness.report.faults import cut_off, fault_name, fault_noun, style
 from onethrone.harness.report.formatting import duration, truncate
 from onethrone.nemesis.faults import KINDS
@@ -98,9 +99,13 @@ def down_line(group: Group, down: Transition, outcome: str = "", hosts: Sequence
     how = "is shut down at the end of the run" if group.is_over(down.time) else "stops by itself"
     line = StoryLine(down.time, f"{down.host} {how}", down.op, down.host)
     if hit := group.took_down(down):
-        if not any(state.role == "starting" for state in group.between(down.host, hit.since + SLACK_NS, down.time - 1)):
-            return fault_line(hit, hosts or [down.host], outcome) or line
-        line = line._replace(text=f"{down.host} goes down again as it starts", fault=hit.fault.id)
+        later = list(group.between(down.host, hit.since + SLACK_NS, down.time - 1))
+        if later and later[-1].is_report and not is_graceful(hit.fault):
+            hit = hit._replace(since=down.time)  # the fault waited, such as for the server's next write
+        elif any(state.role == "starting" for state in later):
+            line, hit = line._replace(text=f"{down.host} goes down again as it starts", fault=hit.fault.id), None
+    if hit:
+        return fault_line(hit, hosts or [down.host], outcome) or line
     return line._replace(text=f"{line.text}, and {outcome}") if outcome and len(hosts) < 2 else line
 
 
@@ -116,6 +121,7 @@ def departure_line(group: Group, host: str, time: int) -> StoryLine | None:
     named = "" if leader is None or (hit and subjects(hit.fault) == [leader]) else f", {leader}"
     event = "stops leading" if leader == host else f"loses its {group.words.leader}{named}"
     later = f" {duration(after.time - hit.since)} later" if hit and after.time - hit.since >= LATER_NS else ""
+    later = f",{later}" if later and named and leader != host else later
     return fault_line(hit, [host], event + later) or StoryLine(
         after.time, f"{host} {event}{quote(after)}", after.op, host
     )
@@ -123,8 +129,7 @@ def departure_line(group: Group, host: str, time: int) -> StoryLine | None:
 
 def elected_line(group: Group, leadership: Leadership, detail: str = "") -> StoryLine:
     """The line for the start of a leadership."""
-    epoch = "" if leadership.epoch == NO_EPOCH else f" of {group.words.epoch} {leadership.epoch}"
-    text = f"{leadership.host} becomes the {group.words.leader}{epoch}{detail}"
+    text = f"{leadership.host} becomes {describe_leadership(leadership, group.words)}{detail}"
     return StoryLine(leadership.since, text, leadership.op, leadership.host)
 
 
@@ -144,14 +149,19 @@ def _setback_line(group: Group, setbacks: Sequence[Setback]) -> StoryLine:
     (what, before, after, down), hosts = setbacks[0], sorted(setback.after.host for setback in setbacks)
     its, epoch = "their" if len(hosts) > 1 else "its", group.words.epoch
     if what == "log":
-        loss = f"{its} latest writes (at zxid {after.last_zxid or 0:#x})"
+        ends = {f" (the log ends at zxid {setback.after.last_zxid or 0:#x})" for setback in setbacks}
+        loss = f"{its} latest writes{ends.pop() if len(ends) == 1 else ''}"
     elif what == "epoch":
-        loss = f"{its} {epoch} ({after.accepted_epoch}, down from {before.accepted_epoch})"
+        drops = {f" ({other.after.accepted_epoch}, down from {other.before.accepted_epoch})" for other in setbacks}
+        loss = f"{its} {epoch}{drops.pop() if len(drops) == 1 else ''}"
     else:
         loss = describe_vote(group, before.granted, its) if len(hosts) == 1 else "their votes"
     if down is None:
-        return StoryLine(after.time, f"{after.host} forgets {loss} while it runs", after.op, after.host)
-    outcome = f"{'restart' if len(hosts) > 1 else 'restarts'} without {loss}"
+        event = f"votes again, despite {loss}" if setbacks[0].is_second_vote else f"forgets {loss} while it runs"
+        return StoryLine(after.time, f"{after.host} {event}", after.op, after.host)
+    s = "" if len(hosts) > 1 else "s"
+    # A second vote does not show that the restart lost the first.
+    outcome = f"later vote{s} again, despite {loss}" if setbacks[0].is_second_vote else f"restart{s} without {loss}"
     return down_line(group, down, outcome, hosts)._replace(op=after.op)
 
 
@@ -160,6 +170,8 @@ def forgot(group: Group, setbacks: Sequence[Setback]) -> str:
     what, restarted = setbacks[0].what, setbacks[0].down is not None
     hosts = sorted({other.after.host for other in setbacks if (other.what, bool(other.down)) == (what, restarted)})
     its, it = ("their", "they") if len(hosts) > 1 else ("its", "it")
+    if setbacks[0].is_second_vote:
+        return f"{setbacks[0].after.host} voted {'again after a restart' if restarted else 'twice'}"
     loss = {"epoch": f"forgot {its} {group.words.epoch}", "vote": f"forgot {its} vote", "log": "lost data"}
     return f"{join_names(hosts)} {loss[what]} {f'when {it} restarted' if restarted else f'while {it} ran'}"
 

@@ -24,7 +24,7 @@ from functools import cached_property
 from typing import Literal, NamedTuple
 
 from onethrone.checker.history import Op, ordered
-from onethrone.checker.promises.votes import may_succeed
+from onethrone.checker.promises.votes import granted_twice, may_succeed
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import EnsembleSettings, Granted, RunOp
 from onethrone.harness.common.timeline import InjectedFault, Leadership, Timeline, Transition
@@ -66,6 +66,12 @@ class Setback(NamedTuple):
     before: Transition
     after: Transition
     down: Transition | None
+
+    @property
+    def is_second_vote(self) -> bool:
+        """Whether the server gave its vote to another server in the same epoch."""
+        old, new = self.before.granted, self.after.granted
+        return self.what == "vote" and old is not None and new is not None and granted_twice(old, new)
 
 
 class Departure(NamedTuple):
@@ -208,6 +214,12 @@ class Group:
         latest_first = (self.leaderships[position] for position in reversed(range(count)))
         return next((leadership for leadership in latest_first if host in (None, leadership.host)), None)
 
+    def flaws(self, leadership: Leadership) -> set[str]:
+        """The codes of the violations by this leader during its election."""
+        election, host = range(leadership.elected, leadership.since + SLACK_NS), leadership.host
+        violations = (violation for violation in self.record.violations if violation.group == leadership.group)
+        return {violation.code for violation in violations if violation.time in election and host in violation.servers}
+
     def is_over(self, time: int) -> bool:
         """Whether the run had reached its last phase, in which it shuts the servers down."""
         return self.timeline.shutdown <= min(time, self.timeline.now)
@@ -303,10 +315,20 @@ class Group:
         epoch = NO_EPOCH if before.epoch is None else before.epoch
         leadership = Leadership(before.host, before.group, epoch, before.time, before.op, before.time, ended_by=after)
         fall = Falls(self.timeline, self.record.faults).fall(leadership, after.time, after.time, after)
+        if fall.is_suspect and not settled(before) and (lost := self._lost_supporter(departure)):
+            return lost
         if fall.fault is None:
             return None
         effect = "suspect" if fall.is_suspect else _EFFECTS.get(fall.cause, "drops")
         return Hit(fall.fault, effect, None, fall.fault.took_effect, self.timeline.until(fall.fault))
+
+    def _lost_supporter(self, attempt: Departure) -> Hit | None:
+        """The fault that cost a server a supporter while it tried to lead.  It may have had none to spare."""
+        leader, since, until = attempt.before.host, attempt.before.time, attempt.after.time
+        voters = (voter for voter in self.voters if voter != leader)
+        hits = ((voter, hit) for voter in voters for hit in self._hard_between(leader, voter, since, until))
+        lost = [hit for voter, hit in hits if self.leader_of(self.state_at(voter, hit.since - 1)) == leader]
+        return strongest(lost, since, until)
 
     def interruption(self, state: Transition | None) -> Hit | None:
         """The fault that ended the attempt to lead or to follow in which a server was in this state."""

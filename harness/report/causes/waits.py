@@ -112,9 +112,16 @@ class _Wait:
             doing = f"started over {plural(len(self.give_ups), 'time')}{quote(state)}"
         else:
             doing = describe_activity(activity._replace(faults=(), backoff_ns=0), self.group.words)
-        alike = [other for other, its in self.activities.items() if other != host and its.doing == activity.doing]
+        alike = [other for other in self.activities if other != host and self._gist(other) == self._gist(host)]
         likewise = f"; likewise {join_names(alike)}" if alike else ""
         return StoryLine(self.violation.time, f"{text}: {host} {doing}{likewise}", state.op, host)
+
+    def _gist(self, host: str) -> tuple[object, ...]:
+        """What two servers must have in common for one sentence to be true of both."""
+        if len(self.group.stretches.give_ups(host, self.since + SLACK_NS, self.violation.time)) > 1:
+            return ("started over",)
+        activity = self.activities[host]
+        return activity.doing, activity.leader, activity.epoch if activity.doing == "leading" else None
 
 
 def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
@@ -129,7 +136,9 @@ def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause | No
         silence = f", but TCP's next retries are up to {duration(wait.backoff_ns)} away" if wait.backoff_ns else ""
         start = start._replace(text=fault_clause(healed, begins=False) + (silence or f"; {healthy}"), fault=healed.id)
     origins = [fault_line(wait.absent_leader(host)) for host in wait.stuck]
-    origins += [departure_line(group, host, violation.time) for host in wait.stuck]
+    # What once cost a server its leader is over if it has followed one since.
+    astray = [host for host in wait.stuck if host in wait.leaders or not settled(group.state_at(host, violation.time))]
+    origins += [departure_line(group, host, violation.time) for host in astray]
     origins += [fault_line(wait.absent_member(host)) for host in group.voters if host not in violation.servers]
     known = [line for line in origins if line is not None]
     lines = [
@@ -155,8 +164,8 @@ def _ending(group: Group, violation: Violation, until: int, op: int | None) -> S
     """The end of a wait is often no recovery: the majority changed, or the run was over."""
     outcome = f"{_cut_short(group, until)}, still without a common {group.words.leader}"
     if "recovered_s" in violation.numbers:
-        leadership = group.leadership_at(until)
-        outcome = f"they all follow {leadership.host if leadership else f'one {group.words.leader}'}"
+        leaders = {group.leader_of(group.state_at(host, until)) for host in violation.servers} - {None}
+        outcome = f"they agree on a {group.words.leader}" + (f", {leaders.pop()}" if len(leaders) == 1 else "")
     return StoryLine(until, f"After {duration(until - (violation.since or 0))}, {outcome}", op)
 
 
@@ -179,6 +188,8 @@ def stale_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause |
     healed = any(op.process == "nemesis" and op.time >= violation.time for op in proof)
     stepped_down = not healed and end is not None and end.is_report and end.time <= until + SLACK_NS
     outcome = f"{host} steps down{quote(end)}" if stepped_down else f"{_cut_short(group, until)}; {host} still leads"
+    if end is not None and not end.is_report and end.time <= until + SLACK_NS and not group.is_over(end.time):
+        outcome = f"{host} goes down without having stepped down"
     ending = StoryLine(until, f"After {duration(until - since)}, {outcome}", _op_near(proof, until), host)
     rivals = [other for other in group.leaderships if since <= other.since <= until and other.host != host]
     lines = [
@@ -188,6 +199,5 @@ def stale_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause |
         elected_line(group, rivals[0], f", while {host} still leads") if rivals else None,
         elected_line(group, leadership) if leadership else None,
     ]
-    why = f"{host} went on as {words.leader} after it had lost its quorum, and did not step down"
-    why += " in time" if stepped_down else ""
+    why = f"{host} went on as {words.leader} after it had lost its quorum, and did not step down in time"
     return Cause(why, lines, (since, until))

@@ -36,7 +36,11 @@ from onethrone.harness.report.falls import NO_EPOCH
 ELECTIONS_MAX = 200
 """Maximum number of elections after a write in which its loss is looked for."""
 
-_FLAWS = {"no-quorum": "less than a quorum was taken for one", "leader-behind": "the voters' newer logs were ignored"}
+_WIN = "win an election with an outdated log"
+_FLAWS = {
+    "no-quorum": "took over without a quorum, and its log was outdated",
+    "leader-behind": "won an election, although its voters had newer logs",
+}
 """The lesser violations in an election that explain how a server could win it without a write."""
 
 
@@ -68,7 +72,10 @@ def lost_write(group: Group, violation: Violation, proof: list[Op]) -> Cause | N
     leader = group.leader_of(group.state_at(invoked.server or host, committed.time if "ok" in create else invoked.time))
     leadership = group.leadership_at(committed.time if "ok" in create else invoked.time, leader)
     write = _Write(invoked.time, committed, leadership, "the writes" if lost > 1 else "the write")
-    final = StoryLine(proof[-1].time, f"The final read on {host} lacks {plural(lost, 'write')}", proof[-1].index, host)
+    in_all = violation.numbers.get("lost_in_all")
+    others = f", and other final reads lack {in_all - lost:,} more" if in_all else ""
+    read = proof[-1]
+    final = StoryLine(read.time, f"The final read on {host} lacks {plural(lost, 'write')}{others}", read.index, host)
     lacking = {server for other in group.record.violations if other.code == "lost-write" for server in other.servers}
     everywhere = lacking.issuperset(group.voters)
     cause = (
@@ -115,22 +122,22 @@ def _stale_winner(group: Group, write: _Write, lacking: set[str]) -> Cause | Non
         election = elected_line(group, leadership, detail)._replace(inferred=inferred)
         absence = _absence_line(group, write, host)
         since = absence.time if absence else write.sent
-        enabler, lines = _enabler(group, write, leadership, since)
-        why = f"{enabler}, so {host} could win an election with an outdated log"
-        why = why if enabler else _overtaken(group, write, leadership)
+        why, lines = _enabler(group, write, leadership, since)
+        why = why or _overtaken(group, write, leadership) or f"{host} won an election without {write.noun}"
         moment = leadership.elected, leadership.since
         return Cause(why, [election, *lines[:1], absence, *lines[1:]], moment, inferred, [host])
     return None
 
 
 def _overtaken(group: Group, write: _Write, winner: Leadership) -> str:
-    """The cause if nothing was wrong with the election: the old leader should not have acknowledged the write."""
-    old = write.leadership.host if write.leadership else None
-    if old and winner.since < write.done:
+    """The cause if the old leader should not have acknowledged the write; else empty."""
+    is_acknowledged = write.committed.f == "create"
+    old = write.leadership.host if write.leadership and is_acknowledged else None
+    if old and old != winner.host and winner.since < write.done:
         return f"{old} acknowledged {write.noun} after {winner.host} had taken over"
     if old and group.cut_from_quorum(old, write.sent, write.sent):
         return f"{old} acknowledged {write.noun} although it had no quorum, and then {winner.host} took over"
-    return f"{winner.host} won an election without {write.noun}, and the others adopted its log"
+    return ""
 
 
 def _lacks(group: Group, write: _Write, state: Transition) -> bool:
@@ -178,7 +185,7 @@ def _absence_line(group: Group, write: _Write, host: str) -> StoryLine | None:
 
 
 def _enabler(group: Group, write: _Write, winner: Leadership, since: int) -> tuple[str, list[StoryLine | None]]:
-    """What let a server win without the write, as a clause and its lines.  The clause is empty if nothing shows."""
+    """What let a server win without the write, as a sentence and its lines.  The sentence is empty if nothing shows."""
     host = winner.host
     setbacks = [
         setback
@@ -187,20 +194,25 @@ def _enabler(group: Group, write: _Write, winner: Leadership, since: int) -> tup
     ]
     setbacks.sort(key=lambda setback: (setback.after.host == host, setback.what == "vote"))
     if setbacks:
-        return forgot(group, setbacks), [*setback_lines(group, setbacks)]
+        return _won_after(group, setbacks, host), [*setback_lines(group, setbacks)]
     if early := _early_epoch(group, write, winner):
         epoch = f"{group.words.epoch} {early.current_epoch}"
         hit, outcome = group.interruption(early), f"has stored {epoch}, but has not caught up"
         line = fault_line(hit if hit and hit.since >= early.time - SLACK_NS else None, [host], outcome)
         line = (line or StoryLine(early.time, f"{host} {outcome}"))._replace(op=early.op, host=host)
-        return f"{host} stored {epoch} before it had caught up", [line]
+        return f"{host} stored {epoch} before it had caught up, so it could {_WIN}", [line]
     holders = [voter for voter in group.voters if not _was_away(group, write, voter)]
     if restarts := _restarts_without(group, write, holders, winner.elected):
-        return forgot(group, restarts), [*setback_lines(group, restarts)]
-    election = range(winner.elected, winner.since + SLACK_NS)
-    flaws = {other.code for other in group.record.violations if other.time in election and host in other.servers}
-    flaw = next((flaw for code, flaw in _FLAWS.items() if code in flaws), "")
+        return _won_after(group, restarts, host), [*setback_lines(group, restarts)]
+    flaw = next((f"{host} {flaw}" for code, flaw in _FLAWS.items() if code in group.flaws(winner)), "")
     return flaw, [departure_line(group, host, winner.elected)]
+
+
+def _won_after(group: Group, setbacks: list[Setback], winner: str) -> str:
+    """What only the winner has lost cannot have helped it to win."""
+    if all(setback.after.host == winner for setback in setbacks):
+        return f"{forgot(group, setbacks)}, and still won an election"
+    return f"{forgot(group, setbacks)}, so {winner} could {_WIN}"
 
 
 def _early_epoch(group: Group, write: _Write, winner: Leadership) -> Transition | None:
@@ -235,15 +247,19 @@ def _change_of_leader(group: Group, write: _Write) -> Cause | None:
         return None
     old, moment = write.leadership.host, (winner.elected, winner.since)
     election = elected_line(group, winner, f", probably without {write.noun}")._replace(inferred=True)
-    fall = departure_line(group, old if winner.host != old else winner.host, winner.elected)
+    context = departure_line(group, winner.host, winner.elected)
+    has_fallen = write.leadership.until is not None and write.leadership.until <= winner.elected
+    fall = departure_line(group, old, winner.elected) if has_fallen else context
+    if winner.since < write.done and (why := _overtaken(group, write, winner)):
+        return Cause(why, [elected_line(group, winner), fall], moment, True)
     if setbacks := group.setbacks(write.done, winner.since):
         why = f"{forgot(group, setbacks)}, and {write.noun} did not survive the next election"
         return Cause(why, [election, *setback_lines(group, setbacks), fall], moment, True)
     if down := group.went_down(winner.host, write.done, winner.elected):
         why = f"{winner.host} restarted without {write.noun} on its disk, and then won an election"
         return Cause(why, [election, down_line(group, down), fall], moment, True, [winner.host])
-    why = f"{old} acknowledged {write.noun} before a quorum had {'them' if write.noun.endswith('s') else 'it'}"
-    context = departure_line(group, winner.host, winner.elected)
+    verb = "acknowledged" if write.committed.f == "create" else "exposed"
+    why = f"{old} {verb} {write.noun} before a quorum had {'them' if write.noun.endswith('s') else 'it'}"
     return Cause(f"{why}, or {winner.host} dropped what it had", [election, context, fall], moment, True)
 
 
@@ -258,8 +274,12 @@ def _never_committed(group: Group, write: _Write) -> Cause | None:
         return None
     reader = read.server or leadership.host
     why = f"{reader} kept a write that was never committed, and let a client read it"
+    election = elected_line(group, successor, ", without that write")._replace(inferred=True)
+    if reader == successor.host:  # the new leader had the write, and may have committed it
+        why = f"{reader} let a client read a write from before its election, and that write did not last"
+        election = elected_line(group, successor)
     lines = [
-        elected_line(group, successor, ", without that write")._replace(inferred=True),
+        election,
         departure_line(group, successor.host, successor.elected),
         StoryLine(write.sent, f"A client sends a write while {leadership.host} leads", host=leadership.host),
     ]
@@ -273,13 +293,15 @@ def _one_server(group: Group, write: _Write, host: str) -> Cause:
     setbacks = setbacks or [setback for setback in group.setbacks(0, write.done) if setback.what == "epoch"][-1:]
     if setbacks and (setbacks[0].what == "log" or not group.words.zab):
         moment = setbacks[0].after.time, setbacks[0].after.time
-        why = f"{forgot(group, setbacks)}, and {host}'s log no longer matched the others'"
+        why = f"{forgot(group, setbacks)}, and {host}'s log no longer matched those of the others"
         return Cause(why, [*setback_lines(group, setbacks), _absence_line(group, write, host)], moment, True)
     away = _was_away(group, write, host)
     rejoined = _rejoined(group, write, host, final)
     down = None if away else group.went_down(host, write.done, rejoined.time if rejoined else final)
     if rejoined is not None:
-        text = f"{host} follows {group.leader_of(rejoined) or 'a ' + group.words.leader} again, as if it had caught up"
+        text = (
+            f"{host} begins to follow {group.leader_of(rejoined) or 'a ' + group.words.leader}, as if it had caught up"
+        )
         line = StoryLine(rejoined.time, text, rejoined.op, host)
         cause = _absence_line(group, write, host) or departure_line(group, host, rejoined.time - 1)
         why = f"{host} was away or still catching up, and never received {write.noun}"

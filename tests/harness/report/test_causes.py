@@ -76,6 +76,13 @@ def test_lost_writes_are_explained_by_the_terms_that_servers_forgot() -> None:
     assert story.focus[0] < 38.771 * S < story.focus[1] < story.lines[-1].time, "the loss, and not the final read"
 
 
+def test_the_damage_counts_what_any_server_lost_and_the_story_adds_up_to_it() -> None:
+    path = RECORDED / "pysyncobj.jsonl.gz"
+    assert check(path).damage[0].text == "Lost 53 of 186 acknowledged writes, and 15 more that clients had read."
+    assert told(path).lines[-1].text == "The final read on n1 lacks 35 writes, and other final reads lack 33 more."
+    assert told(path).lines[0].text == "n1 is killed, and misses the writes.", "by a cold start"
+
+
 def test_two_leaders_are_blamed_on_restarts_that_had_just_ended() -> None:
     story = told(RECORDED / "pysyncobj.jsonl.gz", "unique-leader")
     assert story.why == "n1 and n2 forgot their term when they restarted, so term 1 could be won a second time."
@@ -121,8 +128,10 @@ def test_every_violation_of_a_history_has_a_story(path: Path) -> None:
     [
         ("acks-before-logging", "lost data when they restarted"),
         ("current-epoch-before-history", "before it had caught up"),
-        ("directory-not-synced", "before that was safely on its disk"),
-        ("epoch-promised-twice", "when it restarted, and voted again"),
+        ("directory-not-synced", "before it had stored it safely"),
+        ("epoch-promised-twice", "restarted, and then voted a second time"),
+        ("epoch-not-above-own", "voted twice, so epoch"),
+        ("newleader-acked-before-logging", "lost data when it restarted, and still won"),
         ("leader-silence-ignored", "kept waiting for"),
         ("never-steps-down", "went on leading at the same time"),
         ("trunc-skipped", "kept a write that was never committed"),
@@ -159,6 +168,40 @@ def test_no_fault_is_implicated_if_none_concerned_the_server(tmp_path: Path) -> 
     story = story_in(history, tmp_path, "epochs")
     assert story.why.endswith("No fault is implicated.")
     assert_well_formed(story)
+
+
+def test_a_kill_that_waited_for_a_write_stands_after_the_last_report_of_its_server() -> None:
+    run = load(TESTS / "bugs" / "proposed-before-stored.json").run()
+    story = story_of(run.ops, run.verdict)
+    assert story is not None
+    assert [line.fault is not None for line in story.lines] == [False, True, False]
+
+
+@pytest.mark.parametrize(("victims", "faults"), [(["n1"], []), (["n1", "n2"], ["f1"])])
+def test_a_fall_is_not_blamed_on_a_loss_that_the_leader_had_lived_with(
+    victims: list[str], faults: list[str], tmp_path: Path
+) -> None:
+    history = led()
+    history.fault("f1", "pause", [{"paused": victims}], begin=1, hosts=victims)
+    history.epochs["n3"] = (0, 0)
+    history.state("n3", at=30)
+    assert story_in(history, tmp_path, "epochs").faults == faults
+
+
+def test_a_server_that_has_followed_a_leader_since_is_not_blamed_on_an_old_fault(tmp_path: Path) -> None:
+    history = led()
+    history.fault("f1", "partition", cut("n1", "n2 n3"), begin=1, end=2)
+    history.state("n1", at=1.5)
+    history.state("n1", "FOLLOWING", "broadcast", at=2.2, leader=3, epoch=1)
+    history.fault("f2", "pause", [{"paused": ["n3"]}], begin=5, hosts=["n3"])
+    history.end(at=15)
+    assert story_in(history, tmp_path, "convergence").faults == ["f2"]
+
+
+@pytest.mark.parametrize(("bug", "is_alike"), [("never-steps-down", False), ("leader-silence-ignored", True)])
+def test_servers_did_likewise_only_if_the_sentence_is_true_of_them(bug: str, is_alike: bool) -> None:
+    run = load(TESTS / "bugs" / f"{bug}.json").run()
+    assert ("likewise" in str(story_of(run.ops, run.verdict))) is is_alike
 
 
 def test_of_three_restarts_that_mattered_only_two_are_named(tmp_path: Path) -> None:

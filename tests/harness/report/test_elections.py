@@ -137,7 +137,7 @@ def rival_of_the_same_term(story: Raft) -> None:
         (paused_briefly_then_killed, "n1 was killed (kill f1).", False),
         (cut_off, "n1 was cut off from n2 and n3 (partition f1).", False),
         (cut_off_then_killed, "n1 was cut off from n2 and n3 (partition f1).", False),
-        (followers_go, "n1 lost its quorum, without n2 and n3 (pause f2).", False),
+        (followers_go, "n1 lost n2 and n3, and thus its quorum (pause f2).", False),
         (crashes, "n1 crashed, although no fault had taken it down.", False),
         (crashes_on_a_full_disk, "n1 crashed, although no fault had taken it down, during full disk f1.", False),
         (follower_times_out, "n1 was probably deposed by n2's higher term 3, during packet loss f1.", True),
@@ -147,7 +147,7 @@ def rival_of_the_same_term(story: Raft) -> None:
             "n1 lost its quorum when n2 and n3 gave up on it, just after n1 ran short of CPU time.",
             False,
         ),
-        (rival_of_the_same_term, "n1 was replaced, and the history does not show why.", False),
+        (rival_of_the_same_term, "n1 was replaced for no known reason.", False),
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
@@ -233,7 +233,7 @@ def test_followers_that_never_reported_are_not_said_to_have_given_up(tmp_path: P
     story = Raft()
     story.drop("state", at=1.01)
     story.says("n2", "LEADING", 5, epoch=2, established=True)
-    assert elections(story, tmp_path).rows[1].why == "n1 was replaced, and the history does not show why."
+    assert elections(story, tmp_path).rows[1].why == "n1 was replaced for no known reason."
 
 
 def test_leaders_without_epochs_fall_too(tmp_path: Path) -> None:

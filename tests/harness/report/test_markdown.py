@@ -30,7 +30,8 @@ def test_a_bug_report_has_the_order_of_the_page(tmp_path: Path, capsys: pytest.C
     (folder / "schedule.json").write_text("{}")
     output = markdown(folder, capsys)
     parts = [
-        "## pysyncobj 0.3.14: Lost 35 of 186 acknowledged writes.\n\nTwo leaders in term 1.",
+        "## pysyncobj 0.3.14: Lost 53 of 186 acknowledged writes, and 15 more that clients had read.",
+        "Two leaders in term 1.",
         "forgot their term",
         "\n1. **",
         "Release 0.3.16 fixes it.",

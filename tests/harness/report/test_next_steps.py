@@ -72,6 +72,7 @@ def test_a_known_bug_is_recognized_with_its_fix(name: str, title: str, fixed_in:
         pytest.param("nats-votes", ("2.12.3", "2.11.12"), id="an older branch that has the fix"),
         pytest.param("forgets-term", ('"system":"pysyncobj"', '"system":"etcd"'), id="another system"),
         pytest.param("stale-zxid", ('"synchronization"', '"discovery"'), id="lost writes with another cause"),
+        pytest.param("nats-votes", ('"accepted_epoch":3', '"accepted_epoch":0'), id="votes lost with their term"),
     ],
 )
 def test_another_bug_with_the_same_damage_is_not_taken_for_it(name: str, edit: tuple[str, str], tmp_path: Path) -> None:

@@ -62,7 +62,7 @@ EARLY, PLANTED = ended(complete=False, reason="it was stopped"), stated(bug="hal
 LOSSY = {host: {"sent": 10, "received": 9} for host in ("n1", "n2", "n3")}
 
 ENDINGS = {
-    "valid": Ending([], "valid", 0, "had one leader each"),
+    "valid": Ending([], "valid", 0, "had one leader"),
     "invalid": Ending([two_leaders], "invalid", 1, "unique-leader"),
     "no leader": Ending([no_leader], "unknown", 2, "no leader was ever established"),
     "no fault": Ending([without("kill", "partition")], "unknown", 2, "no fault was verified"),
@@ -82,7 +82,7 @@ ENDINGS = {
     "interrupted after a violation": Ending([two_leaders, EARLY], "invalid", 1, "unique-leader", CTRL_C),
     "interrupted after the last op": Ending([], "unknown", 255, "SIGINT", CTRL_C),
     "planted bug found": Ending([PLANTED, two_leaders], "invalid", 1, "unique-leader"),
-    "planted bug not found": Ending([PLANTED], "valid", 0, "had one leader each"),
+    "planted bug not found": Ending([PLANTED], "valid", 0, "had one leader"),
 }
 
 
