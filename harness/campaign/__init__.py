@@ -9,6 +9,7 @@
     journal            `campaign.jsonl`: what was planned, started, finished and counted; all that `--resume` needs
     totals             the journal, added up
     state              the journal and its totals, kept in step; plans new jobs and limits disk use
+    retention          which passing runs are kept
     batch, host_run    what a child does: simulate a batch of seeds, or judge a run on hosts
     outcome, coverage  what a job leaves to be counted
     follow_up          replays and shrinks the first failure of each group

@@ -21,8 +21,8 @@ from onethrone.harness.common.exit_codes import HOSTS_FAILED
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 
-COMPACT_FILES = ("results.json", "plan.toml", "schedule.json", "history.jsonl.gz")
-"""The files that remain of a passing run on hosts."""
+COMPACT_FILES = ("results.json", "report.html", "schedule.json", "history.jsonl.gz", "*.toml")
+"""The files that remain of a passing run on hosts.  The TOML files are its plan, and the system that the plan names."""
 
 HOST_REASONS = frozenset({"starved", "hindered", "events-missing", "late-ops", "clock-error", "in-doubt"})
 """Codes of the reasons for which a run's hosts make it unknown."""
@@ -105,6 +105,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome) -> N
             verdict_file.write(verdict, run / "results.json")
         report_run(run, verdict)
     if outcome.valid and not job.bug and not outcome.reported_errors:
+        report_run(run, verdict, link_logs=False)
         with warn_on_error(f"{run}: it cannot be compacted"):
             compact(run)
 
@@ -116,14 +117,14 @@ def run_folder(folder: Path) -> Path | None:
 
 
 def compact(run: Path) -> None:
-    """Compress a passing run's history, and remove its logs, journals and report."""
+    """Compress a passing run's history, and remove its logs and journals."""
     history = run / "history.jsonl"
     partial = run / ".history.half"
     with history.open("rb") as plain, gzip.open(partial, "wb", compresslevel=6) as packed:
         shutil.copyfileobj(plain, packed)
     partial.replace(run / "history.jsonl.gz")
     for path in run.iterdir():
-        if path.name in COMPACT_FILES:
+        if any(map(path.match, COMPACT_FILES)):
             continue
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)

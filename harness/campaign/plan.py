@@ -204,7 +204,7 @@ class Retention(msgspec.Struct, frozen=True):
     """What is kept of runs.  Failing runs on hosts are always kept whole."""
 
     passing: Annotated[int, Meta(ge=0, le=100_000)] = 40
-    """Passing runs on hosts, spread over the campaign; compressed, without logs and journals."""
+    """Passing runs on hosts, each with its report, but without logs and journals (`harness.campaign.retention`)."""
     failing_seeds: Annotated[int, Meta(ge=1, le=1000)] = 5
     """Folders of simulated runs for each failure; a random seed that is not kept can be repeated."""
 

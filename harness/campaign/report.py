@@ -20,15 +20,13 @@ from onethrone.harness.campaign.failure_details import FailureDetails
 from onethrone.harness.campaign.metrics import CampaignMetrics
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
+from onethrone.harness.campaign.retention import SLOWEST
 from onethrone.harness.campaign.totals import TIME_UP
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.common import files
 from onethrone.harness.report.formatting import duration, thousands, visible
 from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.nemesis.faults import kind_noun
-
-SLOWEST = 3
-"""Number of a system's slowest elections to show."""
 
 
 class SystemView(NamedTuple):

@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.campaign import follow_up, host_shrink, journal
+from onethrone.harness.campaign import follow_up, host_shrink, journal, retention
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.host_run import run_folder
 from onethrone.harness.campaign.journal import HOSTS, SIMULATOR, CampaignJournal, Job
@@ -61,6 +61,8 @@ class CampaignState:
         """Whether a job was counted since the last report."""
         self.on_full: Callable[[], None] = lambda: None
         """Called when the disk is full, before the reserved space is released."""
+        self._highlights: dict[str, retention.Highlights] = {}
+        """Of the passing runs on disk, so that each outcome is read once."""
         self._log = log
         self._lock = _lock(folder)
         self.totals = read_totals(folder) if (folder / journal.FILE).exists() else Totals()
@@ -284,14 +286,10 @@ class CampaignState:
     # ---- retention -------------------------------------------------------------------------------------------------
 
     def apply_retention(self) -> None:
-        """Remove passing runs beyond the plan's limit, so that the rest is spread over the whole campaign."""
-        limit = self.plan.retention.passing
-        while len(self.totals.passing) > limit:
-            # Every second one, from the second on: gaps double, and are even again when all have doubled.
-            ids = self.totals.passing
-            ages = [int(name[1:]) for name in ids]
-            gaps = [later - earlier for earlier, later in zip([0, *ages], ages, strict=False)]
-            name = ids[gaps.index(min(gaps))] if limit else ids[0]
+        """Remove passing runs beyond the plan's limit."""
+        while len(self.totals.passing) > self.plan.retention.passing:
+            self._highlights = {name: self._highlights_of(name) for name in self.totals.passing}
+            name = retention.next_to_remove(self._highlights)
             folder = self.folder / "runs" / name
             size = outcomes.size_of(folder) if folder.exists() else 0
             run = run_folder(folder)
@@ -299,6 +297,11 @@ class CampaignState:
                 shutil.rmtree(run, ignore_errors=True)
             remaining = outcomes.size_of(folder) if folder.exists() else 0
             self.append("thin", id=name, bytes=size - remaining)
+
+    def _highlights_of(self, name: str) -> retention.Highlights:
+        return self._highlights.get(name) or retention.Highlights.of(
+            self.totals.passing[name], outcomes.load(self.folder / "runs" / name) or JobOutcome()
+        )
 
 
 def _refuse_to_overwrite(folder: Path) -> None:

@@ -232,8 +232,8 @@ class Totals:
         """Kind -> number of planned runs and batches."""
         self.seeds = 0
         """Number of seeds assigned to the simulator."""
-        self.passing: list[str] = []
-        """Job ids of the passing runs on hosts that are still on disk."""
+        self.passing: dict[str, str] = {}
+        """The target of each passing run on hosts that is still on disk, by job id."""
         self.passed = 0
         self.largest: dict[str, int] = {}
         """Kind -> the most bytes that one job of it left."""
@@ -287,7 +287,7 @@ class Totals:
         elif kind == "thin":
             if entry["id"] not in self.passing:
                 raise JournalError(f"no entry before it counted {entry['id']} as a passing run that is kept")
-            self.passing.remove(entry["id"])
+            del self.passing[entry["id"]]
             self.overall.bytes -= entry["bytes"]
 
     def pending_job(self, entry: dict[str, Any]) -> PendingJob:
@@ -332,7 +332,7 @@ class Totals:
         self._count_failures(job, runs, at)
         if job.backend == HOSTS and runs.valid and size:
             self.passed += 1
-            self.passing.append(job.id)
+            self.passing[job.id] = job.target
 
     def _count_failures(self, job: Job, runs: RunCounts, at: float) -> None:
         for failure in runs.new:

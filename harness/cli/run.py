@@ -322,7 +322,8 @@ def _name(name: str | None) -> str | None:
 def schedule_file(path: Path) -> Path:
     file = path / "schedule.json" if path.is_dir() else path
     if not file.is_file():
-        raise UsageError(f"--schedule {path}: there is no schedule; give a schedule.json, or the folder of a run")
+        missing = "schedule" if path.exists() else "such file or folder"
+        raise UsageError(f"--schedule {path}: there is no {missing}; give a schedule.json, or the folder of a run")
     return file
 
 

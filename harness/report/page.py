@@ -43,6 +43,8 @@ def write_report(
     rerun_command: str,
     title: str | None = None,
     group: str | None = None,
+    *,
+    link_logs: bool = True,
 ) -> Path:
     """Writes the report of one run atomically, and returns its path.
 
@@ -53,6 +55,7 @@ def write_report(
         rerun_command: The shell command that runs it again; the page shows it as it is.
         title: For the browser's tab and the top of the page.  Default: the run's name.
         group: The group for the timeline, in a run with many.  Default: the group of the first violation.
+        link_logs: False if the log files are about to be removed.  The page has their lines either way.
 
     Raises:
         HistoryError: The history cannot be read.
@@ -64,7 +67,7 @@ def write_report(
         out = Path(out_path)
         # A simulated run is a function of its seed, and so is its report.
         started = "" if view["run"]["simulated"] else start_time(Path(history_path))
-        view["folder_url"] = _folder_url(Path(history_path), out)
+        view["folder_url"] = _folder_url(Path(history_path), out) if link_logs else None
         temporary = files.temporary_path(out)
         try:
             temporary.write_text(render(view, rerun_command, title, started), encoding="utf-8", errors="replace")
@@ -80,10 +83,10 @@ def _folder_url(history: Path, report: Path) -> str:
     return quote(os.path.relpath(folder.resolve(), report.parent.resolve()), errors="surrogateescape") + "/"
 
 
-def report_run(folder: Path, verdict: Verdict, command: str = "") -> None:
+def report_run(folder: Path, verdict: Verdict, command: str = "", *, link_logs: bool = True) -> None:
     """Writes the report into a run's folder, or warns that it cannot.  `command` replaces the usual rerun command."""
     with warn_on_error(f"{folder}: the report cannot be written"):
-        write_report(folder, verdict, folder / "report.html", command or usual_command(folder))
+        write_report(folder, verdict, folder / "report.html", command or usual_command(folder), link_logs=link_logs)
 
 
 def start_time(history: Path) -> str:

@@ -79,7 +79,8 @@ def load_source_run(path: Path, repeat: str | None = None) -> SourceRun:
     """
     file = path / "schedule.json" if path.is_dir() else path
     if not file.is_file():
-        raise UsageError(f"{path}: there is no schedule; give a schedule.json, or the folder of a run")
+        missing = "schedule" if path.exists() else "such file or folder"
+        raise UsageError(f"{path}: there is no {missing}; give a schedule.json, or the folder of a run")
     try:
         schedule = schedules.load(file)
     except ScheduleError as error:

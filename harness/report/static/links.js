@@ -63,6 +63,7 @@ const openTarget = () => {
 /* The commands name the run's folder as it was when the page was made.  If the page lies in that folder still, they
    get the path that it has now, so that they work from any directory and on any machine. */
 const UNQUOTED = /^[\w@%+=:,./-]+$/;
+const SMALLEST_CASE = 'failing'; // the link that `shrink` makes to a run
 const pathOfPage = () => {
   try {
     return decodeURIComponent(location.pathname);
@@ -72,10 +73,11 @@ const pathOfPage = () => {
 };
 const locate = (word) => {
   const { folder } = document.querySelector('main').dataset;
-  if (location.protocol !== 'file:' || !UNQUOTED.test(folder) || !`${word}/`.startsWith(`${folder}/`)) return word;
+  const start = `/${word}/`.indexOf(`/${folder}/`); // above 0: the folder is relative, and the word its full path
+  if (location.protocol !== 'file:' || !UNQUOTED.test(folder) || start < 0 || (start && word[0] !== '/')) return word;
   const here = pathOfPage().replace(/\/[^/]*$/, '');
-  if (here.split('/').pop() !== folder.split('/').pop()) return word;
-  return (UNQUOTED.test(here) ? here : `'${here.replaceAll("'", "'\\''")}'`) + word.slice(folder.length);
+  if (![folder.split('/').pop(), SMALLEST_CASE].includes(here.split('/').pop())) return word;
+  return (UNQUOTED.test(here) ? here : `'${here.replaceAll("'", "'\\''")}'`) + word.slice(start + folder.length);
 };
 /* Each word is an element, so that a line does not break at the hyphens of an option. */
 const layoutCommands = () => {

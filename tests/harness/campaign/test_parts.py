@@ -30,6 +30,7 @@ from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.journal import HOSTS, SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.outcome import JobOutcome
 from onethrone.harness.campaign.plan import CampaignPlan, HostsSection, Retention, SimulatorSection, Target
+from onethrone.harness.campaign.retention import Highlights, next_to_remove
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.totals import Totals, read_totals
 from onethrone.harness.common.terminal import printable
@@ -278,15 +279,31 @@ def test_passing_runs_that_stay_are_spread_and_failing_ones_are_never_removed(tm
     assert [int(name[1:]) for name in read_totals(tmp_path).passing] == passing
 
 
+def test_runs_that_the_morning_page_points_to_are_removed_last() -> None:
+    plain = Highlights("etcd", [10.0], (1.0, None, None), set())
+    runs = {
+        "h00001": plain._replace(slowest_ms=[900.0, 800.0, 700.0]),
+        "h00002": plain._replace(longest_s=(5.0, None, None)),
+        "h00003": plain._replace(errors={"panic"}),
+        "h00004": plain._replace(target="zookeeper"),
+        "h00005": plain._replace(errors={"panic"}),
+        "h00009": plain,
+    }
+    for expected in ("h00009", "h00005"):
+        assert next_to_remove(runs) == expected
+        del runs[expected]
+
+
 def test_a_passing_run_is_made_small_and_can_still_be_judged(tmp_path: Path) -> None:
     history = Path("tests/histories/good-run.jsonl").read_bytes()
     (tmp_path / "history.jsonl").write_bytes(history)
-    for name in ("plan.toml", "schedule.json", "results.json", "report.html", "controller.log"):
+    kept = {"plan.toml", "thing.toml", "schedule.json", "results.json", "report.html"}
+    for name in (*kept, "controller.log"):
         (tmp_path / name).write_text(name)
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1" / "journal.jsonl").write_text("much")
     host_run.compact(tmp_path)
-    assert sorted(path.name for path in tmp_path.iterdir()) == sorted(host_run.COMPACT_FILES)
+    assert {path.name for path in tmp_path.iterdir()} == {*kept, "history.jsonl.gz"}
     assert gzip.decompress((tmp_path / "history.jsonl.gz").read_bytes()) == history
 
 

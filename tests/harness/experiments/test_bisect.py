@@ -156,7 +156,7 @@ def test_the_first_good_release_is_named_also_after_a_kill(
         (("{run}", "--versions", "0.3.11..0.3.17", "--promise", "durable"), "did you mean durability?"),
         (("{run}", "--versions", "3.4..3.9", "--system", "etcd"), "etcd has no releases on PyPI"),
         (("{run}/schedule.json", "--versions", "1,2", "--system", "pysyncobj", "--promise", "votes"), "no release '1'"),
-        (("{run}/nowhere", "--versions", "1,2"), "there is no schedule"),
+        (("{run}/nowhere", "--versions", "1,2"), "there is no such file or folder"),
         (("{run}", "--versions", "1..3", "--install", "get {{version}}"), "--install needs a list"),
         (("{run}", "--versions", "1,1", "--install", "get {{version}}"), "is one release"),
         (("{run}", "--versions", "1,2;id", "--install", "get {{version}}"), "'2;id' is not a version"),

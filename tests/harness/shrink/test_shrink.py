@@ -253,7 +253,7 @@ def refused(*argv: str | Path) -> str:
 
 
 def test_what_cannot_be_shrunk_is_refused_with_the_reason(run: Path, tmp_path: Path) -> None:
-    assert "there is no schedule" in refused(tmp_path / "nowhere")
+    assert "there is no such file or folder" in refused(tmp_path / "nowhere")
     garbage = tmp_path / "garbage"
     shutil.copytree(run, garbage)
     (garbage / "simulated.json").write_text("{", encoding="utf-8")
