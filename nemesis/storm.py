@@ -244,7 +244,7 @@ def _check_duration(duration_s: float, recovery_s: float | None, burst_s: float)
     if duration_s < MIN_DURATION_S or _sure_storm_s(duration_s, recovery_s) < burst_s:
         raise TooShort(
             f"{duration_s:g} s is too short for a storm and two recovery phases of up to "
-            f"{_recovery_s(duration_s, recovery_s):g} s; take {_shortest_duration_s(burst_s, recovery_s):g} s or more"
+            f"{_recovery_s(duration_s, recovery_s):g} s; use {_shortest_duration_s(burst_s, recovery_s):g} s or more"
         )
 
 

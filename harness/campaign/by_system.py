@@ -22,8 +22,9 @@ from onethrone.checker.catalog import CODES, Severity
 from onethrone.checker.damage import damage_rank
 from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.campaign.outcome import Failure
-from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan
+from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, system_label
 from onethrone.harness.campaign.totals import FailureGroup, RunCounts, Totals, quantity
+from onethrone.harness.systems.notation import FILE
 
 WHERE = {HOSTS: "on hosts", SIMULATOR: "in the simulator"}
 _WORDS = ("invalid", "unknown", "expected", "valid")
@@ -114,7 +115,9 @@ def judged(runs: RunCounts) -> int:
 def names(plan: CampaignPlan, totals: Totals) -> dict[str, str]:
     """What people call each target's system."""
     systems = {target: target for _, target, _ in totals.by_target}
-    systems |= {target.name: target.system_name for target in plan.targets} | totals.systems
+    for each in plan.targets:
+        systems[each.name] = system_label(each.system) if each.system.endswith(FILE) else each.system_name
+    systems |= totals.systems
     bugs = {target.name: target.ensemble.bug for target in plan.targets} | totals.planted
     labels = {
         target: f"{system} with the planted bug {bugs[target]}" if bugs.get(target) else system
@@ -133,9 +136,9 @@ def failures(plan: CampaignPlan, totals: Totals) -> list[SystemFailure]:
             failed = {backend: sum(_runs(group, backend, target) for group in groups) for backend in BACKENDS}
             rates = tuple(Rate(backend, n, judged(runs[backend, target])) for backend, n in failed.items() if n)
             notable = [failure for group in groups for failure in _notable(group, target)]
-            worst = min(notable, key=lambda failure: (_badness(failure), not failure.folder))
+            worst = min(notable, key=lambda failure: (badness(failure), not failure.folder))
             distinct.append(SystemFailure(target, name, target in expected, groups, rates, notable[0], worst))
-    return sorted(distinct, key=lambda f: (f.expected, bool(f.bug), _badness(f.worst), -f.rates[0].failed))
+    return sorted(distinct, key=lambda f: (f.expected, bool(f.bug), badness(f.worst), -f.rates[0].failed))
 
 
 def results(
@@ -232,7 +235,7 @@ def _worst_code(failure: Failure) -> str:
     return failure.codes[0] if failure.codes else failure.signature.code
 
 
-def _badness(failure: Failure) -> tuple[int, int]:
+def badness(failure: Failure) -> tuple[int, int]:
     """A sort key: the worst first."""
     code = _worst_code(failure)
     return damage_rank(CODES[code].promise if code in CODES else failure.signature.promise, code)

@@ -39,7 +39,6 @@ from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.batch import abandon
 from onethrone.harness.campaign.child import ChildProcess, stop_orphans
 from onethrone.harness.campaign.deadlines import BatchDeadlines, RunDeadlines
-from onethrone.harness.campaign.forecast import OVERHEAD_S
 from onethrone.harness.campaign.host_run import run_folder
 from onethrone.harness.campaign.journal import SEEDS, SIMULATOR, SPEC, Job, JobSpec
 from onethrone.harness.campaign.outcome import JobOutcome
@@ -49,6 +48,7 @@ from onethrone.harness.campaign.totals import TIME_UP, PendingJob, Totals, quant
 from onethrone.harness.campaign.webhook import Notifier
 from onethrone.harness.common import durations, exit_codes, progress, signals
 from onethrone.harness.plan import trust
+from onethrone.harness.runs.run_schedule import OVERHEAD_S
 
 POLL_S = 0.1
 STATUS_S = 0.5
@@ -160,12 +160,21 @@ class Controller:
             return
         self._status_at, elapsed_s = now, now - self._started_at
         if not self._stop_reason:
-            left = progress.time_left(about_s=max(1.0, self._length_s - elapsed_s))
+            left = progress.time_left(about_s=max(1.0, *map(self._busy_for_s, self.workers)))
         elif self._is_overtime():
             left = f"finishing, {progress.time_left(at_most_s=self._length_s + OVERTIME_S - elapsed_s)}"
         else:
             left = "finishing"
         progress.current().update(terminal.status(self.plan, self.state.totals), round(elapsed_s), left)
+
+    def _busy_for_s(self, worker: Worker) -> float:
+        """Seconds until the worker is likely to be done.  On hosts, that is when no further run fits."""
+        job = worker.pending.job if worker.pending else None
+        if job is None or job.kind != "hosts":
+            return 0.0 if worker.kind == "follow" or worker.out_of_time else self._left_s()
+        run_s = worker.took_s.get(job.target) or self._run_lengths_s[job.target] + OVERHEAD_S
+        rest_s = max(0.0, worker.started_at + run_s - time.monotonic())
+        return rest_s if self._left_s() - rest_s < run_s else self._left_s()
 
     def _handle_signals(self) -> None:
         if self._signals > self._signals_seen:
@@ -207,11 +216,11 @@ class Controller:
         child, worker.child, worker.deadlines = worker.child, None, None
         self._on_exit(worker, code, child.why)
 
-    def _halt(self, why: str) -> None:
-        """Start no more runs."""
+    def _halt(self, why: str, details: str = "") -> None:
+        """Start no more runs.  The log has the `details` in place of `why`."""
         if not self._stop_reason:
             self._stop_reason = why
-            self._log(f"starting no more runs: {why}")
+            self._log(f"starting no more runs: {details or why}")
 
     # ---- what comes next -------------------------------------------------------------------------------------------
 
@@ -264,7 +273,8 @@ class Controller:
             if not self._stop_reason:
                 self._start(worker, self.state.next_run(worker.kind, worker.name))
         elif all(other.kind == "follow" or (other.out_of_time and not other.child) for other in self.workers):
-            self._halt(TIME_UP)
+            needs, left = durations.text(round(expected_s)), durations.text(max(0, round(self._left_s())))
+            self._halt(TIME_UP, f"the next one would take about {needs}, and only {left} are left")
 
     def _left_s(self) -> float:
         """Seconds until the time is up."""

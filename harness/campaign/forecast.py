@@ -16,6 +16,7 @@ from itertools import accumulate
 
 import msgspec
 
+from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import plan as plans
@@ -23,11 +24,10 @@ from onethrone.harness.campaign import rotation
 from onethrone.harness.campaign.journal import SIMULATOR
 from onethrone.harness.campaign.plan import CampaignPlan, Target
 from onethrone.harness.common import durations
+from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
+from onethrone.harness.runs.run_schedule import OVERHEAD_S, run_op_value, usable_capabilities
 from onethrone.harness.systems import registry
-from onethrone.nemesis.faults import default_kinds
-
-OVERHEAD_S = 12.0
-"""Seconds that a run usually needs to set up its hosts, start its servers, collect their logs, and be judged."""
+from onethrone.nemesis.faults import KINDS, default_kinds
 
 
 class TargetForecast(msgspec.Struct, frozen=True):
@@ -43,10 +43,13 @@ class TargetForecast(msgspec.Struct, frozen=True):
     hosts: list[str]
     servers: list[int]
     fault_sets: dict[str, list[str]]
-    """The kinds in each of its fault sets; none stands for every usual kind that the hosts can do."""
+    """The kinds in each of its fault sets.  The campaign leaves out those that its hosts turn out to lack."""
     left_out: dict[str, str]
     """The kinds of these sets that it cannot have, each with the reason."""
     simulated: bool
+    judged: list[str]
+    unjudged: dict[str, str]
+    """The promises that cannot make one of its runs fail, each with the reason."""
 
 
 class Forecast(msgspec.Struct, frozen=True):
@@ -94,9 +97,11 @@ def _is_own(target: Target) -> bool:
 def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, first_done_s: float) -> TargetForecast:
     sizes = {ensemble: plans.sizes_on(plan, target, ensemble) for ensemble in plan.hosts.ensembles}
     simulated = SIMULATOR in target.on and plan.simulator.processes > 0
-    unsupported = plans.unsupported_faults(plan, target)
-    fault_sets = {name: plan.fault_sets[name] for name in plans.fault_sets_of(plan, target)}
-    wanted = {kind for kinds in fault_sets.values() for kind in kinds or default_kinds()}
+    run = plans.any_run(plan, target)
+    unsupported = plans.unsupported_faults(plan, target) | (_impossible(run) if run else {})
+    unjudged = _unjudged(run) if run else {}
+    fault_sets = {name: plan.fault_sets[name] or default_kinds() for name in plans.fault_sets_of(plan, target)}
+    wanted = {kind for kinds in fault_sets.values() for kind in kinds}
     return TargetForecast(
         target.name,
         runs,
@@ -107,7 +112,26 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
         fault_sets={name: [kind for kind in kinds if kind not in unsupported] for name, kinds in fault_sets.items()},
         left_out={kind: why for kind, why in unsupported.items() if kind in wanted},
         simulated=simulated,
+        judged=[promise for promise in PROMISE_NAMES if promise not in (*unjudged, *MEASURED_ONLY)],
+        unjudged=unjudged,
     )
+
+
+def _impossible(run: Plan) -> dict[str, str]:
+    """The kinds of fault that need something that the system lacks, each with the reason."""
+    capabilities = usable_capabilities({host: {} for host in host_names(run)}, system_of(run))
+    return {name: why for own in capabilities.values() for name, kind in KINDS.items() if (why := own.get(kind.needs))}
+
+
+def _unjudged(run: Plan) -> dict[str, str]:
+    value = run_op_value(run, system_of(run), ensemble_of(run))
+    return {promise: value["why"][promise] for promise in value["unjudged"] if promise not in MEASURED_ONLY}
+
+
+def _by_reason(reasons: dict[str, str]) -> Iterator[str]:
+    """Such as "kill, pause: WHY"."""
+    for why in dict.fromkeys(reasons.values()):
+        yield f"{', '.join(name for name in reasons if reasons[name] == why)}: {why}"
 
 
 def refuse_if_too_short(expected: Forecast) -> None:
@@ -141,9 +165,10 @@ def describe(expected: Forecast) -> Iterator[str]:
         yield summary(target)
         yield f"  servers: {' or '.join(map(str, target.servers))}"
         for name, kinds in target.fault_sets.items():
-            yield f"  fault set {name}: {', '.join(kinds) or 'every usual kind that the hosts can do'}"
-        for why in dict.fromkeys(target.left_out.values()):
-            yield f"  without {', '.join(kind for kind in target.left_out if target.left_out[kind] == why)}: {why}"
+            yield f"  fault set {name}: {', '.join(kinds)}"
+        yield from (f"  without {line}" for line in _by_reason(target.left_out))
+        yield f"  judges: {', '.join(target.judged) or 'nothing'}"
+        yield from (f"  does not judge {line}" for line in _by_reason(target.unjudged))
     yield ""
     if expected.simulator_processes:
         yield f"The simulator runs in {plural(expected.simulator_processes, 'process', 'processes')}."
@@ -154,4 +179,4 @@ def describe(expected: Forecast) -> Iterator[str]:
             f"A failure is run again and shrunk on its hosts: for up to {durations.text(expected.shrink_each_s)} each, "
             f"and {durations.text(expected.shrink_all_s)} in all."
         )
-    yield "This was a dry run. The campaign itself first checks that the hosts work and that the servers start."
+    yield "This was a dry run. The campaign first checks which faults the hosts can do, and that the servers start."

@@ -4,7 +4,7 @@ The work itself is `onethrone shrink` in a child process (`harness.experiments.s
 failure. It takes that ensemble's time from ordinary runs, so:
 
 1.  It waits until every target has had its first run there.
-2.  A target of which nothing was shrunk yet goes first, and then the worst failure.
+2.  A target of which nothing was shrunk yet goes first, and then the worst failure, as on the morning page.
 3.  One bug breaks several promises, in varying order. A failure is *covered*, and not shrunk, if the run of one that
     was shrunk broke the same promise and was at least as bad.
 4.  The time is limited for each failure, and for all together (`plan.Shrink`). Targets that wait share what is left.
@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from onethrone.checker.catalog import CODES, Severity
 from onethrone.checker.plural import join_with_and, plural
+from onethrone.harness.campaign.by_system import badness
 from onethrone.harness.campaign.follow_up import shrunk_folder
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.outcome import size_of
@@ -66,10 +67,10 @@ def _has_time(last: FollowUp, plan: CampaignPlan) -> bool:
     return plan.shrink.limit_s - last.took_s >= 2 * RUN_MIN_S
 
 
-def urgency(job: Job, totals: Totals) -> tuple[bool, int]:
+def urgency(job: Job, totals: Totals) -> tuple[bool, tuple[int, int]]:
     """A sort key: the lowest goes first."""
     group = _group(job, totals)
-    return bool(_shrunk_siblings(group, totals)), _severity(group)
+    return bool(_shrunk_siblings(group, totals)), badness(group.failure)
 
 
 def budget_s(job: Job, totals: Totals, plan: CampaignPlan, left_s: float, targets: int) -> float:

@@ -314,11 +314,14 @@ def load(
     for key, value in (changes or {}).items():
         old = document.get(key)
         document[key] = old | value if isinstance(old, dict) else value
-    return from_document(document, path)
+    return from_document(document, path, limit_is_option="time" in (changes or {}))
 
 
-def from_document(document: Document, path: Path | None = None) -> CampaignPlan:
-    """The plan of a parsed file, with the defaults that follow from its systems.  Raises UsageError."""
+def from_document(document: Document, path: Path | None = None, *, limit_is_option: bool = False) -> CampaignPlan:
+    """The plan of a parsed file, with the defaults that follow from its systems.  Raises UsageError.
+
+    `limit_is_option`: `[time] limit_s` came from --time-limit, so errors name that.
+    """
     unreadable: list[Problem] = []
     plan = toml_document.decode(document, CampaignPlan, unreadable)
     if path and plan.hosts.ssh_config:
@@ -326,7 +329,9 @@ def from_document(document: Document, path: Path | None = None) -> CampaignPlan:
     plan = _with_defaults(plan, document)
     toml.refuse(path or "", [*unreadable, *independent(unreadable, _problems(plan))])
     plan = msgspec.structs.replace(plan, targets=tuple(_fitted(plan, target) for target in plan.targets))
-    toml.refuse(path or "", [problem for target in plan.targets for problem in _too_short(plan, target)])
+    toml.refuse(
+        path or "", [problem for target in plan.targets for problem in _too_short(plan, target, limit_is_option)]
+    )
     return plan
 
 
@@ -382,7 +387,7 @@ def capacity(plan: CampaignPlan, ensemble: str) -> int:
 
 def run_lengths_s(plan: CampaignPlan) -> dict[str, float]:
     """By target, the length of its runs on hosts."""
-    runs = {target.name: _any_run(plan, target) for target in plan.targets}
+    runs = {target.name: any_run(plan, target) for target in plan.targets}
     return {name: time_limit_s(run, system_of(run)) for name, run in runs.items() if run is not None}
 
 
@@ -394,7 +399,7 @@ def sizes_on(plan: CampaignPlan, target: Target, ensemble: str) -> list[int]:
 
 def unsupported_faults(plan: CampaignPlan, target: Target) -> dict[str, str]:
     """The kinds of fault that a target's runs on hosts cannot have, each with the reason."""
-    run = _any_run(plan, target)
+    run = any_run(plan, target)
     return {} if run is None else _unsupported(plan, run)
 
 
@@ -406,7 +411,7 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
     return reasons
 
 
-def _any_run(plan: CampaignPlan, target: Target) -> Plan | None:
+def any_run(plan: CampaignPlan, target: Target) -> Plan | None:
     """One of a target's runs on hosts, with any faults; None if it has none."""
     for ensemble in plan.hosts.ensembles:
         if sizes := sizes_on(plan, target, ensemble):
@@ -504,7 +509,7 @@ def _with_useful_fault_sets(plan: CampaignPlan, target: Target) -> Target:
 
 def _fitted(plan: CampaignPlan, target: Target) -> Target:
     """Give a target longer runs if the plan sets no length, and the system's default is too short for its bounds."""
-    run = _any_run(plan, target)
+    run = any_run(plan, target)
     if run is None or run.time.limit_s:
         return target
     system = system_of(run)
@@ -546,7 +551,7 @@ def _problems(plan: CampaignPlan, *, of_runs: bool = True) -> list[Problem]:
 
 def _nowhere_to_run(plan: CampaignPlan) -> Iterator[Problem]:
     for number, target in enumerate(plan.targets, 1):
-        if _any_run(plan, target) is None and not (SIMULATOR in target.on and plan.simulator.processes):
+        if any_run(plan, target) is None and not (SIMULATOR in target.on and plan.simulator.processes):
             needs = f"an ensemble of {min(target.servers)} hosts" if HOSTS in target.on else "[simulator] processes"
             yield Problem(f"targets {number}", "", f"{target.name} would never run: it needs {needs}")
 
@@ -689,11 +694,13 @@ def _why_too_short(run: Plan) -> str:
     return ""
 
 
-def _too_short(plan: CampaignPlan, target: Target) -> list[Problem]:
+def _too_short(plan: CampaignPlan, target: Target, limit_is_option: bool) -> list[Problem]:
     """A run needs time for its faults and both recovery phases; the bound of `convergence` says how much."""
     problems = []
-    if (run := _any_run(plan, target)) is not None and (why := _why_too_short(run)):
-        problems.append(Problem("" if target.limit_s else "time", f"limit_s, for target {target.name}", why))
+    if (run := any_run(plan, target)) is not None and (why := _why_too_short(run)):
+        table = "" if target.limit_s or limit_is_option else "time"
+        key = "--time-limit" if limit_is_option and not target.limit_s else "limit_s"
+        problems.append(Problem(table, f"{key}, for target {target.name}", why))
     if SIMULATOR in target.on and plan.simulator.processes:
         servers = min(target.servers)
         simulation = simulator_settings(plan, target, servers)

@@ -215,7 +215,7 @@ class CampaignState:
                 self._plan(msgspec.structs.replace(repeat.job, id=f"h{self.totals.jobs['hosts'] + 1:05}", repeats=name))
 
     def _log_outcome(self, job: Job, outcome: JobOutcome) -> None:
-        label = f"{job.target}, {job.servers} servers, {job.fault_set}"
+        label = f"{job.target}, {job.servers} servers, fault set {job.fault_set}"
         label = f"canary {job.bug}" if job.canary else f"{label}, bug {job.bug}" if job.bug else label
         if job.kind == "hosts":
             problem = f"  ({outcome.harness[0].why.splitlines()[0]})" if outcome.harness else ""

@@ -16,6 +16,7 @@ import click
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import forecast, journal, terminal
 from onethrone.harness.campaign import plan as plans
@@ -33,6 +34,7 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.toml import Document
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.plan import trust
+from onethrone.harness.plan.checks import MIN_PARTICIPANTS
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results.best_effort import warn_on_error
@@ -147,6 +149,7 @@ def campaign(**values: Any) -> int:
     """
     options = _Options(**values)
     _check_options(options)
+    _check_hosts(options)
     if options.init:
         return _init(options)
     return _resume(options) if options.resume else _start(options)
@@ -171,6 +174,15 @@ def _check_options(options: _Options) -> None:
         raise UsageError(
             f"{options.path} is a plan, and names its own systems", remedy="Give the plan or --system, but not both."
         )
+
+
+def _check_hosts(options: _Options) -> None:
+    for hosts in options.hosts:
+        if (count := len(provisioners.parse(hosts).names)) < MIN_PARTICIPANTS:
+            raise UsageError(
+                f"--hosts {hosts}: that is {plural(count, 'host')}, and an election needs at least {MIN_PARTICIPANTS}",
+                remedy="Give --hosts lab:3 for three throwaway hosts, or --hosts n1,n2,n3 for your own.",
+            )
 
 
 def _start(options: _Options) -> int:
@@ -246,7 +258,7 @@ def _resumed_plan(folder: Path, options: _Options) -> plans.CampaignPlan:
 def _new_plan(options: _Options) -> plans.CampaignPlan:
     """The plan of a new campaign."""
     if options.systems:
-        return plans.from_document(_document(options))
+        return plans.from_document(_document(options), limit_is_option=bool(options.time_limit_s))
     if options.path is None and not DEFAULT.exists():
         raise UsageError(f"no system is named, and there is no {DEFAULT} here", remedy=_NAME_YOUR_SYSTEM)
     return plans.load(options.path or DEFAULT, trust.Trust(options.trusted), changes=options.plan_keys())
@@ -371,7 +383,7 @@ def _init(options: _Options) -> int:
     text = TEMPLATE.format(path=path)
     if options.systems:
         document = _document(options)
-        plan = plans.from_document(document)
+        plan = plans.from_document(document, limit_is_option=bool(options.time_limit_s))
         forecast.refuse_if_too_short(forecast.forecast(plan, plan.length_s))
         text = short_plan(document, str(path))
     try:

@@ -152,10 +152,7 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in new ver
         if isinstance(value, float):
             return value
         option = max(param.opts, key=len) if param is not None else "a length of time"
-        try:
-            seconds = duration_s(str(value), option)
-        except UsageError as error:
-            self.fail(error.message, param, ctx)
+        seconds = duration_s(str(value), option)
         if not self._least_s <= seconds <= self._most_s:
             self.fail(f"from {self._least_s:g} s to {self._most_s:g} s, not {value}", param, ctx)
         return seconds

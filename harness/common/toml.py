@@ -320,6 +320,8 @@ def describe_value(value: Any) -> str:
 
 def did_you_mean(word: str, choices: Collection[str]) -> str:
     """The closest of the choices, or else the first of them, as the end of a sentence that refuses `word`."""
+    if not choices:
+        return " (there are none)"
     close = difflib.get_close_matches(word, list(choices), n=1)
     more = f", and {len(choices) - LISTED_MAX} more" if len(choices) > LISTED_MAX else ""
     return f" (did you mean {close[0]}?)" if close else f" (there are: {', '.join(list(choices)[:LISTED_MAX])}{more})"

@@ -129,7 +129,7 @@ def _directory_problems(plan: Plan) -> list[Problem]:
         )
     if len(directory) + len(plan.name) > MAX_PATH:
         result.append(
-            Problem("", "name", f"at most {MAX_PATH} characters together with [hosts] directory; take a shorter name")
+            Problem("", "name", f"at most {MAX_PATH} characters together with [hosts] directory; use a shorter name")
         )
     return result
 

@@ -34,6 +34,8 @@ def read(path: Path, kind: type[msgspec.Struct], remedy: str = "", *, saved: boo
     folder.
     """
     document = toml.read(path, remedy)
+    if "start" in document and not document.keys().isdisjoint(("patterns", "says")):
+        raise UsageError(f"{path}: this is a system file, not a plan", remedy=f"Give it as --system {path}")
     simulated = os.path.exists(path.parent / "simulated.json")
     renamed = {} if TARGETS in kind.__struct_fields__ else _upgrade_lab(document, simulated=simulated)
     document = toml.upgrade(document, kind, renamed)

@@ -299,7 +299,7 @@ def _content(path: Path) -> bytes:
 def _commands(description: Path) -> list[str]:
     """Every string of a TOML system except its patterns and claims: any of them may end up in a command."""
     try:
-        document = toml.read(description, noun="system")
+        document = toml.read(description, noun="system file")
     except UsageError as error:
         return [error.message]
     harmless = ("patterns", "claims", "says")  # `says` is what 0.2 called the patterns

@@ -28,6 +28,9 @@ from onethrone.nemesis.faults import KINDS, conflicts
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 
+OVERHEAD_S = 12.0
+"""Seconds that a run usually needs to set up its hosts, start its servers, collect their logs, and be judged."""
+
 Capabilities = Mapping[str, Mapping[str, str]]
 """By host and capability: "", or why it is not there."""
 

@@ -13,6 +13,7 @@ import importlib
 import importlib.machinery
 import importlib.metadata
 import importlib.util
+import os
 import re
 import sys
 import tomllib
@@ -96,6 +97,8 @@ def load(name: str) -> type[System]:
 
         return load_class(Path(name))
     target = name if ":" in name else _entry_points().get(name)
+    if target is None and os.path.isfile(name + FILE):
+        raise UsageError(f"there is no {name!r} (did you mean the file {name}{FILE}?)")
     if target is None:
         raise UsageError(
             f"there is no {name!r} (there are: {', '.join(names())}; a plug-in of yours is MODULE:CLASS, or FILE.toml)"

@@ -135,7 +135,7 @@ def test_a_host_that_lacks_what_a_fault_needs_is_named_with_the_reason() -> None
 def test_the_duration_that_is_advised_to_who_gave_too_little_is_enough(act_s: float | None, detect_s: float) -> None:
     with pytest.raises(ScheduleError) as caught:
         draw(1, 5, 1.0, recovery_s=act_s, detect_s=detect_s)
-    least_s = float(re.findall(r"take (\S+) s or more", str(caught.value))[0])
+    least_s = float(re.findall(r"use (\S+) s or more", str(caught.value))[0])
     assert draw(1, 5, least_s, recovery_s=act_s, detect_s=detect_s).faults
     if least_s > 20:
         with pytest.raises(ScheduleError):
@@ -143,7 +143,7 @@ def test_the_duration_that_is_advised_to_who_gave_too_little_is_enough(act_s: fl
 
 
 def test_too_short_or_too_small_is_refused_with_what_would_do() -> None:
-    with pytest.raises(ScheduleError, match="take 20 s or more"):
+    with pytest.raises(ScheduleError, match="use 20 s or more"):
         draw(1, 5, 10.0)
     with pytest.raises(ScheduleError, match="at least 3"):
         draw(1, 2)

@@ -26,12 +26,10 @@ from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.runs.run import execute
-from onethrone.harness.runs.run_schedule import load_schedule
+from onethrone.harness.runs.run_schedule import OVERHEAD_S, load_schedule
 from onethrone.harness.systems import registry
 
 PLAN, SCHEDULE = "plan.toml", "schedule.json"
-SETUP_S = 10.0
-"""Seconds that a run takes beyond its schedule, roughly."""
 
 
 def release_plan(plan: Plan, version: str) -> Plan:
@@ -73,7 +71,7 @@ class BisectRunner:
         runs, (schedule, _) = self.bisection.runs_left(), load_schedule(plan)
         number = f"run {len(release.runs) + 1} of {self.bisection.runs_per_release}"
         work.text = f"trying {release.version}, {number}; up to {plural(runs, 'run')} to go"
-        work.expect(runs * statistics.fmean(self._took_s or [SETUP_S + (schedule.expected_s if schedule else 0.0)]))
+        work.expect(runs * statistics.fmean(self._took_s or [OVERHEAD_S + (schedule.expected_s if schedule else 0.0)]))
 
     def _prepare(self, version: str) -> Plan:
         """Installs the version if there is a command for that, and returns the plan of its runs."""

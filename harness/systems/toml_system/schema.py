@@ -132,7 +132,7 @@ class SystemFile(msgspec.Struct, frozen=True):
 def read(path: Path) -> SystemFile:
     """Read and validate a TOML system.  Raises UsageError, with every mistake."""
     renamed: dict[str, str] = {}
-    document = toml.upgrade(toml.read(path, noun="system"), SystemFile, renamed)
+    document = toml.upgrade(toml.read(path, noun="system file"), SystemFile, renamed)
     if not provenance.in_run(path):
         toml.warn_of_old_keys(path, renamed)
     problems: list[Problem] = []
@@ -155,7 +155,7 @@ def _as_lists(table: dict[str, Any]) -> dict[str, Any]:
 
 def copy(source: Path, target: Path) -> None:
     """Copy a TOML system.  One from a run of 0.2 gets the new keys, so that the copy is valid in any folder."""
-    original = toml.read(source, noun="system")
+    original = toml.read(source, noun="system file")
     document = toml.upgrade(original, SystemFile, {})
     if document == original:
         shutil.copy(source, target)

@@ -126,7 +126,7 @@ class TomlSystem:
         return TomlSystem(only_polls, Ensemble(self._nodes), attached=True)
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        return {"clock": "the clock of commands cannot be skewed, because they may run as any user"}
+        return {"clock": "the clock cannot be skewed for a system that a TOML file describes"}
 
     def lifecycle(self) -> TomlSystem:
         return self

@@ -9,12 +9,18 @@ from typing import Any
 
 import pytest
 
-from onethrone.harness.campaign.plan import load
+from onethrone.harness.campaign.controller import Controller
+from onethrone.harness.campaign.plan import from_document, load
 from onethrone.harness.campaign.state import CampaignState
 from tests.support.outputs import command
 from tests.support.paths import ROOT
 
 Capture = pytest.CaptureFixture[str]
+THING = """
+start = "exec thing"
+patterns = { leads = "leading (?P<epoch>.+)", follows = "following (?P<leader>.+)", no_leader = "looking" }
+claims = { unique-leader = "always" }
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -37,6 +43,41 @@ def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsy
     for words in ("etcd: about 8 runs of 60 s on a,b,c", "servers: 3\n", "without clock: ", "5 min in all"):
         assert words in out
     assert not list(Path().iterdir())
+
+
+def test_a_dry_run_lists_the_faults_and_the_promises_of_a_system_file(capsys: Capture) -> None:
+    Path("thing.toml").write_text(THING)
+    (thing,) = dry_run(capsys, "--system", "thing.toml")["targets"]
+    assert "kill" in thing["fault_sets"]["all"]
+    assert {"clock", "step-down"} <= thing["left_out"].keys() - thing["fault_sets"]["all"]
+    assert thing["judged"] == ["unique-leader"]
+    assert thing["unjudged"]["durability"] == "thing does not claim it"
+
+
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        ("campaign thing.toml", "this is a system file, not a plan"),
+        ("run --plan thing.toml", "this is a system file, not a plan"),
+        ("campaign --system thing", "did you mean the file thing.toml?"),
+        ("campaign --system thing.toml --set a=1", "no such key (there are none)"),
+    ],
+)
+def test_slips_with_a_system_file_get_one_clear_error(words: str, reason: str, capsys: Capture) -> None:
+    Path("thing.toml").write_text(THING)
+    code, _, err = command(capsys, *words.split())
+    assert (code, err.count("onethrone: ")) == (254, 1)
+    assert reason in err
+
+
+def test_a_session_in_which_no_run_fits_says_so(tmp_path: Path) -> None:
+    plan = from_document({"targets": [{"system": "etcd"}]})
+    (tmp_path / "campaign.toml").write_text(plan.to_toml())
+    lines: list[str] = []
+    controller = Controller(tmp_path, plan, 20.0, lines.append)
+    controller.state.append("count", id=controller.state.next_run("hosts", "lab:5").job.id, runs={"valid": 1})
+    controller.run()
+    assert any(line.startswith("starting no more runs: the next one would take about 72 s") for line in lines)
 
 
 def test_our_own_server_gets_the_simulator_and_the_canary_when_it_is_named(capsys: Capture) -> None:
@@ -102,7 +143,10 @@ def test_a_canary_that_is_missed_keeps_no_target_from_its_first_run(tmp_path: Pa
         ("--system etc", "there is no 'etc'"),
         ("--system etcd --set election=1", "did you mean election_ms?"),
         ("--system etcd --hosts lab:2", "2"),
-        ("--system nats --time-limit 60", "60 s is too short"),
+        ("--system etcd --hosts lab3", "--hosts lab3: that is 1 host"),
+        ("--system thing.toml", "there is no such system file"),
+        ("--system etcd --for 6mins", "onethrone: --for '6mins': give a length of time"),
+        ("--system nats --time-limit 60", "--time-limit, for target nats: 60 s is too short"),
         ("--init --system nats --for 1m", "would get no run"),
     ],
 )

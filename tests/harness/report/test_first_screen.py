@@ -133,6 +133,21 @@ def test_you_choose_a_group_in_the_page_and_a_violation_brings_its_own(open_repo
     expect(chosen).to_contain_text("group twice")
 
 
+def test_the_commands_of_a_smallest_case_follow_its_folder(
+    chromium: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)  # so the page has its folder as a relative path, and the command as a full one
+    made, moved, link = tmp_path / "run", tmp_path / "moved" / "run", tmp_path / "moved" / "failing"
+    made.mkdir()
+    write_report(made, check(good().write(made / "history.jsonl")), made / "report.html", f"onethrone check {made}")
+    shutil.copytree(made, moved)
+    link.symlink_to("run")
+    with chromium.new_page() as page:
+        for folder in (moved, link):
+            page.goto((folder / "report.html").as_uri())
+            assert shlex.split(page.locator("#next").text_content() or "") == ["onethrone", "check", str(folder)]
+
+
 def test_the_commands_name_the_folder_that_the_page_is_in(chromium: Browser, tmp_path: Path) -> None:
     made, sent = tmp_path / "run", tmp_path / "it's mine" / "run"
     made.mkdir()
