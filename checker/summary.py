@@ -67,7 +67,8 @@ class LongestTimes(msgspec.Struct, frozen=True):
     leaderless_s: Bound = 0.0
     """The longest real time without a leader, whatever caused it."""
     wait_s: Bound | None = None
-    """The longest wait that `convergence` judged; None where it is not judged."""
+    """The longest wait that `convergence` judged; None where it is not judged.  It can exceed `leaderless_s`, since it
+    lasts until every member of the healthy majority follows the leader."""
     without_write_s: Bound | None = None
     """The longest time in which clients tried to write, and no write was acknowledged; None if none tried."""
 
@@ -93,8 +94,8 @@ class LongestTimes(msgspec.Struct, frozen=True):
     @property
     def sentence(self) -> str:
         """The times as a sentence or two; empty if nothing was measured."""
-        judged = "" if self.wait_s is None else f"; longest wait of a healthy majority: {self.wait_s} s"
-        text = f"Longest time without a leader: {self.leaderless_s} s{judged}."
+        wait = f"; longest wait until all healthy servers followed one: {self.wait_s} s"
+        text = f"Longest time without a leader: {self.leaderless_s} s{'' if self.wait_s is None else wait}."
         if self.without_write_s is not None:
             text += f" Longest time without an acknowledged write: {self.without_write_s} s."
         return text if self != LongestTimes() else ""

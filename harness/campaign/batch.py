@@ -190,6 +190,7 @@ class _Batch:
         )
         crash = run.failures[0].strip().splitlines()[-1] if run.failures else ""
         outcome.judged("unknown" if run.valid is True and crash else run.valid)
+        outcome.note_checked(run.verdict)
         if run.verdict.violations:
             failure = failure_of(run.verdict, self._plan.target(job.target), job.bug, run.seed)
             outcome.failed(failure)

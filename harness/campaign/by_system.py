@@ -18,8 +18,9 @@ from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
-from onethrone.checker.catalog import CODES, Severity
+from onethrone.checker.catalog import CODES, LIVENESS, SAFETY, Severity
 from onethrone.checker.damage import damage_rank
+from onethrone.checker.plural import join_with_and
 from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.campaign.outcome import Failure
 from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, system_label
@@ -40,6 +41,11 @@ class Rate(NamedTuple):
     def __str__(self) -> str:
         noun = "simulated run" if self.backend == SIMULATOR else "run"
         return f"{self.failed:,} of {quantity(self.runs, noun)}"
+
+    @property
+    def phrase(self) -> str:
+        """The rate as it follows "failed in"."""
+        return "its only run" if self == (HOSTS, 1, 1) else str(self)
 
 
 class SystemFailure(NamedTuple):
@@ -73,7 +79,7 @@ class SystemFailure(NamedTuple):
     @property
     def rate(self) -> str:
         """Such as "2 of 3 runs and 40 of 812 simulated runs"."""
-        return " and ".join(map(str, self.rates))
+        return " and ".join(rate.phrase for rate in self.rates)
 
 
 class SystemResult(NamedTuple):
@@ -88,11 +94,26 @@ class SystemResult(NamedTuple):
     word: str
     """"valid", "invalid", "unknown", or "expected": it failed, as the plan expects."""
     outcome: str
-    """How it failed, or why it is unknown, or that every promise held; in sentences."""
+    """How it failed, or why it is unknown, or that no promise was broken; in sentences."""
 
     @property
     def rate(self) -> Rate:
         return Rate(self.backend, self.counts.invalid, judged(self.counts))
+
+    @property
+    def checked(self) -> str:
+        """For a valid system, the promises that held and those that no run checked; empty if that was not recorded."""
+        runs = {name: self.counts.checked.get(name, 0) for name in (*SAFETY, *LIVENESS)}
+        if self.word != "valid" or not (most := max(runs.values())):
+            return ""
+        held = [name if n == most else f"{name} (tested in {n:,} of {most:,} runs)" for name, n in runs.items() if n]
+        unchecked = join_with_and([name for name, n in runs.items() if not n])
+        return f"Held: {join_with_and(held)}." + (f" Not checked: {unchecked}." if unchecked else "")
+
+    @property
+    def writes_unchecked(self) -> bool:
+        """Whether it is valid although no run looked for lost writes."""
+        return bool(self.checked) and "durability" not in self.counts.checked
 
     @property
     def label(self) -> str:
@@ -158,7 +179,7 @@ def results(
         elif doubt := _doubt(runs, bool(bug) or expected, target in ours and backend in canary_missed):
             word, outcome = "unknown", doubt
         else:
-            word, outcome = "valid", "Every promise held."
+            word, outcome = "valid", "No promise was broken."
         if runs.with_errors and word != "invalid":
             outcome += f" Its servers reported errors in {quantity(runs.with_errors, 'run')}."
         rows.append(SystemResult(target, backend, labels[target], bug, runs, word, outcome))
@@ -198,7 +219,7 @@ def _doubt(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str:
         return f"{quantity(runs.unknown, 'run')} showed too little to tell.{harness}"
     if should_fail:
         return "It should have failed, and did not."
-    return "Every promise held, but the planted test bug was missed too." if canary_missed else ""
+    return "No promise was broken, but the planted test bug was missed too." if canary_missed else ""
 
 
 def _related(groups: list[FailureGroup], target: str) -> Iterator[tuple[FailureGroup, ...]]:

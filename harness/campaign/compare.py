@@ -33,7 +33,7 @@ from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import metrics
-from onethrone.harness.campaign.by_system import SystemResult, damage
+from onethrone.harness.campaign.by_system import Rate, SystemResult, damage
 from onethrone.harness.campaign.coverage import BINS_PER_DECADE, Coverage, Histogram
 from onethrone.harness.campaign.figures import describe_after
 from onethrone.harness.campaign.journal import SIMULATOR
@@ -212,6 +212,8 @@ def compare(before: Path, after: Path) -> CampaignComparison:
     ]
     systems.sort(key=lambda system: ("worse", "unknown", "better", "same").index(system.result))
     doubts = [*(doubt for system in systems for doubt in system.doubts), *_doubts(earlier, new)]
+    if earlier and later and not {key.system for key in earlier} & {key.system for key in later}:
+        doubts.insert(0, "the two campaigns have no system in common")
     failures = [failure for system in systems for failure in system.failures]
     old_total, new_total = _total(earlier.values()), _total(later.values())
     return CampaignComparison(
@@ -250,9 +252,10 @@ def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: floa
         result = "unknown"
     elif old.failed and not new.failed and failure_p_value(old.failed, old.runs, new.runs) < ALPHA:
         result = "better"
-    outcome = " ".join(_changes(failures, times, doubts)) or (
-        "No change." if old.runs else "Only the later campaign tested it."
-    )
+    unchanged = "No change was seen." if doubts else "No change."
+    if not (old.runs and new.runs):
+        unchanged = f"Only the {'later' if new.runs else 'earlier'} campaign tested it."
+    outcome = " ".join(_changes(failures, times)) or unchanged
     coverage = (_coverage_summary(old, new), _coverage_summary(new, old))
     return SystemChange(name, key.backend, result, outcome, doubts, failures, times, coverage)
 
@@ -283,7 +286,7 @@ def _failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float) -> Fail
     )
 
 
-def _changes(failures: list[FailureChange], times: list[ElectionTimeChange], doubts: list[str]) -> Iterator[str]:
+def _changes(failures: list[FailureChange], times: list[ElectionTimeChange]) -> Iterator[str]:
     """What changed for one system, the worst first."""
     new = sorted((failure for failure in failures if failure.change == "new"), key=lambda failure: not failure.worse)
     if new:
@@ -297,7 +300,6 @@ def _changes(failures: list[FailureChange], times: list[ElectionTimeChange], dou
         yield f"{quantity(len(gone), 'failure is', 'failures are')} gone{chance}."
     if shared := [failure for failure in failures if failure.change == "in both"]:
         yield f"It still fails: {shared[0].damage[0]}"
-    yield from (f"{doubt[0].upper()}{doubt[1:]}." for doubt in doubts)
 
 
 def _summary(systems: list[SystemChange], doubts: list[str]) -> str:
@@ -309,12 +311,21 @@ def _summary(systems: list[SystemChange], doubts: list[str]) -> str:
         worse += [f"{join_with_and(changes)} in {system.name}"] if changes else []
     if worse:
         return f"Worse: {'; '.join(worse)}"
+    failing = join_with_and([_still_fails(system) for system in systems if any(map(_persists, system.failures))])
     if doubts:
-        return f"Unknown: {doubts[0]}"
+        return f"Unknown whether it got worse: {failing}" if failing else f"Unknown: {doubts[0]}"
     rare = sum(failure.change == "new" and not failure.expected for system in systems for failure in system.failures)
-    return "Nothing got worse" + (
-        f", except for {quantity(rare, 'new failure')} that may be due to chance" * bool(rare)
-    )
+    chance = f", except for {quantity(rare, 'new failure')} that may be due to chance" if rare else ""
+    return f"Nothing got worse{chance}" + (f", but {failing}" if failing else "")
+
+
+def _persists(failure: FailureChange) -> bool:
+    return failure.change == "in both" and not failure.expected
+
+
+def _still_fails(system: SystemChange) -> str:
+    later = system.coverage[1]
+    return f"{system.name} still fails, in {Rate(system.backend, later.failed, later.runs).phrase}"
 
 
 def failure_p_value(failed: int, runs: int, other_runs: int) -> float:
@@ -358,7 +369,12 @@ def _doubts(earlier: dict[_Key, _Side], new: _Campaign) -> Iterator[str]:
 
 
 def _differ(old: CampaignPlan, new: CampaignPlan) -> bool:
-    return (old.targets, old.fault_sets) != (new.targets, new.fault_sets)
+    """Whether the plans test in different ways.  Another release or name of a system is what people compare."""
+    earlier, later = (
+        [msgspec.structs.replace(target, name="", system=target.system_name) for target in plan.targets]
+        for plan in (old, new)
+    )
+    return (earlier, old.fault_sets) != (later, new.fault_sets)
 
 
 def _total(sides: Iterable[_Side]) -> _Side:

@@ -22,6 +22,7 @@ from onethrone.harness.report.formatting import duration
 
 FILE = "compare.json"
 _CHANGES = {"new": "New", "gone": "Gone", "not run": "Not tested again", "in both": "In both"}
+_TOO_FEW = "too few elections to tell"
 _PAGE = page_of("compare.html")
 
 
@@ -51,6 +52,7 @@ def write(comparison: CampaignComparison, folder: Path) -> Path:
         "changes": _CHANGES,
         "rates": _rates,
         "measured": _measured,
+        "too_few": _TOO_FEW,
         "describe_after": describe_after,
     }
     files.write_atomically(folder / FILE, msgspec.json.format(msgspec.json.encode(comparison), indent=1) + b"\n")
@@ -62,23 +64,24 @@ def table(comparison: CampaignComparison) -> str:
     """The comparison for the terminal."""
     lines = [f"{comparison.summary}."]
     for system in comparison.systems:
-        before, after = (f"{side.failed} of {quantity(side.runs, 'run')}" for side in system.coverage)
+        before, after = (_rate(side.failed, side.runs) for side in system.coverage)
         lines += ["", f"{system.name}: {system.outcome}", f"  failed: {before} -> {after}"]
         lines += map(_failure, system.failures)
         lines += map(_times, _measured(system))
-    return "\n".join([*lines, *_bullets("Not shown:", comparison.doubts), *_bullets("Notes:", comparison.notes)])
+    return "\n".join([*lines, *_bullets("Limits of this comparison:", [*comparison.doubts, *comparison.notes])])
 
 
 def _is_later(failure: FailureChange) -> bool:
     return failure.change in ("new", "in both")
 
 
+def _rate(failed: int, runs: int) -> str:
+    return f"{failed:,} of {quantity(runs, 'run')}" if runs else "no runs"
+
+
 def _rates(failure: FailureChange) -> tuple[str, str]:
     """How often it occurred in the earlier campaign, and in the later one."""
-    own, other = (
-        f"{failed:,} of {quantity(runs, 'run')}" if runs else "no runs"
-        for failed, runs in ((failure.failed, failure.runs), (failure.failed_in_other, failure.runs_of_other))
-    )
+    own, other = _rate(failure.failed, failure.runs), _rate(failure.failed_in_other, failure.runs_of_other)
     return (other, own) if _is_later(failure) else (own, other)
 
 
@@ -100,5 +103,5 @@ def _failure(failure: FailureChange) -> str:
 def _times(time: ElectionTimeChange) -> str:
     before, after = (duration(round(ms * 1e6)) for ms in (time.before_ms, time.after_ms))
     medians = f"{before} ({time.count_before}) -> {after} ({time.count_after})"
-    result = time.result.replace("rounds", "elections")
-    return f"  median election after {describe_after(time.after)}: {medians}, {result} (p = {time.p_value:.2g})"
+    result = _TOO_FEW if time.result == "too few rounds" else f"{time.result} (p = {time.p_value:.2g})"
+    return f"  median election after {describe_after(time.after)}: {medians}, {result}"

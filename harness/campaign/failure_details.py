@@ -14,6 +14,7 @@ from onethrone.checker.history import HistoryError, read
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import check
+from onethrone.harness.campaign import metrics
 from onethrone.harness.campaign.by_system import SystemFailure
 from onethrone.harness.campaign.totals import FailureGroup, Totals
 from onethrone.harness.campaign.verdict import CampaignVerdict
@@ -82,6 +83,20 @@ def _details(campaign: Path, totals: Totals, failure: SystemFailure, read_run: b
         finding,
         steps,
     )
+
+
+def known_errors(campaign: Path, verdict: CampaignVerdict) -> dict[str, KnownFinding]:
+    """By target: the known bug that its servers' errors resemble.  Only for targets that broke no promise."""
+    targets = {system.target for system in verdict.systems if system.counts.with_errors and not system.counts.invalid}
+    if not targets:
+        return {}
+    errors = metrics.read(campaign).aggregate.reported_errors.values()
+    runs = {error.run: error.target for error in errors if error.target in targets and kept(campaign, error.run)}
+    findings: dict[str, KnownFinding] = {}
+    for run, target in list(runs.items())[:READ_MAX]:
+        if target not in findings and (finding := _advice(campaign / run, read_run=True)[1]):
+            findings[target] = finding
+    return findings
 
 
 def kept(campaign: Path, folder: str) -> str:

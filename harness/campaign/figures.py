@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
+from onethrone.checker.plural import join_with_and
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.campaign import coverage
 from onethrone.harness.campaign.by_system import SystemResult
@@ -25,10 +26,30 @@ LOW_MS, HIGH_MS = 10.0, 100_000.0
 """The ends of the logarithmic axis."""
 
 _TARGETS = {
-    coverage.LINKS: "links only",
-    coverage.SUBSTITUTE: "another server",
-    "random": "any server",
+    coverage.LINKS: "the network",
+    coverage.SUBSTITUTE: "another (none had the role)",
+    "random": "a random server",
     "all": "all servers",
+    "elected": "newly elected leader",
+    "oldest": "each server in turn",
+}
+_SHAPES = {
+    "halves": "two halves",
+    "isolate": "a server cut off from all others",
+    "split": "some servers cut off together",
+    "bridge": "two sides, joined by one server",
+    "majorities-ring": "a ring in which each server sees another majority",
+    "deaf": "a server can send, but not receive",
+    "mute": "a server can receive, but not send",
+    "one-way": "a link cut in one direction",
+    "link": "a single link cut",
+    "shatter": "every server alone",
+}
+_LINKS = {
+    "whole": "every link",
+    "clean": "groups of {sizes}",
+    "partial": "{sizes} servers, some only through others",
+    "one-way": "groups of {sizes}, and some links in one direction",
 }
 
 
@@ -138,24 +159,50 @@ def by_state(covered: Coverage, words: Vocabulary) -> Matrix:
 
 
 def untried(covered: Coverage, kinds: Collection[str], words: Vocabulary) -> list[str]:
-    """The faults that a storm of these kinds can draw, and that did not happen."""
+    """The faults that a storm of these kinds can draw, and that did not happen.
+
+    A kind that never happened may be impossible: only the system knows, and a report loads none.
+    """
     possible, _, shapes = coverage.reachable(kinds)
     missing = {
         kind: [t for t in targets if t not in covered.faults.get(kind, {})] for kind, targets in possible.items()
     }
     lines = [
-        f"{kind_noun(kind)}: {', '.join(_describe_target(target, words) for target in targets)}"
+        f"{kind_noun(kind)}, aimed at: {', '.join(_describe_target(target, words) for target in targets)}"
         for kind, targets in missing.items()
-        if targets
+        if targets and kind in covered.faults
     ]
-    shapes = [shape for shape in shapes if shape not in covered.partitions]
-    return [*lines, f"shapes of partition: {', '.join(shapes)}"] if shapes else lines
+    lines += [f"partition: {describe_shape(shape)}" for shape in shapes if shape not in covered.partitions]
+    if absent := [kind_noun(kind) for kind in possible if kind not in {*covered.faults, *covered.refused}]:
+        lines.append(f"not drawn, or impossible for this system or its hosts: {', '.join(absent)}")
+    return lines
+
+
+def describe_shape(shape: str) -> str:
+    """A shape of partition in words, with the name that schedules use."""
+    return f"{_SHAPES[shape]} ({shape})" if shape in _SHAPES else shape
+
+
+def describe_side(key: str, words: Vocabulary) -> str:
+    """The words for a key of a shape in `Coverage.partitions`.
+
+    >>> describe_side("clean 2+1, the leader alone", Vocabulary())
+    'groups of 2 and 1; the leader alone'
+    """
+    links, _, side = key.partition(", ")
+    kind, _, sizes = links.partition(" ")
+    connected = _LINKS[kind].format(sizes=join_with_and(sizes.split("+"))) if kind in _LINKS else links
+    return f"{connected}; {side.replace('leader', words.leader)}"
+
+
+def shade(count: int) -> int:
+    """How dark a cell with this count is, from 0 to 5."""
+    return min(5, 1 + int(math.log10(count) * 1.25)) if count else 0
 
 
 def _describe_target(target: str, words: Vocabulary) -> str:
-    return _TARGETS.get(target) or " ".join(
-        {"leader": words.leader, "follower": words.follower}.get(word, word) for word in target.split("-")
-    )
+    roles = {"leader": words.leader, "follower": words.follower}
+    return " ".join(roles.get(word, word) for word in _TARGETS.get(target, target.replace("-", " ")).split())
 
 
 def _describe_state(state: str, words: Vocabulary) -> str:

@@ -75,6 +75,7 @@ def _count(
 ) -> None:
     complete = ending == "complete"
     outcome.judged(verdict.valid if complete or verdict.valid is False else "unknown", aborted=ending == "aborted")
+    outcome.note_checked(verdict)
     outcome.summary, outcome.words = verdict.summary, verdict.words
     if not job.bug:
         outcome.longest = verdict.longest

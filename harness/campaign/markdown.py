@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from onethrone.harness.campaign.by_system import SystemResult
-from onethrone.harness.campaign.failure_details import FailureDetails, details
+from onethrone.harness.campaign.failure_details import FailureDetails, details, known_errors
 from onethrone.harness.campaign.plan import PLAN
 from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.campaign.summary_file import date
@@ -27,6 +27,8 @@ def of_campaign(folder: Path) -> str:
     ]
     parts = [f"## {text(verdict.summary.headline)}", text(verdict.summary.details), "\n".join(table)]
     parts.append(text(f"{about} Judged by Onethrone {version.full()}."))
+    names = {system.target: system.name for system in verdict.systems}
+    parts += [text(f"{names[target]}: {known.sentence}") for target, known in known_errors(folder, verdict).items()]
     parts += map(_failure, details(folder, totals, verdict))
     if verdict.doubts:
         parts.append("### Not shown\n\n" + "\n".join(f"- {text(doubt)}" for doubt in verdict.doubts))
@@ -37,7 +39,8 @@ def of_campaign(folder: Path) -> str:
 
 
 def _row(system: SystemResult) -> str:
-    cells = (system.label, system.word, str(system.rate), f"{system.outcome} {system.counts.longest.sentence}".strip())
+    sentences = filter(None, [system.outcome, system.checked, system.counts.longest.sentence])
+    cells = (system.label, system.word, str(system.rate), " ".join(sentences))
     return f"| {' | '.join(map(text, cells))} |"
 
 

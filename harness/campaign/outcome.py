@@ -121,6 +121,8 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
     coverage: Coverage = msgspec.field(default_factory=Coverage)
     longest: LongestTimes = LongestTimes()
     """Of the runs without a planted bug."""
+    checked: dict[str, RunsOfJob] = {}
+    """Promise -> number of valid runs that judged and tested it."""
     coverage_points: dict[str, Amount] = msgspec.field(default_factory=dict, name="marks")
     reported_errors: list[ReportedError] = msgspec.field(default_factory=list, name="complaints")
     """What the servers of a run on hosts themselves reported as wrong."""
@@ -142,6 +144,10 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
         else:
             self.unknown += 1
 
+    def note_checked(self, verdict: Verdict) -> None:
+        """Record the promises that this single run showed to hold, if it is valid."""
+        self.checked = {result.name: 1 for result in verdict.results if self.valid and result.status == "valid"}
+
     def failed(self, failure: Failure) -> None:
         key = failure.signature.key
         self.groups[key] = self.groups.get(key, 0) + 1
@@ -158,9 +164,10 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
             problems += getattr(other, name)[: LISTED_MAX - len(problems)]
         self.coverage.add(other.coverage)
         self.longest |= other.longest
-        for counts, others in ((self.coverage_points, other.coverage_points), (self.groups, other.groups)):
-            for name, count in others.items():
-                counts[name] = counts.get(name, 0) + count
+        for name in ("coverage_points", "groups", "checked"):
+            counts = getattr(self, name)
+            for key, count in getattr(other, name).items():
+                counts[key] = counts.get(key, 0) + count
 
 
 def save(outcome: JobOutcome, folder: Path) -> None:

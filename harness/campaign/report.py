@@ -13,10 +13,11 @@ from typing import Any, NamedTuple
 import msgspec
 
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.campaign import failure_details, figures, junit, metrics, summary_file
+from onethrone.harness.campaign import failure_details, figures, host_run, junit, metrics, summary_file
 from onethrone.harness.campaign.by_system import WHERE, SystemResult
 from onethrone.harness.campaign.coverage import Coverage
 from onethrone.harness.campaign.failure_details import FailureDetails
+from onethrone.harness.campaign.journal import HOSTS
 from onethrone.harness.campaign.metrics import CampaignMetrics
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
@@ -27,6 +28,9 @@ from onethrone.harness.common import files
 from onethrone.harness.report.formatting import duration, thousands, visible
 from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.nemesis.faults import kind_noun
+
+CHARTED_MIN = 20
+"""Up to this number of runs, their list says more than a chart over time."""
 
 
 class SystemView(NamedTuple):
@@ -46,6 +50,8 @@ class SystemView(NamedTuple):
     by_target: figures.Matrix
     by_state: figures.Matrix
     untried: list[str]
+    longest_runs: dict[str, str]
+    """For each field of `LongestTimes`, the folder of the run on hosts that had that time, if it was kept."""
 
 
 def write(campaign: Path) -> None:
@@ -77,9 +83,11 @@ def _view(
         "systems": [_system(campaign, plan, results, verdict, system, summary) for system in verdict.systems],
         "failures": failures,
         "names": {system.target: system.name for system in verdict.systems},
+        "known_errors": failure_details.known_errors(campaign, verdict),
         "where": WHERE,
         "time_up": TIME_UP,
         "time_axis": figures.time_axis(results),
+        "charted": results.totals.overall.runs > CHARTED_MIN,
         "rows": results.aggregate.rows[::-1],
         "resume": shlex.join(["onethrone", "campaign", "--resume", str(campaign)]),
         "has_page": lambda folder: bool(folder) and (campaign / folder / "report.html").is_file(),
@@ -116,7 +124,20 @@ def _system(
         figures.by_target(covered, words),
         figures.by_state(covered, words),
         figures.untried(covered, msgspec.structs.replace(plan, targets=targets).kinds(), words),
+        _longest_runs(campaign, results, system),
     )
+
+
+def _longest_runs(campaign: Path, results: CampaignMetrics, system: SystemResult) -> dict[str, str]:
+    jobs = {
+        name: job
+        for _, job, counts in results.timeline
+        if job.backend == system.backend == HOSTS and job.target == system.target
+        for name, time_s in msgspec.structs.asdict(counts.longest).items()
+        if time_s and time_s == getattr(system.counts.longest, name)
+    }
+    runs = {name: host_run.run_folder(campaign / "runs" / job.id) for name, job in jobs.items()}
+    return {name: failure_details.kept(campaign, str(run.relative_to(campaign))) for name, run in runs.items() if run}
 
 
 def page_of(template: str) -> StandalonePage:
@@ -129,8 +150,10 @@ def page_of(template: str) -> StandalonePage:
         ms=lambda ms: duration(round(ms * 1e6)),
         thousands=thousands,
         visible=visible,
-        shade=summary_file.shade,
+        shade=figures.shade,
         noun=kind_noun,
+        shape=figures.describe_shape,
+        side=figures.describe_side,
         time_of_day=summary_file.time_of_day,
     )
 

@@ -182,7 +182,7 @@ class CampaignState:
         runs = RunCounts(
             outcome.valid, outcome.invalid, outcome.unknown, outcome.aborted, len(outcome.harness), outcome.seconds,
             outcome.ops, outcome.bytes, outcome.groups,
-            with_errors=int(bool(outcome.reported_errors)), longest=outcome.longest,
+            with_errors=int(bool(outcome.reported_errors)), longest=outcome.longest, checked=outcome.checked,
         )  # fmt: skip
         if not job.canary:
             runs.system, runs.notable = outcome.system, self.totals.notable(job, outcome.failures)

@@ -51,9 +51,13 @@ def _table(systems: Sequence[by_system.SystemResult]) -> list[str]:
 
 def result(campaign: Path, totals: Totals, verdict: CampaignVerdict) -> str:
     """The verdict, a line for each system, and each failure with its first command."""
-    from onethrone.harness.campaign.failure_details import details  # it reads runs, which the controller never does
+    from onethrone.harness.campaign.failure_details import details, known_errors  # the controller reads no runs
 
     lines = [verdict.sentence, "", *_table(verdict.systems)]
+    if valid := [system for system in verdict.systems if system.checked]:
+        lines += ["", *(f"{system.label}: {system.checked}" for system in valid[:SHOWN_MAX])]
+    names = {system.target: system.name for system in verdict.systems}
+    lines += [f"\n{names[target]}: {finding.sentence}" for target, finding in known_errors(campaign, verdict).items()]
     for about in details(campaign, totals, verdict)[:SHOWN_MAX]:
         failure = about.failure
         facts = [about.why, about.finding.sentence if about.finding else "", about.shrink]

@@ -52,6 +52,8 @@ class RunCounts(msgspec.Struct, omit_defaults=True):
     """Failures that showed something new for their group, target and backend: the first, or one with another code."""
     system: str = ""
     """Of a run on hosts, with its version."""
+    checked: dict[str, RunsOfJob] = {}
+    """Promise -> number of valid runs that judged and tested it.  Earlier versions did not record it."""
 
     @property
     def runs(self) -> int:
@@ -66,6 +68,7 @@ class RunCounts(msgspec.Struct, omit_defaults=True):
         for name in ("valid", "invalid", "unknown", "aborted", "harness", "with_errors", "seconds", "ops", "bytes"):
             setattr(self, name, getattr(self, name) + getattr(other, name))
         self.longest |= other.longest
+        self.checked = self.checked | {name: self.checked.get(name, 0) + n for name, n in other.checked.items()}
 
 
 class Occurrences(msgspec.Struct):

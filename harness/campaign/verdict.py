@@ -94,9 +94,10 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
     repeated = sum(bool(repeat.word) for repeat in totals.repeats.values())
     summary = append_sentences(
         _summary(systems, failures, doubts, plan.fail_on_reported_errors, expected),
-        systems[0].counts.longest.sentence if len(systems) == 1 else "",  # every output lists those of each system
         f"Repeated because of the hosts: {quantity(repeated, 'run')}." if repeated else "",
     )
+    if len(systems) == 1:  # only for the single line: pages list the times of each system
+        summary = append_sentences(summary, systems[0].counts.longest.sentence)._replace(details=summary.details)
     return CampaignVerdict(
         valid,
         summary,
@@ -199,11 +200,13 @@ def _summary(
     as_expected = _list([_runs_of(system, system.counts.invalid) for system in systems if system.word == "expected"])
     with_errors = [system for system in systems if system.counts.with_errors and system.target not in expected]
     errors = _list([_runs_of(system, system.counts.with_errors) for system in with_errors])
+    unchecked = _list([system.label for system in systems if system.writes_unchecked])
     failed = list(_failed(systems, failures))
     details = {
         "failed": " ".join(failed[1:NAMED_MAX]),
         "more": f"{quantity(len(failed) - NAMED_MAX, 'more system')} failed." if len(failed) > NAMED_MAX else "",
-        "held": held and f"Every promise held in {held}.",
+        "held": held and f"No promise was broken in {held}.",
+        "unchecked": unchecked and f"Lost writes were not checked for {unchecked}.",
         "expected": as_expected and f"As the plan expects, {as_expected} failed.",
         "errors": errors and f"Servers themselves reported errors in {errors}.",
         "rule": _ERRORS_FAIL if errors and errors_fail else "",
@@ -228,7 +231,7 @@ def _failed(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) 
     """For each system that broke a promise: how often, and its worst damage."""
     broken = [system for system in systems if system.word == "invalid" and system.counts.invalid]
     for target, name in {system.target: system.name for system in broken}.items():
-        rates = " and ".join(str(system.rate) for system in broken if system.target == target)
+        rates = " and ".join(system.rate.phrase for system in broken if system.target == target)
         damage = next((f" {failure.damage[0]}" for failure in failures if failure.target == target), "")
         yield f"{name} failed in {rates}.{damage}"
 

@@ -68,6 +68,7 @@ def write_report(
         # A simulated run is a function of its seed, and so is its report.
         started = "" if view["run"]["simulated"] else start_time(Path(history_path))
         view["folder_url"] = _folder_url(Path(history_path), out) if link_logs else None
+        view["campaign_url"] = "" if view["run"]["simulated"] else _campaign_url(Path(history_path), out)
         temporary = files.temporary_path(out)
         try:
             temporary.write_text(render(view, rerun_command, title, started), encoding="utf-8", errors="replace")
@@ -81,6 +82,14 @@ def _folder_url(history: Path, report: Path) -> str:
     """What a link in the report begins with to reach a file of the run."""
     folder = history if history.is_dir() else history.parent
     return quote(os.path.relpath(folder.resolve(), report.parent.resolve()), errors="surrogateescape") + "/"
+
+
+def _campaign_url(history: Path, report: Path) -> str:
+    """The link to the page of the campaign that made the run; empty if none did, or the report is written elsewhere."""
+    campaign = next((folder for folder in history.resolve().parents if (folder / "campaign.jsonl").is_file()), None)
+    if campaign is None or not report.resolve().is_relative_to(campaign):
+        return ""
+    return f"{_folder_url(campaign, report)}report.html"
 
 
 def report_run(folder: Path, verdict: Verdict, command: str = "", *, link_logs: bool = True) -> None:
@@ -116,7 +125,7 @@ def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None
         "started": started,
         "program": version.full(),
     }
-    return _PAGE.render({"folder_url": "", **view, **context}, _script())
+    return _PAGE.render({"folder_url": "", "campaign_url": "", **view, **context}, _script())
 
 
 @cache

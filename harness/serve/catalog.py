@@ -82,6 +82,8 @@ class CatalogRow:
     """Seconds since 1970."""
     name: str = ""
     system: str = ""
+    release: str = ""
+    """The system's version, if the run's settings name one."""
     bug: str = ""
     seed: str = ""
     length_s: float | None = None
@@ -144,6 +146,15 @@ class _Summary(msgspec.Struct):
     system: str = ""
 
 
+class _CampaignSummary(msgspec.Struct):
+    """What only a campaign's `summary.json` has."""
+
+    systems: list[str] = []
+    active_s: float | None = None
+    faults: int | None = None
+    epochs: int | None = None
+
+
 class _FirstOp(msgspec.Struct):
     f: str
     value: dict[str, Any] = {}
@@ -151,6 +162,7 @@ class _FirstOp(msgspec.Struct):
 
 _results = msgspec.json.Decoder(_Results)
 _summary = msgspec.json.Decoder(_Summary)
+_campaign_summary = msgspec.json.Decoder(_CampaignSummary)
 _first_op = msgspec.json.Decoder(_FirstOp)
 
 
@@ -318,7 +330,7 @@ def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogRow:
         fields["sentence"] = f"Its results cannot be read: {describe_json_error(error)}"
     texts = (
         fields.get(name)
-        for name in ("location", "kind", "verdict", "name", "system", "bug", "sentence", "first", "damage")
+        for name in ("location", "kind", "verdict", "name", "system", "release", "bug", "sentence", "first", "damage")
     )
     search_text = " ".join(filter(None, texts)) + (f" seed {fields['seed']}" if fields.get("seed") else "")
     return CatalogRow(**fields, search_text=search_text.casefold())
@@ -350,7 +362,9 @@ def _of_run(tree: Tree, folder: Path, names: frozenset[str]) -> dict[str, Any]:
         except JSON_ERRORS:
             op = _FirstOp("")
         if op.f == "run":
-            return {name: _text(op.value.get(name)) for name in ("system", "bug", "seed")}
+            settings = op.value.get("settings")
+            release = _text(settings.get("version")) if isinstance(settings, dict) else ""
+            return {name: _text(op.value.get(name)) for name in ("system", "bug", "seed")} | {"release": release}
     if "plan.toml" in names:
         text = _read(tree, folder / "plan.toml", LINE_MAX).decode("utf-8", "replace")
         plan = tomllib.loads(text) if text.count(".") <= DOTS_MAX else {}
@@ -402,7 +416,17 @@ def _of_series(kind: str, text: bytes) -> dict[str, Any]:
         "verdict": VERDICTS.get(summary.valid, "unknown"),
         "sentence": summary.summary,
         "system": _text(summary.system),
-    }
+    } | (_of_campaign(text) if kind == "campaign" else {})
+
+
+def _of_campaign(text: bytes) -> dict[str, Any]:
+    """Its systems and totals; none if they have another form, as in an earlier version."""
+    try:
+        summary = _campaign_summary.decode(text)
+    except msgspec.ValidationError:
+        return {}
+    system = _text(", ".join(dict.fromkeys(system.partition(" ")[0] for system in summary.systems)))
+    return {"system": system, "length_s": _number(summary.active_s), "faults": summary.faults, "epochs": summary.epochs}
 
 
 def _of_main_run(tree: Tree, folder: Path, kind: str) -> dict[str, Any]:

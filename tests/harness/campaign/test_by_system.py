@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import shutil
 from pathlib import Path
 from typing import Any
@@ -12,6 +13,7 @@ from xml.etree import ElementTree as ET
 import msgspec
 import pytest
 
+from onethrone.checker.summary import LongestTimes
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.campaign import markdown, report, terminal, webhook
 from onethrone.harness.campaign.coverage import Coverage, Histogram
@@ -147,6 +149,42 @@ def test_a_shrunk_failure_has_the_commands_of_its_smallest_case_and_one_to_finis
     commands = [step["command"] for step in failure["next_steps"]]
     assert (failure["follow_up"], commands[0]) == ("Shrunk.", f"onethrone run --schedule {trial}")
     assert (f"onethrone shrink {night}/runs/h00001 --out {night / small}" in commands) is not complete
+
+
+@pytest.mark.parametrize("with_client", [True, False])
+def test_a_valid_campaign_says_what_held_and_what_was_not_checked(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], with_client: bool
+) -> None:
+    runs = [held("etcd 3.4.23"), held("etcd 3.4.23")]
+    runs[0].checked = {"unique-leader": 1, "stepping-down": 1} | ({"durability": 1} if with_client else {})
+    runs[1].checked = {"unique-leader": 1}
+    night = counted_campaign(tmp_path / "n", TARGETS[:1], *(("etcd", run) for run in runs))
+    report.write(night)
+    page = (night / "report.html").read_text()
+    for output in (page, command(capsys, "check", night)[1], markdown.of_campaign(night)):
+        assert "stepping-down (tested in 1 of 2 runs). Not checked: epochs, votes" in output
+        assert ("Lost writes were not checked for etcd 3.4.23." in output) is not with_client
+    assert 'id="time"' not in page
+
+
+def test_a_longest_time_links_to_the_run_that_had_it(tmp_path: Path) -> None:
+    runs = [JobOutcome(valid=1, longest=LongestTimes(*times_s)) for times_s in ((3.0, 1.0), (2.0, 4.0))]
+    night = counted_campaign(tmp_path / "n", TARGETS[:1], *(("etcd", run) for run in runs))
+    for name in ("h00001", "h00002"):
+        (night / "runs" / name / name / "1Z").mkdir(parents=True)
+    report.write(night)
+    links = re.findall(r'<a href="runs/(\w+)/[^"]*"><bdi>([\d.]+) s', (night / "report.html").read_text())
+    assert links == [("h00001", "3.00"), ("h00002", "4.00")]
+
+
+def test_a_comparison_leads_with_a_failure_that_persists_and_names_each_limit_once(
+    night: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    later = counted_campaign(tmp_path / "night" / "2", TARGETS, ("old", broke("epoch-decreased")))
+    code, out, _ = command(capsys, "compare", night, later)
+    assert code == 2
+    assert out.startswith("Unknown whether it got worse: pysyncobj 0.3.14 still fails, in its only run.")
+    assert (out.count("only the earlier campaign injected kill"), out.count("0 of 0")) == (1, 0)
 
 
 def test_the_status_has_a_line_for_each_system(night: Path) -> None:

@@ -180,7 +180,7 @@ OF_PLANS: dict[str, tuple[str, Entries, Any, str]] = {
     "an expected bug was found": (EXPECTED, FOUND, True, "As the plan expects, 1 run of"),
     "an expected bug was not found": (EXPECTED, MISSED, "unknown", "was not found in 1 run"),
     "an expected bug and another were found": (EXPECTED, FOUND + BROKEN, False, "onethrone failed in 1 of 2 runs"),
-    "a planted bug was not expected": (PLANTED, FOUND, False, "half-quorum failed in 1 of 1 run"),
+    "a planted bug was not expected": (PLANTED, FOUND, False, "half-quorum failed in its only run"),
     "one of two workers completed no run": (TWO_PLACES, [], "unknown", "lab:5 completed no run"),
     "a target completed no run": (TWO_SETTINGS, [], "unknown", "'other' completed no run"),
 }
