@@ -187,6 +187,17 @@ def test_a_comparison_leads_with_a_failure_that_persists_and_names_each_limit_on
     assert (out.count("only the earlier campaign injected kill"), out.count("0 of 0")) == (1, 0)
 
 
+def test_the_report_of_a_run_links_to_its_campaign_and_that_of_another_run_does_not(
+    night: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    links = []
+    for run in (night / "runs" / "h00001", night.parent):
+        shutil.copy(HISTORIES / "good-run.jsonl", run / "history.jsonl")
+        command(capsys, "report", run)
+        links.append(re.findall('href="([^"]*)">Its campaign', (run / "report.html").read_text()))
+    assert links == [["../../report.html"], []]
+
+
 def test_the_status_has_a_line_for_each_system(night: Path) -> None:
     assert terminal.status(read(night / PLAN), read_totals(night)).splitlines() == [
         "etcd 3.4.23: 1 valid",

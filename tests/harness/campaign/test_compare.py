@@ -47,7 +47,11 @@ def test_a_failure_is_new_gone_or_in_both_whatever_its_names_and_numbers(tmp_pat
 def test_one_more_way_to_fail_is_worse_only_if_it_is_significant(tmp_path: Path) -> None:
     before = fake_campaign(tmp_path / "a", *[FELL] * 10, *[None] * 10)
     rare = compare(before, fake_campaign(tmp_path / "b", *[FELL] * 10, LOST, *[None] * 9))
-    assert (rare.valid, rare.summary) == (True, "Nothing got worse, except for 1 new failure that may be due to chance")
+    chance = "except for 1 new failure that may be due to chance"
+    assert (rare.valid, rare.summary) == (
+        True,
+        f"Nothing got worse, {chance}, but onethrone still fails, in 11 of 20 runs",
+    )
     assert "New, perhaps by chance: Committed values were lost." in table(rare)
     frequent = compare(before, fake_campaign(tmp_path / "c", *[FELL] * 10, *[LOST] * 10))
     assert (frequent.valid, frequent.summary) == (False, "Worse: 1 new failure in onethrone")

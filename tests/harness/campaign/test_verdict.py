@@ -263,7 +263,7 @@ def test_what_servers_report_is_shown_and_fails_a_campaign_only_if_its_plan_says
     with_errors = counted(make_job(9), valid=1, complained=1)
     sentence = every_output_says(not fail, [CANARY, PASSED, with_errors, over()], plan)
     assert "servers themselves reported errors in 1 run" in sentence.lower()
-    assert sentence.startswith("Invalid: servers" if fail else "Valid: every promise")
+    assert sentence.startswith("Invalid: servers" if fail else "Valid: no promise was broken")
     page = (tmp_path / "latest" / "report.html").read_text(encoding="utf-8")
     assert "229 writes out of order" in page
     assert COMPLAINT.line in page

@@ -37,10 +37,13 @@ def test_a_campaign_is_a_row_with_its_sentence_and_the_runs_in_it_are_rows_too(
     campaign = results / "night" / "20261127T200000Z"
     put_run(campaign / "runs" / "h00001", "h00001", "20261127T200100Z")
     (campaign / "runs" / "h00001" / "plan.toml").write_text("seed = 1\n")  # of the job; the run lies below
-    (campaign / "summary.json").write_text(json.dumps({"valid": "unknown", "summary": "Unknown: 3 of 4 runs."}))
+    totals = {"systems": ["etcd 3.4.23", "etcd 3.5.0", "nats 2.9.10"], "faults": 321}
+    (campaign / "summary.json").write_text(
+        json.dumps({"valid": "unknown", "summary": "Unknown: 3 of 4 runs."} | totals)
+    )
     (campaign / "report.html").write_text("<!doctype html><title>the morning</title>")
     answer = get(server, "/?kind=campaign")
-    assert "Unknown: 3 of 4 runs." in answer.body
+    assert all(cell in answer.body for cell in ("Unknown: 3 of 4 runs.", "<bdi>etcd, nats</bdi>", ">321<"))
     assert 'href="/r/night/20261127T200000Z/report.html"' in answer.body
     assert answer.body.count("<tr class=") == 1
     run = get(server, "/?q=h00001/20261127T200100Z").body
@@ -189,7 +192,7 @@ ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main
 
 def test_ctrl_c_ends_it_cleanly_and_a_port_in_use_is_an_error_that_says_so(results: Path) -> None:
     running = subprocess.Popen(
-        [*ONETHRONE, "--results", str(results), "--port", "0"],
+        [*ONETHRONE, str(results), "--port", "0"],
         stderr=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
