@@ -195,11 +195,6 @@ def describe_side(key: str, words: Vocabulary) -> str:
     return f"{connected}; {side.replace('leader', words.leader)}"
 
 
-def shade(count: int) -> int:
-    """How dark a cell with this count is, from 0 to 5."""
-    return min(5, 1 + int(math.log10(count) * 1.25)) if count else 0
-
-
 def _describe_target(target: str, words: Vocabulary) -> str:
     roles = {"leader": words.leader, "follower": words.follower}
     return " ".join(roles.get(word, word) for word in _TARGETS.get(target, target.replace("-", " ")).split())

@@ -131,7 +131,7 @@ def _system(
 def _longest_runs(campaign: Path, results: CampaignMetrics, system: SystemResult) -> dict[str, str]:
     jobs = {
         name: job
-        for _, job, counts in results.timeline
+        for _, job, counts in reversed(results.timeline)  # the first of equals, which retention keeps
         if job.backend == system.backend == HOSTS and job.target == system.target
         for name, time_s in msgspec.structs.asdict(counts.longest).items()
         if time_s and time_s == getattr(system.counts.longest, name)
@@ -150,7 +150,7 @@ def page_of(template: str) -> StandalonePage:
         ms=lambda ms: duration(round(ms * 1e6)),
         thousands=thousands,
         visible=visible,
-        shade=figures.shade,
+        shade=summary_file.shade,
         noun=kind_noun,
         shape=figures.describe_shape,
         side=figures.describe_side,

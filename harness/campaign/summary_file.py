@@ -6,6 +6,7 @@ never mixed: `without_leader` and `elections` are null for a backend on which se
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -235,9 +236,14 @@ def _matrix(expected: coverage.Table, tables: dict[str, coverage.Table]) -> dict
     def cell(kind: str, column: str) -> dict[str, int] | None:
         counts = {backend: table.get(kind, {}).get(column, 0) for backend, table in tables.items()}
         both = sum(counts.values())
-        return counts | {"both": both} if both or column in expected.get(kind, {}) else None
+        return counts | {"both": both, "shade": shade(both)} if both or column in expected.get(kind, {}) else None
 
     return {kind: {column: cell(kind, column) for column in columns} for table in sources for kind in table}
+
+
+def shade(count: int) -> int:
+    """How dark a cell with this count is, from 0 to 5.  It is in the summary because version 0.1 had it there."""
+    return min(5, 1 + int(math.log10(count) * 1.25)) if count else 0
 
 
 def _group(group: FailureGroup, plan: CampaignPlan, verdict: CampaignVerdict) -> dict[str, Any]:
