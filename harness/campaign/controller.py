@@ -161,7 +161,7 @@ class Controller:
         self._status_at, elapsed_s = now, now - self._started_at
         if not self._stop_reason:
             left = progress.time_left(about_s=max(1.0, *map(self._busy_for_s, self.workers)))
-        elif self._is_overtime():
+        elif self._follow_ups_left() or (self._is_overtime() and any(worker.child for worker in self.workers)):
             left = f"finishing, {progress.time_left(at_most_s=self._length_s + OVERTIME_S - elapsed_s)}"
         else:
             left = "finishing"

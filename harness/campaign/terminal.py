@@ -13,7 +13,10 @@ from onethrone.harness.campaign.verdict import CampaignVerdict
 
 SHOWN_MAX = 8
 """Maximum number of systems in the status, and of failures in the result."""
-_HEADINGS = ("verdict", "system", "failed", "longest: no leader", "healthy majority waiting", "no write")
+_HEADINGS = (
+    ("", "", "", "longest time", "longest wait until all", "longest time"),
+    ("verdict", "system", "failed", "without a leader", "healthy servers follow", "without a write"),
+)
 
 
 def status(plan: CampaignPlan, totals: Totals) -> str:
@@ -39,14 +42,14 @@ def _activities(totals: Totals, backend: str, target: str) -> Iterator[str]:
 
 def _table(systems: Sequence[by_system.SystemResult]) -> list[str]:
     """It has no empty column."""
-    rows: list[tuple[str, ...]] = [_HEADINGS]
+    rows: list[tuple[str, ...]] = [*_HEADINGS]
     for system in systems:
         longest = system.counts.longest
         times = (f"{s:.1f} s" if s else "" for s in (longest.leaderless_s, longest.wait_s, longest.without_write_s))
         rows.append((system.word, system.name, str(system.rate) if system.rate.runs else "no runs", *times))
-    columns = [column for column in zip(*rows, strict=True) if any(column[1:])]
+    columns = [column for column in zip(*rows, strict=True) if any(column[len(_HEADINGS) :])]
     padded = [[cell.ljust(max(map(len, column))) for cell in column] for column in columns]
-    return ["  ".join(["", *row]).rstrip() for row in zip(*padded, strict=True)]
+    return ["  ".join(["", *row]).rstrip() for row in zip(*padded, strict=True) if "".join(row).strip()]
 
 
 def result(campaign: Path, totals: Totals, verdict: CampaignVerdict) -> str:
