@@ -42,6 +42,7 @@ from onethrone.harness.simulator.bug_search import (
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.guided.search import RUNS
 from onethrone.harness.simulator.parameters import Branch, draw_parameters
+from onethrone.harness.simulator.run import schedule_for_seed
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.source_run import SourceRun, check_ensemble, load_source_run
 from onethrone.harness.simulator.sweep import LISTED_MAX, Sweep, SweepSpec, SweepTally, classify, wilson
@@ -193,6 +194,8 @@ def simulate_command(**values: Any) -> int:
     try:
         if seed is not None:
             return _run_one(saver, saver.recipe(seed), options.as_json)
+        if spec.schedule is None:  # a length that is too short is one error, not one for each seed
+            schedule_for_seed(0, spec.servers, spec.settings, draw_parameters(0))
         progress = Progress(quiet=options.quiet)
         if spec.bug == "all":
             return _find_all_bugs(spec, sizes, options, progress)
