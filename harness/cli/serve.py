@@ -23,7 +23,7 @@ from onethrone.harness.common import signals
 def serve(folder: Path | None, results: Path, host: str, port: int) -> None:
     """Show runs and campaigns in a browser, including those in progress.
 
-    FOLDER holds runs, or is one run or campaign; it replaces --results.  The server is read-only, and local
+    FOLDER holds runs, or is one campaign; it replaces --results.  The server is read-only, and local
     by default.  With --host, anybody who can reach that address can read every result.  Ctrl-C stops it.
 
     \b
@@ -50,7 +50,8 @@ def serve(folder: Path | None, results: Path, host: str, port: int) -> None:
         raise UsageError("it is not the name of a host", where=f"--host {host}", remedy="Give an address.") from None
     try:
         with signals.handled((signal.SIGTERM, signal.SIGHUP), signals.interrupt):
-            page = "r/report.html" if (results / "report.html").is_file() else ""
+            is_campaign = all((results / name).is_file() for name in ("campaign.jsonl", "report.html"))
+            page = "r/report.html" if is_campaign else ""
             click.echo(f"{server.site.tree.root} is at {server.url}{page}", err=True)
             server.run()
     except KeyboardInterrupt:

@@ -175,7 +175,9 @@ class Site:
 
         A simulated run has no hosts, and may have the passing run that its report compares it with.
         """
-        if folder.name == PASSING and folder != self.tree.root and (row := self.catalog.row(folder.parent)):
+        if folder == self.tree.root:  # it has no row
+            return (folder / "campaign.jsonl").is_file()
+        if folder.name == PASSING and (row := self.catalog.row(folder.parent)):
             return row.kind in ("simulated", "shrunk")
         return self.catalog.row(folder) is not None
 

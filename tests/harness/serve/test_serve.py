@@ -240,6 +240,14 @@ def test_a_folder_that_is_not_there_is_an_error(tmp_path: Path) -> None:
     assert "there is no such folder" in process.stderr
 
 
+def test_a_campaign_that_is_served_alone_has_its_page_and_another_folder_has_none(tmp_path: Path) -> None:
+    (tmp_path / "report.html").write_text("<p>a page")
+    with serving(tmp_path) as server:
+        assert get(server, "/r/report.html").headers["content-type"].startswith("text/plain")
+        (tmp_path / "campaign.jsonl").touch()
+        assert get(server, "/r/report.html").headers["content-type"].startswith("text/html")
+
+
 def test_all_that_has_a_page_is_listed_below_its_campaign(tmp_path: Path) -> None:
     campaign = tmp_path / "night" / "20261127T200000Z"
     put_run(campaign / "runs" / "h00001", "h00001", "20261127T200100Z")
