@@ -112,7 +112,7 @@ def _sentence(violations: Sequence[Violation], result: Result, words: Vocabulary
         duration=f"{duration_s:,.0f} s" if round(duration_s, 1) >= 10 else f"{duration_s:.1f} s",
     )
     if worst.since is not None and len(violations) > 1:
-        return f"{text} ({'one' if at_least else 'the longest'} of {result.violation_count:,} times)."
+        return f"{text} ({'one' if at_least else 'the longest'} of {result.violation_count:,} cases)."
     if len(groups) > 1:
         return f"{text} in {at_least}{plural(len(groups), words.group)}."
     return f"{text} ({words.group} {worst.group})." if groups else f"{text}."

@@ -202,7 +202,6 @@ class Progress:
         try:
             with contextlib.suppress(OSError):
                 bar.start()
-                bar.console.show_cursor()  # nothing could bring it back after a `kill -9`
             yield
         finally:
             self._bar = None
@@ -288,13 +287,18 @@ def _create_bar(terminal: TextIO, total: int | None) -> rich.progress.Progress:
     import rich.progress
     import rich.table
 
+    class Console(rich.console.Console):
+        def show_cursor(self, show: bool = True) -> bool:
+            """Never hides it: nothing could bring it back after a `kill -9`."""
+            return False
+
     text_column = rich.table.Column(no_wrap=True, ratio=1)
     bar = rich.progress.Progress(
         rich.progress.TimeElapsedColumn(),
         rich.progress.BarColumn(bar_width=12),
         rich.progress.TextColumn("{task.description}", markup=False, table_column=text_column),
         rich.progress.TextColumn("{task.fields[left]}", markup=False),
-        console=rich.console.Console(file=terminal, markup=False, emoji=False, highlight=False),
+        console=Console(file=terminal, markup=False, emoji=False, highlight=False),
         auto_refresh=False,  # `update` redraws it
         transient=True,
         expand=True,

@@ -23,7 +23,7 @@ def test_late_leaders_beyond_the_limit_are_counted(tmp_path: Path, monkeypatch: 
     for at in (10, 30, 50):
         story.fault(f"f{at}", "partition", cut("n3", "n1 n2"), begin=at, end=at + 10)
     story.end(at=70)
-    assert "(the longest of 3 times)" in story.check(tmp_path).summary
+    assert "(the longest of 3 cases)" in story.check(tmp_path).summary
 
 
 def test_ops_that_were_released_are_dropped() -> None:

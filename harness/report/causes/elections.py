@@ -49,7 +49,8 @@ def forgetting(group: Group, violation: Violation, proof: list[Op]) -> Cause:
             lines[1] = lines[1]._replace(text=f"After its restart, {lines[1].text}")
         return Cause(why, [*lines, down_line(group, down), disk], moment)
     occasion, context = _occasion(group, host, first.time, second.time)
-    return Cause(f"{host} {deed}{occasion}", [*lines, *context, disk], moment)
+    risk = f", so it could have voted twice in that {group.words.epoch}" if _cleared(violation, second) else ""
+    return Cause(f"{host} {deed}{occasion}{risk}", [*lines, *context, disk], moment)
 
 
 def not_stored(group: Group, violation: Violation, proof: list[Op]) -> Cause:
@@ -81,13 +82,18 @@ def epoch_not_accepted(group: Group, violation: Violation, proof: list[Op]) -> C
 
 def _deed(group: Group, violation: Violation, op: Op) -> str:
     """What a server did in the second of its two reports."""
-    epoch, vote = group.words.epoch, _vote(op)
-    where = " on its disk" if op.f == "stored" else ""
+    epoch, where = group.words.epoch, " on disk" if op.f == "stored" else ""
     if violation.code == "double-vote":
         return f"voted a second time in {epoch} {violation.numbers.get('epoch')}"
-    if violation.code == "vote-forgotten" and vote is not None and vote.epoch == violation.numbers.get("epoch"):
+    if _cleared(violation, op):
         return f"cleared its vote{where}"
     return f"went back to an earlier {epoch}{where}"
+
+
+def _cleared(violation: Violation, op: Op) -> bool:
+    """Whether a server dropped its vote, and stayed in the epoch."""
+    vote = _vote(op)
+    return violation.code == "vote-forgotten" and vote is not None and vote.epoch == violation.numbers.get("epoch")
 
 
 def _vote(op: Op) -> Granted | None:

@@ -118,7 +118,7 @@ def _stale_winner(group: Group, write: _Write, lacking: set[str]) -> Cause | Non
         if host not in lacking or state is None or not _lacks(group, write, state):
             continue
         inferred = state.last_zxid is None
-        detail = f" without {write.noun}" + ("" if inferred else f" (its log ends at zxid {state.last_zxid:#x})")
+        detail = f" without {write.noun}" + ("" if inferred else f" ({_logs_compared(group, state, leadership)})")
         election = elected_line(group, leadership, detail)._replace(inferred=inferred)
         absence = _absence_line(group, write, host)
         since = absence.time if absence else write.sent
@@ -127,6 +127,14 @@ def _stale_winner(group: Group, write: _Write, lacking: set[str]) -> Cause | Non
         moment = leadership.elected, leadership.since
         return Cause(why, [election, *lines[:1], absence, *lines[1:]], moment, inferred, [host])
     return None
+
+
+def _logs_compared(group: Group, state: Transition, winner: Leadership) -> str:
+    """Where the winner's log ended, and the longest log of another running server if that was ahead."""
+    others = (group.state_at(host, winner.elected) for host in group.voters)
+    best = max(filter(None, others), key=lambda other: other.last_zxid or 0, default=state)
+    ahead = f", {best.host}'s at {best.last_zxid:#x}" if (best.last_zxid or 0) > (state.last_zxid or 0) else ""
+    return f"its log ends at zxid {state.last_zxid:#x}{ahead}"
 
 
 def _overtaken(group: Group, write: _Write, winner: Leadership) -> str:
@@ -180,7 +188,7 @@ def _absence_line(group: Group, write: _Write, host: str) -> StoryLine | None:
         return None
     hit = group.kept_apart(host, write.leadership.host if write.leadership else host, write.sent, write.done)
     if hit is not None and hit.hard:
-        return fault_line(hit, [host], f"misses {write.noun}")
+        return fault_line(hit, [host], f"misses {write.noun} that follow{'' if write.noun.endswith('s') else 's'}")
     return departure_line(group, host, write.done)
 
 
@@ -252,6 +260,9 @@ def _change_of_leader(group: Group, write: _Write) -> Cause | None:
     fall = departure_line(group, old, winner.elected) if has_fallen else context
     if winner.since < write.done and (why := _overtaken(group, write, winner)):
         return Cause(why, [elected_line(group, winner), fall], moment, True)
+    if "no-quorum" in group.flaws(write.leadership):
+        why = f"{old} had taken over without a quorum, so it could commit {write.noun} on its own"
+        return Cause(why, [election, elected_line(group, write.leadership, " without a quorum"), fall], moment, True)
     if setbacks := group.setbacks(write.done, winner.since):
         why = f"{forgot(group, setbacks)}, and {write.noun} did not survive the next election"
         return Cause(why, [election, *setback_lines(group, setbacks), fall], moment, True)

@@ -31,7 +31,7 @@ def test_a_terminal_has_the_latest_update_below_the_lines() -> None:
         terminal.until(lambda: terminal.shows("3 of 10 [red]seeds"), "the update")
         assert terminal.screen[0].endswith("s  seed [bold]2 failed")
         assert "\x1b[2J" not in terminal.sent
-        assert terminal.sent.rfind("\x1b[?25h") > terminal.sent.rfind("\x1b[?25l"), "the cursor is visible"
+        assert "\x1b[?25l" not in terminal.sent, "the cursor was never hidden"
         terminal.type("\n")
         assert terminal.ended() == 0
 

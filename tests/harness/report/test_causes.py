@@ -16,11 +16,9 @@ from onethrone.harness.report.story import REASONING, Story, story_of, tell
 from onethrone.harness.shrink.case_file import load
 from tests.checker import story as histories
 from tests.checker.story import cut
+from tests.support.paths import RECORDED, TESTS
 
 S = 10**9
-TESTS = Path(__file__).parents[2]
-RECORDED = Path(__file__).with_name("histories")
-"""Runs of real systems, by the schedules of docs/findings.md."""
 
 
 def told(path: Path, promise: str | None = None) -> Story:
@@ -66,7 +64,7 @@ def test_every_type_of_violation_has_its_reasoning() -> None:
 
 
 def test_lost_writes_are_explained_by_the_terms_that_servers_forgot() -> None:
-    story = told(RECORDED / "pysyncobj.jsonl.gz")
+    story = told(RECORDED / "forgets-term.jsonl.gz")
     assert "forgot their term when they restarted" in story.why
     assert story.faults == ["f16", "f16_2"]
     assert [line.text for line in story.lines if line.inferred] == [
@@ -77,14 +75,14 @@ def test_lost_writes_are_explained_by_the_terms_that_servers_forgot() -> None:
 
 
 def test_the_damage_counts_what_any_server_lost_and_the_story_adds_up_to_it() -> None:
-    path = RECORDED / "pysyncobj.jsonl.gz"
+    path = RECORDED / "forgets-term.jsonl.gz"
     assert check(path).damage[0].text == "Lost 53 of 186 acknowledged writes, and 15 more that clients had read."
     assert told(path).lines[-1].text == "The final read on n1 lacks 35 writes, and other final reads lack 33 more."
-    assert told(path).lines[0].text == "n1 is killed, and misses the writes.", "by a cold start"
+    assert told(path).lines[0].text == "n1 is killed, and misses the writes that follow.", "by a cold start"
 
 
 def test_two_leaders_are_blamed_on_restarts_that_had_just_ended() -> None:
-    story = told(RECORDED / "pysyncobj.jsonl.gz", "unique-leader")
+    story = told(RECORDED / "forgets-term.jsonl.gz", "unique-leader")
     assert story.why == "n1 and n2 forgot their term when they restarted, so term 1 could be won a second time."
     assert sorted(story.faults) == ["f7", "f8"]
     assert (story.lines[0].op, story.lines[-1].op) == (9, 280), "the ops of the proof"
@@ -94,8 +92,14 @@ def test_a_follower_that_stored_an_epoch_before_its_log_wins_with_an_old_zxid() 
     story = told(RECORDED / "stale-zxid.jsonl.gz")
     assert story.why.startswith("n3 stored epoch 3 before it had caught up")
     assert story.faults == ["f3", "f1"]
-    assert "0x100000010" in story.lines[3].text
+    assert "0x100000010, n2's at 0x20000001b" in story.lines[3].text
     assert not any(line.inferred for line in story.lines)
+
+
+def test_writes_that_a_leader_without_a_quorum_took_are_put_down_to_that() -> None:
+    story = told(RECORDED / "half-quorum.jsonl.gz")
+    assert story.why.startswith("n3 had taken over without a quorum")
+    assert story.lines[0].text == "n3 becomes the leader of epoch 5 without a quorum."
 
 
 def test_a_wait_after_a_partition_is_blamed_on_the_backoff_of_tcp() -> None:
@@ -106,7 +110,7 @@ def test_a_wait_after_a_partition_is_blamed_on_the_backoff_of_tcp() -> None:
 
 def test_a_vote_that_is_cleared_on_stepping_down_follows_the_request_that_was_verified_later() -> None:
     story = told(RECORDED / "nats-votes.jsonl.gz")
-    assert story.why == "n2 cleared its vote on its disk when it stepped down."
+    assert story.why == "n2 cleared its vote on disk when it stepped down, so it could have voted twice in that term."
     assert [line.text for line in story.lines[1:3]] == ["n2 is asked to step down.", "n2's disk has no vote in term 1."]
 
 
