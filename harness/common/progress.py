@@ -114,7 +114,7 @@ class Work:
         """The estimate, as `time_left` gives it."""
         now = time.monotonic()
         about_s, at_most_s = (None if end is None else end - now for end in (self._expected_end, self._deadline))
-        if self.share:
+        if self.share and self.share >= 0.01:  # before that, the pace says nothing
             about_s = max(1.0, self.elapsed_s * (1 - self.share) / self.share)
         return time_left(about_s, at_most_s)
 

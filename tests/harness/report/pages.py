@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from playwright.sync_api import Page
 
 from onethrone.checker.results import Result, Violation
@@ -60,3 +62,19 @@ def drawn_labels(page: Page, key: str = "Escape") -> set[str]:
     page.keyboard.press(key)
     view(page)
     return set(page.evaluate("() => window.labels"))
+
+
+def expand(written: Any) -> list[int]:
+    """What the page's script makes of a column."""
+    if isinstance(written, list):
+        differences = written
+    else:
+        differences, index = [0] * written["n"], 0
+        for distance, difference in zip(written["d"][::2], written["d"][1::2], strict=True):
+            index += distance
+            differences[index] = difference
+    out, at = [], 0
+    for difference in differences:
+        at += difference
+        out.append(at)
+    return out

@@ -28,28 +28,13 @@ from onethrone.harness.report.violations import FORMULA_0_1
 from onethrone.harness.simulator.run import simulate
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
+from tests.harness.report.pages import expand
 from tests.support.paths import TESTS
 from tests.support.stories import MS, S, Story, a_minute, an_hour
 from tests.support.verdicts import verdict_with
 
 HISTORIES = sorted((TESTS / "histories").glob("[!m]*.jsonl"))  # not the malformed ones
 VALID = verdict_with()
-
-
-def expand(written: Any) -> list[int]:
-    """What the page's script makes of a column."""
-    if isinstance(written, list):
-        differences = written
-    else:
-        differences, index = [0] * written["n"], 0
-        for distance, difference in zip(written["d"][::2], written["d"][1::2], strict=True):
-            index += distance
-            differences[index] = difference
-    out, at = [], 0
-    for difference in differences:
-        at += difference
-        out.append(at)
-    return out
 
 
 def lane(view: dict[str, Any], host: int, field: str) -> list[int]:

@@ -17,7 +17,7 @@ from onethrone.harness.report.build import build
 from onethrone.harness.report.clients import ClientRequests, RequestRow
 from onethrone.harness.report.page import render
 from tests.checker.story import Story
-from tests.harness.report.test_build import expand
+from tests.harness.report.pages import expand
 from tests.support.browser import Open
 
 Request = tuple[str, str | None, float, float]
