@@ -44,6 +44,7 @@ nav:
   - How-to guides:
       - running.md
       - writing-a-system.md
+      - system-files.md
       - hosts.md
       - your-cluster.md
       - preflight.md
