@@ -21,8 +21,8 @@ from onethrone.harness.common.exit_codes import HOSTS_FAILED
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 
-COMPACT_FILES = ("results.json", "report.html", "schedule.json", "history.jsonl.gz", "*.toml")
-"""The files that remain of a passing run on hosts.  The TOML files are its plan, and the system that the plan names."""
+COMPACT_FILES = ("results.json", "report.html", "schedule.json", "history.jsonl.gz", "*.toml", "*.files")
+"""The files that remain of a passing run on hosts.  The last two match its plan, and its TOML system with its files."""
 
 HOST_REASONS = frozenset({"starved", "hindered", "events-missing", "late-ops", "clock-error", "in-doubt"})
 """Codes of the reasons for which a run's hosts make it unknown."""

@@ -1,4 +1,4 @@
-"""Lengths of time as people write them: 90s, 10m, 8h, 1d, or plain seconds.
+"""Lengths of time as people write them: 500ms, 90s, 10m, 8h, 1d, or plain seconds.
 
 One grammar for options (`--for`, `--until`, `--budget`) and for the keys of plans that end in `_s`.
 """
@@ -10,8 +10,8 @@ import re
 
 from onethrone.harness import UsageError
 
-_UNITS_S = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400}
-_GRAMMAR = re.compile(r"(\d+(?:\.\d+)?(?:e\+?\d+)?)([smhd]?)")
+_UNITS_S = {"": 1, "ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86_400}
+_GRAMMAR = re.compile(r"(\d+(?:\.\d+)?(?:e\+?\d+)?)(ms|[smhd]?)")
 EXAMPLES = "90s, 10m, 8h or 1d"
 
 

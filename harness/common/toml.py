@@ -89,10 +89,20 @@ def read(path: Path, remedy: str = "", *, noun: str = "plan") -> Document:
 def refuse(path: Path | str, problems: Sequence[Problem]) -> None:
     """Raise UsageError if there are problems: one per line, in the order of the file.  A `path` of "" names none."""
     if problems:
-        text = _text(path) if isinstance(path, Path) else ""
-        lines = {problem: line_of(text, problem.key_path) for problem in problems}
-        order = sorted(lines, key=lambda problem: lines[problem] or len(text))
-        raise UsageError("\n".join(f"{_location(path, lines[problem])}{problem}" for problem in order))
+        raise UsageError("\n".join(_located(path, problems)))
+
+
+def warn(path: Path, problems: Sequence[Problem]) -> None:
+    """Print each problem on standard error, once, however often the file is read."""
+    for line in _located(path, problems) if problems else ():
+        _warn_once(f"onethrone: {line}")
+
+
+def _located(path: Path | str, problems: Sequence[Problem]) -> list[str]:
+    text = _text(path) if isinstance(path, Path) else ""
+    lines = {problem: line_of(text, problem.key_path) for problem in problems}
+    order = sorted(lines, key=lambda problem: lines[problem] or len(text))
+    return [f"{_location(path, lines[problem])}{problem}" for problem in order]
 
 
 def _text(path: Path) -> str:
@@ -117,6 +127,11 @@ def hints_of(kind: type[msgspec.Struct], *, ranges: bool = False) -> Mapping[str
     """The type of each key of a table.  Cached, because Python compiles the annotations at every call."""
     hints = get_type_hints(kind, include_extras=ranges)
     return {key: hints[key] for key in kind.__struct_fields__}
+
+
+def string_keys(kind: type[msgspec.Struct]) -> list[str]:
+    """The keys of a table that take a string."""
+    return [key for key, hint in hints_of(kind).items() if hint is str]
 
 
 def renamed_keys(kind: type[msgspec.Struct]) -> Mapping[str, str]:

@@ -74,9 +74,10 @@ def save(plan: Plan, path: Path) -> None:
     """
     if plan.system.endswith(registry.FILE):
         copy = path.parent / Path(plan.system).name
+        settings = plan.system_settings or registry.load(plan.system).Settings()
         if not (copy.exists() and copy.samefile(plan.system)):
-            toml_system.copy(Path(plan.system), copy)
-        plan = plan.replace(system=copy.name, system_settings=registry.load(plan.system).Settings())
+            toml_system.copy(Path(plan.system), copy, msgspec.structs.asdict(settings))
+        plan = plan.replace(system=copy.name, system_settings=settings)
     trust.write(path, plan.to_toml())
 
 

@@ -17,7 +17,7 @@ def with_settings(plan: Plan, changes: Iterable[str], option: str = "--set") -> 
     """The plan with these settings of its system, each KEY=VALUE; a value is TOML, or a text without its quotes."""
     settings: type[msgspec.Struct] = registry.load(plan.system).Settings
     try:
-        table = notation.settings_table(changes)
+        table = notation.settings_table(changes, toml.string_keys(settings))
     except UsageError as error:
         raise UsageError(error.message, where=option) from None
     problems: list[Problem] = []

@@ -56,11 +56,17 @@ def system_tables(document: Document) -> list[Document]:
 def with_absolute_paths(document: Document, folder: Path) -> Document:
     """Make the paths of TOML systems absolute; they are relative to `folder`."""
     for table in system_tables(document):
-        name = table.get(SYSTEM)
-        if isinstance(name, str) and name.endswith(notation.FILE):
-            is_file = notation.is_file(name) or os.path.isfile(folder / name)
-            table[SYSTEM] = registry.absolute(name, folder) if is_file else name
+        system = table.get(SYSTEM)
+        if isinstance(system, str):
+            table[SYSTEM] = _absolute(system, folder)
+        elif isinstance(system, dict):
+            table[SYSTEM] = {_absolute(text, folder): settings for text, settings in system.items()}
     return document
+
+
+def _absolute(text: str, folder: Path) -> str:
+    name = text if text.endswith(notation.FILE) and os.path.isfile(folder / text) else notation.file_in(text)
+    return registry.absolute(name, folder) + text.removeprefix(name)
 
 
 def _upgrade_lab(document: Document, *, simulated: bool) -> dict[str, str]:
@@ -123,6 +129,8 @@ def _system_fields(
     except UsageError as error:
         problems.append(Problem(at, SYSTEM, str(error)))
         return system
+    strings = toml.string_keys(settings_type)  # `w = 1` means "1" where the default is "majority"
+    table = {key: str(value) if key in strings and type(value) is int else value for key, value in table.items()}
     settings = toml.decode(table, settings_type, problems, _dotted(at, SYSTEM, name))
     return system | {SYSTEM: name, SETTINGS: None if settings == settings_type() else settings}
 

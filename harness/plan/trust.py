@@ -30,7 +30,8 @@ from onethrone.harness.common import files, provenance, toml
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.toml_document import TARGETS, read, system_tables, with_absolute_paths
-from onethrone.harness.systems import notation
+from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.toml_system import schema, sources
 
 OPTION = "--trust"
 CONSENT = ("hosts.allowed", "hosts.allow_host_clock")
@@ -39,6 +40,8 @@ _ANY = r"(?s:.*)"
 _HOST = r"\w[\w.@-]*"
 _PROVISIONED = r"(?:lab|containers|vms):\d+"
 _RELEASE = r"\d[\w.]*"
+_WORD = re.compile(r"\w[\w.]*", re.ASCII)
+"""A setting that is plain data for a system of the catalog, whose files never use a setting as a command."""
 _INSTALLED = r"(?!.*\.toml)(?:[\w.@,= -]|/\w+=(?:[\d.]+|true|false)(?=[/,]|\Z))++"
 """Systems by name and release, with numbers as settings: no file, and no MODULE:CLASS."""
 _DATA = {
@@ -97,7 +100,7 @@ class UnsafeValue(NamedTuple):
     @property
     def is_description(self) -> bool:
         """Whether it names a file that describes a system, which can be read without running anything."""
-        return self.is_system and notation.is_file(self.value)
+        return self.is_system and bool(notation.file_in(self.value))
 
     @property
     def reaches_plug_in(self) -> bool:
@@ -198,7 +201,7 @@ def listing(unsafe: Iterable[UnsafeValue], folder: Path) -> list[str]:
         effect = next((effect for key, effect in _EFFECTS.items() if fnmatchcase(item.key, key)), "")
         inside: Iterable[str] = ()
         if item.is_description:
-            effect, inside = "the commands of this file run on each host", _commands(Path(item.value))
+            effect, inside = "the commands of this file run on each host", _commands(Path(notation.file_in(item.value)))
         elif item.is_system:
             effect = "Python imports or loads this on this machine"
         elif item.key == "hosts.ssh_config":
@@ -220,9 +223,10 @@ def _strings(table: dict[str, Any]) -> Iterator[UnsafeValue]:
             yield from (UnsafeValue(key, name) for name in value)
             pending += [
                 (f"system.{name}", setting)
-                for settings in value.values()
+                for system, settings in value.items()
                 if isinstance(settings, dict)
                 for name, setting in settings.items()
+                if not _is_catalog_word(system, name, setting)
             ]
         elif isinstance(value, dict):
             pending += [(f"{key}.{name}", part) for name, part in value.items()]
@@ -230,6 +234,12 @@ def _strings(table: dict[str, Any]) -> Iterator[UnsafeValue]:
             pending += [(key, part) for part in value]
         elif isinstance(value, str) and value:
             yield UnsafeValue(key, value)
+
+
+def _is_catalog_word(system: str, name: str, setting: Any) -> bool:
+    """Whether a setting is a single word for a system of the catalog.  A release has a rule of its own."""
+    is_word = isinstance(setting, str) and _WORD.fullmatch(setting) is not None
+    return is_word and name != "version" and registry.in_catalog(system.partition("@")[0]) and "," not in system
 
 
 def _is_data(text: UnsafeValue) -> bool:
@@ -274,7 +284,9 @@ def _seal(path: Path, document: dict[str, Any], also: list[UnsafeValue]) -> str:
     if not unsafe and not consent:
         return ""
     folder = Path(os.path.realpath(path.parent))  # not of the file: it may be a link to a plan of yours
-    named = [folder / item.value for item in unsafe if item.is_description or item.key == "hosts.ssh_config"]
+    named = [folder / item.value for item in unsafe if item.key == "hosts.ssh_config"]
+    for description in (folder / notation.file_in(item.value) for item in unsafe if item.is_description):
+        named += [description, *_copies(description)]
     contents = [hashlib.sha256(_content(file)).hexdigest() for file in named if file.is_relative_to(folder)]
     sealed = ["plan", str(folder / path.name), sorted(unsafe), consent, sorted(contents)]
     return provenance.seal(json.dumps(sealed, sort_keys=True, default=str).encode()).hex()
@@ -283,6 +295,14 @@ def _seal(path: Path, document: dict[str, Any], also: list[UnsafeValue]) -> str:
 def _is_sealed(path: Path, document: dict[str, Any], also: list[UnsafeValue]) -> bool:
     text = _content(path)
     return _SEAL.encode() in text and bool(seal := _seal(path, document, also)) and f"{_SEAL}{seal}".encode() in text
+
+
+def _copies(description: Path) -> list[Path]:
+    """The files that travel with a TOML system."""
+    try:
+        return sorted(sources.folder_of(description).iterdir())
+    except (OSError, ValueError):
+        return []
 
 
 def _content(path: Path) -> bytes:
@@ -297,14 +317,26 @@ def _content(path: Path) -> bytes:
 
 
 def _commands(description: Path) -> list[str]:
-    """Every string of a TOML system except its patterns and claims: any of them may end up in a command."""
+    """The files that a TOML system copies, and all its strings but patterns and claims: any of them may be run."""
     try:
         document = toml.read(description, noun="system file")
     except UsageError as error:
         return [error.message]
     harmless = ("patterns", "claims", "says")  # `says` is what 0.2 called the patterns
     shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in harmless}
-    return [f"{key} = {value}" for key, value in _strings(shown)]
+    named = (sources.find(description, source) for source in schema.source_names(document))
+    return [
+        *(f"{key} = {value}" for key, value in _strings(shown)),
+        *(f"{file}:\n{_text(file)}" for file in dict.fromkeys([*named, *_copies(description)])),
+    ]
+
+
+def _text(file: Path) -> str:
+    """The content of a file, unless it lies outside any run: then it may be a secret of yours, or never end."""
+    content = _content(file) if provenance.in_run(Path(os.path.realpath(file))) else b""
+    if not content or b"\0" in content:
+        return "NOT SHOWN (outside the run, empty, unreadable, too large, or not text); it is sent to each host"
+    return content.decode(errors="replace")
 
 
 def _ssh_lines(config: Path) -> Iterator[str]:

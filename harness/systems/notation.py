@@ -3,7 +3,7 @@
     zookeeper                      an installed system
     nats@2.12.3                    this release, where the system has a setting `version`
     etcd/election_ms=500           with settings: each value is TOML, or a text without its quotes
-    ./thing.toml                   a TOML system
+    ./thing.toml                   a TOML system, which takes a release and settings in the same way
     package.module:Class           a plug-in
     zookeeper,n3=onethrone         a mixed ensemble: n3 runs another system, or another release
     n1=zookeeper,n2=onethrone      the same, where the other hosts keep the system of the plan
@@ -21,7 +21,7 @@ from __future__ import annotations
 import os
 import re
 import tomllib
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Any, NamedTuple
 
 from onethrone.harness import UsageError
@@ -117,8 +117,17 @@ def name_in(text: str) -> str:
         return text
 
 
-def settings_table(settings: Iterable[str]) -> dict[str, Any]:
-    """Parse settings of the form KEY=VALUE.  Raises UsageError."""
+def file_in(text: str) -> str:
+    """The path in a text that names one TOML system, perhaps with a release and settings.  Otherwise ""."""
+    name = name_in(text)
+    return name if is_file(name) and "," not in text.removeprefix(name) else ""
+
+
+def settings_table(settings: Iterable[str], strings: Collection[str] = ()) -> dict[str, Any]:
+    """Parse settings of the form KEY=VALUE.  Those named in `strings` keep a value such as 1.10 as it is written.
+
+    Raises UsageError.
+    """
     table: dict[str, Any] = {}
     for setting in settings:
         key, equals, value = setting.partition("=")
@@ -127,5 +136,7 @@ def settings_table(settings: Iterable[str]) -> dict[str, Any]:
         try:
             table[key] = tomllib.loads(f"value = {value}")["value"]
         except (ValueError, RecursionError):
+            table[key] = value
+        if key in strings and not isinstance(table[key], str):
             table[key] = value
     return table

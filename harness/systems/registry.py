@@ -1,6 +1,7 @@
-"""Finds a system's plug-in: by an entry point in the group `onethrone.systems`, by its class, or by its file.
+"""Finds a system's plug-in: by an entry point in the group `onethrone.systems`, in the catalog, by class, or by file.
 
     create("zookeeper", settings, ensemble)          an installed plug-in
+    create("mongodb", ...)                           a TOML system of the catalog: `catalog/mongodb.toml`
     create("tests.toys.claimant:Claimant", ...)      a class in an importable module, or in the working directory
     create("./thing.toml", ...)                      a TOML system (`harness.systems.toml_system`)
 
@@ -29,6 +30,7 @@ from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - p
 
 GROUP = "onethrone.systems"
 DEFAULT = "onethrone"
+CATALOG = Path(__file__).with_name("catalog")
 _PACKAGE = Path(__file__).parents[1]
 _INTERNAL_MODULE = re.compile(r"harness|(onethrone\.)?harness\.(systems|workloads).*")
 _MOVED = "; since 0.3, plug-ins import onethrone.systems and onethrone.errors, and CHANGELOG.md lists the new names"
@@ -44,14 +46,30 @@ def _entry_points() -> dict[str, str]:
     return targets
 
 
+@cache
+def _catalog() -> dict[str, Path]:
+    """The file of each system of the catalog, by name.  An installed plug-in of the same name takes its place."""
+    return {file.stem: file for file in CATALOG.glob(f"*{FILE}") if file.stem not in _entry_points()}
+
+
 def names() -> tuple[str, ...]:
-    """The names of all installed systems."""
-    return tuple(sorted(_entry_points()))
+    """The names of all installed systems, including those of the catalog."""
+    return tuple(sorted({*_entry_points(), *_catalog()}))
+
+
+def in_catalog(name: str) -> bool:
+    """Whether this is the name of a TOML system that comes with Onethrone."""
+    return name in _catalog()
+
+
+def file_of(name: str) -> Path | None:
+    """The file of a TOML system, given its path or its name in the catalog.  None for any other system."""
+    return Path(name) if name.endswith(FILE) else _catalog().get(name)
 
 
 def clear_cache() -> None:
     """Search for plug-ins again, after one has been installed."""
-    for function in (_entry_points, load, is_simulated):
+    for function in (_entry_points, _catalog, load, is_simulated):
         function.cache_clear()
 
 
@@ -92,10 +110,10 @@ _WORKING_DIRECTORY = _WorkingDirectory()
 @cache
 def load(name: str) -> type[System]:
     """Import a plug-in.  Raises UsageError if it does not exist, cannot be imported, or was written for 0.2."""
-    if name.endswith(FILE):
+    if file := file_of(name):
         from onethrone.harness.systems.toml_system.system import load_class  # RE2 is slow to import
 
-        return load_class(Path(name))
+        return load_class(file)
     target = name if ":" in name else _entry_points().get(name)
     if target is None and os.path.isfile(name + FILE):
         raise UsageError(f"there is no {name!r} (did you mean the file {name}{FILE}?)")
@@ -159,6 +177,6 @@ def is_simulated(name: str) -> bool:
 def has_releases(name: str) -> bool:
     """Whether `NAME@VERSION` and `bisect` can fetch this system's releases.  Only installed systems are loaded."""
     try:
-        return name in _entry_points() and issubclass(load(name), Versioned)
+        return name in names() and issubclass(load(name), Versioned)
     except UsageError:
         return False

@@ -84,7 +84,7 @@ class Commands:
             if parent not in created:
                 os.makedirs(parent, 0o755, exist_ok=True)
                 created.append(parent)
-            with open(path, "w", encoding="utf-8") as file:
+            with open(path, "w", encoding="utf-8", errors="surrogateescape") as file:
                 file.write(text)
             os.chmod(path, 0o700)
             created.append(path)

@@ -19,8 +19,7 @@
 The rules:
 
 1.  A promise that the file does not claim is reported, and not judged.
-2.  `{host}`, `{sid}`, `{address}`, `{id}`, `{first}` (the address of server 1), `{peers}` and `{others}` are
-    placeholders.  Any other brace is left alone.
+2.  Any text may contain `placeholders`.  A `SystemFile` has those of its settings filled in already.
 3.  All mistakes are reported together, each with its line.
 4.  A key of 0.2 is an error that names the new key.  A file in a run's folder is exempt: we copied it there.
 """
@@ -29,7 +28,7 @@ from __future__ import annotations
 
 import re
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path, PurePosixPath
 from typing import Annotated, Any, ClassVar
 
@@ -39,10 +38,10 @@ from msgspec import Meta
 
 from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.checker.vocabulary import Word
-from onethrone.harness.common import durations, provenance, toml
+from onethrone.harness.common import durations, files, provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
 from onethrone.harness.systems.interface import BOOT_BOUND_S, Port
-from onethrone.harness.systems.toml_system import patterns
+from onethrone.harness.systems.toml_system import patterns, placeholders, sources
 
 Texts = tuple[str, ...]
 
@@ -104,6 +103,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """A server counts as started once this command succeeds.  Without it, once it first reports its state."""
     name: str = ""
     """Defaults to the name of the file."""
+    title: str = ""
+    """The name that reports show."""
     id: str = "{host}"
     epoch_word: Word = "epoch"
     leader_word: Word = "leader"
@@ -116,8 +117,10 @@ class SystemFile(msgspec.Struct, frozen=True):
     """Seconds until the servers notice that their leader is gone."""
     boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_BOUND_S
     """Maximum seconds from a server's start until it first reports its state."""
-    files: dict[str, str] = msgspec.field(default_factory=dict)
-    """The content of each file to create in the working directory before a server first starts, by name."""
+    settings: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The value of each setting: its default, unless the run sets it."""
+    files: dict[str, Any] = msgspec.field(default_factory=dict)
+    """Each file to create in the working directory before a server first starts: its text, or the `Path` to copy."""
     peers: PeersTable = PeersTable()
     poll: PollTable = PollTable()
     patterns: PatternsTable = PatternsTable()
@@ -129,15 +132,28 @@ class SystemFile(msgspec.Struct, frozen=True):
         return _bound_s(self.claims[promise]) if promise in self.claims else None
 
 
-def read(path: Path) -> SystemFile:
-    """Read and validate a TOML system.  Raises UsageError, with every mistake."""
+def read(path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> SystemFile:
+    """Read and validate a TOML system, with `settings` in place of their defaults.  Raises UsageError."""
+    return parse(read_document(path), path, settings)
+
+
+def read_document(path: Path) -> toml.Document:
+    """Read a TOML system without validating it, and warn of old keys and doubtful placeholders.  Raises UsageError."""
     renamed: dict[str, str] = {}
     document = toml.upgrade(toml.read(path, noun="system file"), SystemFile, renamed)
     if not provenance.in_run(path):
         toml.warn_of_old_keys(path, renamed)
+        toml.warn(path, list(placeholders.misspelled(document, placeholders.defaults(document.get("settings"), []))))
+    return document
+
+
+def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> SystemFile:
+    """Validate the document of the file `path`, with these settings.  Raises UsageError, with every mistake."""
     problems: list[Problem] = []
+    defaults = placeholders.defaults(document.get("settings", {}), problems)
+    document = placeholders.with_settings(document, {**defaults, **(settings or {})})
     system = _decode(document, problems)
-    system = msgspec.structs.replace(system, name=system.name or path.stem)
+    system = msgspec.structs.replace(system, name=system.name or path.stem, files=_files(system, path, problems))
     problems += [*_problems(system, document), *_pattern_problems(system, document), *_claim_problems(system)]
     toml.refuse(path, problems)
     return system
@@ -153,10 +169,53 @@ def _as_lists(table: dict[str, Any]) -> dict[str, Any]:
     return {key: [value] if isinstance(value, str) else value for key, value in table.items()}
 
 
-def copy(source: Path, target: Path) -> None:
-    """Copy a TOML system.  One from a run of 0.2 gets the new keys, so that the copy is valid in any folder."""
+def _files(system: SystemFile, path: Path, problems: list[Problem]) -> dict[str, str | Path]:
+    """The valid entries of `[files]`.  Each other one adds to `problems`."""
+    entries: dict[str, str | Path] = {}
+    for name, entry in system.files.items():
+        if not _is_below(name):
+            problems.append(Problem("", "files", f"needs names below the working directory, not {name!r}"))
+        elif isinstance(entry, str):
+            entries[name] = entry
+        elif (source := _source(entry)) is None:
+            message = f'needs a text, or {{ from = "FILE" }}, not {toml.describe_value(entry)}'
+            problems.append(Problem("files", name, message))
+        else:
+            entries[name] = found = sources.find(path, source)
+            try:
+                files.read(found, sources.BYTES_MAX)
+            except OSError as error:
+                problems.append(Problem("files", name, f"{found} cannot be read: {error.strerror}"))
+    return entries
+
+
+def _source(entry: Any) -> str | None:
+    """The path in an entry `{ from = PATH }`; None for any other entry."""
+    source = entry["from"] if isinstance(entry, dict) and entry.keys() == {"from"} else None
+    return source if isinstance(source, str) and "\0" not in source else None
+
+
+def source_names(document: toml.Document, settings: Mapping[str, placeholders.Value] | None = None) -> list[str]:
+    """The path of each file that `[files]` copies, as the document gives it.  The document may be invalid."""
+    defaults = placeholders.defaults(document.get("settings"), [])
+    table = placeholders.with_settings(document, {**defaults, **(settings or {})}).get("files")
+    return list(filter(None, map(_source, table.values()))) if isinstance(table, dict) else []
+
+
+def _is_below(name: str) -> bool:
+    """Whether a path stays below the directory that it is relative to."""
+    path = PurePosixPath(name)
+    return bool(path.parts) and not path.is_absolute() and ".." not in path.parts and "\0" not in name
+
+
+def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None = None) -> None:
+    """Copy a TOML system, and the files that it names with these settings.  Raises OSError.
+
+    One from a run of 0.2 gets the new keys, so that the copy is valid in any folder.
+    """
     original = toml.read(source, noun="system file")
     document = toml.upgrade(original, SystemFile, {})
+    sources.copy(source_names(document, settings), source, target)
     if document == original:
         shutil.copy(source, target)
     else:
@@ -176,9 +235,6 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
         yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {system.name!r}")
     if "start" not in document:
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
-    for name in system.files:
-        if not name or PurePosixPath(name).is_absolute() or ".." in PurePosixPath(name).parts or "\0" in name:
-            yield Problem("", "files", f"needs names below the working directory, not {name!r}")
 
 
 def _pattern_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:

@@ -3,44 +3,46 @@
 from __future__ import annotations
 
 import json
-import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
 from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.harness import UsageError
+from onethrone.harness.common import files
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import Command, Ensemble, Profile, PromiseClaim, ServerPort, System
 from onethrone.harness.systems.toml_system import commands_on_host
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser
 from onethrone.harness.systems.toml_system.patterns import Pattern, escape, problems
-from onethrone.harness.systems.toml_system.schema import BOUNDED, SystemFile, read
+from onethrone.harness.systems.toml_system.placeholders import fill
+from onethrone.harness.systems.toml_system.schema import BOUNDED, SystemFile, parse, read_document
 
 PROGRAM, COMMANDS = "commands_on_host.py", "commands.json"
 UNCLAIMED_ROUNDS = 3
 """The bound of an unclaimed promise, in multiples of `detect_s`.  It sets the length of a run's recovery phases."""
 
-_PLACEHOLDER = re.compile(r"\{(host|sid|address|id|first|peers|others)\}")
-
-
-class NoSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A TOML system has no settings: everything is in its file."""
-
-
-class AlreadyRunning(NoSettings, frozen=True):
-    """Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program."""
-
 
 def load_class(path: Path) -> type[System]:
-    """Build the plug-in class for a TOML system.  Raises UsageError."""
-    file = read(path)
+    """Build the plug-in class for a TOML system.  Its docstring is the file's first comment.  Raises UsageError."""
+    document = read_document(path)
+    file = parse(document, path)
+    fields = [(name, type(default), default) for name, default in file.settings.items()]
+    settings_type = msgspec.defstruct("Settings", fields, frozen=True, forbid_unknown_fields=True)
+    already_running = msgspec.defstruct("AlreadyRunning", [], bases=(settings_type,))
+    """Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program."""
 
     class FromFile(TomlSystem):
-        def __init__(self, settings: NoSettings, ensemble: Ensemble) -> None:
-            super().__init__(file, ensemble, attached=isinstance(settings, AlreadyRunning))
+        __doc__ = _first_comment(path) or file.title
+        Settings = settings_type
+
+        def __init__(self, settings: msgspec.Struct, ensemble: Ensemble) -> None:
+            values = msgspec.structs.asdict(settings)
+            configured = file if values == file.settings else parse(document, path, values)
+            super().__init__(configured, ensemble, attached=isinstance(settings, already_running))
 
         @classmethod
         def read_configuration(cls, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
@@ -53,15 +55,21 @@ def load_class(path: Path) -> type[System]:
                         where="[attach]",
                         remedy=f"Name what runs the server, or correct `ports` in {path}.",
                     )
-            return ConfiguredServers(AlreadyRunning(), {host: sid for sid, host in enumerate(servers, 1)}, {})
+            return ConfiguredServers(already_running(), {host: sid for sid, host in enumerate(servers, 1)}, {})
 
     return FromFile
+
+
+def _first_comment(path: Path) -> str:
+    """The first line of a file if it is a comment, or else ""."""
+    line = files.read(path, files.PLAN_BYTES_MAX).decode(errors="replace").partition("\n")[0]
+    return line.lstrip("# ").strip() if line.startswith("#") else ""
 
 
 class TomlSystem:
     """Implements `System`, `Lifecycle` and `SupportsPolling` from a file."""
 
-    Settings = NoSettings
+    Settings: Any = None
 
     def __init__(self, file: SystemFile, ensemble: Ensemble, *, attached: bool = False) -> None:
         self._attached = attached
@@ -85,7 +93,9 @@ class TomlSystem:
             epoch_word=file.epoch_word,
             leader_word=file.leader_word,
             follower_word=file.follower_word,
+            settings=file.settings,
             ports=tuple(ports),
+            title=file.title,
             boot_bound_s=file.boot_s,
             reports_from=f"{'the command under [poll] and ' if self.polls else ''}the patterns under [patterns]",
         )
@@ -102,13 +112,12 @@ class TomlSystem:
         return PromiseClaim(promise, "within", bound_s, formula)
 
     def identity(self, host: str) -> str:
-        node = self._nodes[host]
-        return _fill(self._file.id, {"host": host, "sid": str(node.sid), "address": node.address})
+        return fill(self._file.id, self._node_values(host))
 
     def log_parser(self, host: str) -> PatternLogParser:
         table, values = self._file.patterns, self._values(host)
         patterns = {
-            key: [_pattern(key, _fill(text, values, escape)) for text in getattr(table, key)]
+            key: [_pattern(key, fill(text, values, escape)) for text in getattr(table, key)]
             for key in table.__struct_fields__
         }
         return PatternLogParser(
@@ -140,16 +149,16 @@ class TomlSystem:
         commands = {
             "user": file.user,
             "attached": self._attached,
-            "start": _fill(file.start, values),
-            "ready": _fill(file.ready, values),
-            "poll": _fill(file.poll.command, values),
+            "start": fill(file.start, values),
+            "ready": fill(file.ready, values),
+            "poll": fill(file.poll.command, values),
             "every_s": file.poll.every_s,
-            "files": {name: _fill(text, values) for name, text in file.files.items()},
+            "files": {name: _content(entry, values) for name, entry in file.files.items()},
             "clients": file.clients
             and {
                 "address": address,
                 "port": file.clients.port,
-                **{name: _fill(getattr(file.clients, name), values) for name in ("write", "read", "read_all")},
+                **{name: fill(getattr(file.clients, name), values) for name in ("write", "read", "read_all")},
             },
         }
         return {PROGRAM: Path(commands_on_host.__file__).read_bytes(), COMMANDS: json.dumps(commands).encode()}
@@ -163,22 +172,32 @@ class TomlSystem:
     def _values(self, host: str) -> dict[str, str]:
         """The values of the placeholders on this host."""
         peers = {
-            name: _fill(
-                self._file.peers.format,
-                {"host": name, "sid": str(node.sid), "address": node.address, "id": self.identity(name)},
-            )
-            for name, node in self._nodes.items()
+            name: fill(self._file.peers.format, self._node_values(name) | {"id": self.identity(name)})
+            for name in self._nodes
         }
         separator = self._file.peers.separator
-        return {
-            "host": host,
-            "sid": str(self._nodes[host].sid),
-            "address": self._nodes[host].address,
+        return self._node_values(host) | {
             "id": self.identity(host),
-            "first": next(iter(self._nodes.values())).address,
             "peers": separator.join(peers.values()),
             "others": separator.join(peer for name, peer in peers.items() if name != host),
         }
+
+    def _node_values(self, host: str) -> dict[str, str]:
+        """The values of the placeholders that `id` may use."""
+        node = self._nodes[host]
+        return {
+            "host": host,
+            "sid": str(node.sid),
+            "index": str(node.sid - 1),
+            "address": node.address,
+            "first": next(iter(self._nodes.values())).address,
+            "count": str(len(self._nodes)),
+        }
+
+
+def _content(entry: str | Path, values: Mapping[str, str]) -> str:
+    """The content of an entry of `[files]`.  Bytes that are not UTF-8 are escaped, so that JSON can carry them."""
+    return fill(entry, values) if isinstance(entry, str) else entry.read_bytes().decode(errors="surrogateescape")
 
 
 def _pattern(key: str, text: str) -> Pattern:
@@ -186,8 +205,3 @@ def _pattern(key: str, text: str) -> Pattern:
     if text.strip() and (problem := next(problems(key, text), "")):
         raise UsageError(f"with its placeholders filled in, it {problem}", where=f"[patterns] {key}")
     return Pattern(text)
-
-
-def _fill(text: str, values: Mapping[str, str], quote: Callable[[str], str] = str) -> str:
-    """Replace the placeholders that have a value."""
-    return _PLACEHOLDER.sub(lambda match: quote(values[match[1]]) if match[1] in values else match[0], text)

@@ -1,0 +1,119 @@
+"""The placeholders and settings of a TOML system.
+
+The model.  A placeholder is a name in braces.  Those of the `[settings]` are filled in first, in every text of the
+file, so a setting may itself contain one of the others.  Those of a server are filled in for each host.
+
+The rules:
+
+1.  Any other brace is left alone, and so is the shell's `${name}`.  To keep `{host}` as it is, write `{ host }`.
+2.  A value is inserted as it is, without quotes.
+3.  A setting has the type of its default.  One whose name ends in `_s` is in seconds.
+
+>>> fill('{"w": {w}, "home": "${w}"}', {"w": "1"})
+'{"w": 1, "home": "${w}"}'
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import Any
+
+from onethrone.harness.common import toml
+from onethrone.harness.common.toml import Document, Problem
+
+Value = str | int | float | bool
+"""The value of a setting."""
+
+BUILT_IN = ("host", "sid", "index", "address", "id", "first", "count", "peers", "others", "value", "init")
+"""The placeholders that every file has."""
+
+_PLACEHOLDER = re.compile(r"(?<!\$)\{([a-z][a-z0-9_]*)\}")
+_NAME = re.compile(r"[a-z][a-z0-9_]{0,39}")
+_RESERVED = (*BUILT_IN, "problems")  # the second is a method of `SupportsValidation`
+_NUMBERS = ("ports", "port")
+"""Keys that take whole numbers, which a file writes in quotes if they come from a setting."""
+_DEPTH_MAX = 8
+"""No key of the format is nested deeper."""
+_SIMILAR = 0.75
+
+
+def fill(text: str, values: Mapping[str, str], quote: Callable[[str], str] = str) -> str:
+    """Replace the placeholders that have a value."""
+    return _PLACEHOLDER.sub(lambda match: quote(values[match[1]]) if match[1] in values else match[0], text)
+
+
+def defaults(table: Any, problems: list[Problem]) -> dict[str, Value]:
+    """The valid settings of the table `[settings]`.  Each other one adds to `problems`."""
+    if not isinstance(table, dict):
+        problems.append(Problem("", "settings", f"needs a table, not {toml.describe_value(table)}"))
+        return {}
+    valid, hints = {}, {}
+    for name, value in table.items():
+        if problem := _problem(name, value):
+            problems.append(Problem("settings", name, problem))
+        else:
+            valid[name], hints[name] = value, float if name.endswith("_s") else type(value)
+    return toml.decode_fields(valid, hints, problems, "settings", {})
+
+
+def _problem(name: str, value: Any) -> str:
+    if name in _RESERVED:
+        return "this name is reserved; choose another one"
+    if not _NAME.fullmatch(name):
+        return "needs a name of up to 40 lowercase letters, digits and '_', starting with a letter"
+    if name == "version" and not isinstance(value, str):
+        return f'needs a string, as in "1.10", not {toml.describe_value(value)}'
+    if not isinstance(value, Value):
+        return f"needs a string, a number, or true or false, not {toml.describe_value(value)}"
+    return ""
+
+
+def with_settings(document: Document, settings: Mapping[str, Value]) -> Document:
+    """The document with these settings, both in its table `[settings]` and in place of their placeholders."""
+    values = {name: _as_text(value) for name, value in settings.items()}
+
+    def filled(key: str, value: Any, depth: int) -> Any:
+        if isinstance(value, str):
+            text = fill(value, values)
+            return int(text) if key in _NUMBERS and text != value and re.fullmatch("[0-9]{1,9}", text) else text
+        if isinstance(value, list) and depth < _DEPTH_MAX:
+            return [filled(key, item, depth + 1) for item in value]
+        if isinstance(value, dict) and depth < _DEPTH_MAX:
+            return {name: filled(name, item, depth + 1) for name, item in value.items()}
+        return value
+
+    return {key: filled(key, value, 0) for key, value in document.items()} | {"settings": dict(settings)}
+
+
+def _as_text(value: Value) -> str:
+    if isinstance(value, bool):
+        return str(value).lower()
+    return str(value).removesuffix(".0") if isinstance(value, float) else str(value)
+
+
+def misspelled(document: Document, settings: Collection[str]) -> Iterator[Problem]:
+    """Names in braces that look like a mistake: they resemble a placeholder, or stand in the command `start`.
+
+    They are not errors, because awk, jq and Python use the same notation.
+    """
+    known = [*settings, *BUILT_IN]
+    for path, text in _texts(document, ()):
+        for name in dict.fromkeys(match[1] for match in _PLACEHOLDER.finditer(text) if match[1] not in known):
+            close = difflib.get_close_matches(name, known, n=1, cutoff=_SIMILAR)
+            if close or name == "version" or path == ("start",):
+                hint = f"did you mean {{{close[0]}}}?" if close else "is it missing from [settings]?"
+                message = f"{{{name}}} is not a placeholder, and stays as it is ({hint} If not, write {{ {name} }})"
+                yield Problem(".".join(path[:-1]), path[-1], message)
+
+
+def _texts(value: Any, path: toml.KeyPath, depth: int = 0) -> Iterator[tuple[toml.KeyPath, str]]:
+    if isinstance(value, str):
+        yield path, value
+    elif isinstance(value, dict) and depth < _DEPTH_MAX:
+        for key, item in value.items():
+            yield from _texts(item, (*path, key), depth + 1)
+    elif isinstance(value, list) and depth < _DEPTH_MAX:
+        for item in value:
+            yield from _texts(item, path, depth + 1)
