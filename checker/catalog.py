@@ -8,7 +8,16 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
-SAFETY = ("unique-leader", "epochs", "votes", "stored", "leader-history", "durability", "evidence")
+SAFETY = (
+    "unique-leader",
+    "epochs",
+    "votes",
+    "stored",
+    "leader-history",
+    "durability",
+    "linearizable-reads",
+    "evidence",
+)
 """Promises that a report can break.  Nothing that happens later repairs them."""
 
 LIVENESS = ("convergence", "stepping-down")
@@ -16,6 +25,9 @@ LIVENESS = ("convergence", "stepping-down")
 
 MEASURED_ONLY = ("partial-connectivity",)
 """Measured and never judged."""
+
+OPT_IN = ("linearizable-reads",)
+"""Judged only for a system that claims them.  Every other promise is judged unless the system disclaims it."""
 
 PROMISE_NAMES = SAFETY + LIVENESS + MEASURED_ONLY
 """All promises, in the order of the results."""
@@ -45,6 +57,7 @@ CODES = {
     "lost-write": ViolationType("durability", "critical", "committed values were lost"),
     "aborted-read": ViolationType("durability", "critical", "a read returned a value whose write had failed"),
     "garbage-read": ViolationType("durability", "critical", "a read returned a value that nobody wrote"),
+    "stale-read": ViolationType("linearizable-reads", "critical", "a read missed a committed value"),
     "no-quorum": ViolationType("evidence", "high", "a leader's votes or acknowledgements were no quorum"),
     "no-evidence": ViolationType("evidence", "high", "a leader never showed its votes or acknowledgements"),
     "no-leader": ViolationType("convergence", "medium", "a healthy majority had no common leader"),

@@ -2,7 +2,7 @@
 
 The sentences are made from the fields of the violations, in the system's own words.  Wrong data is worst, then two
 leaders, then the broken rules that make those possible, then missed bounds.  Of two violations of one type, the one
-that lost more or lasted longer is worse, and otherwise the earlier one.
+that lost more, lasted longer or was staler is worse, and otherwise the earlier one.
 
 >>> two = Violation("unique-leader", "", [], ["n1", "n2"], [], 16, code="two-leaders", numbers={"epoch": 1})
 >>> lost = Violation("durability", "", [], ["n1"], [], 63, code="lost-write", numbers={"lost": 35, "acknowledged": 164})
@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from onethrone.checker.catalog import CODES, rank
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Result, Violation
+from onethrone.checker.results import Result, Violation, format_age
 from onethrone.checker.vocabulary import Vocabulary
 
 NAMED_MAX = 3
@@ -29,6 +29,7 @@ SENTENCES = {
     "lost-write": "Lost {writes}",
     "aborted-read": "Clients read {values} whose write had failed",
     "garbage-read": "Clients read {values} that nobody wrote",
+    "stale-read": "{stale_reads}",
     "two-leaders": "Two {leaders}{in_epochs}",
     "epoch-reused": "{servers}{each} became {leader} twice{in_one_epoch}",
     "double-vote": "{servers}{each} voted twice{in_one_epoch}",
@@ -68,7 +69,9 @@ def worst_first(results: Iterable[Result]) -> list[Violation]:
     """Returns the listed violations of the judged promises, worst first."""
 
     def badness(violation: Violation) -> tuple[int, int, float, int]:
-        extent = violation.numbers.get("lost") or violation.numbers.get("duration_s", 0)
+        extent = next(
+            (violation.numbers[name] for name in ("lost", "duration_s", "age_s") if name in violation.numbers), 0
+        )
         return *damage_rank(violation.promise, violation.code), -extent, violation.time
 
     return sorted((v for r in results if r.judged and r.valid is False for v in r.violations), key=badness)
@@ -107,6 +110,7 @@ def _sentence(violations: Sequence[Violation], result: Result, words: Vocabulary
         in_epochs=_in_epochs(epochs, words, at_least),
         in_one_epoch=_in_epochs(epochs, words) if len(epochs) == 1 else f" within one {words.epoch}",
         writes=_lost_writes(violations, result),
+        stale_reads=_stale_reads(violations, words),
         values=plural(sum(values_by_first.values()), "value"),
         common="common " if worst.numbers.get("leaders") else "",
         duration=f"{duration_s:,.0f} s" if round(duration_s, 1) >= 10 else f"{duration_s:.1f} s",
@@ -127,6 +131,16 @@ def _in_epochs(epochs: Sequence[int], words: Vocabulary, at_least: str = "") -> 
     if len(epochs) > NAMED_MAX:
         return f" in each of {at_least}{plural(len(epochs), words.epoch)}"
     return f" in {words.epoch}{'s' * (len(epochs) > 1)} {join_with_and(list(map(str, epochs)))}" if epochs else ""
+
+
+def _stale_reads(violations: Sequence[Violation], words: Vocabulary) -> str:
+    servers = {server for violation in violations for server in violation.servers}
+    deposed = len(servers) == 1 and all(violation.leader for violation in violations)
+    reads = sum(int(violation.numbers.get("reads", 0)) for violation in violations)
+    return (
+        f"{f'Deposed {words.leader} ' if deposed else ''}{_servers(servers)} answered {plural(reads, 'stale read')}, "
+        f"{'up to ' if reads > 1 else ''}{format_age(violations[0].numbers.get('age_s', 0))} behind"
+    )
 
 
 def _lost_writes(violations: Sequence[Violation], result: Result) -> str:

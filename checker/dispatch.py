@@ -1,6 +1,6 @@
 """Feeds each op of a history to the promises that need it.
 
-    chunk of the file --+-- clients' ops, in the order of the file ---------------> durability
+    chunk of the file --+-- clients' ops, in the order of the file ---------------> durability, linearizable-reads
                         |
                         +-- other ops -> parsed -> sorted by time -> cluster state -> all other promises
 
@@ -41,11 +41,13 @@ from onethrone.checker.promises.interface import (
     is_sorted_ops_promise,
 )
 from onethrone.checker.promises.leader_history import LeaderHistory
+from onethrone.checker.promises.linearizable_reads import LinearizableReads
 from onethrone.checker.promises.partial_connectivity import PartialConnectivity
 from onethrone.checker.promises.stepping_down import SteppingDown
 from onethrone.checker.promises.stored import StoredState
 from onethrone.checker.promises.unique_leader import UniqueLeader
 from onethrone.checker.promises.votes import Votes
+from onethrone.checker.read_log import ReadLog
 from onethrone.checker.reported_errors import ReportedErrors
 from onethrone.checker.schema import (
     SORTED_TYPES,
@@ -75,7 +77,7 @@ PROMISES: tuple[Callable[[ClusterState], Promise], ...] = (
     SteppingDown,
     PartialConnectivity,
 )
-"""In the order of `checker.catalog`."""
+"""In the order of `checker.catalog`.  `LinearizableReads` comes with `Durability`."""
 
 BATCH_OPS = 50_000
 """Number of ops of servers, nemesis and controller that are buffered before a dispatch."""
@@ -106,6 +108,7 @@ class Dispatcher:
         self.facts = inconclusive.RunFacts()
         self.durability: Durability | None = None
         """The promise about clients, which all groups share."""
+        self._read_log = ReadLog()
         self.by_group: dict[str | None, GroupDispatcher] = {}
         """By group name.  None is the only group of a run without groups; otherwise it has what all groups share."""
         self._voter_sets: dict[int, VoterSet] = {}
@@ -157,6 +160,8 @@ class Dispatcher:
         """Dispatches all remaining ops, at the end of the history."""
         self._parse_and_sort()
         self._dispatch(self.order.pop_all())
+        if self.run is not None:
+            self._read_log.observe(self._written_cluster, FOREVER)
 
     def _split_clients(self, ops: Iterator[Op]) -> None:
         """Feeds the ops of clients to `durability`, and queues the others.  The controller's are parsed at once."""
@@ -223,7 +228,10 @@ class Dispatcher:
         self.cluster = cluster = ClusterState(run, self.horizon)
         promises = [promise(cluster) for promise in self._promise_types]
         self.durability = next(promise for promise in promises if isinstance(promise, Durability))
-        self.by_group[None] = GroupDispatcher(cluster, promises if run.groups is None else [self.durability])
+        self._read_log = self.durability.read_log
+        reads = LinearizableReads(self.durability, self.facts)
+        promises.insert(promises.index(self.durability) + 1, reads)
+        self.by_group[None] = GroupDispatcher(cluster, promises if run.groups is None else [self.durability, reads])
         for group in run.groups or ():
             self._add_group(group, 0)
 
@@ -245,6 +253,10 @@ class Dispatcher:
         cluster.share_fault_state(self.cluster.fault_state)
 
     @property
+    def _written_cluster(self) -> ClusterState:
+        return self.by_group[self.written_group].cluster
+
+    @property
     def clusters(self) -> list[ClusterState]:
         """The state of each group."""
         return [
@@ -259,10 +271,12 @@ class Dispatcher:
         return [promise for dispatcher in self.by_group.values() for promise in dispatcher.promises]
 
     def _dispatch(self, ops: list[Op]) -> None:
-        by_group, counted_types = self.by_group, self.facts.op_types
+        by_group, counted_types, read_log = self.by_group, self.facts.op_types, self._read_log
         groups = list(by_group.values())
         in_groups = self.run is not None and self.run.groups is not None
         for op in ops:
+            if op.time > read_log.next_time:
+                read_log.observe(self._written_cluster, op.time)
             value = op.value
             if type(value) is State:
                 by_group[value.group].feed_state(op, value)

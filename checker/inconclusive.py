@@ -95,7 +95,11 @@ class RunFacts:
         that.
         """
         last = -1 if violation.promise in LIVENESS else max(violation.ops, default=-1)
-        return any(violation.time >= lost_sync.time or last > lost_sync.index for lost_sync in self._lost_syncs)
+        return self.after_lost_sync(violation.time, last)
+
+    def after_lost_sync(self, time: int, index: int) -> bool:
+        """Whether a disk may have lost synced data before this time, in ns, or before the op with this index."""
+        return any(time >= lost_sync.time or index > lost_sync.index for lost_sync in self._lost_syncs)
 
     def _note_lost_sync(self, start: Op) -> None:
         invoke = self._invoked.pop(start.value.fault, None)

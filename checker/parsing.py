@@ -239,9 +239,11 @@ def _check_run(run: RunOp) -> None:
     if run.schema != SCHEMA:
         raise InvalidValue(f"schema {run.schema} is not known; this checker reads schema {SCHEMA}")
     run.unjudged = [*catalog.current_names(run.unjudged)]
-    for name in run.unjudged:
-        if name not in catalog.PROMISE_NAMES:
-            raise InvalidValue(f"unjudged: {name!r} is not a promise; they are {', '.join(catalog.PROMISE_NAMES)}")
+    for key, names in (("unjudged", run.unjudged), ("claimed", run.claimed)):
+        for name in names:
+            if name not in catalog.PROMISE_NAMES:
+                raise InvalidValue(f"{key}: {name!r} is not a promise; they are {', '.join(catalog.PROMISE_NAMES)}")
+    run.unjudged += [name for name in catalog.OPT_IN if name not in (*run.claimed, *run.unjudged)]
     for group, members in (run.groups or {}).items():
         _check_members(group, members, run)
     _check_ensemble(run)

@@ -47,7 +47,7 @@ class Violation(msgspec.Struct, omit_defaults=True):
     numbers: dict[str, int | float] = {}
     """The numbers in the message by name, such as `epoch`, `lost` or `duration_s`."""
     leader: str | None = None
-    """For `leader-behind`, which of `servers` leads."""
+    """For `leader-behind`, which of `servers` leads.  For `stale-read`, the successor of a deposed leader."""
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -178,3 +178,12 @@ def not_reported(promise: str, reason: str) -> Result:
 def seconds(ns: int) -> float:
     """Converts nanoseconds to seconds, rounded to the millisecond, as results and messages give them."""
     return round(ns / 1e9, 3)
+
+
+def format_age(age_s: float) -> str:
+    """Formats how stale a read was.
+
+    >>> [format_age(age_s) for age_s in (12.34, 0.0456, 0.0002)]
+    ['12.3 s', '46 ms', 'under 1 ms']
+    """
+    return f"{age_s:,.1f} s" if age_s >= 0.9995 else f"{age_s * 1000:.0f} ms" if age_s >= 0.001 else "under 1 ms"

@@ -95,6 +95,8 @@ class RunOp(msgspec.Struct, dict=True):
     """Group -> its members; None: the run has one group, which has no name."""
     unjudged: list[str] = []
     """Promises that the system does not claim, or does not report enough data for."""
+    claimed: list[str] = []
+    """The promises of `catalog.OPT_IN` that the system claims.  Parsing adds the others to `unjudged`."""
     lease_s: Bound | None = None
     """The run gives up on a host that has been silent for two leases."""
     complete_reports: bool | None = None

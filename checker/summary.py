@@ -8,13 +8,13 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
+from onethrone.checker.catalog import MEASURED_ONLY, OPT_IN, PROMISE_NAMES
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.damage import damage_of, worst_first
 from onethrone.checker.history import History
 from onethrone.checker.inconclusive import RunFacts
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Reason, Result, Valid, seconds
+from onethrone.checker.results import Reason, Result, Valid, format_age, seconds
 from onethrone.checker.schema import UNSORTED_REPORTS, Bound
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 
@@ -32,6 +32,15 @@ STAT_LABELS = {
         "acknowledged": "writes acknowledged",
         "longest_without_write_s": "longest time without an acknowledged write",
         "without_write_from_s": "that time began at",
+    },
+    "linearizable-reads": {
+        "checked": "reads checked",
+        "stale": "stale reads",
+        "longest_stale_s": "age of the stalest",
+        "from_deposed_leaders": "stale reads from a deposed leader",
+        "stale_by_server": "stale reads by server",
+        "of_lost_values": "reads of values that were lost",
+        "refused_by_cut_off_leaders": "reads that a cut-off leader did not answer",
     },
     "convergence": {
         "bound_s": "time bound",
@@ -149,7 +158,7 @@ def summarize(
         )
     untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
     longest = LongestTimes.of(results.values()).sentence
-    parts = [longest, untested and f"Not tested: {untested}."]
+    parts = [longest, _describe_reads(results["linearizable-reads"], words), untested and f"Not tested: {untested}."]
     if unclaimed:
         broken = f"{join_with_and([result.name for result in unclaimed])} broke (not claimed by the system)"
         first = f"{unclaimed[0].violations[0].message}."
@@ -207,8 +216,25 @@ def _describe_held(results: Mapping[str, Result], words: Vocabulary) -> list[str
     return phrases
 
 
+def _describe_reads(result: Result, words: Vocabulary) -> str:
+    """A sentence on stale reads that are no violation, or on how hard a promise that held was tested; or nothing."""
+    stats = result.stats
+    if result.status == "valid":
+        refused = stats["refused_by_cut_off_leaders"]
+        held = f"None of {plural(stats['checked'], 'read')} was stale"
+        if refused:
+            return f"{held}, and a cut-off {words.leader} left {refused:,} more unanswered."
+        return f"{held}, but no cut-off {words.leader} had to refuse one."
+    if result.judged or "longest_stale_s" not in stats:
+        return ""
+    return (
+        f"Stale reads, which the system does not claim to prevent: {stats['stale']:,} of {stats['checked']:,}, "
+        f"{'up to ' if stats['stale'] > 1 else ''}{format_age(stats['longest_stale_s'])} behind."
+    )
+
+
 def _unjudged(unjudged: Sequence[str]) -> str:
-    names = [name for name in PROMISE_NAMES if name in unjudged and name not in MEASURED_ONLY]
+    names = [name for name in PROMISE_NAMES if name in unjudged and name not in (*MEASURED_ONLY, *OPT_IN)]
     return f" (not judged: {', '.join(names)})" if names else ""
 
 

@@ -10,7 +10,7 @@ committed entry survives every change of leader.  Clients create values, each a 
     the same client of the same server (or a second `ok`) is not final, since its time of invocation is unknown.
 *   No read, final or not, returns a value that no client tried to create before, nor one whose create ended as `fail`:
     that promises that it did not happen (Jepsen calls such a read aborted).
-*   A read of one key returns that key, or null.  Null is never held against a server: ZooKeeper's reads may be stale.
+*   A read of one key returns that key, or null.  Null never breaks this promise; see `linearizable-reads`.
 
         create 7  invoke   ok                                        7 is committed from here on
         create 8  invoke         info                                8 may or may not be there ...
@@ -27,7 +27,8 @@ is sent or a request goes wrong, and stops at the next acknowledgement; it resta
 way.  A client whose request went wrong keeps trying to connect, which the history does not show.  So only the end of
 the load stops the clock otherwise: the first final read, or the phase `end`.
 
-Memory: one byte for each value that was tried, in pages (10 million values: 10 MB).  No op is kept.
+Memory: one byte for each value that was tried, in pages (10 million values: 10 MB).  `checker.read_log`, which
+this module feeds, keeps the only ops.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ import msgspec
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER
+from onethrone.checker.read_log import ReadLog
 from onethrone.checker.results import Reason, Result, Violations, seconds
 from onethrone.checker.schema import InvalidValue
 
@@ -171,6 +173,7 @@ class Durability:
         self.servers: frozenset[str | None] = frozenset({*cluster.run.ensemble, None})
         """What the `server` of an op may be."""
         self.values = ValueTable()
+        self.read_log = ReadLog()
         self.acknowledged = 0
         self.tried = 0
         self.reads = 0
@@ -181,8 +184,8 @@ class Durability:
         self.longest_wait = (0, 0)
         """The longest such time so far: its start and its length, in ns."""
         self._last_attempt = 0
-        self.open_reads: dict[tuple[Process, str | None], tuple[str | None, list[int]]] = {}
-        """(client, server) -> the phase in which it invoked a read-all, and the values that were committed since."""
+        self.open_reads: dict[tuple[Process, str | None], tuple[Op, str | None, list[int]]] = {}
+        """(client, server) -> the `invoke` of its read-all, the phase then, and the values committed since."""
         self.final_reads: set[str] = set()
         """The servers that were read at the end."""
         self.incomplete_reads: list[IncompleteRead] = []
@@ -213,7 +216,8 @@ class Durability:
             InvalidValue: A client's op is malformed.  The error has its `index`.
         """
         tried = acknowledged = reads = 0
-        pages, servers, open_reads = self.values.pages, self.servers, self.open_reads
+        servers, open_reads, log = self.servers, self.open_reads, self.read_log
+        invokes, commits = log.invokes, log.commits
         first, end, page = 0, 0, bytearray()  # the page of the last create, and its values
         try:
             for op in ops:
@@ -240,6 +244,7 @@ class Durability:
                                 continue
                         elif op.type == "ok" and page[at] == TRIED and not open_reads:
                             page[at] = ACKNOWLEDGED
+                            commits[value] = op
                             acknowledged += 1
                             if op.time - self.waiting_since > self.longest_wait[1] or not self.unanswered:
                                 self._time_acknowledgement(op.time)
@@ -247,25 +252,30 @@ class Durability:
                                 self.unanswered -= 1
                                 self.waiting_since = op.time if self.unanswered else FOREVER
                             continue
-                elif op.f == "read" and op.type == "invoke":
-                    continue
-                elif op.f == "read" and op.type == "ok":
+                elif op.f == "read":
+                    if op.type == "invoke":
+                        invokes.setdefault(op.process, op)
+                        continue
                     try:
                         key, result = op.value
-                        if type(key) is type(result) is int and key == result:  # noqa: SIM102 - too long for a line
-                            if pages[key >> _PAGE_BITS][key & _IN_PAGE] == ACKNOWLEDGED:
+                        if op.type == "ok" and type(key) is type(result) is int and key == result:
+                            invoke = invokes[op.process]
+                            if commits[key].time < invoke.time:
+                                del invokes[op.process]
                                 reads += 1
                                 continue
                     except (KeyError, TypeError, ValueError):
-                        pass  # no value that was acknowledged, or no value at all
+                        pass  # no invoke, no value that was committed lately, or no value at all
                 if not self._feed_client(op, phase):
                     return op
+                commits = log.trim()
                 if op.f == "create" and op.type != "info":
                     first, page = op.value & ~_IN_PAGE, self.values.page(op.value)
                     end = first + _PAGE
         finally:
             self.tried += tried
             self.reads += reads
+            log.checked += reads
             self.acknowledged += acknowledged
         return None
 
@@ -278,6 +288,8 @@ class Durability:
                 self._create(op)
             elif op.f == "read" and op.type == "ok":
                 self._read(op)
+            elif op.f == "read":
+                self.read_log.unanswered(op)
             elif op.f == "read-all":
                 self._read_all(op, phase)
             self._time_request(op, phase)
@@ -326,7 +338,7 @@ class Durability:
         elif op.type == "ok":
             _check_answer(value, status, (FAILED, ABORTED), "fail", "ok")
             if status not in COMMITTED:
-                self._commit(value, status)
+                self._commit(value, status, op)
             self.acknowledged += 1
             page[at] = ACKNOWLEDGED
         elif op.type == "fail":
@@ -337,10 +349,11 @@ class Durability:
         elif status == UNTRIED:
             page[at] = TRIED  # an answer shows that it was invoked
 
-    def _commit(self, value: int, status: int) -> None:
-        """A value that was not committed by then was read, or acknowledged."""
+    def _commit(self, value: int, status: int, op: Op) -> None:
+        """`op` read or acknowledged a value that was not committed by then."""
         self.values.page(value)[value & _IN_PAGE] = ABORTED if status == FAILED else READ
-        for _, since in self.open_reads.values():
+        self.read_log.commits[value] = op
+        for _, _, since in self.open_reads.values():
             since.append(value)
 
     def _read(self, op: Op) -> None:
@@ -352,11 +365,9 @@ class Durability:
         if result is not None and result.__class__ is not int:
             raise InvalidValue(f"the result of 'read' has to be a number or null, not {result!r}")
         self.reads += 1
-        if result is None:
-            return
-        page = self.values.pages.get(key >> _PAGE_BITS)
-        status = page[key & _IN_PAGE] if page is not None else UNTRIED
-        if status >= ABORTED and result == key:
+        status = self.values[key]
+        self.read_log.read(op, status >= ABORTED)
+        if result is None or (status >= ABORTED and result == key):
             return
         if result != key:
             message = f"a read of {key} returned {result} (op {op.index})"
@@ -366,13 +377,13 @@ class Durability:
         elif status < ABORTED:
             if status == FAILED:
                 self._aborted(op, [key])
-            self._commit(key, status)
+            self._commit(key, status, op)
 
     def _read_all(self, op: Op, phase: str | None) -> None:
         if op.type == "invoke":
-            self.open_reads[op.process, op.server] = (phase, [])
+            self.open_reads[op.process, op.server] = (op, phase, [])
             return
-        invoked_phase, since = self.open_reads.pop((op.process, op.server), (None, []))
+        invoke, invoked_phase, since = self.open_reads.pop((op.process, op.server), (None, None, []))
         if op.type != "ok":
             return
         ranges = parse_ranges(op.value)
@@ -384,10 +395,13 @@ class Durability:
             self._phantom(op, count, sample)
         if invoked_phase in ("everyone", "end"):
             self._check_final_read(op, ranges, set(since))
+        if invoke is not None:
+            self.read_log.read_all(invoke, op, self.values.committed_outside(ranges))
         new_values, failed = self.values.commit(ranges)
+        self.read_log.commits.update(dict.fromkeys(new_values, op))
         if failed:
             self._aborted(op, failed)
-        for _, others in self.open_reads.values():
+        for _, _, others in self.open_reads.values():
             others.extend(new_values)
 
     def _check_final_read(self, op: Op, ranges: Ranges, concurrent: set[int]) -> None:

@@ -20,7 +20,7 @@ CLUSTER_CHANGES: Final = "cluster"
 class Promise(Protocol):
     """Checks one promise over one history, as a Jepsen checker does.
 
-    Every promise is a `SortedOpsPromise`, except for `durability`, which reads the ops of clients.
+    Every promise is a `SortedOpsPromise`, except for `durability` and `linearizable-reads`, which are about clients.
     """
 
     name: str

@@ -16,7 +16,7 @@ from itertools import accumulate
 
 import msgspec
 
-from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
+from onethrone.checker.catalog import MEASURED_ONLY, OPT_IN, PROMISE_NAMES
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import plan as plans
@@ -125,7 +125,9 @@ def _impossible(run: Plan) -> dict[str, str]:
 
 def _unjudged(run: Plan) -> dict[str, str]:
     value = run_op_value(run, system_of(run), ensemble_of(run))
-    return {promise: value["why"][promise] for promise in value["unjudged"] if promise not in MEASURED_ONLY}
+    unjudged = [*value["unjudged"], *(promise for promise in OPT_IN if promise not in value.get("claimed", ()))]
+    unclaimed = f"{value['system']} does not claim it"
+    return {promise: value["why"].get(promise, unclaimed) for promise in unjudged if promise not in MEASURED_ONLY}
 
 
 def _by_reason(reasons: dict[str, str]) -> Iterator[str]:

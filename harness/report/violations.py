@@ -19,6 +19,7 @@ _STATEMENTS = {
     "stored": "When a server dies, its disk holds every {epoch} and the last vote that it reported.",
     "leader-history": "A new {leader}'s log is at least as up to date as the logs of a quorum.",
     "durability": "Every value that was acknowledged or read is still there at the end of the run.",
+    "linearizable-reads": "A read sees every value that was acknowledged, or read, before it began.",
     "evidence": "Every {leader} can show that a quorum voted for it and acknowledged its {epoch}.",
     "convergence": "A majority that is up, not paused and fully connected agrees on a {leader} within the time bound.",
     "stepping-down": "A {leader} that loses its quorum steps down within the time bound.",

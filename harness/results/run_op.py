@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from onethrone.checker.catalog import OPT_IN
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness import UsageError
@@ -21,8 +22,8 @@ SCHEMA = 1
 BOUNDS = {"convergence": "convergence_s", "stepping-down": "stepping_down_s"}
 """The promises that hold within a bound, and the names of these bounds in the op."""
 
-CLIENT_PROMISE = "durability"
-"""The promise that rests on what clients wrote and read."""
+CLIENT_PROMISES = ("durability", "linearizable-reads")
+"""The promises that rest on what clients wrote and read."""
 
 
 def run_value(
@@ -48,7 +49,9 @@ def run_value(
             )
     reported = {claim.promise: claim.why for claim in profile.claims if claim.kind == "reported"}
     if system.clients() is None:
-        reported.setdefault(CLIENT_PROMISE, f"{profile.name} has no client that could write and read")
+        for promise in CLIENT_PROMISES:
+            reported.setdefault(promise, f"{profile.name} has no client that could write and read")
+    claimed = [claim.promise for claim in profile.claims if claim.promise in OPT_IN and claim.promise not in reported]
     timing = {"boot_s": profile.boot_bound_s, "detection_s": profile.detection_s or profile.detect_s}
     return {
         "schema": SCHEMA,
@@ -73,7 +76,8 @@ def run_value(
         "complete_reports": profile.complete_reports,
         **({"reports_from": profile.reports_from} if profile.reports_from else {}),
         **({} if profile.words == ZAB else {"vocabulary": _vocabulary(profile)}),
-        "unjudged": list(reported),
+        "unjudged": [promise for promise in reported if promise not in OPT_IN],
+        **({"claimed": claimed} if claimed else {}),
         "why": {claim.promise: claim.formula for bound, claim in bounded.items() if bound not in overrides} | reported,
     }
 

@@ -58,6 +58,7 @@ INCLUDED = (
     "checker/intervals.py",
     "checker/time_account.py",
     "checker/excuses.py",
+    "checker/read_log.py",
     "checker/convergence_watch.py",
     "checker/promises/*.py",
     "nemesis/scheduler.py",

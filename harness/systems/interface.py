@@ -373,6 +373,8 @@ class SupportsUnwrap(Protocol):
 class PromiseClaim:
     """What a system claims about one promise.  A promise that a profile does not mention is claimed to hold always.
 
+    The exception is `linearizable-reads`, which is judged only if the profile claims it.
+
     Attributes:
         promise: The name of the promise, such as `unique-leader` (docs/history.md).
         kind: `always` if it must always hold, `within` if it must hold within `bound_s`, or `reported` if it is only
@@ -417,7 +419,7 @@ class Profile:
 
     Attributes:
         name: One word.  Runs are named after it.
-        claims: The promises that have a bound, or that the system does not make.
+        claims: The promises that have a bound or that the system does not make, and `linearizable-reads` if it does.
         detect_s: Seconds until the whole ensemble has noticed that its leader is gone.  Faults that are meant to force
             an election last longer than this.
         epoch_word: What the system calls an epoch, such as "term".  Reports use this word.

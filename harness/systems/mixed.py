@@ -24,6 +24,7 @@ from typing import Any
 
 import msgspec
 
+from onethrone.checker.catalog import OPT_IN
 from onethrone.harness import UsageError
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import (
@@ -231,13 +232,16 @@ def _common(one: Mapping[str, Any], other: Mapping[str, Any]) -> tuple[dict[str,
 
 
 def _weakest(claims: Sequence[Sequence[PromiseClaim]]) -> tuple[PromiseClaim, ...]:
-    """The weakest claim for each promise, with the longest bound.  A promise that is not mentioned is `always`."""
+    """The weakest claim for each promise, with the longest bound."""
     by_promise: list[dict[str, PromiseClaim]] = [
         {claim.promise: claim for claim in system_claims} for system_claims in claims
     ]
     combined = []
     for promise in dict.fromkeys(promise for system_claims in by_promise for promise in system_claims):
-        candidates = [system_claims.get(promise, PromiseClaim(promise)) for system_claims in by_promise]
+        unmentioned = PromiseClaim(promise)
+        if promise in OPT_IN:
+            unmentioned = PromiseClaim(promise, "reported", why="not every system in the ensemble claims it")
+        candidates = [system_claims.get(promise, unmentioned) for system_claims in by_promise]
         weakest = max(candidates, key=lambda claim: (_STRENGTH.index(claim.kind), claim.bound_s))
         longest = max(candidates, key=lambda claim: claim.bound_s)
         combined.append(dataclasses.replace(weakest, bound_s=longest.bound_s, formula=longest.formula))

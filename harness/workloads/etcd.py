@@ -4,7 +4,7 @@ The value 7 is the key `onethrone/0000000007`, which holds "7".  A call raises `
 never sent, or if etcd rejected it before proposing anything.  Any other error is `OutcomeUnknown`.  For example, an
 etcd that has lost its leader responds with "request timed out" to a write that the next leader may still commit.
 
-`read` is a serializable read of the server's own copy.  `read_all` is linearizable.
+Reads are linearizable.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class EtcdRegisters(ClientSession):
         self._call("kv/put", {"key": _base64(_key(value)), "value": _base64(b"%d" % value)}, self._deadline_s)
 
     def read(self, value: int) -> int | None:
-        response = self._call("kv/range", {"key": _base64(_key(value)), "serializable": True}, self._deadline_s)
+        response = self._call("kv/range", {"key": _base64(_key(value))}, self._deadline_s)
         return next((int(base64.b64decode(pair["value"])) for pair in response.get("kvs", ())), None)
 
     def read_all(self, deadline_s: float) -> list[int]:

@@ -103,6 +103,7 @@ class Etcd:
                     "convergence", "within", 10 * election_s + 1, "2 election time-outs, 4 rounds of 2 more, and 1 s"
                 ),
                 PromiseClaim("stepping-down", "within", 2 * election_s + 1, "2 election time-outs + 1 s"),
+                PromiseClaim("linearizable-reads"),
                 PromiseClaim("evidence", "reported", why=not_logged),
                 PromiseClaim("leader-history", "reported", why=not_logged),
             ),

@@ -47,7 +47,7 @@ Texts = tuple[str, ...]
 
 BOUNDED = ("convergence", "stepping-down")
 """Promises that are claimed with a bound."""
-CLAIMABLE = ("unique-leader", "votes", "durability", *BOUNDED)
+CLAIMABLE = ("unique-leader", "votes", "durability", "linearizable-reads", *BOUNDED)
 """Promises that patterns and clients provide enough information to judge."""
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,30}")
@@ -270,8 +270,9 @@ def _unmet_needs(system: SystemFile) -> Iterator[Problem]:
         yield Problem("claims", "unique-leader", "needs a group epoch in [patterns] leads, to show what a server leads")
     if "votes" in system.claims and not system.patterns.votes:
         yield Problem("claims", "votes", "needs [patterns] votes, to show them")
-    if "durability" in system.claims and system.clients is None:
-        yield Problem("claims", "durability", "needs [clients], to write and read values")
+    for promise in ("durability", "linearizable-reads"):
+        if promise in system.claims and system.clients is None:
+            yield Problem("claims", promise, "needs [clients], to write and read values")
     if "stepping-down" in system.claims and not system.patterns.no_leader:
         yield Problem(
             "claims", "stepping-down", "needs [patterns] no_leader, to show that a server has stopped leading"
