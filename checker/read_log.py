@@ -100,7 +100,7 @@ class ReadLog:
             self._add_stale(invoke, ok, key)  # otherwise it may answer an earlier request
 
     def read_all(self, invoke: Op, ok: Op, missing: Iterable[int]) -> None:
-        """Checks a `read-all`, given the committed values that it lacks.  A complete one is no test: it follows a sync."""
+        """Checks a `read-all`, given the committed values that it lacks.  Only a stale one counts as checked."""
         oldest = min(missing, key=self._committed_at, default=None)
         if oldest is not None and self._committed_at(oldest) < invoke.time:
             self._add_stale(invoke, ok, oldest)
