@@ -123,6 +123,7 @@ from onethrone.harness.systems.log_parsing import ErrorLimiter, unix_ns, without
 from onethrone.harness.systems.pypi import PyPIArchive, fetch_release, list_releases
 from onethrone.harness.workloads.interface import (
     ClientError,
+    ClientNotStarted,
     Clients,
     Connect,
     OperationFailed,
@@ -133,6 +134,7 @@ from onethrone.harness.workloads.interface import (
 
 __all__ = [
     "ClientError",
+    "ClientNotStarted",
     "Clients",
     "Command",
     "ConfiguredServers",

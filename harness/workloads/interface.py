@@ -85,6 +85,10 @@ class OperationFailed(ClientError):
     """The operation certainly did not happen: Jepsen's `fail`.  If in doubt, raise `OutcomeUnknown`."""
 
 
+class ClientNotStarted(OperationFailed):
+    """There is no session, because the client itself does not work.  A run is refused if that is so on every host."""
+
+
 class OutcomeUnknown(ClientError):
     """The operation may or may not have happened: Jepsen's `info`.  The session is not used again."""
 

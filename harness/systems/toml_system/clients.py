@@ -1,4 +1,15 @@
-"""The clients of a TOML system: its commands, which `commands_on_host` runs on a server's host."""
+"""The clients of a TOML system: what the output of its commands, or of its driver, means.
+
+`clients_on_host` runs them on a server's host.  Only an answer that is exactly what was asked for counts as a result.
+Anything else has an unknown outcome, because a misread answer would accuse the system.
+
+                          a driver's line        a command, with exit code 0
+    write 7: done         ok                     anything but an error message
+    read 7: found         ok 7                   7
+    read 7: not found     ok                     nothing, and nothing unusual on stderr
+    read_all              ok 1 2 3               the values
+    it did not happen     fail REASON            (an exit code in `not_written`)
+"""
 
 from __future__ import annotations
 
@@ -6,55 +17,177 @@ import json
 import re
 from collections.abc import Collection
 
-from onethrone.harness.systems.toml_system.commands_on_host import READ_ALL_MAX
-from onethrone.harness.workloads.connections import ClientSession, describe_error
-from onethrone.harness.workloads.interface import Connect, OperationFailed, SocketLike
+import msgspec
 
-_NUMBERS = re.compile(r"\d{1,18}")
+from onethrone.harness.systems.toml_system.clients_on_host import QUOTED_MAX, READ_ALL_MAX
+from onethrone.harness.workloads.connections import ClientSession, describe_error
+from onethrone.harness.workloads.interface import ClientError, ClientNotStarted, Connect, OperationFailed, SocketLike
+
+_NUMBER = re.compile(r"[0-9]{1,18}")
+_WORD = re.compile(r"""[^\s,;"'\[\]]+""")
+_KEY = re.compile(r"[^0-9]*([0-9]{1,18})")
+"""A value, or a key that ends with it, such as `k7`."""
+_ERROR = re.compile(r"""\W{0,9}(err|errors?|fail|failed|fatal)\b(?!"?: ?(null|false|0|""|\[\]))""", re.IGNORECASE)
+"""How the output of a program begins that reports an error and still exits with 0, as curl and redis-cli do."""
 _RESPONSE_BYTES_MAX = 6 * READ_ALL_MAX
 """JSON may need six bytes to escape one."""
+_TRANSIT_S = 0.5
+"""Seconds that the host has to report that a driver is still starting."""
+
+
+class Response(msgspec.Struct, frozen=True):
+    """What `clients_on_host` responds."""
+
+    code: int = -1
+    stdout: str = ""
+    stderr: str = ""
+    error: str = ""
+    """Why there is no answer."""
+    starting: bool = False
 
 
 class CommandClients:
-    """Implements `Clients`."""
+    """Implements `Clients`.  With `driver`, the file has a `command` that speaks lines."""
 
-    def __init__(self, port: int, not_written: Collection[int]) -> None:
+    def __init__(self, port: int, not_written: Collection[int] = (), *, driver: bool = False) -> None:
         self._port = port
         self._not_written = not_written
+        self._driver = driver
+        self._warnings: set[str] = set()
 
-    def connect(self, connect: Connect, deadline_s: float) -> CommandRegisters:
-        return CommandRegisters(connect(self._port), deadline_s, self._not_written)
+    def connect(self, connect: Connect, deadline_s: float) -> DriverRegisters | CommandRegisters:
+        if not self._driver:
+            return CommandRegisters(connect(self._port), deadline_s, self._not_written, self._warnings)
+        session = DriverRegisters(connect(self._port), deadline_s)
+        try:
+            session.open()
+        except ClientError:
+            session.close()
+            raise
+        return session
 
 
-class CommandRegisters(ClientSession):
-    """Implements `RegisterClient`."""
+class _HostSession(ClientSession):
+    def _exchange(self, operation: str, value: int, within_s: float, transit_s: float = 0.0) -> Response:
+        """Raises `OperationFailed` or `OutcomeUnknown`."""
+        self._check_usable()
+        request = json.dumps({"do": operation, "value": value, "within_s": within_s}).encode()
+        try:
+            line = self._exchange_line(request, within_s + transit_s, _RESPONSE_BYTES_MAX)
+            return msgspec.convert(json.loads(line), Response)
+        except (OSError, EOFError, ValueError, RecursionError, msgspec.ValidationError) as error:
+            raise self._fail(describe_error(error)) from None
 
-    def __init__(self, connection: SocketLike, deadline_s: float, not_written: Collection[int]) -> None:
-        super().__init__(connection, deadline_s)
-        self._not_written = not_written
+
+class DriverRegisters(_HostSession):
+    """Implements `RegisterClient` with a long-lived process."""
+
+    def open(self) -> None:
+        """Wait for a driver that has started.  Raises `ClientError`."""
+        response = self._exchange("open", 0, self._deadline_s, _TRANSIT_S)
+        if response.error:
+            raise ClientNotStarted(f"[clients] command: {_excerpt(response.error, 2 * QUOTED_MAX)}")
+        if response.starting:
+            raise OperationFailed("no session: the client is still starting")
 
     def write(self, value: int) -> None:
-        self._call("write", self._deadline_s, value)
+        self._call("write", value, self._deadline_s)
 
     def read(self, value: int) -> int | None:
-        numbers = _NUMBERS.findall(self._call("read", self._deadline_s, value))
-        return int(numbers[-1]) if numbers else None
+        return value if self._call("read", value, self._deadline_s) else None
 
     def read_all(self, deadline_s: float) -> list[int]:
-        return [int(number) for number in _NUMBERS.findall(self._call("read_all", deadline_s))]
+        return self._call("read_all", 0, deadline_s)
 
-    def _call(self, command: str, deadline_s: float, value: int = 0) -> str:
-        """Run a command, and return its output.  Raises `OperationFailed` or `OutcomeUnknown`."""
-        self._check_usable()
-        request = {"do": command, "value": value, "within_s": deadline_s}
-        try:
-            response = json.loads(self._exchange_line(json.dumps(request).encode(), deadline_s, _RESPONSE_BYTES_MAX))
-            code, output = int(response["code"]), response["printed"]
-        except (OSError, EOFError, ValueError, KeyError, TypeError) as error:
-            raise self._fail(describe_error(error)) from None
-        if code == 0 and isinstance(output, str):
-            return output
-        reason = "it took too long, or printed too much" if output is None else str(output).strip()[:200]
-        if command == "write" and code in self._not_written:
-            raise OperationFailed(reason or f"exit code {code}", code)
-        raise self._fail(reason or f"exit code {code}", code)
+    def _call(self, operation: str, value: int, deadline_s: float) -> list[int]:
+        """The values after `ok`.  Raises `OperationFailed` or `OutcomeUnknown`."""
+        response = self._exchange(operation, value, deadline_s)
+        if response.error:
+            raise self._fail(_excerpt(response.error, 2 * QUOTED_MAX))
+        outcome, *words = response.stdout.split() or [""]
+        if outcome in ("fail", "info"):
+            reason = _excerpt(" ".join(words)) or "no reason given"
+            raise OperationFailed(reason) if outcome == "fail" else self._fail(reason)
+        if operation == "read_all":
+            fits, expected = all(map(_NUMBER.fullmatch, words)), "`ok` and the values"
+        else:
+            fits, expected = words in ([], [str(value)]), "`ok`" if operation == "write" else f"`ok {value}`, `ok`"
+        if outcome != "ok" or not fits:
+            raise self._fail(
+                f"the client answered `{operation}` with {_excerpt(response.stdout)!r}, not with {expected}, "
+                "`fail REASON` or `info REASON`"
+            )
+        return [int(word) for word in words]
+
+
+class CommandRegisters(_HostSession):
+    """Implements `RegisterClient` with one command for each operation.
+
+    `warnings` is shared by all sessions.  It holds what the last successful read printed on stderr, without numbers.
+    """
+
+    def __init__(
+        self, connection: SocketLike, deadline_s: float, not_written: Collection[int], warnings: set[str]
+    ) -> None:
+        super().__init__(connection, deadline_s)
+        self._not_written = not_written
+        self._warnings = warnings
+
+    def write(self, value: int) -> None:
+        stdout = self._call("write", value, self._deadline_s).stdout
+        if _ERROR.match(stdout):
+            raise self._fail(f"`write` exited with 0, but printed {_excerpt(stdout)!r}")
+
+    def read(self, value: int) -> int | None:
+        response = self._call("read", value, self._deadline_s)
+        warning = _NUMBER.sub("", response.stderr)[-QUOTED_MAX // 2 :]
+        if response.stdout.strip():
+            if set(parse_values(response.stdout) or ()) != {value}:
+                raise self._fail(f"`read` printed {_excerpt(response.stdout)!r}, not {value} or nothing")
+            if warning not in self._warnings:
+                self._warnings.clear()
+                self._warnings.add(warning)
+            return value
+        if warning and warning not in self._warnings:  # a pipeline exits with 0 when its first command fails
+            raise self._fail(f"`read` exited with 0, but printed on stderr: {_excerpt(response.stderr)}")
+        return None
+
+    def read_all(self, deadline_s: float) -> list[int]:
+        stdout = self._call("read_all", 0, deadline_s).stdout
+        values = parse_values(stdout)
+        if values is None:
+            stray = next((line for line in stdout.splitlines() if parse_values(line) is None), stdout)
+            raise self._fail(f"`read_all` printed {_excerpt(stray)!r}, not only values")
+        return values
+
+    def _call(self, operation: str, value: int, deadline_s: float) -> Response:
+        """Run a command that has to exit with 0.  Raises `OperationFailed` or `OutcomeUnknown`."""
+        response = self._exchange(operation, value, deadline_s)
+        if response.code == 0:
+            return response
+        reason = _excerpt(response.error or response.stderr or response.stdout) or f"exit code {response.code}"
+        if response.code in self._not_written and not response.error:
+            raise OperationFailed(reason, response.code)
+        raise self._fail(reason, response.code)
+
+
+def parse_values(output: str) -> list[int] | None:
+    """The values that a command printed, or None if it printed something else.
+
+    Values may stand in quotes, in brackets, or at the end of keys.  Beside them, a line without a digit is a heading.
+    """
+    values = []
+    words = False
+    for line in output.splitlines():
+        keys = [_KEY.fullmatch(word) for word in _WORD.findall(line)]
+        words = words or bool(keys)
+        if _ERROR.match(line) or (_NUMBER.search(line) and not all(keys)):
+            return None
+        values += [int(key[1]) for key in keys if key]
+    return values if values or not words else None
+
+
+def _excerpt(text: str, length: int = 200) -> str:
+    """A host's text on one line, safe for a terminal."""
+    line = " ".join(text[: 4 * length].split())[:length]
+    return "".join(character if character.isprintable() else "?" for character in line)

@@ -3,8 +3,8 @@
     python3 commands_on_host.py commands.json
 
 The model.  The injector starts this program as the server, and appends its output to `server.log`.  The program runs
-the `start` command, and exits when that does.  It also runs short commands: `poll` repeatedly, `ready` until it
-succeeds, and those of clients, which connect to a port on this host.  It logs its own events among the server's lines,
+the `start` command, and exits when that does.  It also runs short commands: `poll` repeatedly, and `ready` until
+it succeeds.  `clients_on_host` runs those of clients.  It logs its own events among the server's lines,
 after PREFIX:
 
     {"started": 4711}                                      `start` is running
@@ -20,7 +20,6 @@ The rules:
 3.  Killing this program's process group kills the server.  No process of the group outlives the server, and neither
     does a daemon that `start` leaves behind.
 4.  A server is killed if it prints more than LOG_MAX bytes, or runs longer than the optional `for_s`.
-5.  Only root and the owner of this program's folder, the controller's SSH user, may run the clients' commands.
 """
 
 from __future__ import annotations
@@ -31,7 +30,6 @@ import os
 import pwd
 import select
 import signal
-import socket
 import subprocess
 import sys
 import threading
@@ -41,8 +39,6 @@ from typing import Any
 PREFIX = "onethrone> "
 OUTPUT_MAX = 64 << 10
 """Maximum number of bytes that a short command may print."""
-READ_ALL_MAX = 16 << 20
-"""The same limit for `read_all`."""
 LOG_MAX = 256 << 20
 LOG_PERIOD_S = 0.1
 """Seconds between checks of the log's size."""
@@ -53,13 +49,12 @@ READY_AGAIN_S = 0.5
 LINGER_S = 2.0
 """Seconds that the rest of the group has to exit after the server."""
 PR_SET_CHILD_SUBREAPER = 36
-CLIENT_COMMANDS = ("write", "read", "read_all")
-SESSIONS_MAX = 64
-"""Maximum number of clients at the same time."""
+CLIENTS_PROGRAM, CLIENTS_LOG = "clients_on_host.py", "clients.log"
 
 
 class Commands:
     def __init__(self, config_path: str) -> None:
+        self.config_path = os.path.abspath(config_path)
         with open(config_path, encoding="utf-8") as file:
             self.config: dict[str, Any] = json.load(file)
         self.folder = os.path.join(os.path.dirname(os.path.abspath(config_path)), "data")
@@ -94,11 +89,10 @@ class Commands:
 
     def spawn(self, argv: list[str], **options: Any) -> subprocess.Popen[bytes]:
         environment = {**os.environ, "HOME": self.folder}
-        return subprocess.Popen(
-            argv, cwd=self.folder, env=environment, stdin=subprocess.DEVNULL, umask=0o022, **self.credentials, **options
-        )
+        options.setdefault("stdin", subprocess.DEVNULL)
+        return subprocess.Popen(argv, cwd=self.folder, env=environment, umask=0o022, **self.credentials, **options)
 
-    def output(self, command: str, deadline_s: float, bytes_max: int = OUTPUT_MAX) -> tuple[int, str | None]:
+    def output(self, command: str, deadline_s: float) -> tuple[int, str | None]:
         """Run a short command.  Returns its exit code and its output, which is None if it is incomplete."""
         argv = ["timeout", "-s", "KILL", f"{max(0.1, deadline_s):.3f}", "sh", "-c", command]
         try:
@@ -109,7 +103,7 @@ class Commands:
         deadline = time.monotonic() + deadline_s + 1
         parts, size, complete = [], 0, False
         with process.stdout as pipe:
-            while size <= bytes_max and select.select([pipe], [], [], max(0.0, deadline - time.monotonic()))[0]:
+            while size <= OUTPUT_MAX and select.select([pipe], [], [], max(0.0, deadline - time.monotonic()))[0]:
                 part = os.read(pipe.fileno(), 1 << 16)
                 if not part:
                     complete = True
@@ -143,60 +137,12 @@ class Commands:
             log_event(answer=answer, at_s=round(now, 3), took_s=round(now - started, 3))
             time.sleep(max(0.01, started + self.config["every_s"] - time.monotonic()))
 
-    def listen(self) -> None:
-        slots = threading.Semaphore(SESSIONS_MAX)
-        with socket.socket() as listener:
-            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            listener.bind((self.config["clients"]["address"], self.config["clients"]["port"]))
-            listener.listen(16)
-            while True:
-                slots.acquire()
-                connection = listener.accept()[0]
-                if peer_uid(connection) not in (0, os.stat(os.path.dirname(self.folder)).st_uid):
-                    connection.close()
-                    slots.release()
-                    continue
-                threading.Thread(target=self._serve, args=(connection, slots), daemon=True).start()
-
-    def _serve(self, connection: socket.socket, slots: threading.Semaphore) -> None:
-        """Requests and responses are JSON lines, such as {"do": "write", "value": 7, "within_s": 2.0}."""
-        try:
-            with connection, connection.makefile("rw", encoding="utf-8") as stream:
-                while True:
-                    line = stream.readline(1000)
-                    if not line:
-                        return
-                    request = json.loads(line)
-                    name = str(request["do"])
-                    if name not in CLIENT_COMMANDS:
-                        return
-                    command = self.config["clients"][name].replace("{value}", str(int(request.get("value", 0))))
-                    bytes_max = READ_ALL_MAX if name == "read_all" else OUTPUT_MAX
-                    code, printed = self.output(command, float(request["within_s"]), bytes_max)
-                    stream.write(json.dumps({"code": code, "printed": printed}) + "\n")
-                    stream.flush()
-        except (OSError, ValueError, KeyError, TypeError, AttributeError):
-            pass  # it disconnected, or it is not our client
-        finally:
-            slots.release()
-
-
-def peer_uid(connection: socket.socket) -> int | None:
-    """The user at the other end of a TCP connection within this host; None if that end is closed or not found.
-
-    A password would not do: any user could listen on the port while the server is down, and learn it.
-    """
-    with contextlib.suppress(OSError):
-        ends = [
-            f"{int.from_bytes(socket.inet_aton(address), sys.byteorder):08X}:{port:04X}"
-            for address, port in (connection.getpeername(), connection.getsockname())
-        ]
-        for _ in range(3):  # the kernel may skip a line while other sockets come and go
-            with open("/proc/net/tcp", encoding="ascii") as table:
-                for fields in map(str.split, table):
-                    if fields[1:3] == ends and fields[9] != "0":  # a closed socket has no inode, and may show uid 0
-                        return int(fields[7])
-    return None
+    def run_clients(self) -> None:
+        """Run `clients_on_host`, which a pause does not reach.  It exits when we do, because that closes its stdin."""
+        directory = os.path.dirname(self.folder)
+        argv = [sys.executable, "-B", os.path.join(directory, CLIENTS_PROGRAM), self.config_path]
+        with open(os.path.join(directory, CLIENTS_LOG), "ab") as log:
+            subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=log, stderr=log, start_new_session=True).wait()
 
 
 def log_event(**fields: Any) -> None:
@@ -271,7 +217,7 @@ def main(config_path: str) -> int:
     for key, task in (
         ("ready", commands.wait_until_ready),
         ("poll", commands.poll_forever),
-        ("clients", commands.listen),
+        ("clients", commands.run_clients),
     ):
         if commands.config.get(key):
             threading.Thread(target=task, daemon=True).start()

@@ -84,11 +84,15 @@ class PatternsTable(msgspec.Struct, frozen=True):
 class ClientsTable(msgspec.Struct, frozen=True):
     """The clients' commands, which run on the host of the server that they query.  `{value}` is an integer."""
 
+    command: str = ""
+    """A long-lived process that answers a line for each request.  It replaces `write`, `read` and `read_all`."""
+    read_mode: str = ""
+    """What the system calls the way in which the clients read, for the report."""
     write: str = ""
     read: str = ""
     read_all: str = ""
     not_written: tuple[int, ...] = ()
-    """Exit codes of `write` that mean the value was certainly not written.  Other failures have an unknown outcome."""
+    """Exit codes that mean the server refused, and did nothing.  Other failures have an unknown outcome."""
     port: Port = 7099
     """A free port on each host's loopback address, through which the controller requests these commands."""
 
@@ -225,16 +229,21 @@ def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] 
 def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
     yield from out_of_range(system)
     if system.clients is not None:
-        yield from out_of_range(system.clients, "clients")
-        yield from (
-            Problem("clients", key, "is missing; leave out [clients], or give write, read and read_all")
-            for key in ("write", "read", "read_all")
-            if not getattr(system.clients, key)
-        )
+        yield from _client_problems(system.clients)
     if not _NAME.fullmatch(system.name):
         yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {system.name!r}")
     if "start" not in document:
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
+
+
+def _client_problems(clients: ClientsTable) -> Iterator[Problem]:
+    yield from out_of_range(clients, "clients")
+    for key in ("write", "read", "read_all"):
+        if not clients.command and not getattr(clients, key):
+            yield Problem("clients", key, "is missing; leave out [clients], or give write, read and read_all")
+    for key in ("write", "read", "read_all", "not_written"):
+        if clients.command and getattr(clients, key):
+            yield Problem("clients", key, "has no effect beside command, which answers all requests; remove one")
 
 
 def _pattern_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:

@@ -14,7 +14,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import Command, Ensemble, Profile, PromiseClaim, ServerPort, System
-from onethrone.harness.systems.toml_system import commands_on_host
+from onethrone.harness.systems.toml_system import clients_on_host, commands_on_host
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser
 from onethrone.harness.systems.toml_system.patterns import Pattern, escape, problems
@@ -126,7 +126,9 @@ class TomlSystem:
 
     def clients(self) -> CommandClients | None:
         clients = self._file.clients
-        return None if clients is None else CommandClients(clients.port, clients.not_written)
+        if clients is None:
+            return None
+        return CommandClients(clients.port, clients.not_written, driver=bool(clients.command))
 
     def poller(self) -> TomlSystem | None:
         if not (self.polls or self._file.ready):
@@ -141,7 +143,7 @@ class TomlSystem:
         return self
 
     def logs(self, host: str) -> tuple[str, ...]:
-        return (LOG,)
+        return (LOG, commands_on_host.CLIENTS_LOG) if self._file.clients else (LOG,)
 
     def files(self, host: str) -> dict[str, bytes]:
         file, values = self._file, self._values(host)
@@ -158,10 +160,16 @@ class TomlSystem:
             and {
                 "address": address,
                 "port": file.clients.port,
-                **{name: fill(getattr(file.clients, name), values) for name in ("write", "read", "read_all")},
+                **{
+                    name: fill(getattr(file.clients, name), values) for name in ("command", *clients_on_host.OPERATIONS)
+                },
             },
         }
-        return {PROGRAM: Path(commands_on_host.__file__).read_bytes(), COMMANDS: json.dumps(commands).encode()}
+        return {
+            PROGRAM: Path(commands_on_host.__file__).read_bytes(),
+            commands_on_host.CLIENTS_PROGRAM: Path(clients_on_host.__file__).read_bytes(),
+            COMMANDS: json.dumps(commands).encode(),
+        }
 
     def command(self, host: str) -> Command:
         directory = self._nodes[host].directory

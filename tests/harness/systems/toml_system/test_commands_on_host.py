@@ -19,7 +19,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.harness.systems.toml_system import commands_on_host
+from onethrone.harness.systems.toml_system import clients_on_host, commands_on_host
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
@@ -73,6 +73,7 @@ def running(python: str, start: str, **more: Any) -> Iterator[Server]:
     (folder / "commands.json").write_text(json.dumps(commands | more))
     program = folder / "commands_on_host.py"
     shutil.copy(commands_on_host.__file__, program)
+    shutil.copy(clients_on_host.__file__, folder)
     process = None
     try:
         with (folder / "server.log").open("ab") as log:
@@ -235,6 +236,6 @@ def test_a_client_that_has_hung_up_is_nobody() -> None:
         socket.create_connection(listener.getsockname()) as client,
         listener.accept()[0] as connection,
     ):
-        assert commands_on_host.peer_uid(connection) == os.geteuid()
+        assert clients_on_host.peer_uid(connection) == os.geteuid()
         client.close()
-        assert commands_on_host.peer_uid(connection) is None
+        assert clients_on_host.peer_uid(connection) is None

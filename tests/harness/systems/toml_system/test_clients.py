@@ -1,0 +1,180 @@
+"""The clients of a TOML system, with real processes behind the program that runs them on a host."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import socket
+import sys
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness.systems.toml_system.clients import CommandClients, parse_values
+from onethrone.harness.workloads.interface import ClientNotStarted, OperationFailed, OutcomeUnknown, RegisterClient
+from tests.harness.systems.toml_system.test_commands_on_host import Server, running
+from tests.support.addresses import network
+from tests.support.pythons import PYTHONS
+
+PORT = 7099
+DRIVER = """
+echo $$ >> pids
+echo 'warning: see RFC 8996' >&2
+while read -r request; do
+    case $request in
+        'write 4') echo fail not primary;;
+        'write 5') echo info connection reset;;
+        'write 6') touch hanging; until test -e go; do sleep 0.02; done; echo ok;;
+        'write 7') echo connecting to 127.0.0.1;;
+        'write 8') printf 'ok\\nok\\n';;
+        'write 9') echo out of memory >&2; exit 3;;
+        'write 10') echo ok; until test -e go; do sleep 0.02; done; echo ok; touch said;;
+        'read 11') echo ok 12;;
+        write*) echo "${request#* }" >> values; echo ok;;
+        read_all) echo ok $(cat values);;
+        *) echo ok $(grep -sx "${request#* }" values);;
+    esac
+done
+"""
+
+
+@contextlib.contextmanager
+def sessions(python: str = sys.executable, **table: str) -> Iterator[tuple[Server, Callable[[], RegisterClient]]]:
+    address = f"{network()}.1"
+    clients = CommandClients(PORT, [3], driver="command" in table)
+
+    def listens() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex((address, PORT)) == 0
+
+    with (
+        running(python, "sleep 1000", clients={"address": address, "port": PORT, **table}) as server,
+        contextlib.ExitStack() as stack,
+    ):
+
+        def session() -> RegisterClient:
+            client = clients.connect(lambda port: socket.create_connection((address, port), 60), 60)
+            return stack.enter_context(contextlib.closing(client))
+
+        server.wait(listens)
+        yield server, session
+    server.wait(lambda: not listens())
+
+
+def drivers(server: Server) -> list[str]:
+    return (server.folder / "data/pids").read_text().split()
+
+
+def is_gone(pid: str) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
+    except OSError:
+        return True
+
+
+@pytest.mark.parametrize("python", PYTHONS)
+def test_a_driver_writes_reads_and_refuses(python: str) -> None:
+    with sessions(python, command=DRIVER) as (server, session):
+        client = session()
+        client.write(1)
+        client.write(30)
+        with pytest.raises(OperationFailed, match=r"^not primary$"):
+            client.write(4)
+        assert (client.read(30), client.read(2), list(client.read_all(60))) == (30, None, [1, 30])
+        server.wait(lambda: "RFC 8996" in (server.folder / "clients.log").read_text())
+        assert "RFC 8996" not in server.log
+
+
+def test_a_driver_that_gives_no_definite_answer_is_killed() -> None:
+    errors = {
+        5: "^connection reset$",
+        7: "answered `write` with 'connecting to 127.0.0.1', not with `ok`",
+        8: "more than one line",
+        9: "exited with code 3: .*out of memory",
+        11: "answered `read` with 'ok 12', not with `ok 11`",
+    }
+    with sessions(command=DRIVER) as (server, session):
+        for number, (value, error) in enumerate(errors.items()):
+            client = session()
+            with pytest.raises(OutcomeUnknown, match=error):
+                client.read(value) if value == 11 else client.write(value)
+            assert not client.usable
+            assert is_gone(drivers(server)[number])
+
+
+def test_a_late_answer_is_not_taken_for_the_next_one() -> None:
+    with sessions(command=DRIVER) as (server, session), ThreadPoolExecutor() as pool:
+        client = session()
+        write = pool.submit(client.write, 6)
+        server.wait((server.folder / "data/hanging").exists)
+        client.abort()
+        assert isinstance(write.exception(60), OutcomeUnknown)
+        server.wait(lambda: is_gone(drivers(server)[0]))
+        client = session()
+        client.write(10)
+        (server.folder / "data/go").touch()
+        server.wait((server.folder / "data/said").exists)
+        with pytest.raises(OutcomeUnknown, match="a line that nobody asked for"):
+            client.write(4)
+
+
+@pytest.mark.parametrize(
+    ("command", "error"),
+    [
+        ("echo No module named pymongo >&2; exit 1", "exited with code 1: No module named pymongo"),
+        ("read -r line; echo Welcome; sleep 1000", "answered `read 0` with 'Welcome'"),
+    ],
+)
+def test_a_driver_that_cannot_start_says_why(command: str, error: str) -> None:
+    with sessions(command=command) as (_, session), pytest.raises(ClientNotStarted, match=error):
+        session()
+
+
+def test_clients_work_while_the_server_is_paused_and_end_when_it_is_killed() -> None:
+    with sessions(command=DRIVER) as (server, session):
+        os.killpg(server.process.pid, signal.SIGSTOP)
+        session().write(1)
+        with ThreadPoolExecutor() as pool:
+            pool.submit(session().write, 6)
+            server.wait((server.folder / "data/hanging").exists)
+            os.killpg(server.process.pid, signal.SIGKILL)
+        server.wait(lambda: all(map(is_gone, drivers(server))))
+
+
+def test_a_command_that_exits_with_0_is_not_believed_when_it_prints_an_error() -> None:
+    warn = "echo warning $$: see RFC 8996 >&2"
+    write = """case {value} in 1) echo '{"error":"no leader"}';; *) echo '{"error":null}';; esac"""
+    read = f"""case {{value}} in 1) echo key 1 not found;; 2) echo 3;; 3) echo refused >&2;; 4) {warn}; echo 4;;
+        5) {warn};; esac"""
+    with sessions(write=write, read=read, read_all=f"{warn}; echo 4") as (_, session):
+        client = session()
+        client.write(2)
+        assert (client.read(4), client.read(5), client.read(6), list(client.read_all(60))) == (4, None, None, [4])
+        with pytest.raises(OutcomeUnknown, match="exited with 0, but printed"):
+            client.write(1)
+        for value, error in {1: "'key 1 not found', not 1", 2: "'3', not 2", 3: "on stderr: refused"}.items():
+            with pytest.raises(OutcomeUnknown, match=error):
+                session().read(value)
+
+
+@pytest.mark.parametrize(
+    ("output", "values"),
+    [
+        ("", []),
+        ("[]\n", []),
+        ("1\n\n2 3\n", [1, 2, 3]),
+        ('["1", "2"]', [1, 2]),
+        ("Keys\n----\nk1\napp/2\n", [1, 2]),
+        ("no leader\n", None),
+        ("1\nError: connection lost\n", None),
+        ("1\n2\nTotal: 2\n", None),
+        ("v1.2.3\n1\n", None),
+        ('1) "7"\n', None),
+        ("1" * 19, None),
+    ],
+)
+def test_only_values_count_as_values(output: str, values: list[int] | None) -> None:
+    assert parse_values(output) == values
