@@ -2,7 +2,7 @@
 
 A plug-in is a class that implements `System`.  It describes how to start a server (`Lifecycle`), how to parse its log
 (`LogParser`), what it promises (`Profile`) and, optionally, how clients write to it (`Clients`).  To add a capability,
-implement one of the `Supports...` protocols.  docs/writing-a-system.md is the guide.
+implement one of the `Supports...` protocols.  docs/python-plug-ins.md is the guide.
 
 Example:
     Save this as `thing.py`, and run `onethrone run --system thing:Thing --hosts lab:3`.

@@ -86,7 +86,7 @@ def test_every_protocol_of_the_seams_is_public() -> None:
 
 def test_examples_toys_and_docs_import_only_public_modules() -> None:
     files = [*ROOT.glob("examples/**/*.py"), *ROOT.glob("tests/toys/*.py"), ROOT / "README.md"]
-    files += [ROOT / "docs/writing-a-system.md", ROOT / "docs/plug-ins.md"]
+    files += [ROOT / "docs/python-plug-ins.md", ROOT / "docs/plug-ins.md"]
     imports = {str(file): INTERNAL_IMPORT.findall(file.read_text(encoding="utf-8")) for file in files}
     assert {file: lines for file, lines in imports.items() if lines} == {}
 
