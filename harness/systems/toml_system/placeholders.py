@@ -8,7 +8,10 @@ The rules:
 1.  Any other brace is left alone, and so is the shell's `${name}`.  To keep `{host}` as it is, write `{ host }`.
 2.  A value is inserted as it is, without quotes.
 3.  A setting has the type of its default.  One whose name ends in `_s` is in seconds.
+4.  Braces may also hold sums and products of numbers and numeric settings, so that a bound can follow from a timeout.
 
+>>> with_settings({"convergence": "{3 * election_s + 5}s"}, {"election_s": 1.5})["convergence"]
+'9.5s'
 >>> fill('{"w": {w}, "home": "${w}"}', {"w": "1"})
 '{"w": 1, "home": "${w}"}'
 """
@@ -16,6 +19,7 @@ The rules:
 from __future__ import annotations
 
 import difflib
+import math
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
@@ -30,6 +34,8 @@ BUILT_IN = ("host", "sid", "index", "address", "id", "first", "count", "peers", 
 """The placeholders that every file has."""
 
 _PLACEHOLDER = re.compile(r"(?<!\$)\{([a-z][a-z0-9_]*)\}")
+_OPERAND = r"(?:[a-z][a-z0-9_]*|[0-9]{1,9}(?:\.[0-9]+)?)"
+_FORMULA = re.compile(rf"(?<!\$)\{{({_OPERAND}(?: [+*] {_OPERAND})+)\}}")
 _NAME = re.compile(r"[a-z][a-z0-9_]{0,39}")
 _RESERVED = (*BUILT_IN, "problems")  # the second is a method of `SupportsValidation`
 _NUMBERS = ("ports", "port")
@@ -76,7 +82,8 @@ def with_settings(document: Document, settings: Mapping[str, Value]) -> Document
 
     def filled(key: str, value: Any, depth: int) -> Any:
         if isinstance(value, str):
-            text = fill(value, values)
+            text = _FORMULA.sub(lambda match: _evaluate(match[1], settings) or match[0], value)
+            text = fill(text, values)
             return int(text) if key in _NUMBERS and text != value and re.fullmatch("[0-9]{1,9}", text) else text
         if isinstance(value, list) and depth < _DEPTH_MAX:
             return [filled(key, item, depth + 1) for item in value]
@@ -85,6 +92,16 @@ def with_settings(document: Document, settings: Mapping[str, Value]) -> Document
         return value
 
     return {key: filled(key, value, 0) for key, value in document.items()} | {"settings": dict(settings)}
+
+
+def _evaluate(formula: str, settings: Mapping[str, Value]) -> str:
+    """The value of a sum of products.  Empty unless it has names, and all of them are numeric settings."""
+    terms = [term.split(" * ") for term in formula.split(" + ")]
+    names = [factor for term in terms for factor in term if factor[0].isalpha()]
+    if not names or any(type(settings.get(name)) not in (int, float) for name in names):
+        return ""
+    total = sum(math.prod(float(str(settings.get(factor, factor))) for factor in term) for term in terms)
+    return _as_text(round(total, 6))
 
 
 def _as_text(value: Value) -> str:
