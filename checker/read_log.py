@@ -96,7 +96,7 @@ class ReadLog:
             return
         if result is not None:
             self.checked += 1
-        elif invoke.server == ok.server and (type(invoke.value) is not list or invoke.value[:1] == [key]):
+        elif invoke.server == ok.server and invoke.value in (None, key, [key, None]):
             self._add_stale(invoke, ok, key)  # otherwise it may answer an earlier request
 
     def read_all(self, invoke: Op, ok: Op, missing: Iterable[int]) -> None:

@@ -23,7 +23,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.report.causes import elections, waits, writes
+from onethrone.harness.report.causes import elections, reads, waits, writes
 from onethrone.harness.report.causes.lines import Cause, StoryLine
 from onethrone.harness.report.causes.record import Group, Record
 from onethrone.harness.report.formatting import timestamp, visible
@@ -48,6 +48,7 @@ REASONING: dict[str, Callable[[Group, Violation, list[Op]], Cause | None]] = {
     "lost-write": writes.lost_write,
     "aborted-read": writes.aborted_read,
     "garbage-read": writes.garbage_read,
+    "stale-read": reads.stale_read,
     "no-quorum": elections.without_quorum,
     "no-evidence": elections.without_quorum,
     "no-leader": waits.no_leader,

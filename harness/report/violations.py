@@ -92,6 +92,7 @@ def unharmed(verdict: Verdict) -> str:
     words, held = verdict.words, {result.name for result in verdict.results if result.status == "valid"}
     sentences = {
         "durability": "No acknowledged write was lost.",
+        "linearizable-reads": "No read was stale.",
         "unique-leader": f"No {words.epoch} had two {words.leaders}.",
     }
     return " ".join(text for promise, text in sentences.items() if promise in held and verdict.valid is False)

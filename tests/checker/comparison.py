@@ -12,6 +12,7 @@ from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
 from tests.checker.referee.case import INVALID, NOT_TESTED, UNKNOWN, VALID
+from tests.checker.referee.client_reads import Reads
 from tests.checker.referee.cluster import read
 from tests.checker.referee.trial import JUDGED, PROMISES, Trial
 
@@ -73,6 +74,9 @@ def compare_file(path: Path) -> tuple[Verdicts, list[Kind]]:
     measured = next(result.stats for result in verdict.results if result.name == "partial-connectivity")
     if measured != trial.figures():
         kinds.append(Kind("partial-connectivity", "one figure", "another"))
+    reads = next(result.stats for result in verdict.results if result.name == "linearizable-reads")
+    if tuple(reads.get(name, 0) for name in ("checked", "stale", "longest_stale_s")) != Reads(trial.run).figures():
+        kinds.append(Kind("linearizable-reads", "one figure", "another"))
     stats = next(result.stats for result in verdict.results if result.name == "convergence")
     if stats and {**stats["account_s"], "longest_leaderless": stats["longest_leaderless_s"]} != trial.account():
         kinds.append(Kind("account", "one figure", "another"))
@@ -109,4 +113,4 @@ def compare_seeds(seeds: range) -> tuple[Counts, list[tuple[int, Kind]]]:
 def table(counts: Counts) -> str:
     rows: list[tuple[str, ...]] = [("promise", VALID, INVALID, UNKNOWN, NOT_TESTED)]
     rows += [(name, *(f"{counts[name, label]:,}" for label in rows[0][1:])) for name in JUDGED]
-    return "\n".join(f"{row[0]:15}" + "".join(f"{number:>12}" for number in row[1:]) for row in rows)
+    return "\n".join(f"{row[0]:18}" + "".join(f"{number:>12}" for number in row[1:]) for row in rows)

@@ -25,6 +25,8 @@ GROUPED = 0.15
 """Part of the histories with two groups."""
 LOSING_SYNCS = 0.15
 """Part of the histories in which faults make a disk lose synced data."""
+READ = 0.5
+"""Part of the histories with more readers, most of whose systems claim linearizable reads."""
 MUTATED = 0.4
 """Part of the histories of which a few ops are changed at random."""
 
@@ -70,6 +72,8 @@ def random_history(seed: int) -> RandomHistory:
             mutate(ops, rng)
     if rng.random() < LOSING_SYNCS:
         ops = with_lost_syncs(ops, rng)
+    if (readers_rng := random.Random(f"{seed} readers")).random() < READ:
+        ops = with_readers(ops, run.hosts, readers_rng)
     indexed = [{"index": index, **op} for index, op in enumerate(ops)]
     if run.chance["lost-line"]:
         # A file without the lines that name its hosts and groups is refused.
@@ -151,6 +155,31 @@ def with_lost_syncs(ops: list[Value], rng: random.Random) -> list[Value]:
             if answer and (op["type"], op["value"]["step"]) == ("ok", "start"):
                 op["type"] = answer
     return copies
+
+
+def with_readers(ops: list[Value], hosts: list[str], rng: random.Random) -> list[Value]:
+    """The same run with more reads.  They overlap other ops, and many begin within 1 ns of an acknowledgement."""
+    claim = {"claimed": ["linearizable-reads"]} if rng.random() < 0.8 else {}
+    ops = [{**ops[0], "value": ops[0]["value"] | claim}, *ops[1:]]
+    staleness = rng.choice((0, 0.2, 0.8))
+    for _ in range(rng.choice((1, 2, 6))):
+        writes = [n for n, op in enumerate(ops[:-1]) if op["f"] == "create" and op["type"] != "fail"]
+        if not writes:
+            break
+        write = rng.choice(writes)
+        key = ops[write]["value"]
+        begin = rng.choice((write + 1, rng.randrange(write + 1, len(ops))))
+        end = rng.randrange(begin, min(begin + 4, len(ops)))
+        time = ops[rng.choice((write, begin - 1))]["time"] + rng.choice((-1, 0, 0, 1, 1000))
+        read = {"time": time, "process": rng.randrange(10, 13), "f": "read", "server": rng.choice(hosts)}
+        question, answer = [key, None], [key, None if rng.random() < staleness else key]
+        if rng.random() < 0.1:
+            read["f"], question, answer = "read-all", None, rng.choice(([], [[0, key]]))  # type: ignore[assignment]
+        outcome = rng.choice((*["ok"] * 6, "fail", "info"))
+        ops.insert(end, read | {"type": outcome, "value": answer, "time": max(time, ops[end - 1]["time"])})
+        if rng.random() < 0.95:
+            ops.insert(begin, read | {"type": "invoke", "value": question})
+    return ops
 
 
 def mutate(ops: list[Value], rng: random.Random) -> None:

@@ -118,6 +118,10 @@ class Story:
         self.add(1, "invoke", "create", value, at=at, server=server)
         self.add(1, type, "create", value, at=at + 0.01, server=server)
 
+    def read(self, key: int, server: str, at: float, *, found: bool = False, type: Any = "ok", client: int = 3) -> None:
+        self.add(client, "invoke", "read", [key, None], at=at, server=server)
+        self.add(client, type, "read", [key, key if found else None], at=at + 0.01, server=server)
+
     def read_all(self, server: str, ranges: list[list[int]], at: float) -> None:
         self.add(2, "invoke", "read-all", at=at, server=server)
         self.add(2, "ok", "read-all", ranges, at=at + 0.01, server=server)
@@ -151,12 +155,12 @@ class Story:
         self.entries = remaining
 
 
-def good() -> Story:
+def good(**run: Any) -> Story:
     """A run of nine seconds in which everything went as it should: the others are this one, spoilt in one place.
 
     n3 leads epoch 1, is cut off and steps down; n2 leads epoch 2; n1 is killed, stays down in act one, and is healed.
     """
-    story = Story(3)
+    story = Story(3, **run)
     story.elect("n3", epoch=1, at=0.5)
     for value in (1, 2, 3):
         story.create(value, at=1 + value / 10)

@@ -10,6 +10,7 @@ import pytest
 
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
 from tests.checker.referee.case import Case
+from tests.checker.referee.client_reads import Reads
 from tests.checker.referee.cluster import ANYTHING, effects_of, in_order
 from tests.checker.referee.liveness import measured, partial_connectivity
 from tests.checker.referee.safety import leaderships
@@ -27,6 +28,7 @@ class Sample:
         self.case = Case(self.ops, *in_order(self.ops))
         self.faults = [op for op in self.ops if op["process"] == "nemesis"]
         self.leaderships = [led for reports in self.case.reports.values() for led in leaderships(reports)]
+        self.reads = Reads(self.case)
         self.errors = [op["time_error"] for op in self.ops if "time_error" in op]
 
     def outcome(self, *types: str) -> bool:
@@ -112,6 +114,12 @@ FEATURES: dict[str, Callable[[Sample], bool]] = {
         "complete_reports" in sample.run and any(op["f"] == "status" for op in sample.ops)
     ),
     "lie": lambda sample: bool(sample.case.lost_syncs),
+    "stale read": lambda sample: bool(sample.reads.stale) and "claimed" in sample.run,
+    "stale read that is not claimed": lambda sample: bool(sample.reads.stale) and "claimed" not in sample.run,
+    "read that is stale by 1 ns": lambda sample: any(read.age_ns == 1 for read in sample.reads.stale),
+    "stale read-all": lambda sample: any(read.answer["f"] == "read-all" for read in sample.reads.stale),
+    "stale read and a lie": lambda sample: bool(sample.reads.stale and sample.case.lost_syncs),
+    "read of a lost value": lambda sample: bool(sample.reads.of_lost_values),
     "partly connected": lambda sample: partial_connectivity(sample.case)["windows"] > 0,
 }
 

@@ -7,6 +7,7 @@ fault is named only if that leads to it.  To have been in force is not enough, a
     lines       the lines of a story, and the phrases that they share
     elections   votes and epochs that were forgotten, and leaders that should not have been elected
     writes      writes that were lost, and reads that should not have been possible
+    reads       reads that were stale
     waits       a majority without a leader, and a leader without a majority
 
 `harness.report.story` chooses among them, and cuts the result to size.  Nothing here changes a verdict.

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.checker.referee import client_values, liveness, safety
+from tests.checker.referee import client_reads, client_values, liveness, safety
 from tests.checker.referee.case import INVALID, NOT_JUDGED, NOT_TESTED, UNKNOWN, VALID, Case
 from tests.checker.referee.cluster import Value, in_order, read
 from tests.checker.referee.time_account import STATES, Account
@@ -21,6 +21,7 @@ JUDGES = {
     "stored": safety.stored,
     "leader-history": safety.leader_history,
     "durability": client_values.durability,
+    "linearizable-reads": client_reads.linearizable_reads,
     "evidence": safety.evidence,
     "convergence": liveness.convergence,
     "stepping-down": liveness.stepping_down,
@@ -51,7 +52,7 @@ class Trial:
 
     def verdicts(self) -> dict[str, str]:
         # Clients know of no groups.
-        cases = {name: [self.run] if name == "durability" else self.cases for name in PROMISES}
+        cases = {name: [self.run] if name in ("durability", "linearizable-reads") else self.cases for name in PROMISES}
         by_promise = {name: worst(name, [judge(case) for case in cases[name]]) for name, judge in JUDGES.items()}
         unjudged = set(self.run.value.get("unjudged") or ())
         if "best-history" in unjudged:
