@@ -97,6 +97,8 @@ class RunOp(msgspec.Struct, dict=True):
     """Promises that the system does not claim, or does not report enough data for."""
     claimed: list[str] = []
     """The promises of `catalog.OPT_IN` that the system claims.  Parsing adds the others to `unjudged`."""
+    read_mode: str = ""
+    """How clients read, in the system's own words, such as "serializable"; for messages."""
     lease_s: Bound | None = None
     """The run gives up on a host that has been silent for two leases."""
     complete_reports: bool | None = None

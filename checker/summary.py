@@ -223,12 +223,12 @@ def _describe_reads(result: Result, words: Vocabulary) -> str:
         refused = stats["refused_by_cut_off_leaders"]
         held = f"None of {plural(stats['checked'], 'read')} was stale"
         if refused:
-            return f"{held}, and a cut-off {words.leader} left {refused:,} more unanswered."
+            return f"{held}, and a cut-off {words.leader} left {refused} more unanswered."
         return f"{held}, but no cut-off {words.leader} had to refuse one."
     if result.judged or "longest_stale_s" not in stats:
         return ""
     return (
-        f"Stale reads, which the system does not claim to prevent: {stats['stale']:,} of {stats['checked']:,}, "
+        f"Stale reads, which the system does not claim to prevent: {stats['stale']} of {stats['checked']}, "
         f"{'up to ' if stats['stale'] > 1 else ''}{format_age(stats['longest_stale_s'])} behind."
     )
 

@@ -76,11 +76,13 @@ class LinearizableReads:
             since = f"committed at least {format_age(worst.age_ns / 1e9)} earlier"
         else:
             verb = "acknowledged" if commit.f == "create" else "returned to a client"
-            since = f"{verb} {format_age(worst.age_ns / 1e9)} earlier (op {commit.index})"
+            since = f"{verb} {format_age(worst.age_ns / 1e9)} earlier, in op {commit.index}"
         message = (
             f"{server or 'a server'} answered {plural(len(reads), 'stale read')}{deposed if worst.successor else ''}: "
             f"{'the stalest' if len(reads) > 1 else 'it'} (op {worst.ok.index}) missed {worst.value}, which was {since}"
         )
+        if self._run.read_mode:
+            message += f" (read mode: {self._run.read_mode})"
         violations.add(
             "stale-read",
             message,

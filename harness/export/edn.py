@@ -1,14 +1,16 @@
-"""A history as `history.edn`, Jepsen's: one map a line, for Elle, Knossos, and the parsers of Porcupine's users.
+"""A history as `history.edn`, Jepsen's: one map a line, with the ops of clients as Knossos needs them.
 
     {"index":8,"time":600000000,"process":0,"type":"invoke","f":"create","value":1,"server":"n2"}
-    {:index 8, :time 600000000, :process 0, :type :invoke, :f :create, :value 1, :server "n2"}
+    {:index 8, :time 600000000, :process 0, :type :invoke, :f :write, :value [1 1], :server "n2"}
 
 The rules:
 
 1.  A line for each op, in the history's order.  Words are keywords: `:type`, `:f`, the keys of maps, and a process
     that is no client (`:n3`, `:controller`).  A word that EDN does not accept as a keyword is a string.
 2.  Clients are as Jepsen's are: an operation whose end nobody knows is `:info`, and its process never comes again.
-3.  The nemesis is as Jepsen's is: all its ops are `:info`, and `:f` says whether a fault begins or ends
+3.  Each key is a register, and a value is `[key value]`, as in `jepsen.independent`.  A `create` is a `:write`.  A read
+    that did not find its key returns `:absent`: Knossos takes nil for "unknown", and would accept a stale read.
+4.  The nemesis is as Jepsen's is: all its ops are `:info`, and `:f` says whether a fault begins or ends
     (`:start-partition`, `:stop-partition`).  What the type was in our history is `:reported`.
 
 Names and values are otherwise as `docs/history.md` has them.
@@ -37,14 +39,18 @@ def edn(ops: Iterable[Op]) -> Iterator[str]:
 
 
 def _line(op: Op) -> str:
-    kind, f = op.type, op.f
+    kind, f, shown = op.type, op.f, value(op.value)
     reported = ""
     if op.process == "nemesis":
         step = op.value.get("step", "start") if isinstance(op.value, dict) else "start"
         kind, f, reported = "info", f"{step}-{f}", f", :reported :{op.type}"
+    elif isinstance(op.process, int) and f == "create":
+        f, shown = "write", f"[{shown} {shown}]"
+    elif isinstance(op.process, int) and f == "read":
+        shown = _read_value(op)
     parts = [
         f"{{:index {op.index}, :time {op.time}, :process {_process(op.process)}, :type :{kind}, :f {keyword(f)}, "
-        f":value {value(op.value)}{reported}"
+        f":value {shown}{reported}"
     ]
     if op.host_time is not None:
         parts.append(f":host_time {op.host_time}")
@@ -57,6 +63,12 @@ def _line(op: Op) -> str:
     if op.more:
         parts.extend(f"{keyword(name)} {value(item)}" for name, item in op.more.items() if name != "reported")
     return ", ".join(parts) + "}\n"
+
+
+def _read_value(op: Op) -> str:
+    """`[key result]`.  Only the `ok` of a read has to have that form in our history."""
+    key, result = op.value if isinstance(op.value, list) and len(op.value) == 2 else (op.value, None)
+    return f"[{value(key)} {':absent' if op.type == 'ok' and result is None else value(result)}]"
 
 
 def _process(process: int | str) -> str:

@@ -28,14 +28,14 @@ def stale_read(group: Group, violation: Violation, proof: list[Op]) -> Cause | N
     committed_at = invoke.time - round(age_s * 1e9)
     value, others = numbers.get("value"), int(numbers.get("reads", 1)) - 1
     text = f"A client asks {host} for {value}, {format_age(age_s)} later, and {host} does not have it"
-    text += f" (the stalest of {others + 1:,} reads)" if others else ""
+    text += f" (the stalest of {others + 1} reads)" if others else ""
     lines = [StoryLine(invoke.time, text, proof[-1].index, host), _commit_line(proof[0], value)]
     if violation.leader is not None:
         why, context, inferred = _deposed(group, host, violation.leader, invoke.time)
     else:
         why, context, inferred = _behind(group, host, committed_at, invoke.time)
     if mode := group.run.read_mode:
-        why += f" (read mode: {mode})"
+        why = f"With the read mode {mode}, {why}"
     return Cause(why, [*lines, *context], (committed_at, max(invoke.time, violation.time)), inferred)
 
 

@@ -131,12 +131,12 @@ def test_every_op_comes_back_from_the_edn_history_with_jepsens_words(history: Pa
     for op, line in zip(ops, lines, strict=True):
         entry = read_edn(line)
         assert line.endswith("}\n")
-        assert (entry["index"], entry["time"], entry["process"], entry["value"]) == (
-            op.index,
-            op.time,
-            op.process,
-            op.value,
-        )
+        assert (entry["index"], entry["time"], entry["process"]) == (op.index, op.time, op.process)
+        if op.f == "create":
+            op.f, op.value = "write", [op.value, op.value]
+        elif op.f == "read" and op.type == "ok" and op.value[1] is None:
+            op.value[1] = "absent"
+        assert entry["value"] == op.value
         assert isinstance(entry["process"], int | Keyword)
         for name in ("type", "f"):
             assert isinstance(entry[name], Keyword)
@@ -148,6 +148,17 @@ def test_every_op_comes_back_from_the_edn_history_with_jepsens_words(history: Pa
             assert (entry["type"], entry["f"]) == (op.type, op.f)
         for name in ("host_time", "time_error", "server", "error"):
             assert entry.get(name) == getattr(op, name)
+
+
+def test_a_read_that_found_nothing_is_not_nil_which_knossos_takes_for_any_value() -> None:
+    lines = edn(read(TESTS / "histories" / "bad-stale-read-from-a-deposed-leader.jsonl"))
+    of_5 = [line.partition(":type ")[2].partition(", :server")[0] for line in lines if ":value [5 " in line]
+    assert of_5[:4] == [
+        ":invoke, :f :write, :value [5 5]",
+        ":ok, :f :write, :value [5 5]",
+        ":invoke, :f :read, :value [5 nil]",
+        ":ok, :f :read, :value [5 :absent]",
+    ]
 
 
 def test_clients_are_as_jepsens_a_process_does_one_thing_at_a_time_and_never_returns_from_the_unknown(

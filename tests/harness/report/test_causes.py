@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -41,8 +42,8 @@ def assert_well_formed(story: Story) -> None:
     assert not any(word in str(story) for word in ("None", "nobody is", "does not show why"))
 
 
-def led() -> histories.Story:
-    history = histories.Story(3)
+def led(**run: object) -> histories.Story:
+    history = histories.Story(3, **run)
     history.elect("n3", epoch=1, at=0.5)
     return history
 
@@ -273,6 +274,40 @@ def test_a_lost_write_is_explained_in_a_system_that_reports_only_roles(
     assert story.why.startswith(why)
     assert story.faults == ["f1"]
     assert "epoch" not in str(story)
+
+
+def _paused_leader(history: histories.Story) -> None:
+    history.fault("f1", "pause", [{"paused": ["n3"]}], begin=1, end=3.005, hosts=["n3"])
+    history.elect("n2", epoch=2, at=1.5, voters="n1 n2")
+
+
+def _cut_off_follower(history: histories.Story) -> None:
+    history.fault("f1", "partition", cut("n1", "n2 n3"), begin=1, end=4)
+
+
+@pytest.mark.parametrize(
+    ("events", "server", "why", "faults"),
+    [
+        (_paused_leader, "n3", "n3 still acted as leader after n2 had taken over", ["f1"]),
+        (_cut_off_follower, "n1", "n1 answered reads from its own copy while a fault kept it from the leader", ["f1"]),
+        (_cut_off_follower, "n2", "n2 answered reads from its own copy, which lagged behind the leader's", []),
+        (lambda history: history.state("n1", at=1), "n1", "its own copy while it followed no leader", []),
+        (lambda history: history.elect("n1", epoch=2, at=2.5), "n1", "n1 had just become leader", []),
+        (lambda history: None, "n3", "n3 was the leader, and answered reads before it had applied the write", []),
+    ],
+)
+def test_a_stale_read_is_explained_by_what_its_server_was(
+    events: Callable[[histories.Story], object], server: str, why: str, faults: list[str], tmp_path: Path
+) -> None:
+    history = led(claimed=["linearizable-reads"], read_mode="local")
+    events(history)
+    history.create(1, at=2, server="n2")
+    history.read(1, server, at=3)
+    story = story_in(history, tmp_path, "linearizable-reads")
+    assert_well_formed(story)
+    assert story.why.startswith("With the read mode local, ")
+    assert why in story.why
+    assert story.faults == faults
 
 
 def test_a_valid_run_has_no_story(tmp_path: Path) -> None:
