@@ -96,6 +96,7 @@ from onethrone.harness.systems.interface import (
     ProcessStarted,
     ProcessStopped,
     Profile,
+    Program,
     PromiseClaim,
     ReportedError,
     Role,
@@ -108,6 +109,7 @@ from onethrone.harness.systems.interface import (
     SupportsLiveStoredState,
     SupportsPerHostTriggers,
     SupportsPrepare,
+    SupportsPrograms,
     SupportsSingleGroup,
     SupportsStatus,
     SupportsStepDown,
@@ -120,6 +122,7 @@ from onethrone.harness.systems.interface import (
     Versioned,
 )
 from onethrone.harness.systems.log_parsing import ErrorLimiter, unix_ns, without_numbers
+from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.pypi import PyPIArchive, fetch_release, list_releases
 from onethrone.harness.workloads.interface import (
     ClientError,
@@ -154,6 +157,7 @@ __all__ = [
     "ProcessStarted",
     "ProcessStopped",
     "Profile",
+    "Program",
     "PromiseClaim",
     "PyPIArchive",
     "RegisterClient",
@@ -172,6 +176,7 @@ __all__ = [
     "SupportsPerHostTriggers",
     "SupportsPolling",
     "SupportsPrepare",
+    "SupportsPrograms",
     "SupportsSingleGroup",
     "SupportsStatus",
     "SupportsStepDown",
@@ -184,6 +189,7 @@ __all__ = [
     "Versioned",
     "fetch_release",
     "list_releases",
+    "releases_of",
     "unix_ns",
     "without_numbers",
 ]

@@ -12,10 +12,18 @@ import platformdirs
 
 from onethrone.harness import UsageError
 
+PROGRAM_LINKS = "/run/onethrone-programs"
+"""The folder on every host that has a link to each tree of `programs` that its servers use."""
+
 
 def cache() -> Path:
     """For what can be built or downloaded again: `~/.cache/onethrone`, or below `$XDG_CACHE_HOME`."""
     return _folder(platformdirs.user_cache_path, "onethrone")
+
+
+def programs() -> Path:
+    """For the programs of systems, unpacked (`harness.systems.program_cache`).  Hosts on this machine may see it."""
+    return cache() / "programs" / "trees"
 
 
 def state() -> Path:

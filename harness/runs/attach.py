@@ -100,7 +100,11 @@ class AttachedDeployment(Deployment):
             name: command for name in self._injectors if (command := self._attached.poller_command(name)) is not None
         }
         self._request_all(
-            {name: {"do": "start", "server": _helper_spec(POLLER, pollers[name])} for name in pollers}, deadline_s
+            {
+                name: {"do": "start", "server": _helper_spec(POLLER, pollers[name], self._environment(name))}
+                for name in pollers
+            },
+            deadline_s,
         )
         self._request_all(
             {name: {"do": "attach", "server": self._attached.injector_spec(name)} for name in self._injectors},
@@ -117,7 +121,7 @@ class AttachedDeployment(Deployment):
         self._status_poller.start()
 
     def _server_spec(self, name: str) -> dict[str, Any]:
-        return _helper_spec(LOG_STREAMER, self._attached.command(name))
+        return _helper_spec(LOG_STREAMER, self._attached.command(name), {})
 
     def _last_lines(self, host: str) -> list[str]:
         return [*self._attached.backlog(host), *super()._last_lines(host)]
@@ -139,13 +143,13 @@ class AttachedDeployment(Deployment):
             self.intake.fail(host, f"the program that follows its server ended ({event['how']} {event['code']})")
 
 
-def _helper_spec(name: str, command: Command) -> dict[str, Any]:
+def _helper_spec(name: str, command: Command, environment: dict[str, str]) -> dict[str, Any]:
     """A helper, as the injector starts it."""
     return {
         "name": name,
         "argv": list(command.argv),
         "cwd": command.cwd,
-        "env": dict(command.env),
+        "env": environment | command.env,
         "stdout": command.output,
         "stderr": command.output,
     }

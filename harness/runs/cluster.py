@@ -13,7 +13,7 @@ from __future__ import annotations
 import contextlib
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from onethrone.harness import UnusableHosts
@@ -30,6 +30,7 @@ from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
 from onethrone.harness.plan.hosts import HostsPlan, host_spec
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs import consent
+from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems.interface import ServerPort
 
 
@@ -47,6 +48,8 @@ class Cluster:
     """Who has power over whole hosts."""
     keep: bool = False
     """Whether the run's files stay on the hosts."""
+    programs: Mapping[str, HostPrograms] = field(default_factory=dict)
+    """The programs of the system under test by host, once they are installed."""
 
 
 @contextlib.contextmanager

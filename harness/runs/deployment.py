@@ -18,7 +18,7 @@ import logging
 import shlex
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -214,13 +214,23 @@ class Deployment:
         for path, content in self._lifecycle.files(host).items():
             mode = 0o755 if content.startswith(ELF_MAGIC) else 0o644
             self._cluster.remotes[host].put(content, f"{self._directory}/{path}", mode)
+        if host in self._cluster.programs:
+            self._cluster.programs[host].link_into(self._directory)
+
+    def _environment(self, host: str) -> dict[str, str]:
+        """The variables with which the system's commands find its programs."""
+        return self._cluster.programs[host].environment if host in self._cluster.programs else {}
+
+    def _with_programs(self, host: str, argv: Sequence[str]) -> list[str]:
+        variables = [f"{name}={value}" for name, value in self._environment(host).items()]
+        return ["env", *variables, *argv] if variables and argv else list(argv)
 
     def prepare(self, deadline_s: float) -> bool:
         """Give the servers what they need before the run begins; False if they need nothing.  Raises HostError."""
         host, remote = next(iter(self._cluster.remotes.items()))
         command = self._lifecycle.prepare(host) if isinstance(self._lifecycle, SupportsPrepare) else ()
         if command:
-            remote.run(shlex.join(command), deadline_s=deadline_s)
+            remote.run(shlex.join(self._with_programs(host, command)), deadline_s=deadline_s)
         return bool(command)
 
     def _server_spec(self, host: str) -> dict[str, Any]:
@@ -229,7 +239,7 @@ class Deployment:
         server: dict[str, Any] = {
             "argv": list(command.argv),
             "cwd": command.cwd,
-            "env": dict(command.env),
+            "env": self._environment(host) | command.env,
             "stdout": command.output,
             "stderr": command.output,
             "clock": "monotonic" if has_faketime else None,
@@ -240,7 +250,7 @@ class Deployment:
         if command.clck is not None:
             server["clck"] = list(command.clck)
         if isinstance(self._lifecycle, SupportsStepDown):
-            server["step_down"] = self._lifecycle.step_down(host)
+            server["step_down"] = self._with_programs(host, self._lifecycle.step_down(host) or ()) or None
         return server
 
     def stop_servers(self, deadline_s: float) -> None:

@@ -4,6 +4,7 @@ The order of things:
 
     schedule read, or drawn for a try   ->  refused if there is no time for it, before anything is created
     hosts up, checked, connected        ->  schedule drawn (or taken) and refused if a host cannot do it
+    programs fetched, uploaded, checked ->  refused if a host cannot run one
     history begun with the op `run`     ->  injectors up, servers started, a first leader seen
     warm-up, storm, recovery phases     ->  the nemesis, while the workload writes and reads
     final reads, servers stopped        ->  everything that hosts reported counted against what arrived
@@ -61,7 +62,7 @@ from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs import run_schedule
+from onethrone.harness.runs import programs, run_schedule
 from onethrone.harness.runs.attach import AttachedDeployment, attach
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
@@ -281,8 +282,12 @@ class _Run:
             if left_out:
                 progress.log(f"left out of the schedule, to stay within its limits: {left_out}")
             schedule.save(folder.schedule)
-            needed = dataclasses.replace(cluster, capabilities=_needed_capabilities(capabilities, schedule))
-            with contextlib.closing(Recorder(folder.history)) as recorder:
+            with (
+                programs.installed(cluster.remotes, cluster.privilege, system, plan.hosts.directory, progress) as ready,
+                contextlib.closing(Recorder(folder.history)) as recorder,
+            ):
+                capabilities = _needed_capabilities(capabilities, schedule)
+                needed = dataclasses.replace(cluster, capabilities=capabilities, programs=ready)
                 self.deploy(needed, system, ensemble, directory, schedule, recorder)
 
     def deploy(
@@ -298,7 +303,8 @@ class _Run:
         self.folder.begin()
         self.progress.log(f"this run is saved in {self.folder.path}")
         watch = LiveWatch(recorder, system.profile().detect_s) if schedule.conditional else None
-        first_op = recorder.note("controller", "info", "run", run_schedule.run_op_value(self.plan, system, ensemble))
+        value = run_schedule.run_op_value(self.plan, system, ensemble) | self.describe_programs(cluster)
+        first_op = recorder.note("controller", "info", "run", value)
         run = msgspec.convert(first_op.value, RunOp)
         monitor = ClusterMonitor(recorder, self.names, ensemble.observers, self.progress, system.profile().epoch_word)
         self.progress.start_clock()
@@ -315,6 +321,14 @@ class _Run:
         finally:
             unconfirmed = [failure.message for failure in phases.not_undone if failure.host in deployment.unhealed]
             self.still_broken = [*deployment.still_broken, *unconfirmed]
+
+    def describe_programs(self, cluster: Cluster) -> dict[str, Any]:
+        """The field `programs` of the op `run`.  A rerun warns of each program that differs from the original's."""
+        records = programs.provenance(cluster.programs)
+        if records and self.plan.nemesis.schedule:
+            for change in programs.changes(records, Path(self.plan.nemesis.schedule).parent):
+                self.progress.log(change)
+        return {"programs": msgspec.to_builtins(records)} if records else {}
 
     def repair(self) -> str:
         """See `RunOutcome.repair`.  Hosts that were made for the run are gone, with whatever was broken on them."""

@@ -28,8 +28,10 @@ from onethrone.harness.systems.interface import (
     Lifecycle,
     LogParser,
     Profile,
+    Program,
     PromiseClaim,
     StateReport,
+    SupportsPrograms,
     System,
     events_of,
     status_of,
@@ -206,6 +208,9 @@ class AttachedSystem:
 
     def files(self, host: str) -> dict[str, bytes]:
         return {} if self._poller is None else self._poller.files(host)
+
+    def programs(self, host: str) -> Sequence[Program]:
+        return self._poller.programs(host) if isinstance(self._poller, SupportsPrograms) else ()
 
     def command(self, host: str) -> Command:
         """The command that follows the server's log."""

@@ -545,6 +545,55 @@ class Lifecycle(Protocol):
         """
 
 
+@dataclass(frozen=True)
+class Program:
+    """A command or a library that a server needs.  Give at most one source.  With none, the hosts must have it.
+
+    Attributes:
+        name: The command or the Python module, which is checked on the hosts.  For what is not fetched, it may be an
+            absolute path.
+        conda: Its package on conda-forge.
+        pypi: Its project on PyPI, perhaps with extras, as in "patroni[etcd3]".
+        upload: The absolute path of a file or a folder on the controller.
+        debian: Its Debian package.  The harness never installs it, but names it if a host lacks the program.
+        version: The release to fetch.  Empty for the one that is newest when it is first fetched.
+        user: The user that runs it.
+    """
+
+    name: str
+    conda: str = ""
+    pypi: str = ""
+    upload: str = ""
+    debian: str = ""
+    version: str = ""
+    user: str = "root"
+
+    @property
+    def is_fetched(self) -> bool:
+        """Whether the harness puts it on the hosts."""
+        return bool(self.conda or self.pypi or self.upload)
+
+
+@runtime_checkable
+class SupportsPrograms(Protocol):
+    """A `Lifecycle` that names its programs.  Before a run, the harness fetches them and checks them on the hosts.
+
+    Fetched programs come first on the `PATH` and `PYTHONPATH` of the lifecycle's commands.  `programs/NAME` in
+    `Node.directory` is a link to the uploaded file or folder, or to the package's files.  The history records their
+    versions and hashes.
+    """
+
+    def programs(self, host: str) -> Sequence[Program]:
+        """List the programs.  This must not fetch anything.
+
+        Args:
+            host: The server's host.
+
+        Returns:
+            Everything that the server and the lifecycle's other commands need there.
+        """
+
+
 @runtime_checkable
 class SupportsDataDir(Protocol):
     """A `Lifecycle` whose servers store everything in one directory.  Disk faults require this."""
@@ -861,6 +910,26 @@ def status_of(system: object, host: str, connect: Connect, deadline_s: float) ->
         The result of `SupportsStatus.status`, or nothing.
     """
     return system.status(host, connect, deadline_s) if isinstance(system, SupportsStatus) else ()
+
+
+def programs_of(system: System, host: str) -> Sequence[Program]:
+    """List the programs that a server needs.
+
+    Args:
+        system: Any system.
+        host: The server's host.
+
+    Returns:
+        The result of `SupportsPrograms.programs`.  Without that, the program of its command, unless it is one of the
+        server's own files or something that every host has.
+    """
+    lifecycle = system.lifecycle()
+    if isinstance(lifecycle, SupportsPrograms):
+        return lifecycle.programs(host)
+    command = lifecycle.command(host)
+    name = command.argv[0] if command.argv else "sh"
+    is_own_file = "/" in name and (not name.startswith("/") or name.endswith(tuple(lifecycle.files(host))))
+    return () if is_own_file or name in ("sh", "python3") or "PATH" in command.env else (Program(name),)
 
 
 def events_of(system: object, host: str | None = None) -> Mapping[str, EventLines]:

@@ -33,6 +33,7 @@ from onethrone.harness.systems.interface import (
     EventLines,
     LogParser,
     Profile,
+    Program,
     PromiseClaim,
     ReportedError,
     StateReport,
@@ -45,6 +46,7 @@ from onethrone.harness.systems.interface import (
     SupportsStoredState,
     System,
     events_of,
+    programs_of,
     reject_old_methods,
     status_of,
 )
@@ -165,6 +167,9 @@ class MixedSystem:
 
     def files(self, host: str) -> dict[str, bytes]:
         return self._systems[host].lifecycle().files(host)
+
+    def programs(self, host: str) -> Sequence[Program]:
+        return programs_of(self._systems[host], host)
 
     def command(self, host: str) -> Command:
         return self._systems[host].lifecycle().command(host)

@@ -3,6 +3,7 @@
     archive = fetch_release("pysyncobj", "0.3.14", {"0.3.14": "2f6d..."})
     archive.path, archive.sha256          a wheel, or a source archive, as PyPI has it
     list_releases("pysyncobj")            every version, oldest first
+    install("pymongo", "4.10.1", host, folder)      a release and its dependencies, unpacked for such a host
 
 The rules:
 
@@ -14,22 +15,33 @@ The rules:
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
+import importlib.metadata
 import os
 import re
 import subprocess
 import sys
-import tempfile
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import progress, user_dirs
+from onethrone.harness.common import files, progress, user_dirs
+from onethrone.harness.systems.program_cache import (
+    Contents,
+    Platform,
+    UnavailableProgram,
+    digest,
+    locked,
+    no_such_release,
+)
 
 DEADLINE_S = 300
 _VERSION = re.compile(r"\d[\w.]{0,40}")
+_VARIES = re.compile(r"__pycache__|\.dist-info/")
+"""What differs between two installations of the same wheels."""
 _LISTED = "Available versions: "
 
 
@@ -74,11 +86,10 @@ def _cached_archive(project: str, version: str) -> PyPIArchive:
     name = f"{project}-{version}"
     try:
         if not (cached / name).is_dir():
-            cached.mkdir(parents=True, exist_ok=True)
-            with tempfile.TemporaryDirectory(dir=cached) as scratch:
-                _download(project, version, Path(scratch, name))
+            with locked(scratch := cached / f".{name}", name):
                 if not (cached / name).is_dir():  # another process may have been faster
-                    os.rename(Path(scratch, name), cached / name)
+                    _download(project, version, scratch / name)
+                    os.rename(scratch / name, cached / name)
         (path,) = (cached / name).iterdir()
         return PyPIArchive(path, hashlib.sha256(path.read_bytes()).hexdigest())
     except (OSError, ValueError) as error:
@@ -104,7 +115,62 @@ def list_releases(project: str) -> tuple[str, ...]:
 
 def _download(project: str, version: str, folder: Path) -> None:
     progress.current().log(f"downloading {project} {version} from PyPI")
-    _pip(f"{project} {version}", "download", "--quiet", "--no-deps", "--dest", str(folder), f"{project}=={version}")
+    with _listing_near(project, version):
+        _pip(f"{project} {version}", "download", "--quiet", "--no-deps", "--dest", str(folder), f"{project}=={version}")
+
+
+@contextlib.contextmanager
+def _listing_near(project: str, version: str) -> Iterator[None]:
+    """If the block fails because the release does not exist, raise an error that lists the nearest ones."""
+    try:
+        yield
+    except UnavailableProgram:
+        released: tuple[str, ...] = ()
+        with contextlib.suppress(UnavailableProgram):
+            released = list_releases(project) if version else ()
+        if released and version not in released:
+            raise no_such_release(project, version, "PyPI", released) from None
+        raise
+
+
+def install(requirement: str, version: str, host: Platform, folder: Path) -> Contents:
+    """Install a release and its dependencies for such a host, or the newest for "".  The hash covers their files.
+
+    A package that has no wheel is built here, which works for any host if it is pure Python.  Raises
+    UnavailableProgram.
+    """
+    project, subject = requirement.partition("[")[0], f"{requirement} {version}".strip()
+    progress.current().log(f"downloading {subject} from PyPI")
+    pinned, wheels = f"{requirement}=={version}" if version else requirement, str(folder.with_name("wheels"))
+    options = ["--quiet", "--target", str(folder), "--only-binary=:all:", f"--python-version={host.python}"]
+    options += [f"--platform={tag}_{host.machine}" for tag in _platform_tags(host.glibc)]
+    with _listing_near(project, version):
+        try:
+            _pip(subject, "install", *options, pinned)
+        except UnavailableProgram:
+            _pip(subject, "wheel", "--quiet", "--wheel-dir", wheels, pinned)
+            _pip(f"{subject} for Python {host.python} on {host.machine}", "install", *options, "-f", wheels, pinned)
+    for script in folder.glob("bin/*"):
+        _use_python_of_host(script)
+    installed = next(iter(importlib.metadata.distributions(name=project, path=[str(folder)])), None)
+    code = [path for path in files.walk(folder) if not _VARIES.search(str(path.relative_to(folder)))]
+    return Contents(installed.version if installed else version, digest(folder, code))
+
+
+def _platform_tags(glibc: str) -> list[str]:
+    """The kinds of wheel that a host can run, the best first (PEP 600 and PEP 656)."""
+    if not glibc:
+        return ["musllinux_1_2", "musllinux_1_1"]
+    minor = min(int(glibc.split(".")[:2][-1] or 0), 99)
+    return [*(f"manylinux_2_{number}" for number in range(minor, 4, -1)), "manylinux2014", "linux"]
+
+
+def _use_python_of_host(script: Path) -> None:
+    """pip writes the path of our own Python into a script's first line, or into its second if that path is long."""
+    if script.is_file() and script.stat().st_size < 1 << 20 and (text := script.read_bytes()).startswith(b"#!"):
+        script.write_bytes(
+            re.sub(b'"?%s"?' % re.escape(os.fsencode(sys.executable)), b"/usr/bin/env python3", text, count=1)
+        )
 
 
 def _pip(subject: str, *arguments: str) -> str:
@@ -114,8 +180,9 @@ def _pip(subject: str, *arguments: str) -> str:
         with progress.working(f"downloading {subject}", at_most_s=DEADLINE_S):
             pip = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     except subprocess.TimeoutExpired:
-        raise UsageError(f"{subject} did not come from PyPI within {DEADLINE_S} s") from None
+        raise UnavailableProgram(f"{subject} did not come from PyPI within {DEADLINE_S} s") from None
     if pip.returncode:
-        errors = [line for line in pip.stderr.splitlines() if line.startswith("ERROR")] or ["pip gave no reason"]
-        raise UsageError(f"{subject} cannot be fetched from PyPI: {errors[-1].removeprefix('ERROR: ')}")
+        lines = pip.stderr.strip().splitlines() or ["pip gave no reason"]
+        errors = [line for line in lines if line.startswith("ERROR")] or lines
+        raise UnavailableProgram(f"{subject} cannot be fetched from PyPI: {errors[-1].removeprefix('ERROR: ')}")
     return pip.stdout

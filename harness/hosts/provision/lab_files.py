@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from onethrone.harness import HarnessError
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.common import user_dirs
 from onethrone.harness.hosts.provision import lab_host
 from onethrone.harness.hosts.provision.linux import PATH
 
@@ -85,6 +87,17 @@ def write_files(path: Path, hosts: Mapping[str, str], scheme: str) -> None:
         if scheme == "lab":
             _write_folders(host_dir)
             _write_users(host_dir / "etc", name)
+            _link_programs(host_dir)
+
+
+def _link_programs(host_dir: Path) -> None:
+    """Let the host see the cache of programs.  Without a cache, or on a disk that forbids running them, it does not."""
+    with contextlib.suppress(OSError, UsageError):
+        cache = user_dirs.programs()
+        cache.parent.mkdir(0o700, parents=True, exist_ok=True)
+        cache.mkdir(exist_ok=True)
+        if not os.statvfs(cache).f_flag & os.ST_NOEXEC:
+            (host_dir / lab_host.PROGRAMS).symlink_to(cache.absolute())
 
 
 def _write_folders(host_dir: Path) -> None:

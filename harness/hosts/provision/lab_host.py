@@ -1,7 +1,8 @@
 """One host of a lab: the processes, the network and the mounts of one namespace each.  Standard library only.
 
 A host sees this machine's file system read-only, except for its own /tmp, /var/tmp, /run, /root, /home, /var/log,
-/var/lib/onethrone, /etc/ssh, and the few files of /etc that name the host and its users.
+/var/lib/onethrone, /etc/ssh, and the few files of /etc that name the host and its users.  It also sees the
+controller's cache of programs, so that nothing has to be uploaded.
 """
 
 from __future__ import annotations
@@ -26,6 +27,8 @@ OWN_DIRECTORIES = {
 OWN_FILES = ("passwd", "shadow", "group", "hosts", "hostname")
 """Files of /etc that each host has of its own, below `<lab>/hosts/<host>/etc`."""
 
+PROGRAMS = "programs"
+"""A link below `<lab>/hosts/<host>` to the controller's cache of programs, if it can have one."""
 
 READY_DEADLINE_S = 30.0
 """It takes some 0.3 s for five hosts; the rest is for a machine under load."""
@@ -87,6 +90,8 @@ def _mount_host(host_dir: str) -> None:
     held += [(os.open(os.path.join(host_dir, "etc", name), os.O_PATH), f"/etc/{name}") for name in OWN_FILES]
     skeleton = os.open(os.path.join(host_dir, "var-lib"), os.O_PATH)
     state = os.open(os.path.join(host_dir, "state"), os.O_PATH)
+    cache = os.path.join(host_dir, PROGRAMS)
+    programs = os.open(cache, os.O_PATH) if os.path.isdir(cache) else None
 
     linux.set_read_only("/", read_only=True, recursive=True)
     try:
@@ -100,6 +105,11 @@ def _mount_host(host_dir: str) -> None:
             linux.set_read_only(target, read_only=False, recursive=False)
         os.close(descriptor)
     os.close(skeleton)
+    if programs is not None:
+        os.mkdir(linux.SHARED_PROGRAMS)
+        linux.mount(f"/proc/self/fd/{programs}", linux.SHARED_PROGRAMS, None, linux.MS_BIND)
+        linux.set_read_only(linux.SHARED_PROGRAMS, read_only=True, recursive=False)
+        os.close(programs)
 
     linux.mount("tmpfs", "/dev/shm", "tmpfs", linux.MS_NOSUID | linux.MS_NODEV, "mode=1777")
     linux.mount(

@@ -32,6 +32,9 @@ _AT_FDCWD, _AT_RECURSIVE, _MOUNT_ATTR_RDONLY = -100, 0x8000, 1
 
 _SYS_PIDFD_OPEN = 434  # Linux 5.3; this number, too, is the same everywhere
 IP_DEADLINE_S = 30.0
+SHARED_PROGRAMS = "/run/onethrone-cache"
+"""Where a host may show the controller's cache of programs, read-only.  What a host has there is not uploaded."""
+
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Where programs that need root are looked for, whatever the caller's own PATH is."""
 

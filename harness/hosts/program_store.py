@@ -1,0 +1,102 @@
+"""The programs on one host, from the controller's side.  `programs_on_host` has the model and the rules."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import secrets
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+
+from onethrone.harness import HostError
+from onethrone.harness.common.user_dirs import PROGRAM_LINKS
+from onethrone.harness.hosts import programs_on_host
+from onethrone.harness.hosts.privileges import SharedFolder
+from onethrone.harness.hosts.provision.linux import SHARED_PROGRAMS
+from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
+from onethrone.harness.systems.program_cache import Platform
+
+DEADLINE_S = 300.0
+"""Maximum seconds for each command, such as unpacking a tree or sending one part of it."""
+PART_BYTES = 4 << 20
+"""Bytes of an upload that are in memory at a time."""
+
+Answer = TypeVar("Answer")
+
+
+class Checked(msgspec.Struct):
+    """The variables that make programs available, and by name the code and the detail of each problem."""
+
+    environment: dict[str, str]
+    problems: dict[str, tuple[str, str]]
+
+
+class _Probed(msgspec.Struct):
+    machine: str
+    python: str
+    glibc: str
+
+    def __post_init__(self) -> None:
+        if not self.machine.replace("_", "").isalnum() or not (self.python + self.glibc).replace(".", "").isdecimal():
+            raise ValueError("it names no architecture or no versions")
+
+
+class ProgramStore:
+    """The folder `programs` beside the folders of runs.  Every method raises HostError."""
+
+    def __init__(self, remote: Remote, privilege: str, directory: str) -> None:
+        self._host = remote.name
+        self._folder = SharedFolder(remote, privilege, f"{directory}/programs", deadline_s=DEADLINE_S)
+        self.path = self._folder.path
+
+    def platform(self) -> Platform:
+        probed = self._request("probe", _Probed)
+        return Platform(probed.machine, probed.python, probed.glibc)
+
+    def missing(self, trees: Sequence[str]) -> list[str]:
+        """Those of the trees that the host neither has nor sees."""
+        return self._request("missing", list[str], shared=SHARED_PROGRAMS, trees=trees)
+
+    def upload(self, tree: str, archive: Path, on_sent: Callable[[int], None]) -> None:
+        """Send a tree's archive in parts, and unpack it.  `on_sent` gets the size of each part."""
+        name = f"{tree}.{secrets.token_hex(4)}{programs_on_host.PART}"
+        try:
+            with archive.open("rb") as file:
+                for number, part in enumerate(iter(lambda: file.read(PART_BYTES), b"")):
+                    options = f"bs={PART_BYTES} seek={number} conv=notrunc status=none"
+                    self._folder.run(f'dd of="$1/{name}" {options}', part)
+                    on_sent(len(part))
+            self._request("unpack", type(None), archive=name, tree=tree)
+        except BaseException:  # Ctrl-C, too
+            with contextlib.suppress(*UNREACHABLE):
+                self._folder.run(f'rm -f "$1/{name}"')
+            raise
+
+    def link(self, trees: Sequence[str], names: Mapping[str, str]) -> None:
+        """Make the trees appear in PROGRAM_LINKS, and create a link at each path of `names`."""
+        self._request("link", type(None), shared=SHARED_PROGRAMS, links=PROGRAM_LINKS, trees=trees, names=names)
+
+    def check(self, user: str, prefixes: Mapping[str, Sequence[str]], names: Mapping[str, bool]) -> Checked:
+        """See `programs_on_host.check`."""
+        return self._request("check", Checked, user=user, prefixes=prefixes, names=names)
+
+    def clean(self) -> list[str]:
+        """Remove the trees that no run uses, and return their names."""
+        return self._request("clean", list[str], links=PROGRAM_LINKS)
+
+    def _request(self, action: str, answer_type: type[Answer], **arguments: Any) -> Answer:
+        request = shlex.quote(json.dumps({"do": action, **arguments}))
+        try:
+            output = self._folder.run(f'python3 -I - "$1" {request}', Path(programs_on_host.__file__).read_bytes())
+            return msgspec.json.decode(output, type=answer_type)
+        except msgspec.DecodeError as error:
+            raise HostError(self._host, f"its answer about programs cannot be read: {error}") from None
+        except HostError as error:
+            if error.status is None:
+                raise
+            reason = error.output.rpartition("\n")[2]
+            raise HostError(self._host, f"programs cannot be installed in {self.path}: {reason}") from None

@@ -1,0 +1,210 @@
+"""Keeps the programs of systems on a host, and checks that they can run.  Standard library only, Python 3.9.
+
+    python3 programs_on_host.py STORE '{"do": "probe"}'         as root; prints the answer as JSON
+
+A *tree* is a folder with a program and all that it needs, named after its hash.  It lies in the store, which is beside
+the folders of runs, or in the controller's own cache, if the host sees that.  Either way, servers find it under `links`.
+
+The rules:
+
+1.  A tree is in the store as a whole or not at all.
+2.  A tree is in use while a run's folder has a link to it.  Of the others, the SPARE most recently used ones stay.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import json
+import os
+import pwd
+import shutil
+import subprocess
+import sys
+import time
+from typing import Any
+
+SPARE = 4
+PART = ".part"
+"""The suffix of what is not a tree yet."""
+ABANDONED_S = 3600
+IMPORT_S = 60
+_MACHINES = {3: "i386", 21: "ppc64le", 22: "s390x", 40: "arm", 62: "x86_64", 183: "aarch64", 243: "riscv64"}
+"""By `e_machine` of an ELF file."""
+_ALSO_RUNS = {"x86_64": "i386", "aarch64": "arm"}
+_OTHER_SYSTEMS = {b"\xcf\xfa\xed\xfe": "macOS", b"\xca\xfe\xba\xbe": "macOS", b"MZ\x90\x00": "Windows"}
+
+
+def probe(store: str) -> dict[str, Any]:
+    """What this host can run."""
+    glibc = ""
+    with contextlib.suppress(ValueError, OSError):
+        glibc = (os.confstr("CS_GNU_LIBC_VERSION") or "").rpartition(" ")[2]
+    return {"machine": os.uname().machine, "python": "%d.%d" % sys.version_info[:2], "glibc": glibc}
+
+
+def missing(store: str, shared: str, trees: list[str]) -> list[str]:
+    """Those of the trees that have to be uploaded.  Makes room for them."""
+    absent = [tree for tree in trees if not any(os.path.isdir(f"{folder}/{tree}") for folder in (shared, store))]
+    if absent:
+        os.makedirs(store, exist_ok=True)
+        for name in [name for name in _unused(store) if name not in trees and not name.endswith(PART)][SPARE:]:
+            _remove(f"{store}/{name}")
+        for path in glob.glob(f"{glob.escape(store)}/*{PART}"):
+            if time.time() - os.stat(path).st_mtime > ABANDONED_S:
+                _remove(path)
+    return absent
+
+
+def unpack(store: str, archive: str, tree: str) -> None:
+    """Turn an uploaded tar.gz file into a tree."""
+    folder = f"{store}/{tree}.{os.getpid()}{PART}"
+    try:
+        if not os.path.isdir(f"{store}/{tree}"):
+            import tarfile
+
+            with tarfile.open(f"{store}/{archive}") as tar:
+                tar.extraction_filter = lambda member, _: member  # it comes from the controller, like this program
+                tar.extractall(folder, numeric_owner=True)
+            subprocess.run(["sync", "-f", folder], check=False)  # the host may lose its power in the run
+            os.rename(folder, f"{store}/{tree}")
+    finally:
+        _remove(folder)
+        _remove(f"{store}/{archive}")
+
+
+def link(store: str, shared: str, links: str, trees: list[str], names: dict[str, str]) -> None:
+    """Make the trees appear in `links`, and create the further links in `names`, which maps paths to targets."""
+    for path in glob.glob(f"{links}/*"):
+        if not os.path.exists(path):
+            os.unlink(path)
+    for tree in trees:
+        if os.path.isdir(f"{shared}/{tree}"):
+            _symlink(f"{shared}/{tree}", f"{links}/{tree}")
+        else:
+            os.utime(f"{store}/{tree}")
+            _symlink(f"{store}/{tree}", f"{links}/{tree}")
+    for path, target in names.items():
+        _symlink(target, path)
+
+
+def _symlink(target: str, path: str) -> None:
+    os.makedirs(os.path.dirname(path), exist_ok=True)
+    new = f"{path}.{os.getpid()}"
+    os.symlink(target, new)
+    os.replace(new, path)
+
+
+def check(store: str, user: str, prefixes: dict[str, list[str]], names: dict[str, bool]) -> dict[str, Any]:
+    """Look for each of `names` as the user.  Those that map to True may also be Python modules or plain files.
+
+    Returns the `environment` with the `prefixes` before its own search paths, and the `problems` by name.
+    """
+    environment = {
+        variable: os.pathsep.join(filter(None, [*folders, os.environ.get(variable)]))
+        for variable, folders in prefixes.items()
+        if folders
+    }
+    os.environ.update(environment)
+    if os.geteuid() == 0:
+        try:
+            account = pwd.getpwnam(user)
+        except KeyError:
+            return {"environment": environment, "problems": {name: ["no-user", user] for name in names}}
+        os.setgroups([])
+        os.setgid(account.pw_gid)
+        os.setuid(account.pw_uid)
+    problems = {name: _problem(name, lenient) for name, lenient in names.items()}
+    return {"environment": environment, "problems": {name: why for name, why in problems.items() if why}}
+
+
+def _problem(name: str, lenient: bool) -> tuple[str, str] | None:
+    """A code and a detail."""
+    path = shutil.which(name)
+    if path is not None:
+        built_for = _foreign_platform(path)
+        return ("platform", f"{built_for}, not {os.uname().machine} Linux") if built_for else None
+    if os.path.isabs(name):
+        if lenient and os.access(name, os.R_OK):
+            return None
+        try:
+            os.stat(name)
+        except OSError as error:
+            return ("denied" if isinstance(error, PermissionError) else "missing", name)
+        return ("denied", name)
+    if lenient and all(part.isidentifier() for part in name.split(".")):
+        return _import_problem(name)
+    path = shutil.which(name, os.F_OK)
+    return ("denied", path) if path else ("missing", name)
+
+
+def _import_problem(module: str) -> tuple[str, str] | None:
+    argv = ["python3", "-B", "-c", f"import {module}"]
+    python = subprocess.run(argv, cwd="/", stdin=subprocess.DEVNULL, capture_output=True, timeout=IMPORT_S, check=False)
+    last_line = python.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+    if python.returncode == 0:
+        return None
+    return ("missing", module) if last_line.endswith(f"No module named {module!r}") else ("import", last_line)
+
+
+def _foreign_platform(path: str) -> str:
+    """What a program was built for, if that is not this host."""
+    try:
+        with open(path, "rb") as file:
+            header = file.read(20)
+    except OSError:  # one may run a program that one may not read
+        return ""
+    if not header.startswith(b"\x7fELF"):
+        return _OTHER_SYSTEMS.get(header[:4], "")
+    ours, theirs = (
+        os.uname().machine,
+        _MACHINES.get(int.from_bytes(header[18:], "big" if header[5:6] == b"\2" else "little")),
+    )
+    return theirs if theirs and ours in _MACHINES.values() and theirs not in (ours, _ALSO_RUNS.get(ours)) else ""
+
+
+def clean(store: str, links: str) -> list[str]:
+    """Remove every tree that no run uses.  Returns their names."""
+    names = _unused(store)
+    for name in names:
+        _remove(f"{store}/{name}")
+    link(store, "", links, [], {})
+    for folder in (store, links):
+        with contextlib.suppress(OSError):
+            os.rmdir(folder)
+    return names
+
+
+def _unused(store: str) -> list[str]:
+    """The most recently used first.  Only what has the name of a tree: the folder may be somebody else's."""
+    runs = glob.glob(f"{glob.escape(os.path.dirname(store))}/*/programs/*")
+    used = {part for path in runs if os.path.islink(path) for part in os.readlink(path).split("/")}
+    paths = [
+        path for suffix in ("", f".*{PART}") for path in glob.glob(f"{glob.escape(store)}/*-{'[0-9a-f]' * 16}{suffix}")
+    ]
+    return [
+        name for name in map(os.path.basename, sorted(paths, key=os.path.getmtime, reverse=True)) if name not in used
+    ]
+
+
+def _remove(path: str) -> None:
+    if os.path.isdir(path):
+        doomed = path if path.endswith(PART) else f"{path}.{os.getpid()}{PART}"
+        os.rename(path, doomed)
+        shutil.rmtree(doomed)
+    elif os.path.exists(path):
+        os.unlink(path)
+
+
+def main(store: str, text: str) -> None:
+    request = json.loads(text)
+    os.umask(0o022)
+    actions: dict[str, Any] = {action.__name__: action for action in (probe, missing, unpack, link, check, clean)}
+    try:
+        print(json.dumps(actions[request.pop("do")](store, **request)))
+    except (OSError, EOFError, subprocess.TimeoutExpired) as error:
+        sys.exit(str(error))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,234 @@
+"""Puts a system's programs on the hosts of a run, and checks them there, before anything starts.
+
+    with installed(cluster.remotes, cluster.privilege, system, "/var/lib/onethrone", progress) as programs:
+        programs["n1"].environment                # PATH and PYTHONPATH for everything that the system runs on n1
+        provenance(programs)                      # what the history records: versions and hashes
+
+The rules:
+
+1.  Each host gets the build for its own architecture and Python.  It is sent only if the host does not have it yet.
+2.  Programs are checked as the user that runs them.  One error names the problems of all hosts.
+3.  The history records the origin and the hash of every fetched program, never the program itself.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+import shutil
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import msgspec
+
+from onethrone.checker import history
+from onethrone.harness.common import signals
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.user_dirs import PROGRAM_LINKS
+from onethrone.harness.hosts.program_store import ProgramStore
+from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
+from onethrone.harness.systems import program_cache
+from onethrone.harness.systems.interface import Program, System, programs_of
+from onethrone.harness.systems.program_cache import Tree, UnavailableProgram
+from onethrone.harness.systems.programs import fetched
+from onethrone.nemesis.formatting import join_names
+
+HIDDEN = "Hosts do not see your own files: lab hosts hide /tmp, /var/tmp, /home and /root."
+_PROBLEMS = {
+    "missing": "{name} is not installed",
+    "denied": "the user {user} may not run {detail}",
+    "platform": "{name} was built for {detail}",
+    "import": "{name} cannot be imported: {detail}",
+    "no-user": "there is no user {user} to run the commands",
+}
+
+
+class ProgramRecord(msgspec.Struct, frozen=True):
+    """An entry of `programs` in the `run` op.  `source` is conda, pypi or upload, and `origin` a package or a path."""
+
+    name: str
+    source: str
+    origin: str
+    version: str
+    sha256: str
+    hosts: tuple[str, ...] = ()
+
+
+@dataclass
+class HostPrograms:
+    """The programs of one host."""
+
+    store: ProgramStore
+    programs: Sequence[Program]
+    trees: dict[Program, Tree] = field(default_factory=dict)
+    environment: dict[str, str] = field(default_factory=dict)
+    """The variables with which commands find the programs."""
+
+    def link_into(self, run_folder: str) -> None:
+        """Create `programs/NAME` in the run's folder.  A host that has rebooted needs this again.  Raises HostError."""
+        if self.trees:
+            names = {
+                f"{run_folder}/programs/{program.name}": _root(program, tree) for program, tree in self.trees.items()
+            }
+            self.store.link([tree.name for tree in self.trees.values()], names)
+
+
+@contextlib.contextmanager
+def installed(
+    remotes: Mapping[str, Remote], privilege: Mapping[str, str], system: System, directory: str, progress: Progress
+) -> Iterator[dict[str, HostPrograms]]:
+    """The system's programs by host, ready to run for as long as the block lasts.
+
+    `directory` holds the folders of runs on each host.  Raises UnavailableProgram and HostError.
+    """
+    hosts = {
+        host: HostPrograms(ProgramStore(remote, privilege[host], directory), programs_of(system, host))
+        for host, remote in remotes.items()
+    }
+    with contextlib.ExitStack() as stack:
+        fetching = {host: own for host, own in hosts.items() if any(program.is_fetched for program in own.programs)}
+        _fetch(list(fetching.values()), stack)
+        _upload(fetching, progress)
+        _check(hosts)
+        yield hosts
+
+
+def _fetch(hosts: Sequence[HostPrograms], stack: contextlib.ExitStack) -> None:
+    platforms = signals.thread_map(lambda host: host.store.platform(), hosts, CONNECTING_AT_ONCE)
+    trees: dict[tuple[Program, program_cache.Platform], Tree] = {}
+    for host, platform in zip(hosts, platforms, strict=True):
+        for program in (program for program in host.programs if program.is_fetched):
+            if (program, platform) not in trees:
+                trees[program, platform] = stack.enter_context(fetched(program, platform))
+            host.trees[program] = trees[program, platform]
+
+
+def _upload(hosts: Mapping[str, HostPrograms], progress: Progress) -> None:
+    def missing(host: HostPrograms) -> list[Tree]:
+        trees = {tree.name: tree for tree in host.trees.values()}
+        absent = host.store.missing(list(trees))
+        return [tree for name, tree in trees.items() if name in absent]
+
+    needed = dict(zip(hosts, signals.thread_map(missing, hosts.values(), CONNECTING_AT_ONCE), strict=True))
+    archives = {tree: program_cache.archive(tree) for trees in needed.values() for tree in trees}
+    with progress.working("uploading programs") as work:
+        work.total = sum(archives[tree].stat().st_size for trees in needed.values() for tree in trees)
+        if receivers := [name for name, trees in needed.items() if trees]:
+            progress.log(
+                f"uploading {work.total / 1e6:.0f} MB of programs to {join_names(receivers)}; they stay in "
+                f"{hosts[receivers[0]].store.path} for later runs, until `onethrone heal` removes them"
+            )
+
+        def send(name: str) -> None:
+            for tree in needed[name]:
+                hosts[name].store.upload(tree.name, archives[tree], work.count)
+            hosts[name].store.link([tree.name for tree in hosts[name].trees.values()], {})
+
+        signals.thread_map(send, hosts, CONNECTING_AT_ONCE)
+
+
+def _root(program: Program, tree: Tree) -> str:
+    """Where a host has the uploaded file or folder, or else the package's files."""
+    return f"{PROGRAM_LINKS}/{tree.name}" + (f"/{program.name}" if program.upload else "")
+
+
+def _search_paths(trees: Mapping[Program, Tree]) -> dict[str, list[str]]:
+    """The folders to put before the host's own, by variable."""
+    commands, modules = [], []
+    for program, tree in trees.items():
+        top, root = f"{PROGRAM_LINKS}/{tree.name}", _root(program, tree)
+        if not program.upload:
+            commands += [f"{top}/bin"]
+            modules += [top] if program.pypi else []
+        elif (tree.path / program.name).is_dir():
+            commands += [f"{root}/bin", root]
+            modules += [top] if (tree.path / program.name / "__init__.py").exists() else [root]
+        else:
+            commands += [top]
+            modules += [top] if program.name.endswith(".py") else []
+    return {"PATH": commands, "PYTHONPATH": modules}
+
+
+def _check(hosts: Mapping[str, HostPrograms]) -> None:
+    def problems_on(host: HostPrograms) -> list[tuple[str, str]]:
+        problems = []
+        for user, group in itertools.groupby(host.programs, lambda program: program.user):
+            programs = {program.name: program for program in group}
+            lenient = {name: bool(program.pypi or program.debian) for name, program in programs.items()}
+            checked = host.store.check(user, _search_paths(host.trees), lenient)
+            host.environment = checked.environment
+            for name, (code, detail) in checked.problems.items():
+                if name in programs and code in _PROBLEMS and not (code == "missing" and _is_label(programs[name])):
+                    problems.append(_describe(programs[name], code, detail[:300]))
+        return problems
+
+    by_problem: dict[tuple[str, str], list[str]] = {}
+    for name, problems in zip(hosts, signals.thread_map(problems_on, hosts.values(), CONNECTING_AT_ONCE), strict=True):
+        for problem in problems:
+            by_problem.setdefault(problem, []).append(name)
+    if by_problem:
+        lines = [f"{', '.join(dict.fromkeys(names))}: {problem}" for (problem, _), names in by_problem.items()]
+        remedies = dict.fromkeys(remedy for _, remedy in by_problem if remedy)
+        raise UnavailableProgram("\n".join(lines), remedy="\n  ".join(remedies))
+
+
+def _is_label(program: Program) -> bool:
+    """Whether its name need not be a command or a module: that of an uploaded folder, or of the package itself."""
+    return bool(program.upload) or program.name.lower() in (
+        program.conda.lower(),
+        program.pypi.partition("[")[0].lower(),
+    )
+
+
+def _describe(program: Program, code: str, detail: str) -> tuple[str, str]:
+    """A problem and its remedy."""
+    name, package = program.name, program.conda or program.pypi
+    problem = _PROBLEMS[code].format(name=name, user=program.user, detail=detail)
+    if code == "platform":
+        return problem, f"Build {name} for the hosts."
+    if code not in ("missing", "denied"):
+        return problem, "Add what it lacks to [programs]." if code == "import" else "Create it, or change `user`."
+    if package:
+        return f"the package {package} has no {name}", "Name a command or a Python module that the package installs."
+    if program.debian and code == "missing":
+        return problem, f"Install it on the hosts, as root: apt-get install {program.debian}"
+    command = os.path.basename(name)
+    upload = f'{command} = {{ upload = "{shutil.which(name) or f"path/to/{command}"}" }}'
+    return (
+        problem,
+        f"{HIDDEN}\n  Install {command} there for every user, or name it in a system file: [programs] {upload}",
+    )
+
+
+# ---- what the history records ----------------------------------------------------------------------------------------
+
+
+def provenance(hosts: Mapping[str, HostPrograms]) -> list[ProgramRecord]:
+    """Every fetched program, with the hosts that have it."""
+    hosts_of: dict[ProgramRecord, list[str]] = {}
+    for name, host in hosts.items():
+        for program, tree in host.trees.items():
+            source = "conda" if program.conda else "pypi" if program.pypi else "upload"
+            origin, version = getattr(program, source), tree.version or program.version
+            hosts_of.setdefault(ProgramRecord(program.name, source, origin, version, tree.sha256), []).append(name)
+    return [msgspec.structs.replace(record, hosts=tuple(names)) for record, names in hosts_of.items()]
+
+
+def changes(records: Sequence[ProgramRecord], earlier_run: Path) -> Iterator[str]:
+    """A sentence for each program that had the same version but another hash in that run, if the folder is a run."""
+    try:
+        with contextlib.closing(history.read(earlier_run).chunks()) as chunks:  # type: ignore[type-var]
+            value = next(chunks)[0].value
+        earlier = msgspec.convert(value["programs"], list[ProgramRecord])
+    except (history.HistoryError, StopIteration, LookupError, TypeError, msgspec.ValidationError):
+        return
+    for record in records:
+        hashes = [old.sha256 for old in earlier if (old.name, old.version) == (record.name, record.version)]
+        if hashes and record.sha256 not in hashes:
+            yield (
+                f"{record.name} {record.version}".strip()
+                + f" is not the build of the original run: its SHA-256 "
+                f"is {record.sha256[:16]}, and was {hashes[0][:16]!a}".replace("'", "")
+            )

@@ -1,0 +1,262 @@
+"""The controller's cache of programs: each is fetched once, and unpacked into a *tree* that hosts can run.
+
+    ~/.cache/onethrone/programs/
+        trees/mongodb-3f9a1c2e5b7d0a41/            a tree, named after its hash; it never changes
+        archives/mongodb-3f9a1c2e5b7d0a41          the tree as tar.gz, once a host has needed it
+        requests/9c0e...                           which tree answered a request, so that nothing is resolved twice
+
+The rules:
+
+1.  A tree is there as a whole or not at all.  Of several processes that want it, one builds it while the others wait.
+2.  Above CACHE_BYTES_MAX, the least recently used trees are removed, but never one that a run is using.
+3.  Every user can read a tree, because servers do not run as its owner.  The folder above `trees` keeps out the other
+    users of this machine.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import hashlib
+import json
+import os
+import re
+import shutil
+import tarfile
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from onethrone.harness import UsageError
+from onethrone.harness.common import files, progress, user_dirs
+
+CACHE_BYTES_MAX = 5 << 30
+DEADLINE_S = 900
+"""Maximum seconds to fetch one program."""
+NEAR = 3
+"""Number of releases that an error lists on each side of one that does not exist."""
+
+
+class UnavailableProgram(UsageError):
+    """A program cannot be fetched, or cannot run on the hosts.  Another release of it may be available."""
+
+
+class Platform(NamedTuple):
+    """What a host can run: its `uname -m`, the version of its python3 such as "3.11", and that of its glibc or ""."""
+
+    machine: str
+    python: str
+    glibc: str
+
+
+class Contents(NamedTuple):
+    """What a builder has put into its folder."""
+
+    version: str
+    sha256: str
+
+
+class Tree(msgspec.Struct, frozen=True):
+    """A program in the cache, with everything that it needs.  `size` is in bytes."""
+
+    name: str
+    version: str
+    sha256: str
+    size: int
+
+    @property
+    def path(self) -> Path:
+        return user_dirs.programs() / self.name
+
+
+def tree_name(package: str, sha256: str) -> str:
+    """The name of a tree's folder, here and on hosts."""
+    return f"{re.sub('[^A-Za-z0-9]+', '-', package)[:40].strip('-') or 'program'}-{sha256[:16]}"
+
+
+@contextlib.contextmanager
+def cached(package: str, request: Sequence[str], build: Callable[[Path], Contents]) -> Iterator[Tree]:
+    """The tree that answers a request.  It stays in the cache for as long as the block lasts.
+
+    Args:
+        package: The first part of the tree's name.
+        request: Everything that determines the tree.
+        build: Creates the folder that it is given, and fills it.  It may keep temporary files beside that folder.
+
+    Raises:
+        UsageError: `build` raised it, or the cache cannot be written.
+    """
+    key = hashlib.sha256(json.dumps(list(request)).encode()).hexdigest()[:32]
+    with contextlib.ExitStack() as stack:
+        try:
+            with locked(_folder("building") / key, package):
+                tree = _use(key, stack) or _build(key, package, build, stack)
+        except OSError as error:
+            raise UsageError(f"{package} cannot be saved in {_root()}: {error.strerror or error}") from None
+        yield tree
+
+
+def archive(tree: Tree) -> Path:
+    """The tree as a tar.gz file, for hosts that do not see the cache.  Raises UsageError."""
+    try:
+        path, scratch = _folder("archives") / tree.name, _folder("building") / tree.name
+        with locked(scratch, tree.name):
+            if not path.exists():
+                with (
+                    progress.working(f"packing {tree.name}"),
+                    tarfile.open(scratch / "tar", "w:gz", compresslevel=1) as tar,
+                ):
+                    tar.add(tree.path, ".", filter=_owned_by_root)
+                os.replace(scratch / "tar", path)
+    except OSError as error:
+        raise UsageError(f"{tree.name} cannot be packed in {_root()}: {error.strerror or error}") from None
+    return path
+
+
+def _owned_by_root(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    member.uid = member.gid = 0
+    member.uname = member.gname = ""
+    return member
+
+
+@contextlib.contextmanager
+def locked(scratch: Path, subject: str) -> Iterator[None]:
+    """Give the block an empty folder, after any other process has finished with it.  Raises OSError and UsageError."""
+    deadline = time.monotonic() + 2 * DEADLINE_S
+    with contextlib.ExitStack() as stack:
+        with progress.working(f"waiting for another process that fetches {subject}", at_most_s=2 * DEADLINE_S):
+            while not _lock_new(scratch, stack):
+                if time.monotonic() > deadline:
+                    raise UsageError(f"another process has been fetching {subject} for {2 * DEADLINE_S} s")
+                time.sleep(0.05)
+        stack.callback(shutil.rmtree, scratch, ignore_errors=True)
+        yield
+
+
+def _lock_new(folder: Path, stack: contextlib.ExitStack) -> bool:
+    folder.mkdir(parents=True, exist_ok=True)
+    with contextlib.ExitStack() as attempt:
+        if not _lock(folder, fcntl.LOCK_EX, attempt):
+            return False
+        if any(folder.iterdir()):  # its last owner was killed
+            shutil.rmtree(folder)
+            return False
+        stack.push(attempt.pop_all())
+    return True
+
+
+def _lock(folder: Path, kind: int, stack: contextlib.ExitStack) -> bool:
+    """Lock a folder until the stack is closed.  False if it is gone, or if somebody else has locked it."""
+    with contextlib.ExitStack() as attempt, contextlib.suppress(FileNotFoundError, BlockingIOError):
+        descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+        attempt.callback(os.close, descriptor)
+        fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
+        if os.path.samestat(os.fstat(descriptor), folder.stat()):
+            stack.push(attempt.pop_all())
+            return True
+    return False
+
+
+def _root() -> Path:
+    return user_dirs.programs().parent
+
+
+def _folder(name: str) -> Path:
+    _root().mkdir(0o700, parents=True, exist_ok=True)
+    (_root() / name).mkdir(exist_ok=True)
+    return _root() / name
+
+
+def _read(request: Path) -> Tree | None:
+    try:
+        return msgspec.json.decode(files.read(request), type=Tree)
+    except (OSError, msgspec.DecodeError):
+        return None
+
+
+def _use(key: str, stack: contextlib.ExitStack) -> Tree | None:
+    request = _folder("requests") / key
+    tree = _read(request)
+    if tree is None or not _lock(tree.path, fcntl.LOCK_SH, stack):
+        return None
+    request.touch()
+    return tree
+
+
+def _build(key: str, package: str, build: Callable[[Path], Contents], stack: contextlib.ExitStack) -> Tree:
+    folder = _folder("building") / key / "tree"
+    version, sha256 = build(folder)
+    tree = Tree(tree_name(package, sha256), version, sha256, _open_to_all(folder))
+    _folder("trees").chmod(0o755)
+    if not _lock(tree.path, fcntl.LOCK_SH, stack):  # another request may have led to the same tree
+        _lock(folder, fcntl.LOCK_SH, stack)
+        folder.rename(tree.path)
+    files.write_atomically(_folder("requests") / key, msgspec.json.encode(tree))
+    _prune()
+    return tree
+
+
+def _open_to_all(folder: Path) -> int:
+    """Let everybody read the tree, whatever the umask was.  Returns its size."""
+    size = 0
+    for path in (folder, *files.walk(folder)):
+        if not path.is_symlink():
+            status = path.stat()
+            path.chmod(0o755 if path.is_dir() or status.st_mode & 0o100 else 0o644)
+            size += status.st_size
+    return size
+
+
+def _prune() -> None:
+    """Remove what killed processes left, and the trees that exceed the cache's size."""
+    for scratch in _folder("building").iterdir():
+        with contextlib.ExitStack() as stack:
+            if _lock(scratch, fcntl.LOCK_EX, stack):
+                shutil.rmtree(scratch, ignore_errors=True)
+    sizes: dict[str, int] = {}
+    with contextlib.suppress(FileNotFoundError):  # another process is pruning, too
+        for request in sorted(_folder("requests").glob("[!.]*"), key=os.path.getmtime, reverse=True):
+            if (tree := _read(request)) is not None and tree.name not in sizes:
+                sizes[tree.name] = tree.size
+                if sum(sizes.values()) > CACHE_BYTES_MAX:
+                    _remove(tree)
+            if tree is None or not tree.path.exists():
+                request.unlink()
+
+
+def _remove(tree: Tree) -> None:
+    with contextlib.ExitStack() as stack:
+        if _lock(tree.path, fcntl.LOCK_EX, stack):
+            (_folder("archives") / tree.name).unlink(missing_ok=True)
+            # Renamed first: half a tree must never pass for a whole one.
+            shutil.rmtree(tree.path.rename(files.temporary_path(_folder("building") / tree.name)), ignore_errors=True)
+
+
+def digest(folder: Path, paths: Iterable[Path]) -> str:
+    """The SHA-256 of these files and links below a folder: of their names, contents and permission to execute."""
+    total = hashlib.sha256()
+    for path in sorted(paths):
+        if path.is_symlink():
+            content = f"link {os.readlink(path)}"
+        elif path.is_dir():
+            content = "folder"
+        else:
+            with files.open_file(path) as file:
+                content = f"{path.stat().st_mode & 0o100} {hashlib.file_digest(file, 'sha256').hexdigest()}"  # type: ignore[arg-type]
+        total.update(os.fsencode(f"{path.relative_to(folder)}\0{content}\0"))
+    return total.hexdigest()
+
+
+def version_key(version: str) -> list[tuple[int, str]]:
+    """Sorts versions by their numbers, so that 1.10 follows 1.9."""
+    return [(int(number or 0), rest) for number, rest in re.findall(r"(\d{0,18})(\D*)", version)]
+
+
+def no_such_release(package: str, version: str, where: str, released: Sequence[str]) -> UnavailableProgram:
+    """The error for a version that is not among the `released` ones, with its neighbors."""
+    older = [other for other in released if version_key(other) < version_key(version)]
+    near = [*older[-NEAR:], *[other for other in released if other not in older][:NEAR]]
+    return UnavailableProgram(f"{where} has no {package} {version}", remedy=f"The nearest releases: {', '.join(near)}.")

@@ -1,0 +1,80 @@
+"""Fetches the programs that a system needs, from wherever its `Program` says.  docs/system-files.md is the guide.
+
+    with fetched(Program("mongod", conda="mongodb", version="8.0.23"), Platform("x86_64", "3.11", "2.36")) as tree:
+        tree.path / "bin" / "mongod"
+
+Only the controller fetches, so hosts need no network.  `harness.runs.programs` puts the trees on the hosts.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from onethrone.harness.systems import conda, pypi, uploads
+from onethrone.harness.systems.interface import Program as Program  # noqa: PLC0414 - part of this module's interface
+from onethrone.harness.systems.program_cache import Platform, Tree, UnavailableProgram, cached
+
+SOURCES = ("conda", "pypi", "upload", "debian")
+_NAME = re.compile(r"\w[\w.+-]{0,99}", re.ASCII)
+_REQUIREMENT = re.compile(r"\w[\w.-]{0,99}(\[[\w.,-]{1,99}\])?", re.ASCII)
+_VERSION = re.compile(r"\w[\w.!+-]{0,39}", re.ASCII)
+
+
+def problems(program: Program) -> Iterator[str]:
+    """What is wrong with a program's description.  Its names end up in paths, and in the arguments of pip."""
+    if sum(bool(getattr(program, source)) for source in SOURCES) > 1:
+        yield f"needs only one of {', '.join(SOURCES)}"
+    if not (_NAME.fullmatch(program.name) or (program.name.startswith("/") and not program.is_fetched)):
+        yield f"needs the name of a command or library as its key, not {program.name!r}"
+    for source, pattern in (("conda", _NAME), ("pypi", _REQUIREMENT), ("debian", _NAME)):
+        if (package := getattr(program, source)) and not pattern.fullmatch(package):
+            yield f"{source} needs the name of a package, not {package!r}"
+    if program.version and not _VERSION.fullmatch(program.version):
+        yield f"version needs one release, such as 1.2.3, not {program.version!r}"
+    if "\0" in program.upload + program.name:
+        yield "a path cannot contain a null character"
+
+
+def fetched(program: Program, host: Platform) -> contextlib.AbstractContextManager[Tree]:
+    """The tree of a program that `is_fetched`, for such a host.  It stays in the cache while the block lasts.
+
+    Raises UnavailableProgram, and UsageError if the cache cannot be written.
+    """
+    for problem in problems(program):
+        raise UnavailableProgram(problem, where=program.name)
+    if program.conda:
+        request = ["conda", conda.channel(), program.conda, program.version, host.machine, host.glibc]
+        return cached(program.conda, request, functools.partial(conda.install, program.conda, program.version, host))
+    if program.pypi:
+        request = ["pypi", program.pypi, program.version, *host]
+        return cached(program.pypi, request, functools.partial(pypi.install, program.pypi, program.version, host))
+    source = Path(program.upload)
+    sha256 = uploads.sha256(source)
+    return cached(
+        program.name, ["upload", program.name, sha256], functools.partial(uploads.copy, source, sha256, program.name)
+    )
+
+
+def releases_of(program: Program) -> tuple[str, ...]:
+    """List the releases of a program, for `Versioned.releases`.
+
+    Args:
+        program: One from conda-forge or PyPI, or an upload whose path contains `{version}`.
+
+    Returns:
+        Every version, oldest first.  Empty for any other program.
+
+    Raises:
+        UsageError: The package does not exist, or its registry is out of reach.
+    """
+    for problem in problems(program):
+        raise UnavailableProgram(problem, where=program.name)
+    if program.conda:
+        return conda.list_releases(program.conda)
+    if program.pypi:
+        return pypi.list_releases(program.pypi.partition("[")[0])
+    return uploads.list_releases(program.upload) if "{version}" in program.upload else ()
