@@ -3,7 +3,7 @@
     python3 programs_on_host.py STORE '{"do": "probe"}'         as root; prints the answer as JSON
 
 A *tree* is a folder with a program and all that it needs, named after its hash.  It lies in the store, which is beside
-the folders of runs, or in the controller's own cache, if the host sees that.  Either way, servers find it under `links`.
+the folders of runs, or in the controller's own cache, if the host sees that.  Either way, servers find it in `links`.
 
 The rules:
 

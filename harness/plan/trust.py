@@ -31,7 +31,8 @@ from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.toml_document import TARGETS, read, system_tables, with_absolute_paths
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.toml_system import schema, sources
+from onethrone.harness.systems.interface import Program
+from onethrone.harness.systems.toml_system import programs, schema, sources
 
 OPTION = "--trust"
 CONSENT = ("hosts.allowed", "hosts.allow_host_clock")
@@ -327,8 +328,16 @@ def _commands(description: Path) -> list[str]:
     named = (sources.find(description, source) for source in schema.source_names(document))
     return [
         *(f"{key} = {value}" for key, value in _strings(shown)),
+        *filter(None, map(_effect_of, programs.of_document(document, description))),
         *(f"{file}:\n{_text(file)}" for file in dict.fromkeys([*named, *_copies(description)])),
     ]
+
+
+def _effect_of(program: Program) -> str:
+    """What fetching a program does on this machine, beyond a download."""
+    if program.upload:
+        return f"{os.path.realpath(program.upload)} is read on this machine, and uploaded to each host"
+    return f"pip may run the build scripts of {program.pypi} and its dependencies on this machine" * bool(program.pypi)
 
 
 def _text(file: Path) -> str:

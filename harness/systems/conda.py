@@ -52,6 +52,8 @@ def install(package: str, version: str, host: Platform, folder: Path) -> Content
         shutil.rmtree(folder / name, ignore_errors=True)
     for library in folder.glob("lib/*.a"):
         library.unlink()
+    if package != "python":  # `python3` stays the host's, for which libraries from PyPI are chosen
+        (folder / "bin" / "python3").unlink(missing_ok=True)
     return Contents(answer["version"], answer["sha256"])
 
 

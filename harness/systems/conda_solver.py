@@ -36,7 +36,7 @@ async def answer(request: dict[str, str]) -> dict[str, Any]:
         gateway=gateway,
         platforms=subdirs,  # type: ignore[arg-type]
         virtual_packages=[
-            rattler.GenericVirtualPackage(rattler.PackageName(name), rattler.Version(number), "0")
+            rattler.GenericVirtualPackage(rattler.PackageName(name), rattler.Version(number), rattler.BuildString("0"))
             for name, number in host.items()
         ],
     )

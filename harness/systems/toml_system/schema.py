@@ -41,7 +41,7 @@ from onethrone.checker.vocabulary import Word
 from onethrone.harness.common import durations, files, provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
 from onethrone.harness.systems.interface import BOOT_BOUND_S, Port
-from onethrone.harness.systems.toml_system import patterns, placeholders, sources
+from onethrone.harness.systems.toml_system import patterns, placeholders, programs, sources
 
 Texts = tuple[str, ...]
 
@@ -123,6 +123,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """Maximum seconds from a server's start until it first reports its state."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
     """The value of each setting: its default, unless the run sets it."""
+    programs: dict[str, Any] = msgspec.field(default_factory=dict)
+    """Each `Program` that the commands need on the hosts, by name."""
     files: dict[str, Any] = msgspec.field(default_factory=dict)
     """Each file to create in the working directory before a server first starts: its text, or the `Path` to copy."""
     peers: PeersTable = PeersTable()
@@ -158,6 +160,7 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
     document = placeholders.with_settings(document, {**defaults, **(settings or {})})
     system = _decode(document, problems)
     system = msgspec.structs.replace(system, name=system.name or path.stem, files=_files(system, path, problems))
+    system = msgspec.structs.replace(system, programs=programs.decode(system.programs, path, problems))
     problems += [*_problems(system, document), *_pattern_problems(system, document), *_claim_problems(system)]
     toml.refuse(path, problems)
     return system
@@ -220,6 +223,7 @@ def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] 
     original = toml.read(source, noun="system file")
     document = toml.upgrade(original, SystemFile, {})
     sources.copy(source_names(document, settings), source, target)
+    programs.note_origin(document, source, target)
     if document == original:
         shutil.copy(source, target)
     else:

@@ -13,8 +13,9 @@ from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
-from onethrone.harness.systems.interface import Command, Ensemble, Profile, PromiseClaim, ServerPort, System
-from onethrone.harness.systems.toml_system import clients_on_host, commands_on_host
+from onethrone.harness.systems.interface import Command, Ensemble, Profile, Program, PromiseClaim, ServerPort, System
+from onethrone.harness.systems.programs import releases_of
+from onethrone.harness.systems.toml_system import clients_on_host, commands_on_host, programs
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser
 from onethrone.harness.systems.toml_system.patterns import Pattern, escape, problems
@@ -57,7 +58,15 @@ def load_class(path: Path) -> type[System]:
                     )
             return ConfiguredServers(already_running(), {host: sid for sid, host in enumerate(servers, 1)}, {})
 
-    return FromFile
+    class WithReleases(FromFile):
+        __doc__ = FromFile.__doc__
+
+        def releases(self) -> tuple[str, ...]:
+            """Implements `Versioned`."""
+            program = programs.versioned(document, path, self._file.settings)
+            return releases_of(program) if program else ()
+
+    return WithReleases if programs.versioned(document, path, file.settings) else FromFile
 
 
 def _first_comment(path: Path) -> str:
@@ -134,6 +143,8 @@ class TomlSystem:
         if not (self.polls or self._file.ready):
             return None
         only_polls = msgspec.structs.replace(self._file, start="exec sleep infinity", files={}, clients=None)
+        used = programs.used_by(self._file.programs, self._file.start, [self._file.poll.command, self._file.ready])
+        only_polls = msgspec.structs.replace(only_polls, programs=used)
         return TomlSystem(only_polls, Ensemble(self._nodes), attached=True)
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
@@ -171,6 +182,11 @@ class TomlSystem:
             COMMANDS: json.dumps(commands).encode(),
         }
 
+    def programs(self, host: str) -> list[Program]:
+        """Implements `SupportsPrograms`."""
+        file = self._file
+        return programs.needed(file.programs.values(), "" if self._attached else file.start, file.user)
+
     def command(self, host: str) -> Command:
         directory = self._nodes[host].directory
         return Command(
@@ -199,6 +215,7 @@ class TomlSystem:
             "index": str(node.sid - 1),
             "address": node.address,
             "first": next(iter(self._nodes.values())).address,
+            "programs": f"{node.directory}/programs",
             "count": str(len(self._nodes)),
         }
 
