@@ -13,6 +13,7 @@ back goes to `harness.runs.intake`.
 from __future__ import annotations
 
 import glob
+import itertools
 import json
 import logging
 import shlex
@@ -38,6 +39,7 @@ from onethrone.harness.runs.power_faults import PowerFaults
 from onethrone.harness.runs.status_poller import StatusPoller
 from onethrone.harness.systems.interface import (
     SupportsDataDir,
+    SupportsInit,
     SupportsInspection,
     SupportsLiveStoredState,
     SupportsPrepare,
@@ -58,8 +60,14 @@ CLOCK_ACTIONS = ("clock", "host-clock")  # requests after which a server's lines
 ANSWER_S = 10.0
 """Seconds that a host has for a fault that waited for an event, beyond the time that it waited."""
 
+INIT_GRACE_S = 10.0
+"""Seconds that a command of `SupportsInit` has to say why it failed, beyond the time that it may retry."""
+
 SAMPLED_BYTES = 64 << 10
 """How much of a log's end is searched for a sample line."""
+
+QUOTED_BYTES = 2000
+"""How much of the end of a command's standard error is quoted."""
 
 ELF_MAGIC = b"\x7fELF"
 """The first bytes of a Linux executable."""
@@ -224,6 +232,32 @@ class Deployment:
     def _with_programs(self, host: str, argv: Sequence[str]) -> list[str]:
         variables = [f"{name}={value}" for name, value in self._environment(host).items()]
         return ["env", *variables, *argv] if variables and argv else list(argv)
+
+    def init(self, within_s: float) -> None:
+        """Make a cluster of servers that need that (`SupportsInit`).  Raises HarnessError."""
+        if not isinstance(self._lifecycle, SupportsInit):
+            return
+        remotes, output = self._cluster.remotes, b""
+        commands = {host: self._lifecycle.init_commands(host, within_s) for host in remotes}
+        if any(commands.values()):
+            self._monitor.log("initializing the cluster")
+        for round_ in itertools.zip_longest(*commands.values()):
+            for host, argv in zip(commands, round_, strict=True):
+                if argv:
+                    output = self._run_init_command(host, argv, output, within_s + INIT_GRACE_S)
+
+    def _run_init_command(self, host: str, argv: Sequence[str], stdin: bytes, deadline_s: float) -> bytes:
+        remote = self._cluster.remotes[host]
+        command = self._cluster.privilege[host] + remote.limited(deadline_s, *argv)
+        result = remote.run(command, deadline_s=deadline_s + 3, input=stdin, check=False)
+        if result.status != 0:
+            why = " ".join(result.stderr[-QUOTED_BYTES:].decode(errors="replace").split())
+            raise HarnessError(
+                f"{host}: {why or f'a command that initializes the cluster failed with exit code {result.status}'}",
+                remedy="No fault was injected. Look at the command and at the servers' logs. "
+                "If it only needs more time, raise [time] start_s.",
+            )
+        return result.stdout
 
     def prepare(self, deadline_s: float) -> bool:
         """Give the servers what they need before the run begins; False if they need nothing.  Raises HostError."""

@@ -433,6 +433,7 @@ class _Phases:
         if mapped or schedule.needs(storm.MOUNT):
             self.deployment.mount_data(self.plan.time.start_s, mapped=mapped)
         self.deployment.start_servers(self.plan.time.start_s)
+        self.deployment.init(self.plan.time.start_s)
         self.progress.log("servers are started; waiting for a first leader")
         prepared_first = self.system.profile().groups_prepared
         self.wait_for(ClusterMonitor.all_running if prepared_first else ClusterMonitor.converged)

@@ -155,7 +155,7 @@ def draw(plan: Plan, system: System, capabilities: set[str], ensemble: Ensemble 
             capabilities=capabilities,
             kinds=plan.nemesis.kinds,
             cannot={kind for name in host_names(plan) for kind in system.unsupported_faults(name)},
-            boot_s=profile.boot_s,
+            typical_boot_s=profile.typical_boot_s,
             restart_s=profile.restart_s,
             triggers=plan.nemesis.triggers,
             events=events_of(system),

@@ -428,8 +428,8 @@ class Profile:
         many_leaders: Whether it elects a leader for each of many groups.  The log parser announces each group with
             `GroupCreated`.
         groups_prepared: Whether it has no group, and so no leader, until `SupportsPrepare.prepare` has created one.
-        boot_s: Seconds that a server typically takes to start, if that is long.  A time limit has to leave room
-            for that after a burst.
+        typical_boot_s: Seconds that a server typically takes to start, if that is long.  A time limit has to leave
+            room for that after a burst.
         restart_s: Seconds from a cold start of all servers until clients can write.  If it is not 0, storms include a
             cold start that one server misses.  That server then votes with a stale disk.
         bugs: The names of the bugs that can be planted.
@@ -462,7 +462,7 @@ class Profile:
     groups: bool = False
     many_leaders: bool = False
     groups_prepared: bool = False
-    boot_s: float = 0.0
+    typical_boot_s: float = 0.0
     restart_s: float = 0.0
     bugs: Collection[str] = ()
     simulated: bool = False
@@ -631,6 +631,26 @@ class SupportsInspection(Protocol):
 
         Returns:
             Each error, with the host that it belongs to.
+        """
+
+
+@runtime_checkable
+class SupportsInit(Protocol):
+    """A `Lifecycle` whose servers elect no leader until commands have made a cluster of them."""
+
+    def init_commands(self, host: str, within_s: float) -> Sequence[Sequence[str]]:
+        """Describe the commands.  They run once, as root, as soon as the servers' processes have been started.
+
+        The hosts take turns: each runs its first command, then each runs its second, and so on.  A command's standard
+        input is the output of the one before it, so a token can travel from one host to the next.  If a command fails,
+        the run ends with its standard error as the reason.
+
+        Args:
+            host: The host on which they run.
+            within_s: Seconds for which each command may wait for the servers, or retry.
+
+        Returns:
+            The program and the arguments of each command.  Empty if this system needs none.
         """
 
 

@@ -39,6 +39,7 @@ from onethrone.harness.systems.interface import (
     StateReport,
     StoredState,
     SupportsDataDir,
+    SupportsInit,
     SupportsInspection,
     SupportsLiveStoredState,
     SupportsPrepare,
@@ -157,6 +158,10 @@ class MixedSystem:
             reject_old_methods(type(system.lifecycle()))
         watched = all(isinstance(system.lifecycle(), SupportsLiveStoredState) for system in self._systems.values())
         return _WatchedMixed(self._systems) if watched else self
+
+    def init_commands(self, host: str, within_s: float) -> Sequence[Sequence[str]]:
+        lifecycle = self._systems[host].lifecycle()
+        return lifecycle.init_commands(host, within_s) if isinstance(lifecycle, SupportsInit) else ()
 
     def prepare(self, host: str) -> Sequence[str]:
         lifecycle = self._systems[host].lifecycle()

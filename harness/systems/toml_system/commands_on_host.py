@@ -7,8 +7,10 @@ the `start` command, and exits when that does.  It also runs short commands: `po
 it succeeds.  `clients_on_host` runs those of clients.  It logs its own events among the server's lines,
 after PREFIX:
 
-    {"started": 4711}                                      `start` is running
-    {"ready": true}                                        `ready` succeeded
+    {"stored": "..."}                                      the output of the command under [stored], before a restart
+    {"started": 4711, "held": false}                       `start` is running.  If `held`, wait for the next event
+    {"ready": true}                                        `init`, `after_start` and `ready` have succeeded
+    {"failed": "ready", "code": 1, "output": "..."}        a command failed, or keeps failing
     {"answer": "...", "at_s": 12.3, "took_s": 0.01}        the output of `poll`; null if it was too slow or too long
     {"ended": "..."}                                       why this program killed the server
 
@@ -32,9 +34,10 @@ import select
 import signal
 import subprocess
 import sys
+import tempfile
 import threading
 import time
-from typing import Any
+from typing import IO, Any
 
 PREFIX = "onethrone> "
 OUTPUT_MAX = 64 << 10
@@ -49,6 +52,13 @@ READY_AGAIN_S = 0.5
 LINGER_S = 2.0
 """Seconds that the rest of the group has to exit after the server."""
 PR_SET_CHILD_SUBREAPER = 36
+FOLLOW_PERIOD_S = 0.02
+"""Seconds between reads of a server's own log file, where the kernel does not announce its changes."""
+QUOTED_MAX = 600
+"""Maximum number of characters of an output that an error quotes."""
+WORKING_DIRECTORY = "data"
+INIT_OUTPUT = "init.out"
+"""The file in each server's working directory that holds what `init` printed."""
 CLIENTS_PROGRAM, CLIENTS_LOG = "clients_on_host.py", "clients.log"
 
 
@@ -57,7 +67,11 @@ class Commands:
         self.config_path = os.path.abspath(config_path)
         with open(config_path, encoding="utf-8") as file:
             self.config: dict[str, Any] = json.load(file)
-        self.folder = os.path.join(os.path.dirname(os.path.abspath(config_path)), "data")
+        self.base = os.path.dirname(self.config_path)
+        self.folder = os.path.join(self.base, WORKING_DIRECTORY)
+        self.pid_file = os.path.join(self.base, "server.pid")
+        """It exists from the first start on."""
+        self._initialized_file = os.path.join(self.base, "initialized")
         self.credentials = self._credentials()
 
     def _credentials(self) -> dict[str, Any]:
@@ -69,23 +83,56 @@ class Commands:
 
     def create_files(self) -> None:
         """Only at the first start: a restarted server finds its files as it left them."""
-        if os.path.isdir(self.folder):
-            return
-        os.mkdir(self.folder, 0o755)
-        created = [self.folder]
+        self._make_folder(".")
+        if self.config.get("data_dir"):  # a disk fault may have mounted it already, for root
+            os.chmod(self._make_folder(self.config["data_dir"]), 0o700)
         for name, text in self.config["files"].items():
-            path = os.path.join(self.folder, name)
-            parent = os.path.dirname(path)
-            if parent not in created:
-                os.makedirs(parent, 0o755, exist_ok=True)
-                created.append(parent)
-            with open(path, "w", encoding="utf-8", errors="surrogateescape") as file:
-                file.write(text)
-            os.chmod(path, 0o700)
-            created.append(path)
+            self._make_folder(os.path.dirname(name))
+            self.write_file(name, text.encode("utf-8", "surrogateescape"))
+
+    def _make_folder(self, name: str) -> str:
+        """Give the user this folder of the working directory, and those above it.  Returns its path."""
+        path = self.folder
+        for part in name.split("/"):
+            path = os.path.join(path, part)
+            os.makedirs(path, exist_ok=True)
+            self.give(path)
+        return path
+
+    def give(self, file: str | int) -> None:
+        """Make the configured user the owner of a path or a descriptor."""
         if self.credentials:
-            for path in created:
-                os.chown(path, self.credentials["user"], self.credentials["group"])
+            os.chown(file, self.credentials["user"], self.credentials["group"])
+
+    def write_file(self, name: str, content: bytes) -> None:
+        """Write a file of the working directory, for the user alone.  It appears whole, and survives a power cut."""
+        path = os.path.join(self.folder, name)
+        descriptor, partial = tempfile.mkstemp(dir=os.path.dirname(path))
+        with open(descriptor, "wb") as file:
+            file.write(content)
+            file.flush()
+            os.fchmod(descriptor, 0o700)
+            self.give(descriptor)
+            os.rename(partial, path)
+            os.fsync(descriptor)
+
+    def server_runs(self) -> bool:
+        """Whether the program that runs the server is alive.  Other programs ask this."""
+        try:
+            with open(self.pid_file, encoding="ascii") as file:
+                return os.path.exists(f"/proc/{file.read()}")
+        except OSError:
+            return False
+
+    def mark_running(self) -> None:
+        _write_durably(self.pid_file, str(os.getpid()))
+
+    def mark_initialized(self) -> None:
+        _write_durably(self._initialized_file, "")
+
+    def awaits_init(self) -> bool:
+        """Whether the cluster has yet to be initialized."""
+        return bool(self.config.get("init")) and not os.path.exists(self._initialized_file)
 
     def spawn(self, argv: list[str], **options: Any) -> subprocess.Popen[bytes]:
         environment = {**os.environ, "HOME": self.folder}
@@ -120,14 +167,50 @@ class Commands:
     # ---- beside the server -------------------------------------------------------------------------------------------
 
     def wait_until_ready(self) -> None:
-        """Log when `ready` succeeds.  Keep trying beside an attached server, whose restarts we cannot see."""
-        while True:
-            while self.output(self.config["ready"], POLL_DEADLINE_S)[0] != 0:
+        """Log when the server is up.  Keep trying beside an attached server, whose restarts we cannot see."""
+        if self.config.get("after_start"):
+            while self.awaits_init() and not os.path.exists(os.path.join(self.folder, INIT_OUTPUT)):
                 time.sleep(READY_PAUSE_S)
+            self._repeat_until_success("after_start", max(POLL_DEADLINE_S, self.config["boot_s"]))
+        while self.awaits_init():
+            time.sleep(READY_PAUSE_S)
+        while True:
+            if self.config.get("ready"):
+                self._repeat_until_success("ready", POLL_DEADLINE_S)
             log_event(ready=True)
             if not self.config.get("attached"):
                 return
             time.sleep(READY_AGAIN_S)
+
+    def _repeat_until_success(self, key: str, deadline_s: float) -> None:
+        """Logs one error if the command still fails when the server should have booted."""
+        overdue = float("inf") if self.config.get("attached") else time.monotonic() + self.config.get("boot_s", 60)
+        while True:
+            code, output = self.output(self.config[key], deadline_s)
+            if code == 0:
+                return
+            if time.monotonic() > overdue and not self.awaits_init():
+                overdue = float("inf")
+                log_event(failed=key, code=code, output=(output or "")[-QUOTED_MAX:])
+            time.sleep(READY_PAUSE_S)
+
+    def log_stored_state(self) -> None:
+        """Log what the previous process of the server left on the disk."""
+        code, output = self.output(self.config["stored"], POLL_DEADLINE_S)
+        if code == 0 and output is not None:
+            log_event(stored=output)
+        else:
+            log_event(failed="[stored] command", code=code, output=(output or "")[-QUOTED_MAX:])
+
+    def follow(self, name: str) -> None:
+        """Copy the lines that the server adds to a file of its own from now on.  The user reads it, not root."""
+        try:
+            size = os.stat(os.path.join(self.folder, name)).st_size
+        except OSError:
+            size = 0
+        argv = ["tail", "-F", "-s", str(FOLLOW_PERIOD_S), "-c", f"+{size + 1}", "--", name]
+        lines = self.spawn(argv, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL).stdout
+        threading.Thread(target=_copy_lines, args=(lines,), daemon=True).start()
 
     def poll_forever(self) -> None:
         while True:
@@ -148,6 +231,19 @@ class Commands:
 def log_event(**fields: Any) -> None:
     """Log with a single write, so that the server's output cannot split the line."""
     os.write(1, f"{PREFIX}{json.dumps(fields)}\n".encode())
+
+
+def _copy_lines(lines: IO[bytes]) -> None:
+    for line in iter(lambda: lines.readline(OUTPUT_MAX), b""):
+        os.write(1, line.rstrip(b"\n") + b"\n")
+
+
+def _write_durably(path: str, text: str) -> None:
+    with open(f"{path}.new", "w", encoding="ascii") as file:
+        file.write(text)
+        file.flush()
+        os.rename(file.name, path)
+        os.fsync(file.fileno())
 
 
 def become_subreaper() -> None:
@@ -200,28 +296,43 @@ def supervise(server: subprocess.Popen[bytes], limit_s: float) -> None:
             server.wait()
 
 
+def start(commands: Commands) -> subprocess.Popen[bytes]:
+    """Start the server, and the threads that run beside it."""
+    config = commands.config
+    commands.give(1)  # a server may open /dev/stdout again
+    for name in config.get("log_files", ()):
+        commands.follow(name)
+    held = bool(commands.awaits_init() or config.get("after_start") or config.get("ready"))
+    server = commands.spawn(["sh", "-c", config["start"]])
+    if not config.get("attached"):
+        log_event(started=server.pid, held=held)
+    for wanted, task in (
+        (held, commands.wait_until_ready),
+        (config.get("poll"), commands.poll_forever),
+        (config.get("clients"), commands.run_clients),
+    ):
+        if wanted:
+            threading.Thread(target=task, daemon=True).start()
+    return server
+
+
 def main(config_path: str) -> int:
     try:
         commands = Commands(config_path)
     except KeyError as error:
         print(f"commands run as a user that this host does not have: {error}", file=sys.stderr)
         return 1
+    if not os.path.exists(commands.pid_file):
+        commands.create_files()
+    elif commands.config.get("stored"):
+        commands.log_stored_state()
+    commands.mark_running()
     signal.signal(signal.SIGTERM, lambda *_: None)  # the server gets it, too, and we exit when it does
     become_subreaper()
-    commands.create_files()
-    if commands.credentials:
-        os.fchown(1, commands.credentials["user"], commands.credentials["group"])  # a server may open /dev/stdout again
-    server = commands.spawn(["sh", "-c", commands.config["start"]])
-    if not commands.config.get("attached"):
-        log_event(started=server.pid)
-    for key, task in (
-        ("ready", commands.wait_until_ready),
-        ("poll", commands.poll_forever),
-        ("clients", commands.run_clients),
-    ):
-        if commands.config.get(key):
-            threading.Thread(target=task, daemon=True).start()
+    server = start(commands)
     supervise(server, commands.config.get("for_s", float("inf")))
+    if commands.config.get("log_files"):
+        time.sleep(5 * FOLLOW_PERIOD_S)  # its last lines say why it exited
     stop_others()
     return server.returncode if server.returncode >= 0 else 128 - server.returncode
 

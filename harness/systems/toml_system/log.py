@@ -51,7 +51,11 @@ class _OwnLine(TypedDict, total=False):
     """A line of `commands_on_host`."""
 
     started: object
+    held: bool
     gone: object
+    failed: str
+    code: int
+    output: str
     ready: object
     ended: str
     answer: str | None
@@ -71,7 +75,8 @@ class PatternLogParser:
         self._identity = identity
         self.patterns = patterns
         self._polls = polls
-        self._has_ready = has_ready
+        self._held = has_ready
+        """Whether this process counts as started only at the event `ready`."""
         self._errors = ErrorLimiter()
         self._reset()
         self._started = started
@@ -112,6 +117,11 @@ class PatternLogParser:
         """Parse a line from `commands_on_host`."""
         if "started" in event or "gone" in event:
             self._reset()
+            self._held = event.get("held", self._held)
+        elif "failed" in event:
+            signature = f"failure of `{event['failed'][:LINE_MAX]}`"
+            output = " ".join(event["output"].split())
+            yield from self._errors.report(WHEN_READ, signature, f"{signature}, exit code {event['code']}: {output}")
         elif "ready" in event:
             if not self._started:  # for an attached server it is repeated
                 self._started = True
@@ -167,7 +177,7 @@ class PatternLogParser:
         dated = replace(report, at=at)
         if self._started:
             yield dated
-        elif self._has_ready:
+        elif self._held:
             self._pending = [*self._pending[1 - PENDING_MAX :], dated]
         else:
             self._started = True

@@ -30,7 +30,7 @@ from onethrone.harness.common.toml import Document, Problem
 Value = str | int | float | bool
 """The value of a setting."""
 
-BUILT_IN = ("host", "sid", "index", "address", "id", "first", "count", "peers", "others", "programs", "value", "init")
+BUILT_IN = ("host", "sid", "index", "address", "id", "first", "count", "peers", "others", "programs", "value")
 """The placeholders that every file has."""
 
 _PLACEHOLDER = re.compile(r"(?<!\$)\{([a-z][a-z0-9_]*)\}")

@@ -40,17 +40,24 @@ from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.checker.vocabulary import Word
 from onethrone.harness.common import durations, files, provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
-from onethrone.harness.systems.interface import BOOT_BOUND_S, Port
+from onethrone.harness.systems.interface import BOOT_BOUND_S, EventLines, Port
 from onethrone.harness.systems.toml_system import patterns, placeholders, programs, sources
+from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
 
 Texts = tuple[str, ...]
 
+SERVER_COMMANDS = ("start", "ready", "init", "join", "after_start", "step_down")
+"""The keys of the top level that are shell commands."""
 BOUNDED = ("convergence", "stepping-down")
 """Promises that are claimed with a bound."""
 CLAIMABLE = ("unique-leader", "votes", "durability", "linearizable-reads", *BOUNDED)
 """Promises that patterns and clients provide enough information to judge."""
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,30}")
+_EventName = Annotated[str, Meta(pattern=r"\A\w[\w -]{0,39}\Z")]
+_EventText = Annotated[str, Meta(pattern=r"\A[^\n]+\Z", max_length=TEXT_MAX_CHARS)]
+_EventLine = Annotated[tuple[_EventText, ...], Meta(min_length=1, max_length=TEXTS_MAX)]
+_EventLines = Annotated[tuple[_EventLine, ...], Meta(min_length=1, max_length=LINES_MAX)]
 
 
 class PeersTable(msgspec.Struct, frozen=True):
@@ -105,6 +112,18 @@ class SystemFile(msgspec.Struct, frozen=True):
     start: str = ""
     ready: str = ""
     """A server counts as started once this command succeeds.  Without it, once it first reports its state."""
+    init: str = ""
+    """Runs once, on server 1, before there is a leader.  Every server gets its output as the file `init.out`."""
+    join: str = ""
+    """Runs once on each other server in turn, after `init`."""
+    after_start: str = ""
+    """Runs on a server after each of its starts, and after `init`.  The server is not up until it has succeeded."""
+    step_down: str = ""
+    """Asks this host's server to give up the lead."""
+    data_dir: str = ""
+    """The folder that disk faults hit, relative to the working directory."""
+    log_files: Texts = ()
+    """Files that the server logs to, whose lines count as its output."""
     name: str = ""
     """Defaults to the name of the file."""
     title: str = ""
@@ -120,7 +139,7 @@ class SystemFile(msgspec.Struct, frozen=True):
     detect_s: Annotated[float, Meta(gt=0, le=3600)] = 5.0
     """Seconds until the servers notice that their leader is gone."""
     boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_BOUND_S
-    """Maximum seconds from a server's start until it first reports its state."""
+    """Maximum seconds from a server's start until it is up."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
     """The value of each setting: its default, unless the run sets it."""
     programs: dict[str, Any] = msgspec.field(default_factory=dict)
@@ -130,6 +149,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     peers: PeersTable = PeersTable()
     poll: PollTable = PollTable()
     patterns: PatternsTable = PatternsTable()
+    events: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The `EventLines` of each event that can trigger a fault, by name."""
     clients: ClientsTable | None = None
     claims: dict[str, Any] = msgspec.field(default_factory=dict)
 
@@ -159,7 +180,9 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
     defaults = placeholders.defaults(document.get("settings", {}), problems)
     document = placeholders.with_settings(document, {**defaults, **(settings or {})})
     system = _decode(document, problems)
-    system = msgspec.structs.replace(system, name=system.name or path.stem, files=_files(system, path, problems))
+    system = msgspec.structs.replace(
+        system, name=system.name or path.stem, files=_files(system, path, problems), events=_events(system, problems)
+    )
     system = msgspec.structs.replace(system, programs=programs.decode(system.programs, path, problems))
     problems += [*_problems(system, document), *_pattern_problems(system, document), *_claim_problems(system)]
     toml.refuse(path, problems)
@@ -194,6 +217,23 @@ def _files(system: SystemFile, path: Path, problems: list[Problem]) -> dict[str,
             except OSError as error:
                 problems.append(Problem("files", name, f"{found} cannot be read: {error.strerror}"))
     return entries
+
+
+def _events(system: SystemFile, problems: list[Problem]) -> dict[str, EventLines]:
+    """The valid entries of `[events]`: a text, the texts of one line, or of several.  Others add to `problems`."""
+    events: dict[str, EventLines] = {}
+    for name, entry in system.events.items():
+        texts = [entry] if isinstance(entry, str) else entry
+        several = isinstance(texts, list) and all(isinstance(line, list) for line in texts)
+        try:
+            events[msgspec.convert(name, _EventName)] = msgspec.convert(texts if several else [texts], _EventLines)
+        except msgspec.ValidationError:
+            message = (
+                "needs a name of plain words, and a text that its line contains, a list of such texts, "
+                f"or a list of such lists for several lines (up to {TEXTS_MAX} of each, none empty)"
+            )
+            problems.append(Problem("events", name, message))
+    return events
 
 
 def _source(entry: Any) -> str | None:
@@ -238,6 +278,10 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
         yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {system.name!r}")
     if "start" not in document:
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
+    if system.join and not system.init:
+        yield Problem("", "join", 'needs init, which runs first; if server 1 has nothing to do, write init = "true"')
+    if system.data_dir and not (system.data_dir == "." or _is_below(system.data_dir)):
+        yield Problem("", "data_dir", f'needs a folder below the working directory, or ".", not {system.data_dir!r}')
 
 
 def _client_problems(clients: ClientsTable) -> Iterator[Problem]:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
-from pathlib import Path
+from collections.abc import Mapping, Sequence
+from pathlib import Path, PurePosixPath
 from typing import Any
 
 import msgspec
@@ -13,16 +13,28 @@ from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
-from onethrone.harness.systems.interface import Command, Ensemble, Profile, Program, PromiseClaim, ServerPort, System
+from onethrone.harness.systems.interface import (
+    Command,
+    Ensemble,
+    EventLines,
+    Profile,
+    Program,
+    PromiseClaim,
+    ServerPort,
+    System,
+)
 from onethrone.harness.systems.programs import releases_of
-from onethrone.harness.systems.toml_system import clients_on_host, commands_on_host, programs
+from onethrone.harness.systems.toml_system import clients_on_host, commands_on_host, programs, steps_on_host
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser
 from onethrone.harness.systems.toml_system.patterns import Pattern, escape, problems
 from onethrone.harness.systems.toml_system.placeholders import fill
-from onethrone.harness.systems.toml_system.schema import BOUNDED, SystemFile, parse, read_document
+from onethrone.harness.systems.toml_system.schema import BOUNDED, SERVER_COMMANDS, SystemFile, parse, read_document
 
 PROGRAM, COMMANDS = "commands_on_host.py", "commands.json"
+STEPS_PROGRAM = "steps_on_host.py"
+STEP_DOWN_S = 15.0
+"""Seconds after which `step_down` is killed.  The injector stops waiting for its answer earlier."""
 UNCLAIMED_ROUNDS = 3
 """The bound of an unclaimed promise, in multiples of `detect_s`.  It sets the length of a run's recovery phases."""
 
@@ -76,7 +88,7 @@ def _first_comment(path: Path) -> str:
 
 
 class TomlSystem:
-    """Implements `System`, `Lifecycle` and `SupportsPolling` from a file."""
+    """Implements `System`, `Lifecycle` and their optional protocols.  Those that the file has no key for are empty."""
 
     Settings: Any = None
 
@@ -142,13 +154,24 @@ class TomlSystem:
     def poller(self) -> TomlSystem | None:
         if not (self.polls or self._file.ready):
             return None
-        only_polls = msgspec.structs.replace(self._file, start="exec sleep infinity", files={}, clients=None)
+        only_polls = msgspec.structs.replace(
+            self._file, start="exec sleep infinity", init="", after_start="", log_files=(), files={}, clients=None
+        )
         used = programs.used_by(self._file.programs, self._file.start, [self._file.poll.command, self._file.ready])
         only_polls = msgspec.structs.replace(only_polls, programs=used)
         return TomlSystem(only_polls, Ensemble(self._nodes), attached=True)
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
         return {"clock": "the clock cannot be skewed for a system that a TOML file describes"}
+
+    def events(self) -> Mapping[str, EventLines]:
+        return self._file.events
+
+    def events_on(self, host: str) -> Mapping[str, EventLines]:
+        values = self._values(host)
+        return {
+            name: [[fill(text, values) for text in line] for line in lines] for name, lines in self._file.events.items()
+        }
 
     def lifecycle(self) -> TomlSystem:
         return self
@@ -162,8 +185,10 @@ class TomlSystem:
         commands = {
             "user": file.user,
             "attached": self._attached,
-            "start": fill(file.start, values),
-            "ready": fill(file.ready, values),
+            **{key: fill(getattr(file, key), values) for key in SERVER_COMMANDS},
+            "boot_s": file.boot_s,
+            "data_dir": fill(file.data_dir, values),
+            "log_files": [fill(name, values) for name in file.log_files],
             "poll": fill(file.poll.command, values),
             "every_s": file.poll.every_s,
             "files": {name: _content(entry, values) for name, entry in file.files.items()},
@@ -179,6 +204,7 @@ class TomlSystem:
         return {
             PROGRAM: Path(commands_on_host.__file__).read_bytes(),
             commands_on_host.CLIENTS_PROGRAM: Path(clients_on_host.__file__).read_bytes(),
+            STEPS_PROGRAM: Path(steps_on_host.__file__).read_bytes(),
             COMMANDS: json.dumps(commands).encode(),
         }
 
@@ -192,6 +218,21 @@ class TomlSystem:
         return Command(
             ("python3", f"{directory}/{PROGRAM}", f"{directory}/{COMMANDS}"), directory, f"{directory}/{LOG}"
         )
+
+    def init_commands(self, host: str, within_s: float) -> Sequence[Sequence[str]]:
+        steps = ("ready", "init" if host == next(iter(self._nodes)) else "join", "initialized")
+        return [self._step(host, step, within_s) for step in steps] if self._file.init else []
+
+    def step_down(self, host: str) -> Sequence[str] | None:
+        return self._step(host, "step_down", STEP_DOWN_S) if self._file.step_down else None
+
+    def data_dir(self, host: str) -> str:
+        name = fill(self._file.data_dir, self._values(host))
+        return name and str(PurePosixPath(commands_on_host.WORKING_DIRECTORY, name))
+
+    def _step(self, host: str, step: str, within_s: float) -> list[str]:
+        directory = self._nodes[host].directory
+        return ["python3", "-B", f"{directory}/{STEPS_PROGRAM}", f"{directory}/{COMMANDS}", step, f"{within_s:g}"]
 
     def _values(self, host: str) -> dict[str, str]:
         """The values of the placeholders on this host."""

@@ -1,0 +1,160 @@
+"""Runs one command of a TOML system beside its server, when the harness asks.  Standard library only, Python 3.9.
+
+    python3 steps_on_host.py commands.json STEP SECONDS
+
+A cluster is initialized in three rounds.  In each round the hosts take turns, and each step reads the output of the
+step before it:
+
+    ready          wait until the command `ready` succeeds, but no longer than a server may take to boot
+    init, join     server 1 runs `init`, and the others run `join`.  Each saves and prints the output of `init`
+    initialized    from now on the server counts as started, so no promise is judged on the time that this took
+
+`init` and `join` are retried for SECONDS.  A step that fails says why on standard error, and exits with 1.  The step
+`step_down` is the fault of that name.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from typing import IO, TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING or __package__:
+    from onethrone.harness.systems.toml_system.commands_on_host import INIT_OUTPUT, OUTPUT_MAX, QUOTED_MAX, Commands
+else:
+    from commands_on_host import INIT_OUTPUT, OUTPUT_MAX, QUOTED_MAX, Commands
+
+RETRY_S = 0.25
+"""Seconds between two attempts."""
+CHECK_S = 0.05
+"""Seconds between checks that the server still runs."""
+NOT_RUN = (126, 127)
+"""The shell's exit codes for a command that it cannot find or execute."""
+
+
+class StepFailed(Exception):
+    """The message says why, for the user."""
+
+
+class Attempt(NamedTuple):
+    """One run of a command.  `code` is None if it was killed, and `stdout` has at most OUTPUT_MAX + 1 bytes."""
+
+    code: int | None
+    stdout: bytes
+    quoted: str
+    """The end of what it printed."""
+
+
+def attempt(commands: Commands, key: str, deadline: float) -> Attempt:
+    """Run a command until it ends, the deadline passes or the server exits."""
+    argv = ["timeout", "-s", "KILL", f"{max(0.0, deadline - time.monotonic()) + 1:.3f}", "sh", "-c"]
+    with tempfile.TemporaryFile(dir=commands.base) as stdout, tempfile.TemporaryFile(dir=commands.base) as stderr:
+        for file in (stdout, stderr):
+            commands.give(file.fileno())  # a command may open /dev/stderr again
+        process = commands.spawn([*argv, commands.config[key]], stdout=stdout, stderr=stderr, start_new_session=True)
+        while process.poll() is None and time.monotonic() < deadline and commands.server_runs():
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(CHECK_S)
+        code = process.poll()
+        if code is None:
+            os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+        stdout.seek(0)
+        output = stdout.read(OUTPUT_MAX + 1)
+        return Attempt(code, output, f"{ending(stdout)} {ending(stderr)}".strip())
+
+
+def ending(file: IO[bytes]) -> str:
+    """The last characters of a file, in one line."""
+    file.seek(max(0, file.seek(0, os.SEEK_END) - QUOTED_MAX))
+    return " ".join(file.read(QUOTED_MAX).decode("utf-8", "replace").split())
+
+
+def check_server(commands: Commands) -> None:
+    """Raises StepFailed if the server has exited."""
+    if not commands.server_runs():
+        with open(os.path.join(commands.base, "server.log"), "rb") as log:
+            raise StepFailed(f"the server exited before the cluster was initialized; its log ends with: {ending(log)}")
+
+
+def retry(commands: Commands, key: str, within_s: float) -> bytes:
+    """Run a command until it succeeds, and return its standard output.  Raises StepFailed."""
+    deadline, failure = time.monotonic() + within_s, ""
+    while True:
+        last = attempt(commands, key, deadline)
+        if last.code == 0:
+            return last.stdout
+        check_server(commands)
+        if last.code is not None or last.quoted or not failure:  # the deadline cuts the last attempt short
+            ended = "it did not end" if last.code is None else f"exit code {last.code}"
+            failure = f"({ended}): {last.quoted or 'it printed nothing'}"
+        if time.monotonic() + RETRY_S >= deadline:
+            raise StepFailed(f"`{key}` did not succeed within {within_s:g} s {failure}")
+        time.sleep(RETRY_S)
+
+
+def ready(commands: Commands, within_s: float) -> None:
+    """A server that is not ready may be waiting for `init`, so that is no error."""
+    deadline = time.monotonic() + within_s
+    while not os.path.exists(commands.pid_file):
+        if time.monotonic() > deadline:
+            raise StepFailed(f"the server was not started within {within_s:g} s")
+        time.sleep(CHECK_S)
+    booted = time.monotonic() + commands.config["boot_s"] - (time.time() - os.stat(commands.pid_file).st_mtime)
+    if commands.config["ready"]:
+        with contextlib.suppress(StepFailed):
+            retry(commands, "ready", min(deadline, booted) - time.monotonic())
+    check_server(commands)
+
+
+def init(commands: Commands, within_s: float) -> None:
+    output = retry(commands, "init", within_s)
+    if len(output) > OUTPUT_MAX:
+        raise StepFailed(f"`init` printed more than {OUTPUT_MAX >> 10} KB")
+    commands.write_file(INIT_OUTPUT, output)
+    sys.stdout.buffer.write(output)
+
+
+def join(commands: Commands, within_s: float) -> None:
+    output = sys.stdin.buffer.read(OUTPUT_MAX)
+    commands.write_file(INIT_OUTPUT, output)
+    if commands.config["join"]:
+        retry(commands, "join", within_s)
+    sys.stdout.buffer.write(output)
+
+
+def initialized(commands: Commands, within_s: float) -> None:
+    check_server(commands)
+    commands.mark_initialized()
+
+
+def step_down(commands: Commands, within_s: float) -> None:
+    """Most servers refuse the request unless they lead.  So a failure is an answer, unless the command did not run."""
+    last = attempt(commands, "step_down", time.monotonic() + within_s)
+    if last.code in NOT_RUN:
+        raise StepFailed(f"`step_down` cannot be run: {last.quoted}")
+    print(f"exit code {last.code}: {last.quoted}" if last.code else last.quoted)
+
+
+STEPS = {step.__name__: step for step in (ready, init, join, initialized, step_down)}
+
+
+def main(config_path: str, step: str, within_s: str) -> int:
+    try:
+        STEPS[step](Commands(config_path), float(within_s))
+    except KeyError as error:
+        print(f"commands run as a user that this host does not have: {error}", file=sys.stderr)
+        return 1
+    except (StepFailed, OSError) as error:
+        print(error, file=sys.stderr)
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))
