@@ -248,7 +248,7 @@ class Deployment:
 
     def _run_init_command(self, host: str, argv: Sequence[str], stdin: bytes, deadline_s: float) -> bytes:
         remote = self._cluster.remotes[host]
-        command = self._cluster.privilege[host] + remote.limited(deadline_s, *argv)
+        command = self._cluster.privilege[host] + remote.limited(deadline_s, *self._with_programs(host, argv))
         result = remote.run(command, deadline_s=deadline_s + 3, input=stdin, check=False)
         if result.status != 0:
             why = " ".join(result.stderr[-QUOTED_BYTES:].decode(errors="replace").split())
