@@ -105,6 +105,8 @@ class RunOp(msgspec.Struct, dict=True):
     """False if a server may change its state without a report.  Liveness violations are then cross-checked."""
     reports_from: str | None = None
     """The patterns or the log layout that the reports come from, for messages."""
+    leader_reads: bool = False
+    """Whether followers may refuse a `read-all`.  A server that does needs no final read."""
     vocabulary: Vocabulary | None = None
     """None stands for ZooKeeper's, and in histories before version 0.3 also for Raft's.  Use `words`."""
     schema: int = SCHEMA

@@ -19,7 +19,10 @@ committed entry survives every change of leader.  Clients create values, each a 
 
 The controller runs all clients, so their ops have one clock, and the order of the file is their order.
 
-It is unknown when no write was acknowledged, or when a voter has no final read.  Where lines are missing from the
+It is unknown when fewer than a tenth of the writes were acknowledged, or when a voter has no final read.  A voter that
+refused its last one (`fail`) needs none if the run says that only leaders may serve them (`leader_reads`).
+
+Where lines are missing from the
 history, a value that nobody tried to create is no violation but a reason for `unknown`: its create may be in them.
 
 It also measures the longest time without an acknowledged write, which no promise judges.  The clock starts when a write
@@ -58,6 +61,9 @@ LISTED_MAX = 100
 
 PROVEN_MAX = 10
 """Maximum number of lost values for which a violation also names the ops that show them to be committed."""
+
+TRIES_PER_ACKNOWLEDGEMENT_MAX = 10
+"""With more writes than this for each that was acknowledged, the clients have hardly put the promise to the test."""
 
 Ranges = list[tuple[int, int]]
 
@@ -188,6 +194,8 @@ class Durability:
         """(client, server) -> the `invoke` of its read-all, the phase then, and the values committed since."""
         self.final_reads: set[str] = set()
         """The servers that were read at the end."""
+        self.failed_final_reads: dict[str | None, Op] = {}
+        """By server, the last final read that ended as `fail` or `info`."""
         self.incomplete_reads: list[IncompleteRead] = []
         """Final reads that lack values, the first hundred."""
         self.lost_values = ValueTable()
@@ -385,6 +393,8 @@ class Durability:
             return
         invoke, invoked_phase, since = self.open_reads.pop((op.process, op.server), (None, None, []))
         if op.type != "ok":
+            if invoked_phase in ("everyone", "end"):
+                self.failed_final_reads[op.server] = op
             return
         ranges = parse_ranges(op.value)
         if op.server not in self.cluster.run.ensemble:
@@ -452,17 +462,29 @@ class Durability:
                         if value not in self.committed_at and any(a <= value <= b for a, b in op.value):
                             self.committed_at[value] = [op.index]
 
+    def _write_reasons(self) -> Iterator[Reason]:
+        if not self.acknowledged:
+            yield Reason("no-writes", "no write was acknowledged")
+        elif self.tried > TRIES_PER_ACKNOWLEDGEMENT_MAX * self.acknowledged:
+            verb = "was" if self.acknowledged == 1 else "were"
+            yield Reason("few-writes", f"only {self.acknowledged} of {self.tried} writes {verb} acknowledged")
+
+    def _final_read_reasons(self) -> Iterator[Reason]:
+        unread = [host for host in self.cluster.voters if host not in self.final_reads]
+        failed = [self.failed_final_reads[host] for host in unread if host in self.failed_final_reads]
+        if self.final_reads and self.cluster.run.leader_reads:
+            refused = [op.server for op in failed if op.type == "fail"]
+            unread = [host for host in unread if host not in refused]
+        errors = [f"; on {op.server}: {op.error}" for op in failed if op.error and op.server in unread]
+        cause = errors[0] if errors else ""
+        if not self.final_reads:
+            yield Reason("no-final-read", f"there is no final read (a read-all during or after full recovery){cause}")
+        elif unread:
+            yield Reason("no-final-read", f"no final read of {', '.join(unread)}{cause}", tuple(unread))
+
     def finish(self) -> Result:
         """Returns the result, after the last op."""
-        reasons = []
-        if not self.acknowledged:
-            reasons.append(Reason("no-writes", "no write was acknowledged"))
-        if not self.final_reads:
-            reasons.append(Reason("no-final-read", "there is no final read (a read-all during or after full recovery)"))
-        else:
-            unread = [host for host in self.cluster.voters if host not in self.final_reads]
-            if unread:
-                reasons.append(Reason("no-final-read", f"no final read of {', '.join(unread)}", tuple(unread)))
+        reasons = [*self._write_reasons(), *self._final_read_reasons()]
         lost_in_all, only_read_in_all = self.lost_values.count(*COMMITTED), self.lost_values.count(ABORTED, READ)
         reads_differ = all(read.missing < lost_in_all for read in self.incomplete_reads)
         for read in self.incomplete_reads:

@@ -36,7 +36,7 @@ from onethrone.harness.report import report_run
 from onethrone.harness.results import verdict_file
 from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.run import judge, run_value
-from onethrone.harness.workloads.registers import ranges
+from onethrone.harness.workloads.operations import ranges
 from onethrone.nemesis import grudges
 from onethrone.nemesis.faults import Fault, ResolvedFault
 from onethrone.nemesis.schedule import Schedule

@@ -35,6 +35,7 @@ EXPLANATIONS = {
     "not-tested": ("The run did not test every promise.", _LONGER),
     "evidence-pending": ("A {leader} had no time to show its quorum.", _LONGER),
     "no-writes": ("No write was acknowledged.", _WORKLOAD),
+    "few-writes": ("Too few writes were acknowledged.", _WORKLOAD),
     "no-final-read": ("The final read is missing.", _WORKLOAD),
     "values-lost": ("Reads missed writes that were lost.", "Look at the result of durability."),
     "disk-lied": ("A fault lost synced data, so the system is not to blame.", "Run it without that fault."),

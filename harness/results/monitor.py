@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from onethrone.checker.intervals import may_follow
@@ -63,6 +63,8 @@ class ClusterMonitor:
         self._lost: set[str] = set()
         self.faults_in_force = False
         """Set by the nemesis."""
+        self._paused: dict[str, Collection[str]] = {}
+        """By fault, the servers that it may be pausing."""
 
     def report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None = None, error_ns: int = 0
@@ -114,6 +116,21 @@ class ClusterMonitor:
             self._lost.add(host)
             if self._lost.issuperset(self._servers):
                 self._recorder.failed.set()
+
+    def set_paused(self, fault: str, servers: Collection[str]) -> None:
+        """Record which servers a fault may be pausing from now on."""
+        with self._lock:
+            self._paused[fault] = servers
+            if not servers:
+                del self._paused[fault]
+
+    def is_paused(self, server: str) -> bool:
+        with self._lock:
+            return any(server in servers for servers in self._paused.values())
+
+    def newest_leader(self) -> str | None:
+        """The server that was the last to begin leading, whether or not it still leads."""
+        return next(iter(self._past_leaders), None)
 
     def _update_state(self, host: str, value: dict[str, Any]) -> None:
         group = value.get("group")

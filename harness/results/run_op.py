@@ -76,6 +76,8 @@ def run_value(
         "complete_reports": profile.complete_reports,
         **({"reports_from": profile.reports_from} if profile.reports_from else {}),
         **({} if profile.words == ZAB else {"vocabulary": _vocabulary(profile)}),
+        **({"read_mode": profile.read_mode} if profile.read_mode and system.clients() and not simulated else {}),
+        **({"leader_reads": True} if profile.leader_reads else {}),
         "unjudged": [promise for promise in reported if promise not in OPT_IN],
         **({"claimed": claimed} if claimed else {}),
         "why": {claim.promise: claim.formula for bound, claim in bounded.items() if bound not in overrides} | reported,

@@ -270,6 +270,7 @@ class NemesisDriver:
             self._monitor.faults_in_force = self._scheduler.active
             ops = [command for command in commands if isinstance(command, RecordOp)]
             given_up = self._track_stops(ops)
+            self._track_pauses(ops)
             for op in ops:
                 self._recorder.note(op.process, op.type, op.f, op.value, error=op.error, at=op.at)
         for line in filter(None, map(_progress_line, ops)):
@@ -277,6 +278,14 @@ class NemesisDriver:
         for failure in given_up:
             self._progress.log(f"{failure.message}; no more faults are injected")
         return [command for command in commands if not isinstance(command, RecordOp)]
+
+    def _track_pauses(self, ops: list[RecordOp]) -> None:
+        """Tells the monitor which servers may be paused, for the sake of the clients that read from them."""
+        for op in ops:
+            if op.resolved is not None:
+                is_over = (op.value["step"], op.type) in ((START, "fail"), (STOP, "ok"))
+                paused = [server for effect in op.resolved.effects for server in effect.get("paused", ())]
+                self._monitor.set_paused(op.resolved.fault.id, () if is_over else paused)
 
     def _track_stops(self, ops: list[RecordOp]) -> list[UndoFailure]:
         """Takes note of the stops that were answered.  Returns those that have just failed for the last time."""

@@ -71,7 +71,7 @@ from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, Node, System, events_of
 from onethrone.harness.systems.log_parsing import UnreadableLog
 from onethrone.harness.watch import screen
-from onethrone.harness.workloads.registers import Workload
+from onethrone.harness.workloads.registers import UnusableClients, Workload
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.schedule import Schedule
@@ -148,6 +148,7 @@ def execute(
     Raises:
         UsageError: The plan cannot run, or not on these hosts.  No folder is left.
         UnreadableLog: Nothing in a server's log was understood.  The folder stays, with the logs.
+        UnusableClients: The system's client starts on no host.  The folder stays, too.
     """
     progress.hold_clock()
     fixed_schedule = _check_schedule(plan, progress)
@@ -207,9 +208,11 @@ def _abandon(folder: RunFolder, error: BaseException) -> NoReturn:
 def _conclude(run: _Run, error: BaseException | None, refuse_logs: bool) -> RunOutcome:
     """Judge a run that has a history.  `error` is what ended it early."""
     failure = "" if error is None else _describe_error(error, run.folder)
-    refusal = error if refuse_logs and isinstance(error, UnreadableLog) else None
+    refusal = error if refuse_logs and isinstance(error, UnreadableLog | UnusableClients) else None
     if failure:
-        run.progress.log(f"the run ended early: {'a log is not understood' if refusal else failure}")
+        run.progress.log(
+            f"the run ended early: {'a log is not understood' if isinstance(refusal, UnreadableLog) else _first_line(failure)}"
+        )
     if repair := run.repair():
         LOG.error("%s", repair)
     outcome = judge(run.folder, run.progress, failure, interrupted=isinstance(error, KeyboardInterrupt))
@@ -375,6 +378,7 @@ class _Phases:
         try:
             self.start_servers(schedule)
             if workload:
+                workload.await_clients()
                 workload.start()
             settle_s = self.plan.nemesis.settle_s
             driver = NemesisDriver(
@@ -527,6 +531,8 @@ class _Phases:
             rate_per_s=self.plan.workload.rate_per_s,
             deadline_s=self.plan.workload.deadline_s or 2.0,
             seed=self.plan.seed,
+            leader=(lambda: None) if self.system.profile().many_leaders else self.monitor.newest_leader,
+            is_paused=self.monitor.is_paused,
         )
 
     def finish(
@@ -569,9 +575,9 @@ class _Phases:
         workload.stop(10.0)
         if not reason:
             self.progress.log("reading everything back from every server")
-            unread = workload.read_all(self.plan.time.collect_s / 2)
-            if unread:
-                self.progress.log(f"no final read of {', '.join(unread)}")
+            unread = workload.read_all(self.plan.time.collect_s / 2, leader_reads=self.system.profile().leader_reads)
+            for host, problem in unread.items():
+                self.progress.log(f"no final read of {host}: {problem}")
         counts = ", ".join(f"{count} {WRITE_OUTCOMES[outcome]}" for outcome, count in workload.counts["create"].items())
         self.progress.log(f"writes: {counts or 'none'}")
 

@@ -16,7 +16,8 @@ from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.topology import ClientRead, SimulatedProcess
 from onethrone.harness.simulator.world import World
-from onethrone.harness.workloads.registers import RECENT, ranges
+from onethrone.harness.workloads.operations import ranges
+from onethrone.harness.workloads.registers import RECENT
 from onethrone.harness.workloads.zookeeper import ROOT, path_of
 from onethrone.node.protocol.events import ClientRequest, Reply
 from onethrone.node.wire import packets

@@ -452,6 +452,9 @@ class Profile:
         follower_word: What it calls a follower, such as "secondary".
         looking_word: Its name for the state without a leader, to follow "is".  Default: "looking for a leader".
         group_word: What it calls a group that has a leader of its own, such as "stream".
+        read_mode: What it calls the way in which clients read, such as "serializable".  Reports show it.
+        leader_reads: Whether followers may refuse `read_all` with `OperationFailed`.  The final reads of the other
+            servers are then enough for `durability`.
     """
 
     name: str
@@ -480,6 +483,8 @@ class Profile:
     follower_word: str = "follower"
     looking_word: str = ""
     group_word: str = "group"
+    read_mode: str = ""
+    leader_reads: bool = False
 
     @property
     def words(self) -> Vocabulary:

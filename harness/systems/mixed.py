@@ -124,6 +124,8 @@ class MixedSystem:
             follower_word=first.follower_word,
             looking_word=first.looking_word,
             group_word=first.group_word,
+            read_mode=first.read_mode,
+            leader_reads=first.leader_reads,
             systems={host: _title(system.profile()) for host, system in self._systems.items()},
         )
 

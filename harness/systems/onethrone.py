@@ -77,6 +77,7 @@ class Onethrone:
             simulated=True,
             settings=self._settings.timing,
             ports=self._settings.ports,
+            read_mode=self._settings.reads,
             title="Onethrone",
             protocol=PROTOCOL,
             detection_s=self._settings.detection_s,
@@ -91,7 +92,7 @@ class Onethrone:
         return OnethroneEvents()
 
     def clients(self) -> ZooKeeperClients:
-        return ZooKeeperClients(self._settings.client_port)
+        return ZooKeeperClients(self._settings.client_port, sync=self._settings.reads == "sync")
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
         return {}

@@ -4,7 +4,7 @@ The value 7 is the key `onethrone/0000000007`, which holds "7".  A call raises `
 never sent, or if etcd rejected it before proposing anything.  Any other error is `OutcomeUnknown`.  For example, an
 etcd that has lost its leader responds with "request timed out" to a write that the next leader may still commit.
 
-Reads are linearizable.
+`read_all` is linearizable.  So is `read`, unless it is *serializable*: the server then answers from its own copy.
 """
 
 from __future__ import annotations
@@ -31,21 +31,27 @@ _REFUSED = frozenset({3, 8, 12})
 class EtcdClients:
     """Implements `Clients`."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, *, serializable: bool = False) -> None:
         self._port = port
+        self._serializable = serializable
 
     def connect(self, connect: Connect, deadline_s: float) -> EtcdRegisters:
-        return EtcdRegisters(connect(self._port), deadline_s)
+        return EtcdRegisters(connect(self._port), deadline_s, serializable=self._serializable)
 
 
 class EtcdRegisters(ClientSession):
     """Implements `RegisterClient`."""
 
+    def __init__(self, connection: SocketLike, deadline_s: float, *, serializable: bool = False) -> None:
+        super().__init__(connection, deadline_s)
+        self._serializable = serializable
+
     def write(self, value: int) -> None:
         self._call("kv/put", {"key": _base64(_key(value)), "value": _base64(b"%d" % value)}, self._deadline_s)
 
     def read(self, value: int) -> int | None:
-        response = self._call("kv/range", {"key": _base64(_key(value))}, self._deadline_s)
+        request = {"key": _base64(_key(value)), "serializable": self._serializable}
+        response = self._call("kv/range", request, self._deadline_s)
         return next((int(base64.b64decode(pair["value"])) for pair in response.get("kvs", ())), None)
 
     def read_all(self, deadline_s: float) -> list[int]:

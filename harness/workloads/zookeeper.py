@@ -293,10 +293,11 @@ def path_of(value: int) -> str:
 
 
 class ZooKeeperClients:
-    """Implements `Clients`."""
+    """Implements `Clients`.  With `sync`, each read follows a `sync`."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, *, sync: bool = False) -> None:
         self._port = port
+        self._sync = sync
         self._root_created = False
 
     def connect(self, connect: Connect, deadline_s: float) -> ZooKeeperRegisters:
@@ -308,14 +309,15 @@ class ZooKeeperClients:
         except BaseException:
             client.abort()
             raise
-        return ZooKeeperRegisters(client)
+        return ZooKeeperRegisters(client, sync=self._sync)
 
 
 class ZooKeeperRegisters:
     """Implements `RegisterClient`."""
 
-    def __init__(self, client: ZooKeeperClient) -> None:
+    def __init__(self, client: ZooKeeperClient, *, sync: bool = False) -> None:
         self._client = client
+        self._sync = sync
 
     @property
     def usable(self) -> bool:
@@ -325,6 +327,8 @@ class ZooKeeperRegisters:
         self._client.create(path_of(value), b"%d" % value)
 
     def read(self, value: int) -> int | None:
+        if self._sync:
+            self._client.sync(ROOT)
         try:
             return int(self._client.get_data(path_of(value)))
         except OperationFailed as error:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping, Sequence
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import Meta
@@ -68,6 +68,8 @@ class EtcdSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     election_ms: Annotated[int, Meta(gt=0, le=50_000)] = 1000
     pre_vote: bool | None = None
     """None: the default of the installed release, which is off in 3.4 and on from 3.5."""
+    reads: Literal["linearizable", "serializable"] = "linearizable"
+    """How clients read.  A serializable read may be stale, so it breaks `linearizable-reads`."""
     peer_port: Port = 2380
     client_port: Port = 2379
 
@@ -109,6 +111,7 @@ class Etcd:
             ),
             detect_s=2 * election_s,
             epoch_word="term",
+            read_mode=self._settings.reads,
             settings={"heartbeat_ms": self._settings.heartbeat_ms, "election_ms": self._settings.election_ms},
             ports=(ServerPort(self._settings.peer_port), ServerPort(self._settings.client_port, peers=False)),
             boot_bound_s=BOOT_BOUND_S,
@@ -125,7 +128,7 @@ class Etcd:
         return EtcdLog()
 
     def clients(self) -> EtcdClients:
-        return EtcdClients(self._settings.client_port)
+        return EtcdClients(self._settings.client_port, serializable=self._settings.reads == "serializable")
 
     def status(self, host: str, connect: Connect, deadline_s: float) -> list[StateReport]:
         """Implements `SupportsStatus`.  The term is left out, because it may belong to another leader."""

@@ -136,6 +136,7 @@ class Nats:
             run_s=20 * ELECTION_S,
             epoch_word="term",
             many_leaders=True,
+            read_mode="leader",
             settings={"streams": settings.streams, "version": settings.version, "sha256": self._sha256},
             ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),
             title=f"NATS {settings.version}",

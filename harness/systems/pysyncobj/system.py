@@ -100,6 +100,7 @@ class PySyncObj:
             detect_s=timeout_s,
             restart_s=BOOT_S + settings.connection_retry_s + timeout_s,
             epoch_word="term",
+            read_mode="local",
             settings={"version": settings.version, "sha256": release.sha256(settings.version), **timing},
             ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),
             title=f"pysyncobj {settings.version}",

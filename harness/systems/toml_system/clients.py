@@ -61,7 +61,7 @@ class CommandClients:
         session = DriverRegisters(connect(self._port), deadline_s)
         try:
             session.open()
-        except ClientError:
+        except (ClientError, TimeoutError):
             session.close()
             raise
         return session
@@ -83,12 +83,12 @@ class DriverRegisters(_HostSession):
     """Implements `RegisterClient` with a long-lived process."""
 
     def open(self) -> None:
-        """Wait for a driver that has started.  Raises `ClientError`."""
+        """Wait for a driver that has started.  Raises `ClientError` or TimeoutError."""
         response = self._exchange("open", 0, self._deadline_s, _TRANSIT_S)
         if response.error:
             raise ClientNotStarted(f"[clients] command: {_excerpt(response.error, 2 * QUOTED_MAX)}")
         if response.starting:
-            raise OperationFailed("no session: the client is still starting")
+            raise TimeoutError("the client is still starting")
 
     def write(self, value: int) -> None:
         self._call("write", value, self._deadline_s)

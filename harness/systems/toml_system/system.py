@@ -118,6 +118,8 @@ class TomlSystem:
             ports=tuple(ports),
             title=file.title,
             boot_bound_s=file.boot_s,
+            read_mode=file.clients.read_mode if file.clients else "",
+            leader_reads=file.clients is not None,
             reports_from=f"{'the command under [poll] and ' if self.polls else ''}the patterns under [patterns]",
         )
 

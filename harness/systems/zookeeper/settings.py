@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import Meta
@@ -22,6 +22,8 @@ class ZooKeeperSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
     init_limit: Annotated[int, Meta(gt=0, le=1000)] = 4
     sync_limit: Annotated[int, Meta(gt=0, le=1000)] = 2
     max_notification_interval_ms: Annotated[int, Meta(gt=0, le=3_600_000)] = 1000
+    reads: Literal["local", "sync"] = "local"
+    """Whether clients call `sync` before each read.  A read may be stale either way."""
     quorum_port: Port = 2888
     election_port: Port = 3888
     client_port: Port = 2181

@@ -94,6 +94,7 @@ class ZooKeeper:
             groups=True,
             settings=self._settings.timing | self._version,
             ports=self._settings.ports,
+            read_mode=self._settings.reads,
             title=f"ZooKeeper {self._version.get('version', DEBIAN_VERSION)}",
             protocol=PROTOCOL,
             looking_word="LOOKING",
@@ -117,7 +118,7 @@ class ZooKeeper:
         return ZooKeeperLog(self._settings, self._ensemble, host)
 
     def clients(self) -> ZooKeeperClients:
-        return ZooKeeperClients(self._settings.client_port)
+        return ZooKeeperClients(self._settings.client_port, sync=self._settings.reads == "sync")
 
     def status(self, host: str, connect: Connect, deadline_s: float) -> list[StateReport]:
         """Implements `SupportsStatus`."""

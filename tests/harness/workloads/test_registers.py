@@ -86,7 +86,7 @@ def test_clients_that_find_no_session_since_the_config_is_gone_go_on_when_it_is_
         work = workload(clients, history)
         work.start()
         until(lambda: len(tried) > 6)
-        assert work.read_all(0.1) == ["n1", "n2"]
+        assert list(work.read_all(0.1)) == ["n1", "n2"]
         gone[0] = False
         until(lambda: clients.written)
         assert work.stop()

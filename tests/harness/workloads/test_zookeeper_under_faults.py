@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.history import Op, Writer, read
-from onethrone.harness.workloads.registers import Workload, ranges
+from onethrone.harness.workloads.operations import ranges
+from onethrone.harness.workloads.registers import Workload
 from onethrone.harness.workloads.zookeeper import ZooKeeperClients
 from tests.support.ensembles import SETTINGS, Servers
 
@@ -70,7 +71,7 @@ def test_no_acknowledged_write_is_missing_after_faults_and_every_operation_ends_
         zookeeper.wait_until_all_serve()
         assert workload.stop(20)
         assert workload.errors == []
-        assert workload.read_all(40) == []
+        assert workload.read_all(40) == {}
 
     ops = list(read(path))
     clients = [op for op in ops if isinstance(op.process, int)]

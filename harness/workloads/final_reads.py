@@ -1,0 +1,155 @@
+"""The final reads: every server lists all its values, once everything is healed.
+
+The model.  `durability` takes a committed value that a final read lacks for lost.  But a follower may lag, and a
+`read_all` that somebody wrote in five minutes may stop after one page.  So a list that lacks a value is recorded as
+`info`, with the reason, and the server is asked again.  The list counts only when nothing but a loss explains it:
+
+1.  A value that no server lists, but `read` finds, is not lost.  `read_all` is incomplete.
+2.  We write one more value, the *marker*.  A server that lists it has caught up with everything before it.  Its list
+    counts once it has lacked the same values for SETTLE_S.
+3.  Without the marker, the list counts after PATIENCE_S, if it has a later value than one that it lacks, or if not even
+    the leader has that value.  A server that is merely behind has no final read, so the verdict is unknown.
+
+Where only the leader serves reads, the others refuse (`fail`).  They are not asked again after the leader's final read.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from onethrone.checker.plural import plural
+from onethrone.harness.workloads.interface import ClientError, OutcomeUnknown, RegisterClient
+from onethrone.harness.workloads.operations import NO_SESSION, Caller, Operations
+
+RETRY_PAUSE_S = 0.5
+SETTLE_S = 2.0
+PATIENCE_S = 10.0
+"""Both are shorter if the deadline is near."""
+ATTEMPT_S = 10.0
+"""Minimum number of seconds that one server may use of the time that all share."""
+
+
+class _Gap(NamedTuple):
+    """The committed values that a server's list lacks, and since when, by `time.monotonic`."""
+
+    values: set[int]
+    since: float
+
+
+class FinalReads:
+    """The final reads of one run.
+
+    Args:
+        session: Opens a session on a host.  Raises one of NO_SESSION.
+        leader: The host that leads, if that is known.
+        leader_reads: Whether followers may refuse to list their values.
+    """
+
+    def __init__(
+        self,
+        hosts: Sequence[str],
+        operations: Operations,
+        session: Callable[[str], RegisterClient],
+        leader: str | None,
+        *,
+        leader_reads: bool,
+    ) -> None:
+        self._hosts = sorted(hosts, key=lambda host: host != leader)
+        self._operations = operations
+        self._session = session
+        self._leader = leader
+        self._leader_reads = leader_reads
+        self._problems = dict.fromkeys(self._hosts, "there was no time left")
+        """Why each host has no final read yet."""
+        self._refusing: set[str] = set()
+        self._gaps: dict[str, _Gap] = {}
+        self._listed: set[int] = set()
+        """The values that some server has listed."""
+        self._found: set[int] = set()
+        """The values that a list lacked, but `read` found."""
+        self._marker: int | None = None
+        self._patience_s = PATIENCE_S
+
+    def run(self, deadline_s: float) -> dict[str, str]:
+        """Returns the hosts without a final read, each with the reason."""
+        deadline = time.monotonic() + deadline_s
+        self._patience_s = min(PATIENCE_S, deadline_s / 2)
+        while True:
+            for host in list(self._problems):
+                if (remaining_s := deadline - time.monotonic()) > 0:
+                    self._attempt(host, min(remaining_s, max(ATTEMPT_S, remaining_s / len(self._problems))))
+            unread = {host: problem for host, problem in self._problems.items() if not self._is_excused(host)}
+            if not unread or time.monotonic() >= deadline:
+                return unread
+            if self._gaps and self._marker is None:
+                self._marker = self._write_marker(deadline)
+            time.sleep(min(RETRY_PAUSE_S, self._patience_s / 10))
+
+    def _is_excused(self, host: str) -> bool:
+        return self._leader_reads and host in self._refusing and len(self._problems) < len(self._hosts)
+
+    def _attempt(self, host: str, deadline_s: float) -> None:
+        try:
+            client = self._session(host)
+        except NO_SESSION as error:
+            self._problems[host] = str(error).partition("\n")[0]
+            return
+        with contextlib.closing(client):
+            caller = Caller(self._operations.new_process(), host, client)
+            outcome = self._operations.read_all(caller, lambda: self._list(caller, deadline_s))
+        (self._refusing.add if outcome == "fail" else self._refusing.discard)(host)
+        if outcome == "ok":
+            del self._problems[host]
+
+    def _list(self, caller: Caller, deadline_s: float) -> set[int]:
+        """The server's values.  Raises `ClientError`, also if they do not count yet."""
+        try:
+            values = set(caller.client.read_all(deadline_s))
+            self._listed |= values
+            if missing := self._operations.committed - values:
+                self._check_gap(caller, values, missing)
+        except ClientError as error:
+            self._problems[caller.host] = str(error)
+            raise
+        self._operations.committed |= {value for value in values if 0 < value <= self._operations.last_value}
+        return values
+
+    def _check_gap(self, caller: Caller, values: set[int], missing: set[int]) -> None:
+        """Raises `OutcomeUnknown` unless the `missing` values are lost."""
+        gap = self._gaps.get(caller.host)
+        if gap is None or gap.values != missing:
+            gap = self._gaps[caller.host] = _Gap(missing, time.monotonic())
+        first, age_s = min(missing), time.monotonic() - gap.since
+        lacks = f"read_all lacks {plural(len(missing), 'committed value')} (the first is {first})"
+        if first not in self._listed and self._can_read(caller, first):
+            raise OutcomeUnknown(f"{lacks}, but read finds that one; read_all has to list every value")
+        if self._marker in values and age_s >= min(SETTLE_S, self._patience_s):
+            return
+        leader_answered = self._leader not in self._problems or self._leader in self._gaps
+        is_gone = first not in self._listed and leader_answered
+        if age_s < self._patience_s or not (is_gone or max(values, default=0) > first):
+            raise OutcomeUnknown(f"{lacks}; the server may not have caught up")
+
+    def _can_read(self, caller: Caller, value: int) -> bool:
+        with contextlib.suppress(ClientError):
+            if value not in self._found and caller.client.read(value) == value:
+                self._found.add(value)
+        return value in self._found
+
+    def _write_marker(self, deadline: float) -> int | None:
+        """Write a value through the first server that acknowledges one."""
+        for host in self._hosts:
+            if time.monotonic() >= deadline:
+                break
+            try:
+                client = self._session(host)
+            except NO_SESSION:
+                continue
+            with contextlib.closing(client):
+                outcome, value = self._operations.write(Caller(self._operations.new_process(), host, client))
+            if outcome == "ok":
+                return value
+        return None
