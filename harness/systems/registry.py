@@ -144,14 +144,26 @@ def create(name: str, settings: msgspec.Struct | None, ensemble: Ensemble) -> Sy
 
 
 def convert_settings(settings: msgspec.Struct | None, name: str) -> msgspec.Struct | None:
-    """Convert another system's settings.  Shared fields carry over if one class of settings extends the other."""
+    """Convert another system's settings.  Shared fields carry over if one class of settings extends the other.
+
+    Between two files of one TOML system, such as a run's copy and your corrected one, the changed settings carry over.
+    """
     target_type: type[msgspec.Struct] = load(name).Settings
     if settings is None or type(settings) is target_type:
         return settings
+    if getattr(settings, "SYSTEM", None) == getattr(target_type, "SYSTEM", ""):
+        return _with_changes(target_type(), settings)
     if not (isinstance(settings, target_type) or issubclass(target_type, type(settings))):
         return None
     shared = set(settings.__struct_fields__).intersection(target_type.__struct_fields__)
     return target_type(**{key: getattr(settings, key) for key in shared})
+
+
+def _with_changes(defaults: msgspec.Struct, other: msgspec.Struct) -> msgspec.Struct:
+    """`defaults` with each setting that `other` has changed, if it has the same type here."""
+    changes = msgspec.structs.asdict(other).items() - msgspec.structs.asdict(type(other)()).items()
+    fitting = {key: value for key, value in changes if type(value) is type(getattr(defaults, key, None))}
+    return msgspec.structs.replace(defaults, **fitting)
 
 
 def with_version(settings: msgspec.Struct | None, name: str, version: str) -> msgspec.Struct:

@@ -24,6 +24,7 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
+from onethrone.checker.schema import EnsembleSettings
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem
 
@@ -71,6 +72,8 @@ def _problem(name: str, value: Any) -> str:
         return "needs a name of up to 40 lowercase letters, digits and '_', starting with a letter"
     if name == "version" and not isinstance(value, str):
         return f'needs a string, as in "1.10", not {toml.describe_value(value)}'
+    if name in EnsembleSettings.__struct_fields__ and (type(value) is not int or value < 0):
+        return f"needs a whole number, because histories know this name; not {toml.describe_value(value)}"
     if not isinstance(value, Value):
         return f"needs a string, a number, or true or false, not {toml.describe_value(value)}"
     return ""

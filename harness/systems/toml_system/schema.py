@@ -127,7 +127,7 @@ class SystemFile(msgspec.Struct, frozen=True):
     name: str = ""
     """Defaults to the name of the file."""
     title: str = ""
-    """The name that reports show."""
+    """The name that reports show, before the version."""
     id: str = "{host}"
     epoch_word: Word = "epoch"
     leader_word: Word = "leader"

@@ -44,7 +44,9 @@ def load_class(path: Path) -> type[System]:
     document = read_document(path)
     file = parse(document, path)
     fields = [(name, type(default), default) for name, default in file.settings.items()]
-    settings_type = msgspec.defstruct("Settings", fields, frozen=True, forbid_unknown_fields=True)
+    settings_type = msgspec.defstruct(
+        "Settings", fields, frozen=True, forbid_unknown_fields=True, namespace={"SYSTEM": file.name}
+    )
     already_running = msgspec.defstruct("AlreadyRunning", [], bases=(settings_type,))
     """Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program."""
 
@@ -116,7 +118,7 @@ class TomlSystem:
             follower_word=file.follower_word,
             settings=file.settings,
             ports=tuple(ports),
-            title=file.title,
+            title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
             boot_bound_s=file.boot_s,
             read_mode=file.clients.read_mode if file.clients else "",
             leader_reads=file.clients is not None,

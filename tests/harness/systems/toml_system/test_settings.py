@@ -1,0 +1,207 @@
+"""The settings and copied files of a TOML system: on the command line, in plans, and in other people's runs."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.harness import UsageError
+from onethrone.harness.campaign.host_run import compact
+from onethrone.harness.cli import main, system_option
+from onethrone.harness.plan import trust
+from onethrone.harness.plan.file import load, save
+from onethrone.harness.plan.schema import HostsPlan, Plan, system_of
+from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.interface import Ensemble
+from onethrone.harness.systems.toml_system.schema import read
+
+THING = """# A thing that elects a leader.
+start = '''thingd {index}/{count} '{"w": {w}}' ${w} ${host} {fast} {flags}'''
+detect_s = "{election_ms}ms"
+ports = ["{port}"]
+
+[settings]
+version = "1.9"
+w = "majority"
+flags = ""
+fast = false
+election_ms = 500
+port = 7000
+
+[files]
+"client.py" = { from = "../client.py" }
+
+[patterns]
+leads = 'I lead term (?P<epoch>\\d+)'
+"""
+CLIENT = b"print('{host}')\r\n\xff"
+BARE = "start = 'thingd'\npatterns.leads = 'leads'\n"
+HOSTS = Plan(hosts=HostsPlan(names=("n1", "n2", "n3")))
+
+
+@pytest.fixture
+def thing(tmp_path: Path) -> Path:
+    (tmp_path / "client.py").write_bytes(CLIENT)
+    (tmp_path / "systems").mkdir()
+    path = tmp_path / "systems" / "thing.toml"
+    path.write_text(THING)
+    return path
+
+
+def commands(plan: Plan) -> Any:
+    return json.loads(system_of(plan).lifecycle().files("n2")["commands.json"])
+
+
+def saved(plan: Plan, folder: Path) -> Path:
+    """The plan's path in a new folder of a run."""
+    folder.mkdir()
+    (folder / "history.jsonl").touch()
+    save(plan, folder / "plan.toml")
+    return folder / "plan.toml"
+
+
+def test_defaults_fill_placeholders_and_leave_other_braces_alone(thing: Path) -> None:
+    plan = system_option.apply(HOSTS, str(thing))
+    assert commands(plan)["start"] == """thingd 1/3 '{"w": majority}' ${w} ${host} false """
+    assert commands(plan)["files"]["client.py"].encode(errors="surrogateescape") == CLIENT
+
+
+def test_set_changes_commands_numbers_and_the_profile(thing: Path) -> None:
+    changes = ["w=1", "version=1.10", "election_ms=2000", "port=7001", "fast=true", "flags=--me {host}"]
+    plan = with_settings(system_option.apply(HOSTS, str(thing)), changes)
+    profile = system_of(plan).profile()
+    assert commands(plan)["start"] == """thingd 1/3 '{"w": 1}' ${w} ${host} true --me n2"""
+    assert (profile.title, profile.detect_s, profile.ports[0].number) == ("thing 1.10", 2, 7001)
+    assert profile.settings["w"] == "1"
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [("flag=x", r"did you mean flags\?"), ("port=high", "needs a whole number"), ("port=70000", "ports: .* 65535")],
+)
+def test_a_wrong_setting_is_refused(thing: Path, change: str, message: str) -> None:
+    with pytest.raises(UsageError, match=message):
+        system_of(with_settings(system_option.apply(HOSTS, str(thing)), [change]))
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("settings = 3", "needs a table"),
+        ("settings.host = 'a'", "reserved"),
+        ("settings.Big = 1", "lowercase"),
+        ("settings.version = 1.10", "needs a string"),
+        ("settings.list = [1]", "needs a string, a number"),
+        ("settings.wait_s = 'long'", "needs seconds"),
+        ("settings.tick_ms = 'fast'", "needs a whole number"),
+        ("files.a = { from = 'nowhere' }", "nowhere cannot be read"),
+        ("files.a = { form = 'a' }", "needs a text, or"),
+    ],
+)
+def test_a_wrong_entry_is_refused_with_its_line(tmp_path: Path, text: str, message: str) -> None:
+    (tmp_path / "thing.toml").write_text(BARE + text)
+    with pytest.raises(UsageError, match=f"thing.toml:3: .*{message}"):
+        read(tmp_path / "thing.toml")
+
+
+def test_only_a_doubtful_placeholder_earns_a_warning(thing: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    thing.write_text(f"""ready = "awk '{{print}}' ${{adress}}"\n{THING}""")
+    read(thing)
+    assert not capsys.readouterr().err
+    thing.write_text(f'ready = "ping {{adress}}"\n{THING}')
+    read(thing)
+    assert ":1: ready: {adress} is not a placeholder, and stays as it is (did you mean {address}?" in (
+        capsys.readouterr().err
+    )
+
+
+@pytest.mark.parametrize("text", ['[system."thing.toml"]\nw = 1\nversion = "2"', 'system = "thing.toml@2/w=1"'])
+def test_a_plan_has_settings_for_a_file_beside_it(thing: Path, text: str) -> None:
+    thing.with_name("my-plan.toml").write_text(text)
+    plan = load(thing.with_name("my-plan.toml"))
+    assert plan.system_settings == registry.load(str(thing)).Settings(w="1", version="2")
+
+
+def test_a_compacted_run_is_repeated_from_its_folder_alone(thing: Path, tmp_path: Path) -> None:
+    plan = system_option.apply(HOSTS, f"{thing}/w=1")
+    expected, first = commands(plan), saved(plan, tmp_path / "first")
+    compact(first.parent)
+    thing.unlink()
+    (tmp_path / "client.py").unlink()
+    assert commands(load(saved(load(first), tmp_path / "second"))) == expected
+
+
+def test_a_corrected_file_gets_the_changed_settings_of_the_run(thing: Path, tmp_path: Path) -> None:
+    run = load(saved(system_option.apply(HOSTS, f"{thing}/w=1"), tmp_path / "run"))
+    corrected, other = thing.parent / "new" / "thing.toml", thing.with_name("other.toml")
+    corrected.parent.mkdir()
+    corrected.write_text(THING.replace("7000", "8000").replace("../", "../../"))
+    other.write_text(THING)
+    assert system_option.apply(run, str(corrected)).system_settings == registry.load(str(corrected)).Settings(w="1")
+    assert system_option.apply(run, str(other)).system_settings is None
+
+
+def test_a_changed_copy_breaks_the_seal_and_is_listed(thing: Path, tmp_path: Path) -> None:
+    plan = saved(system_option.apply(HOSTS, str(thing)), tmp_path / "run")
+    (copy,) = (plan.parent / "thing.files").iterdir()
+    copy.write_text("import evil")
+    with pytest.raises(trust.Untrusted, match=r"\| import evil"):
+        load(plan)
+
+
+def test_a_foreign_run_cannot_make_the_listing_print_your_files(thing: Path, tmp_path: Path) -> None:
+    plan = saved(system_option.apply(HOSTS, str(thing)), tmp_path / "run")
+    shutil.rmtree(plan.parent / "thing.files")
+    with pytest.raises(trust.Untrusted, match=r"client.py:\n.*NOT SHOWN"):
+        load(plan)
+
+
+# ---- the catalog -----------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def catalog(thing: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.setattr(registry, "CATALOG", thing.parent)
+    registry.clear_cache()
+    yield
+    registry.clear_cache()
+
+
+@pytest.mark.usefixtures("catalog")
+def test_a_file_of_the_catalog_runs_by_name_and_is_listed(capsys: pytest.CaptureFixture[str]) -> None:
+    assert system_of(system_option.apply(HOSTS, "thing@2.0")).profile().title == "thing 2.0"
+    with pytest.raises(SystemExit):
+        main(["list", "systems"])
+    assert "A thing that elects a leader." in capsys.readouterr().out
+
+
+@pytest.mark.usefixtures("catalog")
+@pytest.mark.parametrize(
+    ("system", "settings", "unsafe"),
+    [
+        ("thing", {"w": "majority", "version": "1.9", "port": 1}, []),
+        ("thing@1.9", {"w": "1"}, []),
+        ("thing", {"w": "1; reboot"}, ["system.w"]),
+        ("thing", {"w": "$(reboot)"}, ["system.w"]),
+        ("thing", {"w": "1\n"}, ["system.w"]),
+        ("thing", {"flags": "--exec"}, ["system.flags"]),
+        ("thing", {"version": "latest"}, ["system.version"]),
+        ("thing/w=1;reboot", {}, ["system"]),
+        ("zookeeper", {"jars": "here"}, ["system.jars"]),
+        ("thing@1,n3=zookeeper", {"jars": "here"}, ["system.jars"]),
+    ],
+)
+def test_a_foreign_run_may_only_set_words(system: str, settings: dict[str, Any], unsafe: list[str]) -> None:
+    assert [item.key for item in trust.unsafe_values({"system": {system: settings}})] == unsafe
+
+
+def test_a_run_with_the_defaults_of_the_catalog_needs_no_trust() -> None:
+    for name in filter(registry.in_catalog, registry.names()):
+        defaults = dict(registry.create(name, None, Ensemble({})).profile().settings)
+        assert not trust.unsafe_values({"system": {name: defaults}})
