@@ -239,7 +239,7 @@ class ClusterState(ServerStates):
         in_broadcast = phase is None or phase == "broadcast"
         if role == "LEADING":
             leads = in_broadcast and state.established is not False  # unreported counts as established
-            leader_ref = (self.run.sid(host), state.epoch) if leads else None
+            leader_ref = (self.run.sid(host), None if state.epoch_inferred else state.epoch) if leads else None
             return self._set_role(op, host, leader_ref, True, state.established is True) or relevant
         if in_broadcast and role == "FOLLOWING":
             return self._set_role(op, host, (state.leader, state.epoch), False, False) or relevant

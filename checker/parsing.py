@@ -318,7 +318,8 @@ def _check_server(host: Process, value: State | Started | Stored, run: RunOp) ->
         if value.role != "LEADING":
             value.evidence = None
         if value.established and (
-            value.role != "LEADING" or (value.epoch is None and "unique-leader" not in run.unjudged)
+            value.role != "LEADING"
+            or (value.epoch is None and not value.epoch_inferred and "unique-leader" not in run.unjudged)
         ):
             raise InvalidValue('"established" is only for a leader, and needs its "epoch" if unique-leader is judged')
 

@@ -246,6 +246,8 @@ class State(msgspec.Struct, gc=False, kw_only=True):
     """Kept only for a leader, to save memory while ops wait to be sorted."""
     granted: Granted | None = None
     assumed: bool | None = None
+    epoch_inferred: bool | None = None
+    """The leader did not name its epoch.  `epoch`, if there is one, comes from an earlier report."""
 
     @property
     def is_established(self) -> bool:

@@ -9,6 +9,9 @@ transactions from the start again.
 A server that merely won a vote is elected, not established; two servers elected in one round break nothing.  A leader
 that does not say whether it is established is assumed to be unchanged.
 
+An epoch that is only inferred (`epoch_inferred`) may be out of date, so it never convicts.  Unless the leader goes on
+to name its epoch, the promise is unknown if another server led that epoch too, or if none could be inferred.
+
 The order of two hosts' reports does not matter, so no clock error does.  Memory: one entry an epoch.
 """
 
@@ -17,8 +20,11 @@ from __future__ import annotations
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
 from onethrone.checker.promises.interface import LEADER_STATES
-from onethrone.checker.results import Result, Violations
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violations
 from onethrone.checker.schema import Started, State, Stopped
+
+UNNAMED_MAX_NS = 2_000_000_000
+"""A leadership without any epoch is overlooked if it is shorter than this, as one between two polls would be."""
 
 
 class UniqueLeader:
@@ -36,11 +42,19 @@ class UniqueLeader:
         self.leads: dict[Process, int] = {}
         """host -> the epoch in which it is established at present."""
         self.established = 0
+        self._inferring: dict[Process, Op] = {}
+        """host -> the first report of its present leadership, while the epoch of that is only inferred."""
+        self._inferred: dict[int, dict[Process, int]] = {}
+        """epoch -> the hosts that may have led it, each with its op."""
+        self._unnamed: list[Op] = []
+        """The reports of long leaderships without any epoch."""
 
     def feed(self, op: Op) -> None:
         """Processes the next op; see `SortedOpsPromise.feed`."""
         value, host = op.value, op.process
-        if type(value) is not State or not value.established or value.epoch is None:
+        if self._inferring or (type(value) is State and value.epoch_inferred):
+            self._track_inference(op)
+        if type(value) is not State or not value.established or value.epoch is None or value.epoch_inferred:
             self.established += type(value) is State and value.established is True  # in a system without epochs
             if host in self.leads and not (
                 type(value) is State and value.may_be_established and value.epoch in (None, self.leads[host])
@@ -49,6 +63,42 @@ class UniqueLeader:
         elif self.leads.get(host) != value.epoch:
             self.leads[host] = value.epoch
             self._establish(op, host, value.epoch)
+
+    def _track_inference(self, op: Op) -> None:
+        value, host = op.value, op.process
+        leads, first = type(value) is State and value.role == "LEADING", self._inferring.get(host)
+        if leads and value.established and not value.epoch_inferred:
+            self._inferring.pop(host, None)
+        elif leads and value.established and (first is None or first.value.epoch != value.epoch):
+            if first is not None and first.value.epoch is not None:
+                self._end_inference(first, op.time)
+            self._inferring[host] = op
+        elif not leads and first is not None:
+            self._end_inference(self._inferring.pop(host), op.time)
+
+    def _end_inference(self, first: Op, until: int) -> None:
+        if first.value.epoch is not None:
+            self._inferred.setdefault(first.value.epoch, {}).setdefault(first.process, first.index)
+        elif until - first.time > UNNAMED_MAX_NS and len(self._unnamed) < VIOLATIONS_MAX:
+            self._unnamed.append(first)
+
+    def _doubts(self) -> list[Reason]:
+        """Returns a reason for each leadership that cannot be judged, because its epoch is not known for sure."""
+        while self._inferring:
+            self._end_inference(self._inferring.popitem()[1], self.cluster.now)
+        word, advice = self.cluster.run.words.epoch, self.cluster.run.reports_from or "how its log is parsed"
+        doubts = [(f"{op.process} led without naming its {word} (op {op.index})", [op.process]) for op in self._unnamed]
+        for epoch, inferred in self._inferred.items():
+            hosts = dict(inferred)
+            if epoch in self.owners:
+                hosts[self.owners[epoch][0]] = self.owners[epoch][1]
+            if len(hosts) > 1:
+                leaders = " and ".join(f"{host} (op {index})" for host, index in hosts.items())
+                doubts.append((f"{leaders} may have led {word} {epoch}, but not each named it as it led", list(hosts)))
+        return [
+            Reason("epoch-inferred", f"{message}; check {advice}", tuple(map(str, hosts)))
+            for message, hosts in doubts[:VIOLATIONS_MAX]
+        ]
 
     def _establish(self, op: Op, host: Process, epoch: int) -> None:
         self.established += 1
@@ -70,4 +120,6 @@ class UniqueLeader:
 
     def finish(self) -> Result:
         """Returns the result, after the last op."""
-        return self.violations.result({"epochs": len(self.owners), "established": self.established})
+        doubts = self._doubts()
+        epochs = len(self.owners.keys() | self._inferred.keys())
+        return self.violations.result({"epochs": epochs, "established": self.established}, doubts)

@@ -219,7 +219,22 @@ class ClusterMonitor:
     def silent(self, servers: Iterable[str]) -> list[str]:
         """Those of these servers that have reported no state since they started."""
         with self._lock:
-            return [server for server in servers if server not in self._states]
+            return [server for server in servers if server not in self._states or self._only_implied()]
+
+    def _only_implied(self) -> bool:
+        """Whether no server has led, and every state is one that a parser gives a server that has said nothing."""
+        states = [state for groups in self._states.values() for state in groups.values()]
+        return not self._past_leaders and all(state.get("implied") for state in states)
+
+    def has_leader(self, servers: Iterable[str]) -> bool:
+        """Whether all of these have reported a state, and each group has an established leader, whoever follows it."""
+        with self._lock:
+            groups: Mapping[str | None, Iterable[str]] = self._groups or {None: tuple(servers)}
+            for group, members in groups.items():
+                states = [self._states.get(member, {}).get(group, {}) for member in members]
+                if not all(states) or not any(map(_leads, states)):
+                    return False
+            return True
 
     def absent(self) -> set[str]:
         """The servers that are not known to serve: to follow the established leader of each of their groups."""
@@ -265,8 +280,8 @@ class ClusterMonitor:
             looking = sum(state.get("role") == "LOOKING" for state in states.values())
             return f"has no leader in {looking} of {plural(len(states), 'group')}"
         state = next(iter(states.values()), {})
-        if state.get("role") in (None, "LOOKING"):
-            return "is LOOKING" if state else "has reported nothing"
+        if state.get("role") in (None, "LOOKING") or state.get("implied"):
+            return "is LOOKING" if state.get("role") == "LOOKING" else "has reported nothing"
         if not _may_serve(state):
             return f"is in {state.get('phase')}"
         if "stranger" in state:
@@ -289,7 +304,10 @@ def _may_serve(state: dict[str, Any]) -> bool:
 
 def _serves(state: dict[str, Any], leader: dict[str, Any]) -> bool:
     """Whether it follows this leader, or is it, as far as it says."""
-    followed, leading = ((report.get("leader"), report.get("epoch")) for report in (state, leader))
+    followed, leading = (
+        (report.get("leader"), None if report.get("epoch_inferred") else report.get("epoch"))
+        for report in (state, leader)
+    )
     return state.get("role") not in (None, "LOOKING") and _may_serve(state) and may_follow(followed, leading)
 
 

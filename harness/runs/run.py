@@ -82,6 +82,8 @@ LOG = logging.getLogger("onethrone.run")
 MAKE_ROOM = "Make room there, or keep results elsewhere with --results."
 
 WRITE_OUTCOMES = {"ok": "acknowledged", "fail": "failed", "info": "with an unknown outcome"}
+JOIN_ROUNDS = 3
+"""How long a run waits for followers that it does not need, in multiples of the system's `detect_s`."""
 
 
 @dataclass(frozen=True)
@@ -432,17 +434,34 @@ class _Phases:
         return self.progress.working("the schedule is running", usually_s=schedule.expected_s)
 
     def start_servers(self, schedule: Schedule) -> None:
-        """Returns when all servers follow one leader.  Raises HarnessError."""
+        """Returns when the cluster has a leader.  Raises HarnessError."""
         mapped = schedule.needs(storm.DEVICE_MAPPER)
         if mapped or schedule.needs(storm.MOUNT):
             self.deployment.mount_data(self.plan.time.start_s, mapped=mapped)
         self.deployment.start_servers(self.plan.time.start_s)
         self.deployment.init(self.plan.time.start_s)
         self.progress.log("servers are started; waiting for a first leader")
-        prepared_first = self.system.profile().groups_prepared
-        self.wait_for(ClusterMonitor.all_running if prepared_first else ClusterMonitor.converged)
+        if self.system.profile().groups_prepared:
+            self.wait_for(ClusterMonitor.all_running)
+        else:
+            self.wait_for_leader()
         if self.prepare():
+            self.wait_for_leader()
+
+    def wait_for_leader(self) -> None:
+        """All servers must follow it only if the system claims `convergence`.  Raises HarnessError."""
+        if self.claims_convergence():
             self.wait_for(ClusterMonitor.converged)
+            return
+        self.wait_for(lambda monitor, names: monitor.converged(names) or monitor.has_leader(names))
+        # A first leader may be alone, until the others have joined it.
+        patience_s = min(JOIN_ROUNDS * self.system.profile().detect_s, self.plan.time.start_s)
+        if not self.monitor.wait(lambda monitor: monitor.converged(self.names), patience_s):
+            self.progress.log(f"beginning without a common leader: {self.monitor.describe(self.names)}")
+
+    def claims_convergence(self) -> bool:
+        claims = self.system.profile().claims
+        return not any(claim.promise == "convergence" and claim.kind == "reported" for claim in claims)
 
     def prepare(self) -> bool:
         """Run the system's `prepare` command, if it has one.  Returns whether it has.  Raises HostError."""

@@ -83,6 +83,7 @@ class Ensemble:
         groups: With hierarchical quorums, the hosts in each group of voters.
         weights: With hierarchical quorums, the weights that are not 1, by host.
         bug: The name of a planted bug, which tests the harness itself.  Empty for the correct server.
+        found_names: The names that servers have given themselves at run time, by host.  Log parsers fill it in.
     """
 
     nodes: Mapping[str, Node]
@@ -90,6 +91,7 @@ class Ensemble:
     groups: Sequence[Sequence[str]] = ()
     weights: Mapping[str, int] = field(default_factory=dict)
     bug: str = ""
+    found_names: dict[str, Sequence[str]] = field(default_factory=dict, compare=False, repr=False)
 
     def sids(self, hosts: Iterable[str]) -> list[int]:
         """Translate host names to server ids.

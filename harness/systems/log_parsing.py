@@ -20,10 +20,16 @@ SIGNATURES_MAX = 100
 """Maximum number of different signatures for one server."""
 LENGTH_MAX = 300
 """Maximum number of characters in a signature, or in a sample of a log."""
+SIGNATURE_CHARS = 100
+"""Number of characters to which `signature_of` cuts a message."""
 LINE_MAX = 500
 """Maximum number of characters of a log line that go into the history."""
 
 _NUMBER = re.compile(r"\b(?:0x[0-9a-f]+|\d+)(?:\.\d+)*", re.IGNORECASE)
+_UUID = re.compile(r"\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", re.IGNORECASE)
+_WORD = re.compile(r"[A-Za-z0-9]+")
+_NUMBERED = re.compile(r"(?![a-f0-9]{4,}$)([A-Za-z]+)[0-9]+")
+_NUMBERS = re.compile(r"\bN(?:[-.:,/+ ]+N\b)+")
 _ABOUT_ELECTIONS = re.compile(r"lead|follow|elect|primary|master|candidate", re.IGNORECASE)
 
 
@@ -54,6 +60,22 @@ def without_numbers(message: str) -> str:
         The message with `N` in place of every number.
     """
     return _NUMBER.sub("N", message)
+
+
+def signature_of(message: str) -> str:
+    """A short signature for a message of any system: without numbers, UUIDs, addresses, hashes and numbered keys.
+
+    >>> signature_of("10.0.0.2:4647 lost  k17 of 5f3a81c2-7d10-4c55-abcd-2b1f6a7c8d90 (server e3f1) after 30ms")
+    'N lost kN of N (server N) after N'
+    """
+
+    def generalize(word: re.Match[str]) -> str:
+        numbered = _NUMBERED.fullmatch(word[0])
+        return word[0] if word[0].isalpha() else f"{numbered[1]}N" if numbered else "N"
+
+    text = _WORD.sub(generalize, _UUID.sub("N", " ".join(message[:LINE_MAX].split())))
+    text = _NUMBERS.sub("N", text)
+    return text if len(text) <= SIGNATURE_CHARS else f"{text[: SIGNATURE_CHARS - 3]}..."
 
 
 class ErrorLimiter:

@@ -12,6 +12,7 @@ after PREFIX:
     {"ready": true}                                        `init`, `after_start` and `ready` have succeeded
     {"failed": "ready", "code": 1, "output": "..."}        a command failed, or keeps failing
     {"answer": "...", "at_s": 12.3, "took_s": 0.01}        the output of `poll`; null if it was too slow or too long
+    {"tick_s": 4}                                          time has passed, and other servers may have named themselves
     {"ended": "..."}                                       why this program killed the server
 
 The rules:
@@ -49,6 +50,8 @@ POLL_DEADLINE_S = 5.0
 """Maximum number of seconds that `poll` and `ready` may take."""
 READY_PAUSE_S = 0.1
 READY_AGAIN_S = 0.5
+TICKS_S = (0.25, 1, 2, 4, 8, 16)
+"""Seconds from the start to each tick.  The controller looks at a log only when it grows."""
 LINGER_S = 2.0
 """Seconds that the rest of the group has to exit after the server."""
 PR_SET_CHILD_SUBREAPER = 36
@@ -246,6 +249,13 @@ def _write_durably(path: str, text: str) -> None:
         os.fsync(file.fileno())
 
 
+def tick() -> None:
+    started = time.monotonic()
+    for tick_s in TICKS_S:
+        time.sleep(max(0.0, started + tick_s - time.monotonic()))
+        log_event(tick_s=tick_s)
+
+
 def become_subreaper() -> None:
     """Become the parent of any daemon that the server leaves behind, if this Python has ctypes."""
     with contextlib.suppress(ImportError, AttributeError, OSError):
@@ -309,6 +319,7 @@ def start(commands: Commands) -> subprocess.Popen[bytes]:
     for wanted, task in (
         (held, commands.wait_until_ready),
         (config.get("poll"), commands.poll_forever),
+        (config.get("ticks"), tick),
         (config.get("clients"), commands.run_clients),
     ):
         if wanted:

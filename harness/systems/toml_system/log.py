@@ -1,22 +1,23 @@
 """Parses the log of a TOML system.
 
-The model.  `server.log` holds the output of `start`, mixed with lines from `commands_on_host`.  Without `[poll]`, the
-state comes from the server's lines.  With it, the state comes from the polls, and the server's lines only report
-errors.  A report is dated by when it appeared in the log, so we never have to parse a timestamp.
+The model.  `server.log` holds the output of `start`, mixed with lines from `commands_on_host`, among them the answers
+to polls.  `[patterns]` turns the server's lines into updates, and `[poll]` the answers.  Both go into one
+`ServerState`, and each change of that is a report.  A report is dated by when it appeared in the log, so we never have
+to parse a timestamp.
 
 The rules:
 
-1.  One line, or one poll, is one report.  Two polls are never combined.
-2.  A server counts as started (the `started` op) once `ready` succeeds, or once it first reports its state.
-3.  A poll that fails or matches no pattern proves nothing.  The server's state becomes unknown, which causes no
-    violation.  After SILENT_S seconds of this the poll counts as unreadable, which makes the verdict unknown.
-    The state is marked `assumed`, so that a wait for the cluster does not take it for an answer.
-4.  A server that reports only a vote has no leader.
+1.  A server counts as started (the `started` op) once `ready` succeeds, or once it first reports its state.
+2.  A poll that fails or matches no pattern proves nothing.  After SILENT_S seconds in which the state is only assumed,
+    the poll counts as unreadable, which makes the verdict unknown.
+3.  If no pattern could show a server that does not lead, a new process counts as one.  That state is marked `implied`.
+4.  If votes are judged, a vote for a name that stays unknown is unreadable.
+5.  Our own line may land in the middle of the server's.  The two parts are matched together.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Annotated, TypedDict
 
@@ -24,7 +25,6 @@ import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.systems.interface import (
-    GrantedEpoch,
     HostTime,
     ProcessStarted,
     ReportedError,
@@ -32,19 +32,23 @@ from onethrone.harness.systems.interface import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
-from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
-from onethrone.harness.systems.toml_system.patterns import Captures, Pattern
+from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, signature_of
+from onethrone.harness.systems.toml_system.commands_on_host import PREFIX, TICKS_S
+from onethrone.harness.systems.toml_system.names import ServerNames
+from onethrone.harness.systems.toml_system.patterns import PatternSet
+from onethrone.harness.systems.toml_system.state import ROLE_KEYS, ServerState, Update, Visibility
 
 LOG = "server.log"
 SILENT_S = 10.0
-"""Seconds without a poll that matches a pattern, before the verdict is unknown."""
+"""Seconds without a poll that shows the server's role, before the verdict is unknown."""
 PENDING_MAX = 100
 """Maximum number of reports that are held back until their server is ready."""
+PARTIAL_MAX = 256 << 10
+"""Maximum number of characters of a server's line that wait for its end."""
 
 WHEN_READ = HostTime()
-Patterns = Mapping[str, Sequence[Pattern]]
-"""By key of `[patterns]`."""
+_IMPLIED = StateReport(WHEN_READ, "FOLLOWING", extra={"implied": True})
+_BAD_EPOCH = "its epoch is not a whole number"
 
 
 class _OwnLine(TypedDict, total=False):
@@ -58,143 +62,161 @@ class _OwnLine(TypedDict, total=False):
     output: str
     ready: object
     ended: str
+    tick_s: float
     answer: str | None
     at_s: float
     took_s: Annotated[float, msgspec.Meta(ge=0, le=1e9)]
 
 
 class PatternLogParser:
-    """Parses one server's log, across its restarts.  Implements `LogParser` and `SupportsUnwrap`."""
+    """Parses one server's log, across its restarts.  Implements `LogParser` and `SupportsUnwrap`.
+
+    Args:
+        host: The server's host.
+        names: The names of all servers.
+        log: The patterns for the server's lines.
+        poll: The patterns for answers.
+        has_ready: Whether the file has a `ready` command.
+        started: Whether the server was already running before the first line.
+        judges_votes: Whether the file claims `votes`.
+    """
 
     path = LOG
 
     def __init__(
-        self, identity: str, patterns: Patterns, *, polls: bool = False, has_ready: bool = False, started: bool = False
+        self,
+        host: str,
+        names: ServerNames,
+        log: PatternSet,
+        poll: PatternSet,
+        *,
+        has_ready: bool = False,
+        started: bool = False,
+        judges_votes: bool = False,
     ) -> None:
-        """`started`: the server was already running before the first line."""
-        self._identity = identity
-        self.patterns = patterns
-        self._polls = polls
+        self._host = host
+        self._names = names
+        self.log = log
+        self.poll = poll
+        self.updates: list[Update] = []
+        """What the latest line said, whether that was news or not."""
         self._held = has_ready
         """Whether this process counts as started only at the event `ready`."""
+        self._judges_votes = judges_votes
+        self._visibility = Visibility(
+            epochs=any(
+                key in ("leads", "no_leader", "epoch") and "epoch" in pattern.fields
+                for key, pattern in (*log.patterns, *poll.patterns)
+            ),
+            followers=self._has("follows"),
+            polled_roles=poll.has(*ROLE_KEYS),
+        )
+        self._initial = None if self._has("follows", "no_leader") else _IMPLIED
         self._errors = ErrorLimiter()
-        self._reset()
-        self._started = started
+        self._reset(started=started)
 
-    def _reset(self) -> None:
+    def _has(self, *keys: str) -> bool:
+        return self.log.has(*keys) or self.poll.has(*keys)
+
+    def _reset(self, *, started: bool = False) -> None:
         """Prepare for the lines of a new process."""
-        self._started = False
+        self._started = started
+        self._state = ServerState(self._names.identity(self._host), self._resolve, self._visibility, fresh=not started)
         self._pending: list[ServerReport] = []
+        self._partial = ""
         self._last: StateReport | None = None
-        """The server's latest report, without its time."""
+        """The server's latest report, without its time and its vote."""
         self._silent_since_s: float | None = None
-        """On the host's clock.  None if the latest poll matched a pattern."""
-        for pattern in (pattern for alternatives in self.patterns.values() for pattern in alternatives):
-            pattern.reset()
+        """On the host's clock.  None unless the state is assumed."""
+        self._all_named = not self._has("alias")
+        """Whether we have stopped waiting for the other servers to report their names."""
+        self.log.reset()
+
+    def _resolve(self, name: str) -> str | None:
+        return self._names.resolve(name, self._host)
 
     def parse(self, line: str) -> Iterator[ServerReport]:
+        self.updates = []
         output, prefix, own_line = line.partition(PREFIX)
-        if output:
-            yield from self._errors_in(output)
-            if not self._polls and (report := self.match(output)) is not None:
-                yield from self._report(report, WHEN_READ)
-        if prefix:
-            try:
-                yield from self._event(msgspec.json.decode(own_line, type=_OwnLine))
-            except (*JSON_ERRORS, KeyError):
-                yield UnreadableLine(line[:LINE_MAX], "the server's own output is mixed into it")
+        output, self._partial = self._partial + output, ""
+        if not prefix:
+            yield from self._line(output)
+            return
+        self._partial = output[:PARTIAL_MAX]
+        try:
+            yield from self._event(msgspec.json.decode(own_line, type=_OwnLine))
+        except (*JSON_ERRORS, KeyError):
+            yield UnreadableLine(line[:LINE_MAX], "the server's own output is mixed into it")
 
     def unwrap(self, line: str) -> str:
-        output, _, own_line = line.partition(PREFIX)
-        if not self._polls:
-            return output
+        output, prefix, own_line = line.partition(PREFIX)
+        if not prefix:
+            return output if self.log.has(*ROLE_KEYS) else ""
         try:
             return msgspec.json.decode(own_line, type=_OwnLine).get("answer") or ""
         except JSON_ERRORS:
             return ""
 
+    def read_answer(self, text: str) -> Update:
+        """What the answer to a poll says.  Raises ValueError if its epoch is not a whole number."""
+        return Update.of(self.poll.match_answer(text), self._resolve, from_poll=True)
+
+    def unmatched(self) -> Iterator[tuple[str, str, str]]:
+        """The table, the key and the text of each pattern that has never matched."""
+        for table in (self.log, self.poll):
+            yield from ((table.name, key, pattern.text) for key, pattern in table.patterns if not pattern.matches)
+
+    def _line(self, text: str) -> Iterator[ServerReport]:
+        """Parse a line from the server."""
+        if not (text and (matches := self.log.match_line(text))):
+            return
+        try:
+            update = Update.of(matches, self._resolve)
+        except ValueError:
+            yield UnreadableLine(text[:LINE_MAX], _BAD_EPOCH)
+            return
+        if update.role is not None or update.highest_epoch >= 0:
+            self.log.interrupt(update.highest_epoch if update.role is None else None)
+        yield from self._note(update, text)
+        self._state.apply_line(update)
+        yield from self._changes(WHEN_READ)
+
     def _event(self, event: _OwnLine) -> Iterator[ServerReport]:
         """Parse a line from `commands_on_host`."""
+        if "answer" in event:
+            yield from self._answer(event["answer"], event["at_s"], event["took_s"])
+            return
         if "started" in event or "gone" in event:
+            yield from self._leftovers()
             self._reset()
             self._held = event.get("held", self._held)
         elif "failed" in event:
             signature = f"failure of `{event['failed'][:LINE_MAX]}`"
             output = " ".join(event["output"].split())
             yield from self._errors.report(WHEN_READ, signature, f"{signature}, exit code {event['code']}: {output}")
-        elif "ready" in event:
-            if not self._started:  # for an attached server it is repeated
-                self._started = True
-                yield ProcessStarted(WHEN_READ)
-                yield from self._pending
+        elif "ready" in event and not self._started:  # for an attached server it is repeated
+            self._started = True
+            yield ProcessStarted(WHEN_READ)
+            yield from self._pending
         elif "ended" in event:
             yield ReportedError(WHEN_READ, event["ended"], event["ended"])
-        else:
-            text, at = event["answer"], HostTime(error_ns=round(event["took_s"] * 1e9))
-            report = None if text is None else self.match(text, from_poll=True)
-            if report is None:
-                yield from self._silence(text, event["at_s"])
-            else:
-                self._silent_since_s = None
-                yield from self._report(report, at)
+        self._all_named |= event.get("tick_s", 0) >= TICKS_S[-1]
+        if event.keys() & {"started", "ready", "tick_s"}:
+            yield from self._changes(WHEN_READ)
 
-    def match(self, text: str, *, from_poll: bool = False) -> StateReport | UnreadableLine | None:
-        """The state that a line or a poll reports, or None."""
-
-        def first(key: str) -> Captures | None:
-            captures = [
-                candidate.match_poll(text) if from_poll else candidate.match_line(text)
-                for candidate in self.patterns[key]
-            ]
-            return next((candidate for candidate in captures if candidate is not None), None)
-
-        leads, follows, no_leader, votes = map(first, ("leads", "follows", "no_leader", "votes"))
+    def _answer(self, text: str | None, at_s: float, took_s: float) -> Iterator[ServerReport]:
         try:
-            granted = None if votes is None else GrantedEpoch(_integer(votes["epoch"]), votes["leader"])
-            if leads is not None or (follows is not None and follows.get("leader") == self._identity):
-                return self._leading(_epoch(leads if leads is not None else follows), granted)
-            if follows is not None:
-                return StateReport(WHEN_READ, "FOLLOWING", follows.get("leader"), _epoch(follows), granted=granted)
-        except (ValueError, KeyError):
-            return UnreadableLine(text[:LINE_MAX], "its epoch is not a whole number")
-        return None if no_leader is None and granted is None else StateReport(WHEN_READ, "LOOKING", granted=granted)
-
-    def _leading(self, epoch: int | None, granted: GrantedEpoch | None) -> StateReport:
-        """In a system with epochs, a line that names none continues a leadership, but cannot establish one."""
-        if epoch is None and self._last is not None and self._last.role == "LEADING":
-            epoch = self._last.epoch
-        unsure = epoch is None and all("epoch" in pattern.groups for pattern in self.patterns["leads"])
-        return StateReport(WHEN_READ, "LEADING", self._identity, epoch, None if unsure else True, granted=granted)
-
-    def _report(self, report: StateReport | UnreadableLine, at: HostTime) -> Iterator[ServerReport]:
-        """Pass the report on, unless it repeats the previous one."""
-        if report == self._last:
+            update = Update(from_poll=True) if text is None else self.read_answer(text)
+        except ValueError:
+            yield UnreadableLine((text or "")[:LINE_MAX], _BAD_EPOCH)
             return
-        if isinstance(report, UnreadableLine):
-            yield report
+        yield from self._note(update, text or "")
+        self._state.apply_answer(update)
+        yield from self._changes(HostTime(error_ns=round(took_s * 1e9)))
+        if not self._state.assumed:
             return
-        self._last = report
-        dated = replace(report, at=at)
-        if self._started:
-            yield dated
-        elif self._held:
-            self._pending = [*self._pending[1 - PENDING_MAX :], dated]
-        else:
-            self._started = True
-            yield ProcessStarted(at)
-            yield dated
-
-    def _silence(self, text: str | None, at_s: float) -> Iterator[ServerReport]:
-        if self._last is None:
-            return  # it has not started yet
         if self._silent_since_s is None:
             self._silent_since_s = at_s
-            # With `established=None`, the checkers assume that the leader continues as before.
-            leads = self._last.role == "LEADING"
-            unknown = StateReport(WHEN_READ, "FOLLOWING")
-            if leads:
-                unknown = StateReport(WHEN_READ, "LEADING", self._identity, self._last.epoch, established=None)
-            yield from self._report(replace(unknown, extra={"assumed": True}), WHEN_READ)
         elif at_s - self._silent_since_s > SILENT_S:
             self._silent_since_s = at_s
             reason = "no pattern matches"
@@ -204,20 +226,51 @@ class PatternLogParser:
                 (text or "")[:LINE_MAX], f"for {SILENT_S:g} s no poll showed the server's state: {reason}"
             )
 
-    def _errors_in(self, line: str) -> list[ReportedError]:
-        for pattern in self.patterns["error"]:
-            if pattern.match_line(line) is not None:
-                return self._errors.report(WHEN_READ, without_numbers(pattern.from_match(line)).strip(), line)
-        return []
+    def _note(self, update: Update, text: str) -> Iterator[ReportedError]:
+        """Handle the parts of an update that are not about the state."""
+        if update.keys:
+            self.updates.append(update)
+        if update.alias is not None:
+            self._names.learn(self._host, update.alias)
+        if update.error is not None:
+            yield from self._errors.report(WHEN_READ, signature_of(update.error), text)
 
+    def _changes(self, at: HostTime) -> Iterator[ServerReport]:
+        """Report each new vote, and the state if it has changed."""
+        self._state.review_leader()
+        if not self._state.assumed:
+            self._silent_since_s = None
+        report = self._state.report or self._initial
+        if report is None:
+            return
+        for vote in self._state.take_votes(all_named=self._all_named):
+            if isinstance(vote, str):
+                yield from self._unknown_candidate(vote)
+            else:
+                self._last = report
+                yield from self._report(replace(report, at=at, granted=vote))
+        if report != self._last:
+            self._last = report
+            yield from self._report(replace(report, at=at))
 
-def _epoch(captures: Captures | None) -> int | None:
-    """Raises ValueError."""
-    return _integer(captures["epoch"]) if captures and "epoch" in captures else None
+    def _report(self, report: StateReport) -> Iterator[ServerReport]:
+        if self._started:
+            yield report
+        elif self._held:
+            self._pending = [*self._pending[1 - PENDING_MAX :], report]
+        else:
+            self._started = True
+            yield ProcessStarted(report.at)
+            yield report
 
+    def _leftovers(self) -> Iterator[ServerReport]:
+        """What a process that has ended still owes us.  Its last line may be cut off, so it can only be an error."""
+        if self._partial and (error := self.log.match_line(self._partial).get("error")):
+            yield from self._errors.report(WHEN_READ, signature_of(error["message"]), self._partial)
+        for vote in self._state.take_votes(all_named=True):
+            if isinstance(vote, str):
+                yield from self._unknown_candidate(vote)
 
-def _integer(text: str) -> int:
-    """Parse a decimal number, or one such as 0x1f.  Raises ValueError."""
-    if len(text) > LINE_MAX:  # Python reads longer hexadecimal numbers than it can print
-        raise ValueError(text)
-    return int(text, 16 if text[:2] in ("0x", "0X") else 10)
+    def _unknown_candidate(self, name: str) -> Iterator[UnreadableLine]:
+        if self._judges_votes:
+            yield UnreadableLine(name, f"it votes for {name!r}, which is the name of no server; see `aliases`")

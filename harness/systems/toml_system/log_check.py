@@ -6,6 +6,7 @@ of our polls, the whole text counts as the output of one poll.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
@@ -47,9 +48,12 @@ class LogCheck:
         polls = isinstance(self._system, TomlSystem) and self._system.polls
         poll_parser = self._parser if polls and isinstance(self._parser, PatternLogParser) else None
         if poll_parser is not None and not any(PREFIX in line for line in lines):
-            report = poll_parser.match(text, from_poll=True)
-            if report is not None:
-                yield self._explain(1, text.strip(), [report])
+            answer = PREFIX + json.dumps({"answer": text, "at_s": 0, "took_s": 0})
+            reports = [
+                report for line in (PREFIX + '{"ready": true}', answer, answer) for report in poll_parser.parse(line)
+            ]
+            if not isinstance(reports[-1], ProcessStarted):
+                yield self._explain(1, text.strip(), reports[-1:])
             return
         for number, line in enumerate(lines, 1):
             reports = list(self._parser.parse(line))
@@ -59,8 +63,8 @@ class LogCheck:
 
     def unmatched(self) -> Iterator[tuple[str, str]]:
         """The keys and the texts of the patterns that never matched."""
-        for key, patterns in self._parser.patterns.items() if isinstance(self._parser, PatternLogParser) else ():
-            yield from ((key, pattern.text) for pattern in patterns if not pattern.matches)
+        if isinstance(self._parser, PatternLogParser):
+            yield from ((key, text) for _, key, text in self._parser.unmatched())
 
     def _explain(self, number: int, text: str, reports: list[ServerReport]) -> CheckedLine:
         meaning = ", ".join(filter(None, map(self._describe, reports)))

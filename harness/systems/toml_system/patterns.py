@@ -1,40 +1,106 @@
-"""The patterns of a TOML system, which find a server's state in its log or in the output of a poll.
+"""The patterns of a TOML system, which find fields in a server's log or in the answer to a poll.
 
-The model.  A pattern is a regular expression in RE2, so matching takes time in proportion to the text, whatever the
-pattern.  The groups `epoch` and `leader` capture values.  A pattern with several lines matches
+The model.  A pattern matches a text, and captures values such as `epoch` and `leader`.  There are two kinds.
+
+A *regular expression* is in RE2, so matching takes time in proportion to the text, whatever the pattern.  Its groups
+capture the values.  One with several lines matches
 
 *   in a log: lines in that order, with any others between them.  The event happens at the last one;
-*   in a poll: one output in which all of them match, in any order.
+*   in a poll: one answer in which all of them match, in any order.
 
->>> log = Pattern("vote for me in (?P<epoch>\\\\d+)\\nelected")
+A *JSON pattern* is a table of JMESPath expressions.  It matches a JSON document anywhere in the text, if `when` is true
+of it and every other expression has a value.
+
+Neither kind matches if it captures an empty name: `leader=` names no leader.
+
+>>> log = PatternSet("patterns", {"leads": ["vote for me in (?P<epoch>\\\\d+)\\nelected"]})
 >>> [log.match_line(line) for line in ("vote for me in 3", "noise", "I am elected", "I am elected")]
-[None, None, {'epoch': '3'}, None]
->>> Pattern("leader\\nterm=(?P<epoch>\\\\d+)").match_poll("term=3 role=leader")
-{'epoch': '3'}
+[{}, {}, {'leads': {'epoch': '3'}}, {}]
+>>> poll = PatternSet("poll", {"leads": [{"when": "raft.state == 'Leader'", "epoch": "raft.term"}]})
+>>> poll.match_answer('warning: no TLS {"raft": {"state": "Leader", "term": 3}}')
+{'leads': {'epoch': '3'}}
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import contextlib
+import json
+import re
+import warnings
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import Any
 
+import jmespath
 import re2  # type: ignore[import-untyped]
+from jmespath.exceptions import JMESPathError
+from jmespath.functions import Functions
 
-GROUPS = {
+from onethrone.harness import UsageError
+from onethrone.harness.common import toml
+
+FIELDS = {
     "leads": ("epoch",),
     "follows": ("leader", "epoch"),
-    "no_leader": (),
+    "no_leader": ("epoch",),
+    "steps_down": ("epoch",),
+    "epoch": ("epoch",),
     "votes": ("leader", "epoch"),
-    "error": (),
+    "alias": ("alias",),
+    "error": ("message",),
 }
-"""The groups that a pattern may have, by key of `[patterns]`.  `votes` needs both."""
+"""The values that a pattern may capture, by its key."""
+_NEEDS_ALL = {
+    "epoch": "the number of the server's epoch",
+    "votes": "whom the server voted for, and in which epoch",
+    "alias": "a name of this server",
+}
+"""The keys whose patterns must capture all of their values, and what those mean."""
 
+INTERRUPTED = "interrupted"
+"""A mark among the captures of several lines: the server's state changed between them."""
+BROKEN_MAX = 100
+"""Maximum number of brackets in one text that are tried in vain as the start of a JSON document."""
+DIGITS_MAX = 100
+"""Maximum length of an epoch.  Python reads longer hexadecimal numbers than it can print."""
+
+Source = str | Mapping[str, str]
+"""A pattern as the file has it."""
 Captures = dict[str, str]
-"""The values of the groups that matched, by name."""
+"""The values that a pattern captured, by name."""
+Fill = Callable[[str, Callable[[str], str]], str]
+"""Replaces the placeholders of a text, passing their values through a function that quotes them."""
+
+_BRACKET = re.compile(r"[{\[]")
+_PLACEHOLDER = re.compile(r"\{[a-z]+\}")
+_DOUBLE_QUOTED = re.compile(r'[=!]=\s*"')
+_LITERAL = re.compile(r"'[^']*'|`[^`]*`")
+_DECODER = json.JSONDecoder(strict=False)
 
 
-class Pattern:
-    """One pattern.  It remembers which of its lines have matched so far."""
+class Text:
+    """A line or an answer, which is searched for JSON at most once."""
+
+    def __init__(self, text: str) -> None:
+        self.text = text
+
+    @cached_property
+    def documents(self) -> list[Any]:
+        """The JSON objects and arrays in it.  The complete parts of a document that is cut off do not count."""
+        documents, position, broken = [], 0, 0
+        while broken < BROKEN_MAX and (bracket := _BRACKET.search(self.text, position)):
+            try:
+                document, position = _DECODER.raw_decode(self.text, bracket.start())
+                documents.append(document)
+            except json.JSONDecodeError as error:
+                position, broken = max(error.pos, bracket.end()), broken + 1
+            except (ValueError, RecursionError):  # a huge number, or brackets without end
+                break
+        return documents
+
+
+class RegexPattern:
+    """A regular expression.  It remembers which of its lines have matched so far."""
 
     def __init__(self, text: str) -> None:
         """Raises `re2.error`."""
@@ -44,72 +110,262 @@ class Pattern:
         options = re2.Options()
         options.log_errors = False
         self._lines = [re2.compile(line, options=options) for line in text.split("\n") if line]
+        self.fields = [name for line in self._lines for name in line.groupindex]
         self._partial: list[Captures] = []
         """The captures of the lines that have matched so far."""
-
-    @property
-    def groups(self) -> list[str]:
-        return [name for line in self._lines for name in line.groupindex]
+        self._advanced = False
+        """Whether the latest line of the log is one of them."""
 
     def reset(self) -> None:
         """Discard a partial match, because the next line comes from a new process."""
         self._partial = []
 
-    def match_line(self, text: str) -> Captures | None:
+    def interrupt(self, epoch: int | None) -> None:
+        """The latest line changed the server's role (None), or named this epoch.  That may outdate a partial match."""
+        if self._partial and not self._advanced:
+            with contextlib.suppress(KeyError, ValueError):
+                if epoch is None or epoch > integer(_merge(self._partial)["epoch"]):
+                    self._partial[0][INTERRUPTED] = ""
+
+    def match_line(self, line: Text) -> Captures | None:
         """The captures if this line of a log completes the pattern, or else None."""
         for index in range(min(len(self._partial), len(self._lines) - 1), -1, -1):
-            captures = _search(self._lines[index], text)
+            captures = _search(self._lines[index], line.text)
             if captures is not None:
-                self._partial = [*self._partial[:index], captures]
-                return self._complete() if index == len(self._lines) - 1 else None
+                self._partial, self._advanced = [*self._partial[:index], captures], True
+                if index < len(self._lines) - 1:
+                    return None
+                captures, self._partial = _merge(self._partial), []
+                return captures
+        self._advanced = False
         return None
 
-    def match_poll(self, text: str) -> Captures | None:
-        """The captures if every line of the pattern matches in the output of a poll, or else None."""
-        captures = [_search(line, text) for line in self._lines]
-        if None in captures:
-            return None
-        self.matches += 1
-        return _merge(captures)
+    def match_answer(self, answer: Text) -> Captures | None:
+        """The captures if every line of the pattern matches in the answer, or else None."""
+        captures = [_search(line, answer.text) for line in self._lines]
+        return None if None in captures else _merge(captures)
 
     def from_match(self, line: str) -> str:
         """The line that completed the pattern, from the start of the match."""
         match = self._lines[-1].search(line)
-        return line if match is None else line[match.start() :]
-
-    def _complete(self) -> Captures:
-        self.matches += 1
-        captures, self._partial = _merge(self._partial), []
-        return captures
+        return line if match is None else line[match.start() :].partition("\n")[0]
 
 
 def _search(line: Any, text: str) -> Captures | None:
     match = line.search(text)
-    return None if match is None else {name: value for name, value in match.groupdict().items() if value is not None}
+    if match is None:
+        return None
+    captures = {name: value for name, value in match.groupdict().items() if value is not None}
+    return None if "" in (captures.get("leader"), captures.get("alias")) else captures
 
 
 def _merge(lines: list[Any]) -> Captures:
     return {name: value for captures in lines for name, value in captures.items()}
 
 
+class JsonPattern:
+    """A table of JMESPath expressions.  If one begins with `[`, they also see the list of a text's documents."""
+
+    def __init__(self, table: Mapping[str, str]) -> None:
+        """Raises `JMESPathError`."""
+        self.text = "{ " + ", ".join(f"{name} = {json.dumps(text)}" for name, text in table.items()) + " }"
+        self.matches = 0
+        """How many times it has matched."""
+        self._values = {name: _compile(text) for name, text in table.items()}
+        self._when = self._values.pop("when", None)
+        self._indexes = any(text.lstrip().startswith("[") for text in table.values())
+        self.fields = list(self._values)
+
+    def match_answer(self, answer: Text) -> Captures | None:
+        """The captures in the first document that matches, or None."""
+        documents = answer.documents
+        for document in [*documents, documents] if self._indexes and documents else documents:
+            with contextlib.suppress(JMESPathError, TypeError, ValueError, ArithmeticError, RecursionError):
+                if self._when is None or _is_true(self._when.search(document)):
+                    captures = {name: _as_text(value.search(document)) for name, value in self._values.items()}
+                    if all(captures.values()):
+                        return captures
+        return None
+
+    match_line = match_answer
+
+    def from_match(self, line: str) -> str:
+        """The whole line: a match has no position."""
+        return line
+
+
+def _compile(expression: str) -> Any:
+    with warnings.catch_warnings(action="ignore"):  # about `leader` in backticks, which still means the string
+        return jmespath.compile(expression)
+
+
+def _is_true(value: Any) -> bool:
+    """As in JMESPath, where the number 0 is true."""
+    return bool(value) or type(value) in (int, float)
+
+
+def _as_text(value: Any) -> str:
+    """A string or a number as text, so that 5, 5.0, "5" and {"$numberLong": "5"} are the same.  Otherwise ""."""
+    if isinstance(value, dict) and len(value) == 1 and next(iter(value)).startswith("$"):
+        (value,) = value.values()
+    if type(value) in (int, float):
+        return str(value).removesuffix(".0")
+    return value if isinstance(value, str) else ""
+
+
+Pattern = RegexPattern | JsonPattern
+
+
+class PatternSet:
+    """The patterns of one table of the file, for one server.  It is false if it has none.
+
+    Args:
+        name: The name of the table.
+        sources: The alternatives of each key.
+        fill: Replaces their placeholders.
+
+    Raises:
+        UsageError: The value of a placeholder breaks a pattern.
+    """
+
+    def __init__(self, name: str, sources: Mapping[str, Sequence[Source]], fill: Fill = lambda text, _: text) -> None:
+        self.name = name
+        self.patterns = [(key, self._pattern(key, source, fill)) for key in sources for source in sources[key]]
+        """Each with its key."""
+
+    def _pattern(self, key: str, source: Source, fill: Fill) -> Pattern:
+        filled: Source
+        if isinstance(source, str):
+            filled = fill(source, escape)
+        else:
+            filled = {name: fill(text, lambda value: value.replace("'", "\\'")) for name, text in source.items()}
+        if filled not in (source, "") and (problem := next(problems(key, filled), "")):
+            raise UsageError(f"with its placeholders filled in, it {problem}", where=f"[{self.name}] {key}")
+        return RegexPattern(filled) if isinstance(filled, str) else JsonPattern(filled)
+
+    def __bool__(self) -> bool:
+        return bool(self.patterns)
+
+    def has(self, *keys: str) -> bool:
+        """Whether it has a pattern for one of these keys."""
+        return any(key in keys for key, _ in self.patterns)
+
+    def match_line(self, line: str) -> dict[str, Captures]:
+        """Match the next line of a log.  Returns, by key, the captures of its first alternative that matches."""
+        text = Text(line)
+        return self._first_of_each([pattern.match_line(text) for _, pattern in self.patterns], line)
+
+    def match_answer(self, answer: str) -> dict[str, Captures]:
+        """The same for a text that stands alone, such as the answer to a poll."""
+        text = Text(answer)
+        return self._first_of_each([pattern.match_answer(text) for _, pattern in self.patterns], answer)
+
+    def _first_of_each(self, results: list[Captures | None], text: str) -> dict[str, Captures]:
+        matches: dict[str, Captures] = {}
+        for (key, pattern), captures in zip(self.patterns, results, strict=True):
+            if captures is not None:
+                pattern.matches += 1
+                matches.setdefault(
+                    key, {"message": pattern.from_match(text)} | captures if key == "error" else captures
+                )
+        return matches
+
+    def interrupt(self, epoch: int | None) -> None:
+        """See `RegexPattern.interrupt`."""
+        for key, pattern in self.patterns:
+            if key in ("leads", "follows") and isinstance(pattern, RegexPattern):
+                pattern.interrupt(epoch)
+
+    def reset(self) -> None:
+        """Discard partial matches, because the next line comes from a new process."""
+        for _, pattern in self.patterns:
+            if isinstance(pattern, RegexPattern):
+                pattern.reset()
+
+
+def integer(text: str) -> int:
+    """Parse an epoch: a decimal number, or one such as 0x1f.  Raises ValueError."""
+    if len(text) > DIGITS_MAX:
+        raise ValueError(text)
+    return int(text, 16 if text[:2] in ("0x", "0X") else 10)
+
+
 def escape(text: str) -> str:
-    """A pattern that matches exactly this text."""
+    """A regular expression that matches exactly this text."""
     return str(re2.escape(text))
 
 
-def problems(key: str, text: str) -> Iterator[str]:
-    """What is wrong with a pattern for this key of `[patterns]`."""
+# ---- validation ------------------------------------------------------------------------------------------------------
+
+
+def as_lists(table: dict[str, Any]) -> dict[str, Any]:
+    """A table of the file in which each key of `FIELDS` has a list, even if it has one pattern."""
+    return {key: [value] if key in FIELDS and not isinstance(value, list) else value for key, value in table.items()}
+
+
+def captures(source: Any, name: str) -> bool:
+    """Whether a pattern, which may be invalid, captures this value."""
+    return f"<{name}>" in source if isinstance(source, str) else isinstance(source, dict) and name in source
+
+
+def problems(key: str, source: Any) -> Iterator[str]:
+    """What is wrong with a pattern for this key."""
+    if isinstance(source, str):
+        yield from _regex_problems(key, source)
+    elif isinstance(source, dict) and all(isinstance(text, str) for text in source.values()):
+        yield from _json_problems(key, source)
+    else:
+        yield f"needs a regular expression, or a table of JMESPath expressions, not {toml.describe_value(source)}"
+
+
+def _regex_problems(key: str, text: str) -> Iterator[str]:
     try:
-        pattern = Pattern(text)
+        pattern = RegexPattern(text)
     except re2.error as error:
         reason = error.args[0]
         yield f"is not a valid RE2 pattern: {reason.decode(errors='replace') if isinstance(reason, bytes) else reason}"
         return
     if not text.strip():
         yield "is empty, and would match every line"
-    allowed = GROUPS[key]
-    for name in pattern.groups:
+    yield from _field_problems(key, pattern.fields, "group")
+
+
+def _json_problems(key: str, table: dict[str, str]) -> Iterator[str]:
+    if not table:
+        yield "is empty, and would match every document"
+    yield from _field_problems(key, [name for name in table if name != "when"], "key")
+    for name, text in table.items():
+        if problem := _expression_problem(text):
+            yield f"has an invalid JMESPath expression for {name}: {problem}"
+
+
+def _field_problems(key: str, names: list[str], noun: str) -> Iterator[str]:
+    allowed = FIELDS[key]
+    for name in names:
         if name not in allowed:
-            yield f"has a group {name!r}; it may have {' and '.join(allowed) or 'none'}"
-    if key == "votes" and set(allowed) - set(pattern.groups):
-        yield "needs the groups leader and epoch: whom the server voted for, and in which epoch"
+            yield f"has a {noun} {name!r}; it may have {'when, ' * (noun == 'key')}{' and '.join(allowed)}"
+    if key in _NEEDS_ALL and set(allowed) - set(names):
+        yield f"needs the {noun}{'s' * (len(allowed) > 1)} {' and '.join(allowed)}: {_NEEDS_ALL[key]}"
+
+
+def _expression_problem(text: str) -> str:
+    quotes = "write a string as 'leader', and a number or a boolean as `1` or `true`"
+    try:
+        functions = set(_functions(_compile(_PLACEHOLDER.sub("1", text)).parsed))
+    except (JMESPathError, ValueError, RecursionError):
+        return f"{toml.describe_value(text)} cannot be parsed; {quotes}, and a key with a hyphen in double quotes"
+    # Both would be the name of a field, which is null, and equal to every other field that is missing.
+    bare = _LITERAL.sub("''", text)
+    if _DOUBLE_QUOTED.search(bare) or re.search(r"[=!]=\s*(true|false)\b", bare):
+        return f"it compares with the name of a field; {quotes}"
+    unknown = sorted(functions - set(Functions.FUNCTION_TABLE))  # type: ignore[attr-defined]
+    return f"there is no function {unknown[0]}()" if unknown else ""
+
+
+def _functions(node: Any) -> Iterator[str]:
+    """The functions that an expression calls.  JMESPath itself looks them up only when it gets there."""
+    if isinstance(node, dict):
+        if node["type"] == "function_expression":
+            yield node["value"]
+        for child in node["children"]:
+            yield from _functions(child)

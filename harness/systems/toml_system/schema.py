@@ -45,6 +45,8 @@ from onethrone.harness.systems.toml_system import patterns, placeholders, progra
 from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
 
 Texts = tuple[str, ...]
+Patterns = tuple[Any, ...]
+"""Alternatives.  Once the file is valid, each is a `patterns.Source`."""
 
 SERVER_COMMANDS = ("start", "ready", "init", "join", "after_start", "step_down")
 """The keys of the top level that are shell commands."""
@@ -69,23 +71,30 @@ class PeersTable(msgspec.Struct, frozen=True):
     separator: str = ","
 
 
-class PollTable(msgspec.Struct, frozen=True):
-    """A command that prints a server's state, and is run repeatedly.  Without it, the state comes from the log."""
-
-    command: str = ""
-    every_s: Annotated[float, Meta(ge=0.05, le=60)] = 0.5
-
-
 class PatternsTable(msgspec.Struct, frozen=True):
-    """Patterns for the lines of a log, or for the output of a poll.  Several for one key are alternatives."""
+    """Patterns for the lines of a log.  Several for one key are alternatives."""
 
     RENAMED: ClassVar = {"looks": "no_leader", "complains": "error"}
 
-    leads: Texts = ()
-    follows: Texts = ()
-    no_leader: Texts = ()
-    votes: Texts = ()
-    error: Texts = ()
+    leads: Patterns = ()
+    follows: Patterns = ()
+    no_leader: Patterns = ()
+    steps_down: Patterns = ()
+    epoch: Patterns = ()
+    votes: Patterns = ()
+    alias: Patterns = ()
+    error: Patterns = ()
+
+    def by_key(self) -> dict[str, Patterns]:
+        """The keys that have patterns."""
+        return {key: getattr(self, key) for key in patterns.FIELDS if getattr(self, key)}
+
+
+class PollTable(PatternsTable, frozen=True):
+    """A command that prints a server's state and is run repeatedly, and the patterns for its answers."""
+
+    command: str = ""
+    every_s: Annotated[float, Meta(ge=0.05, le=60)] = 0.5
 
 
 class ClientsTable(msgspec.Struct, frozen=True):
@@ -129,6 +138,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     title: str = ""
     """The name that reports show, before the version."""
     id: str = "{host}"
+    aliases: Texts = ()
+    """More names by which servers refer to this one."""
     epoch_word: Word = "epoch"
     leader_word: Word = "leader"
     follower_word: Word = "follower"
@@ -153,6 +164,23 @@ class SystemFile(msgspec.Struct, frozen=True):
     """The `EventLines` of each event that can trigger a fault, by name."""
     clients: ClientsTable | None = None
     claims: dict[str, Any] = msgspec.field(default_factory=dict)
+
+    @property
+    def poll_patterns(self) -> dict[str, Patterns]:
+        """The patterns for answers.  A `[poll]` without any takes those of `[patterns]`, but for `error`."""
+        if own := self.poll.by_key():
+            return own
+        return {key: found for key, found in self.patterns.by_key().items() if self.poll.command and key != "error"}
+
+    @property
+    def log_patterns(self) -> dict[str, Patterns]:
+        """The patterns for the server's own lines."""
+        taken = () if self.poll.by_key() else self.poll_patterns
+        return {key: found for key, found in self.patterns.by_key().items() if key not in taken}
+
+    def sources(self, *keys: str) -> list[Any]:
+        """The patterns of these keys, from both tables."""
+        return [source for table in (self.patterns, self.poll) for key in keys for source in getattr(table, key)]
 
     def bound_s(self, promise: str) -> float | None:
         """The claimed bound of a promise in seconds, or None if it is not claimed."""
@@ -190,13 +218,10 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
 
 
 def _decode(document: dict[str, Any], problems: list[Problem]) -> SystemFile:
-    if isinstance(table := document.get("patterns"), dict):
-        document = document | {"patterns": _as_lists(table)}
+    for name in ("patterns", "poll"):
+        if isinstance(table := document.get(name), dict):
+            document = document | {name: patterns.as_lists(table)}
     return toml.decode(document, SystemFile, problems)
-
-
-def _as_lists(table: dict[str, Any]) -> dict[str, Any]:
-    return {key: [value] if isinstance(value, str) else value for key, value in table.items()}
 
 
 def _files(system: SystemFile, path: Path, problems: list[Problem]) -> dict[str, str | Path]:
@@ -295,13 +320,16 @@ def _client_problems(clients: ClientsTable) -> Iterator[Problem]:
 
 
 def _pattern_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
-    if "patterns" not in document:
+    polled = bool(system.poll.by_key())
+    if "patterns" not in document and not polled:
         yield Problem("", "patterns", "is missing: the regular expressions that show who leads")
-    elif isinstance(document["patterns"], dict) and not document["patterns"].get("leads"):
-        yield Problem("patterns", "leads", "is missing: without it, nobody knows who leads")
-    for key in system.patterns.__struct_fields__:
-        for pattern in getattr(system.patterns, key):
-            yield from (Problem("patterns", key, problem) for problem in patterns.problems(key, pattern))
+    elif isinstance(document.get("patterns", {}), dict) and not system.sources("leads"):
+        yield Problem("poll" if polled else "patterns", "leads", "is missing: without it, nobody knows who leads")
+    if polled and not system.poll.command:
+        yield Problem("poll", "command", "is missing: the command whose answers these patterns match")
+    for name, table in (("patterns", system.patterns), ("poll", system.poll)):
+        for key, alternatives in table.by_key().items():
+            yield from (Problem(name, key, text) for source in alternatives for text in patterns.problems(key, source))
 
 
 def _claim_problems(system: SystemFile) -> Iterator[Problem]:
@@ -323,17 +351,16 @@ def _claim_problems(system: SystemFile) -> Iterator[Problem]:
 
 
 def _unmet_needs(system: SystemFile) -> Iterator[Problem]:
-    if "unique-leader" in system.claims and not all("<epoch>" in pattern for pattern in system.patterns.leads):
+    has_epochs = any(patterns.captures(source, "epoch") for source in system.sources("leads", "no_leader", "epoch"))
+    if "unique-leader" in system.claims and not has_epochs:
         yield Problem("claims", "unique-leader", "needs a group epoch in [patterns] leads, to show what a server leads")
-    if "votes" in system.claims and not system.patterns.votes:
+    if "votes" in system.claims and not system.sources("votes"):
         yield Problem("claims", "votes", "needs [patterns] votes, to show them")
     for promise in ("durability", "linearizable-reads"):
         if promise in system.claims and system.clients is None:
             yield Problem("claims", promise, "needs [clients], to write and read values")
-    if "stepping-down" in system.claims and not system.patterns.no_leader:
-        yield Problem(
-            "claims", "stepping-down", "needs [patterns] no_leader, to show that a server has stopped leading"
-        )
+    if "stepping-down" in system.claims and not system.sources("no_leader", "steps_down"):
+        yield Problem("claims", "stepping-down", "needs a pattern steps_down or no_leader, to show a leader giving up")
 
 
 def _bound_s(claim: Any) -> float | None:

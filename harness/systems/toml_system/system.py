@@ -27,9 +27,17 @@ from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.toml_system import clients_on_host, commands_on_host, programs, steps_on_host
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser
-from onethrone.harness.systems.toml_system.patterns import Pattern, escape, problems
+from onethrone.harness.systems.toml_system.names import ServerNames
+from onethrone.harness.systems.toml_system.patterns import PatternSet
 from onethrone.harness.systems.toml_system.placeholders import fill
-from onethrone.harness.systems.toml_system.schema import BOUNDED, SERVER_COMMANDS, SystemFile, parse, read_document
+from onethrone.harness.systems.toml_system.schema import (
+    BOUNDED,
+    SERVER_COMMANDS,
+    Patterns,
+    SystemFile,
+    parse,
+    read_document,
+)
 
 PROGRAM, COMMANDS = "commands_on_host.py", "commands.json"
 STEPS_PROGRAM = "steps_on_host.py"
@@ -98,10 +106,15 @@ class TomlSystem:
         self._attached = attached
         self._file = file
         self._nodes = ensemble.nodes
+        configured = {
+            host: [self.identity(host), *(fill(alias, self._values(host)) for alias in file.aliases)]
+            for host in self._nodes
+        }
+        self.names = ServerNames(self._nodes, configured, ensemble.found_names)
 
     @property
     def polls(self) -> bool:
-        """Whether a server's state comes from polls rather than from its log."""
+        """Whether a server's state is polled."""
         return bool(self._file.poll.command)
 
     def profile(self) -> Profile:
@@ -132,7 +145,9 @@ class TomlSystem:
         if promise not in BOUNDED:
             return PromiseClaim(promise)
         bound_s, formula = file.bound_s(promise) or bound_s, "as its file claims"
-        if self.polls:
+        if self.polls and file.log_patterns.keys() - {"error", "alias"}:  # a line of the log can void one answer
+            bound_s, formula = bound_s + 2 * file.poll.every_s, f"{formula}, and the time of two polls"
+        elif self.polls:
             bound_s, formula = bound_s + file.poll.every_s, f"{formula}, and the time between two polls"
         return PromiseClaim(promise, "within", bound_s, formula)
 
@@ -140,14 +155,20 @@ class TomlSystem:
         return fill(self._file.id, self._node_values(host))
 
     def log_parser(self, host: str) -> PatternLogParser:
-        table, values = self._file.patterns, self._values(host)
-        patterns = {
-            key: [_pattern(key, fill(text, values, escape)) for text in getattr(table, key)]
-            for key in table.__struct_fields__
-        }
+        file = self._file
         return PatternLogParser(
-            self.identity(host), patterns, polls=self.polls, has_ready=bool(self._file.ready), started=self._attached
+            host,
+            self.names,
+            self._pattern_set("patterns", file.log_patterns, host),
+            self._pattern_set("poll" if file.poll.by_key() else "patterns", file.poll_patterns, host),
+            has_ready=bool(file.ready),
+            started=self._attached,
+            judges_votes="votes" in file.claims,
         )
+
+    def _pattern_set(self, table: str, sources: Mapping[str, Patterns], host: str) -> PatternSet:
+        values = self._values(host)
+        return PatternSet(table, sources, lambda text, quote: fill(text, values, quote))
 
     def clients(self) -> CommandClients | None:
         clients = self._file.clients
@@ -195,6 +216,7 @@ class TomlSystem:
             "log_files": [fill(name, values) for name in file.log_files],
             "poll": fill(file.poll.command, values),
             "every_s": file.poll.every_s,
+            "ticks": bool(file.sources("alias")),
             "files": {name: _content(entry, values) for name, entry in file.files.items()},
             "clients": file.clients
             and {
@@ -268,10 +290,3 @@ class TomlSystem:
 def _content(entry: str | Path, values: Mapping[str, str]) -> str:
     """The content of an entry of `[files]`.  Bytes that are not UTF-8 are escaped, so that JSON can carry them."""
     return fill(entry, values) if isinstance(entry, str) else entry.read_bytes().decode(errors="surrogateescape")
-
-
-def _pattern(key: str, text: str) -> Pattern:
-    """Raises UsageError, because the value of a placeholder can break a valid pattern."""
-    if text.strip() and (problem := next(problems(key, text), "")):
-        raise UsageError(f"with its placeholders filled in, it {problem}", where=f"[patterns] {key}")
-    return Pattern(text)

@@ -1,0 +1,100 @@
+"""Works out which server a name in a log or in an answer stands for.
+
+The model.  A server has one `id`, and any number of other names.  A name is looked up in this order:
+
+1.  the ids and the `aliases` of the file.  An alias that every server has, such as "self", means the one that uses it;
+2.  the names that servers have reported as their own (the pattern `alias`).  They outlast a restart;
+3.  the start of a long hexadecimal name: `5f3a` stands for `5f3a81c2-...`, and the other way round;
+4.  a host's name or address within the name, as in `10.0.0.2:4647`, `tcp://n2:7000`, `rabbit@n2` or `n2.global`.
+
+The first step that finds a server decides.  If it finds two, the name stands for nobody.
+
+>>> names = ServerNames({"n1": Node("n1", 1, "10.0.0.1"), "n2": Node("n2", 2, "10.0.0.2")}, {"n1": ["a"], "n2": ["b"]})
+>>> names.learn("n2", "5f3a81c2-7d10-4c55-9d0e-2b1f6a7c8d90")
+>>> [names.resolve(name, "n1") for name in ("a", "5f3a", "http://10.0.0.2:2380", "10.0.0.20")]
+['a', 'b', 'b', None]
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+
+from onethrone.harness import UsageError
+from onethrone.harness.systems.interface import Node
+
+FOUND_MAX = 32
+"""Maximum number of reported names that are kept for one server: the latest ones."""
+PREFIX_MIN = 4
+"""Minimum length of the start of a name that stands for the whole."""
+
+_LONG_HEX = re.compile(r"[0-9a-f-]{16,}")
+_WORD = re.compile(r"[\w.-]+|(?<=\[)[0-9a-f:]+(?=\])")
+
+
+class ServerNames:
+    """The names of an ensemble's servers.  Each host's thread may `learn` that host's names while others `resolve`.
+
+    Args:
+        nodes: The servers, by host.
+        configured: The id of each host's server, and then its aliases.
+        found: Where to keep the names that servers report, by host.  The releases of a mixed ensemble share it.
+
+    Raises:
+        UsageError: One server's alias is another's id or alias.
+    """
+
+    def __init__(
+        self,
+        nodes: Mapping[str, Node],
+        configured: Mapping[str, Sequence[str]],
+        found: dict[str, Sequence[str]] | None = None,
+    ) -> None:
+        self._nodes = nodes
+        self._configured = configured
+        self._found = {} if found is None else found
+        for host, (_, *aliases) in configured.items():
+            for alias in aliases:
+                others = [other for other in configured if other != host and alias in configured[other]]
+                if others and not self._means_self(alias):
+                    raise UsageError(
+                        f"{alias!r} would be a name of both {host} and {others[0]}",
+                        where="aliases",
+                        remedy="Remove the alias, or capture more of the name in your patterns.",
+                    )
+
+    def _means_self(self, name: str) -> bool:
+        return all(name in names[1:] for names in self._configured.values())
+
+    def identity(self, host: str) -> str:
+        """The id of a host's server."""
+        return self._configured[host][0]
+
+    def learn(self, host: str, name: str) -> None:
+        """Note that the server on a host calls itself by this name."""
+        known = self._found.get(host, ())
+        if name not in known:
+            self._found[host] = (*known[1 - FOUND_MAX :], name)
+
+    def resolve(self, name: str, speaker: str) -> str | None:
+        """The id of the server that the one on the host `speaker` means by a name.  None if that is not known."""
+        if self._means_self(name):
+            return self.identity(speaker)
+        for test in self._tests(name):
+            if hosts := list(filter(test, self._nodes)):
+                return self.identity(hosts[0]) if len(hosts) == 1 else None
+        return None
+
+    def _tests(self, name: str) -> Iterator[Callable[[str], bool]]:
+        """For each step of the lookup, whether it finds a host."""
+        configured, found, nodes = self._configured, self._found, self._nodes
+        yield lambda host: name in configured[host]
+        yield lambda host: name in found.get(host, ())
+        yield lambda host: any(_abbreviates(name, known) for known in (*configured[host], *found.get(host, ())))
+        words = {name, *_WORD.findall(name)}
+        yield lambda host: nodes[host].address in words or any(f"{word}.".startswith(f"{host}.") for word in words)
+
+
+def _abbreviates(one: str, other: str) -> bool:
+    short, long = sorted((one.lower(), other.lower()), key=len)
+    return len(short) >= PREFIX_MIN and long.startswith(short) and _LONG_HEX.fullmatch(long) is not None
