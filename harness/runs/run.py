@@ -81,6 +81,8 @@ LOG = logging.getLogger("onethrone.run")
 
 MAKE_ROOM = "Make room there, or keep results elsewhere with --results."
 
+REFUSALS: dict[type, str] = {UnreadableLog: "a log is not understood", UnusableClients: "the client does not start"}
+
 WRITE_OUTCOMES = {"ok": "acknowledged", "fail": "failed", "info": "with an unknown outcome"}
 JOIN_ROUNDS = 3
 """How long a run waits for followers that it does not need, in multiples of the system's `detect_s`."""
@@ -212,9 +214,7 @@ def _conclude(run: _Run, error: BaseException | None, refuse_logs: bool) -> RunO
     failure = "" if error is None else _describe_error(error, run.folder)
     refusal = error if refuse_logs and isinstance(error, UnreadableLog | UnusableClients) else None
     if failure:
-        run.progress.log(
-            f"the run ended early: {'a log is not understood' if isinstance(refusal, UnreadableLog) else _first_line(failure)}"
-        )
+        run.progress.log(f"the run ended early: {REFUSALS.get(type(refusal), failure)}")
     if repair := run.repair():
         LOG.error("%s", repair)
     outcome = judge(run.folder, run.progress, failure, interrupted=isinstance(error, KeyboardInterrupt))

@@ -63,7 +63,7 @@ PAUSED_READ_S = 120.0
 LEADER_POLL_S = 0.05
 SCOUT_S = 5.0
 """Maximum number of seconds for which the scout tries one leader."""
-CLIENT_START_S, CLIENT_RETRY_S = 30.0, 5.0
+CLIENT_START_S, CLIENT_RETRY_S = 60.0, 5.0
 """Maximum number of seconds that a run waits for clients that are starting, and for clients that fail to."""
 
 ConnectTo = Callable[[str, int], SocketLike]
@@ -114,7 +114,7 @@ class Workload:
         """Number of values that the scout has written.  Each is read at once, out of turn."""
         each_per_s = rate_per_s / 2
         read_period_s = (1 + SECOND_READS) * len(hosts) / each_per_s
-        writers = [_Writer(self, number, workers / each_per_s) for number in range(workers)]
+        writers = [_Writer(self, number, workers / each_per_s, number / each_per_s) for number in range(workers)]
         self._readers = [_Reader(self, host, read_period_s) for host in hosts]
         self._threads = [*writers, *self._readers, _Scout(self, "scout", self._hosts[0])]
         self.counts = self._operations.counts
@@ -245,20 +245,24 @@ class _ClientThread:
 
 
 class _Writer(_ClientThread):
-    def __init__(self, workload: Workload, number: int, period_s: float) -> None:
+    """Writers take turns at even intervals, and move in different directions, so that a fault does not bunch them."""
+
+    def __init__(self, workload: Workload, number: int, period_s: float, offset_s: float) -> None:
         super().__init__(workload, f"writer-{number}", workload._hosts[number % len(workload._hosts)])
         self._period_s = period_s
+        self._offset_s = offset_s
+        self._step = -1 if number % 2 else 1
         self._newest_at_move: Commit | None = None
 
     def _work(self) -> None:
-        due = time.monotonic() + self._random.uniform(0, self._period_s)
+        due = first = time.monotonic() + self._offset_s
         while not self._stop.wait(max(0.0, due - time.monotonic())):
             caller = self._caller(self._workload._deadline_s)
             if caller is None:
                 self._move(refused=False)
                 continue
+            due = first + ((time.monotonic() - first) // self._period_s + 1) * self._period_s
             outcome = self._operations.write(caller)[0]
-            due = max(due + self._period_s, time.monotonic())
             self._finish(caller, outcome)
             if outcome != "ok":
                 self._move(refused=outcome == "fail")
@@ -270,7 +274,7 @@ class _Writer(_ClientThread):
         if refused and newest is not None and newest is not self._newest_at_move and newest.host != self._host:
             self._host = newest.host
         else:
-            self._host = hosts[(hosts.index(self._host) + 1) % len(hosts)]
+            self._host = hosts[(hosts.index(self._host) + self._step) % len(hosts)]
         self._newest_at_move = newest
 
 

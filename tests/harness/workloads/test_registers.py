@@ -1,18 +1,21 @@
-"""No client of a run ends without a word (harness/workloads/registers.py)."""
+"""Where the clients of a run write and read, and what happens when they fail (harness/workloads/registers.py)."""
 
 from __future__ import annotations
 
+import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from onethrone.checker.history import Writer, read
+from onethrone.checker.history import Op, Writer, read
 from onethrone.harness import UsageError
-from onethrone.harness.workloads.interface import Connect
-from onethrone.harness.workloads.registers import Workload
+from onethrone.harness.workloads import registers
+from onethrone.harness.workloads.interface import ClientNotStarted, Connect
+from onethrone.harness.workloads.registers import UnusableClients, Workload
+from tests.harness.workloads.replicas import HOSTS, Replicas
 
 
 class Kept:
@@ -91,3 +94,93 @@ def test_clients_that_find_no_session_since_the_config_is_gone_go_on_when_it_is_
         until(lambda: clients.written)
         assert work.stop()
     assert work.errors == []
+
+
+def test_a_client_that_starts_nowhere_is_refused_with_its_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    errors: list[Exception] = [TimeoutError()] * 2 + [ClientNotStarted("No module named x")] * 3
+
+    def connecting() -> None:
+        if errors:
+            raise errors.pop(0)
+
+    monkeypatch.setattr(registers, "CLIENT_RETRY_S", 0.0)
+    monkeypatch.setattr(registers, "RECONNECT_PAUSE_S", 0.0)
+    with Writer(tmp_path / "history.jsonl") as history:
+        work = workload(Kept(connecting=connecting), history)
+        with pytest.raises(UnusableClients, match="on n1: No module named x"):
+            work.await_clients()
+        work.await_clients()  # one host is enough
+
+
+class HostName(str):
+    """Stands for a connection to that host."""
+
+    __slots__ = ()
+
+    def close(self, *_: object) -> None:
+        pass
+
+    shutdown = close
+
+
+@contextlib.contextmanager
+def working(replicas: Replicas, folder: Path, **options: Any) -> Iterator[Workload]:
+    with Writer(folder / "history.jsonl") as history:
+        connect: Any = lambda host, _: HostName(host)  # noqa: E731
+        work = Workload(HOSTS, replicas, connect, history, time.monotonic_ns, rate_per_s=400, **options)
+        work.start()
+        try:
+            until(lambda: work.counts["create"]["ok"] > 10)
+            yield work
+        finally:
+            assert work.stop(60)
+    assert work.errors == []
+
+
+def ops_of(folder: Path, f: str, kind: str, server: str) -> list[Op]:
+    return [op for op in read(folder / "history.jsonl") if (op.f, op.type, op.server) == (f, kind, server)]
+
+
+def test_writers_leave_servers_that_refuse(tmp_path: Path) -> None:
+    replicas = Replicas()
+    with working(replicas, tmp_path) as work:
+        replicas.leader = "n3"
+        until(lambda: len(ops_of(tmp_path, "create", "ok", "n3")) > 30)
+    assert work.counts["create"]["fail"] <= 15
+
+
+def test_a_read_of_the_new_leaders_first_value_waits_at_the_paused_leader(tmp_path: Path) -> None:
+    """The writers hang at the old leader, so only the scout can write that value."""
+    replicas, paused = Replicas(), set[str]()
+
+    def unanswered(f: str, host: str) -> int:
+        return len(ops_of(tmp_path, f, "invoke", host)) - sum(
+            len(ops_of(tmp_path, f, end, host)) for end in ("ok", "fail")
+        )
+
+    with working(
+        replicas, tmp_path, deadline_s=60, leader=lambda: replicas.leader, is_paused=paused.__contains__
+    ) as work:
+        paused.add("n1")
+        written = work.counts["create"]["ok"]
+        until(lambda: work.counts["create"]["ok"] > written + 20 and not unanswered("read", "n1"))
+        replicas.silent, replicas.behind = {"n1"}, {"n1"}
+        until(lambda: unanswered("create", "n1") == 3)
+        replicas.leader = "n2"
+        until(lambda: unanswered("read", "n1"))
+        (write,) = ops_of(tmp_path, "create", "ok", "n2")
+        invoke = ops_of(tmp_path, "read", "invoke", "n1")[-1]
+        assert (invoke.value, invoke.time > write.time) == ([write.value, None], True)
+        replicas.silent = set()
+        until(lambda: [write.value, None] in [op.value for op in ops_of(tmp_path, "read", "ok", "n1")])
+
+
+def test_a_read_outlasts_its_deadline_only_at_a_paused_server(tmp_path: Path) -> None:
+    replicas = Replicas()
+    with working(replicas, tmp_path, deadline_s=0.02, is_paused=lambda host: host == "n2"):
+        replicas.silent = {"n2", "n3"}
+        until(lambda: len(ops_of(tmp_path, "read", "info", "n3")) > 3)
+        assert ops_of(tmp_path, "read", "info", "n2") == []
+    assert ops_of(tmp_path, "read", "info", "n3")[0].error == "no answer in time"

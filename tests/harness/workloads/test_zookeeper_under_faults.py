@@ -34,8 +34,8 @@ def started(servers: Servers, history: Writer, deadline_s: float) -> Workload:
 
 
 def servers_in_use(history: Path) -> list[str]:
-    """The server of each worker that has a session."""
-    last = {op.process: op for op in read(history)}
+    """The server of each writer that has a session."""
+    last = {op.process: op for op in read(history) if op.f == "create"}
     return [op.server for op in last.values() if op.server and op.type in ("invoke", "ok")]
 
 
@@ -109,7 +109,7 @@ def test_stopping_does_not_wait_for_a_server_that_answers_nothing(zookeeper: Ser
     path = tmp_path / "history.jsonl"
 
     def waiting() -> int:
-        return sum(1 if op.type == "invoke" else -1 for op in read(path))
+        return sum(1 if op.type == "invoke" else -1 for op in read(path) if op.f == "create")
 
     with Writer(path) as history:
         workload = started(zookeeper, history, deadline_s=120.0)

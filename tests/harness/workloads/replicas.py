@@ -1,0 +1,63 @@
+"""A store with one leader and three copies, in memory, which misbehaves as a test says."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+
+from onethrone.harness.workloads.interface import Connect, OperationFailed, OutcomeUnknown
+
+HOSTS = ("n1", "n2", "n3")
+
+
+class Replicas:
+    """Implements `Clients`.  Only the leader takes writes.  Its `connect` has to return the name of the host."""
+
+    def __init__(self) -> None:
+        self.leader = "n1"
+        self.copies: dict[str, set[int]] = {host: set() for host in HOSTS}
+        self.behind: set[str] = set()
+        """The servers that get no new values."""
+        self.silent: set[str] = set()
+        """The servers that answer nothing for now."""
+        self.listing: Callable[[str], set[int]] = lambda host: self.copies[host]
+
+    def connect(self, connect: Connect, deadline_s: float) -> Session:
+        return Session(self, str(connect(0)), deadline_s)
+
+
+class Session:
+    def __init__(self, replicas: Replicas, host: str, deadline_s: float) -> None:
+        self._replicas, self._host, self._deadline_s = replicas, host, deadline_s
+        self._closed = threading.Event()
+
+    @property
+    def usable(self) -> bool:
+        return not self._closed.is_set()
+
+    def _await_server(self) -> None:
+        deadline = time.monotonic() + self._deadline_s
+        while self._host in self._replicas.silent:
+            if self._closed.wait(0.002) or time.monotonic() > deadline:
+                self.close()
+                raise OutcomeUnknown("no answer")
+
+    def write(self, value: int) -> None:
+        self._await_server()
+        if self._host != self._replicas.leader:
+            raise OperationFailed("not the leader")
+        for host in {*HOSTS} - self._replicas.behind:
+            self._replicas.copies[host].add(value)
+
+    def read(self, value: int) -> int | None:
+        self._await_server()
+        return value if value in self._replicas.copies[self._host] else None
+
+    def read_all(self, deadline_s: float) -> set[int]:
+        return self._replicas.listing(self._host)
+
+    def close(self) -> None:
+        self._closed.set()
+
+    abort = close

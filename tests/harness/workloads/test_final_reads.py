@@ -1,0 +1,98 @@
+"""A final read that lacks a value counts only if the value is lost (harness/workloads/final_reads.py)."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.history import Writer, read
+from onethrone.harness.workloads import final_reads
+from onethrone.harness.workloads.final_reads import FinalReads
+from onethrone.harness.workloads.interface import OperationFailed
+from onethrone.harness.workloads.operations import Caller, Operations
+from tests.harness.workloads.replicas import HOSTS, Replicas, Session
+
+
+class Run:
+    """The values 1 to 3 are acknowledged."""
+
+    def __init__(self, path: Path, history: Writer) -> None:
+        self.path = path
+        self.replicas = Replicas()
+        self.operations = Operations(history, time.monotonic_ns, lambda _: None)
+        for _ in range(3):
+            self.operations.write(Caller(self.operations.new_process(), "n1", self.session("n1")))
+
+    def session(self, host: str) -> Session:
+        return Session(self.replicas, host, 60)
+
+    def finish(self, deadline_s: float = 60, *, leader_reads: bool = False) -> dict[str, str]:
+        return FinalReads(HOSTS, self.operations, self.session, "n1", leader_reads=leader_reads).run(deadline_s)
+
+    def final_reads(self) -> dict[str | None, object]:
+        return {op.server: op.value for op in read(self.path) if (op.f, op.type) == ("read-all", "ok")}
+
+
+@pytest.fixture
+def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
+    monkeypatch.setattr(final_reads, "PATIENCE_S", 0.02)
+    with Writer(tmp_path / "history.jsonl") as history:
+        yield Run(tmp_path / "history.jsonl", history)
+
+
+def test_complete_lists_need_no_marker(run: Run) -> None:
+    assert run.finish() == {}
+    assert run.final_reads() == {host: [[1, 3]] for host in HOSTS}
+
+
+def test_a_follower_that_lags_is_asked_until_it_has_caught_up(run: Run) -> None:
+    lists = iter([{1}, {1, 3}, {1, 2, 3}])
+    run.replicas.listing = lambda host: (
+        next(lists, run.replicas.copies[host]) if host == "n3" else run.replicas.copies[host]
+    )
+    assert run.finish() == {}
+    assert run.final_reads()["n3"] == [[1, 4]]
+
+
+def test_a_follower_that_stays_behind_has_no_final_read(run: Run) -> None:
+    run.replicas.behind, run.replicas.copies["n3"] = {"n3"}, {1}
+    assert run.finish(0.3) == {
+        "n3": "read_all lacks 3 committed values (the first is 2); the server may not have caught up"
+    }
+    assert "n3" not in run.final_reads()
+
+
+@pytest.mark.parametrize(("behind", "listed"), [(set(), [[1, 1], [3, 4]]), ({"n3"}, [[1, 1], [3, 3]])])
+def test_a_value_that_one_server_has_skipped_is_lost(run: Run, behind: set[str], listed: object) -> None:
+    run.replicas.behind = behind
+    run.replicas.copies["n3"].remove(2)
+    assert run.finish() == {}
+    assert run.final_reads()["n3"] == listed
+
+
+def test_values_that_no_server_has_are_lost(run: Run) -> None:
+    run.replicas.behind, run.replicas.copies = {*HOSTS}, {host: set() for host in HOSTS}
+    assert run.finish() == {}
+    assert run.final_reads() == {host: [] for host in HOSTS}
+
+
+def test_a_read_all_that_stops_after_one_page_loses_nothing(run: Run) -> None:
+    run.replicas.listing = lambda host: {*sorted(run.replicas.copies[host])[-2:]}
+    assert "(the first is 1), but read finds that one" in run.finish(0.3)["n1"]
+    assert run.final_reads() == {}
+
+
+def test_followers_may_refuse_only_if_the_system_says_so(run: Run) -> None:
+    def listing(host: str) -> set[int]:
+        if host != run.replicas.leader:
+            raise OperationFailed("not the leader")
+        return run.replicas.copies[host]
+
+    run.replicas.listing = listing
+    assert run.finish(leader_reads=True) == {}
+    assert run.finish(0.3) == {"n2": "not the leader", "n3": "not the leader"}
+    run.replicas.leader = ""
+    assert list(run.finish(0.3, leader_reads=True)) == [*HOSTS]
