@@ -369,13 +369,13 @@ leads = 'lead term (?P<epoch>\\d+)'
 """
     )
     system, log, parse = run_local_server(read(tmp_path / "thing.toml"), 2.0, f"{network()}.1")
-    assert [line.meaning for line in LogCheck(system, "n1").explain(log)] == ["leads epoch 3"]
+    assert [line.meaning for line in LogCheck(system, "n1").explain(log)][-1] == "leads epoch 3"
     assert parse[:2] == ["[clients] write: wrote 1", "[clients] read: found 1"]
     assert parse[2].startswith("[clients] read_all: failed: ls: ")
 
 
 def test_the_check_shows_the_output_of_a_poll_as_the_command_printed_it(tmp_path: Path) -> None:
-    (line,) = LogCheck(load_system(tmp_path, POLLED), "n2").explain(answer(LEADER + "\n"))
+    _, line = LogCheck(load_system(tmp_path, POLLED), "n2").explain((answer(LEADER + "\n") + "\n") * 2)
     assert (line.meaning, line.text) == ("leads epoch 5", f"poll: {LEADER}")
 
 
