@@ -1,0 +1,56 @@
+"""The client of consul.toml.  It runs on a server's host, and talks to that server, which forwards to the leader.
+
+python3 client.py READS     answer "write 7", "read 7" and "read_all", line by line
+"""
+
+import http.client
+import json
+import sys
+import time
+from typing import Any
+
+server = http.client.HTTPConnection("127.0.0.1", 8500)
+
+
+def request(method: str, path: str) -> Any:
+    """Send one request to the key-value store.  Returns the decoded response, or None if there is no such key."""
+    server.request(method, f"/v1/kv/{path}")
+    response = server.getresponse()
+    body = response.read().decode()
+    if response.status not in (200, 404):
+        raise http.client.HTTPException(body)
+    return json.loads(body) if response.status == 200 else None
+
+
+def catch_up() -> None:
+    """Write a marker, and wait until this server has it, and so every earlier write."""
+    marker = f"markers/{time.time_ns()}"
+    request("PUT", marker)
+    while not request("GET", f"{marker}?stale"):
+        time.sleep(0.05)
+
+
+def answer(reads: str, operation: str, value: str = "") -> list[str]:
+    if operation == "write":
+        return ["ok"] if request("PUT", f"values/{value}") else ["info", "not acknowledged"]
+    if operation == "read":
+        return ["ok", value] if request("GET", f"values/{value}?{reads}") else ["ok"]
+    catch_up()
+    return ["ok", *(key.removeprefix("values/") for key in request("GET", "values/?keys&stale") or ())]
+
+
+def serve(reads: str) -> None:
+    if reads not in ("consistent", "default", "stale"):  # Consul would ignore it
+        sys.exit(f"reads must be consistent, default or stale, not {reads}")
+    for line in sys.stdin:
+        try:
+            print(*answer(reads, *line.split()), flush=True)
+        except (OSError, http.client.HTTPException) as error:
+            server.close()
+            # A write that was sent may commit, even after "leadership lost".
+            in_doubt = line.startswith("write") and not isinstance(error, ConnectionRefusedError)
+            print("info" if in_doubt else "fail", *str(error).split(), flush=True)
+
+
+if __name__ == "__main__":
+    serve(sys.argv[1])

@@ -1,0 +1,78 @@
+"""The client of mongodb.toml.  It runs on a server's host, and talks to that server.
+
+python3 client.py serve W READ_CONCERN          answer "write 7", "read 7" and "read_all", line by line
+python3 client.py initiate TIMEOUT_S MEMBER...  create the replica set
+python3 client.py step_down                     ask this server to stop being the primary
+"""
+
+import sys
+import time
+
+from pymongo import MongoClient, WriteConcern
+from pymongo.collection import Collection
+from pymongo.errors import PyMongoError
+from pymongo.read_concern import ReadConcern
+
+
+def connect(member: str) -> MongoClient:
+    """Connect to one member.  A retry would hide the outcome of the first attempt, so there are none."""
+    return MongoClient(member, directConnection=True, retryWrites=False, retryReads=False)
+
+
+server = connect("127.0.0.1")
+
+
+def catch_up() -> None:
+    """Write a marker on the primary, and wait until this server has it, and so every earlier write."""
+    with connect(server.admin.command("hello").get("primary", "127.0.0.1")) as primary:
+        marker = primary.test.get_collection("markers", write_concern=WriteConcern("majority")).insert_one({})
+    while not server.test.markers.find_one(marker.inserted_id):
+        time.sleep(0.05)
+
+
+def answer(values: Collection, operation: str, value: str = "") -> list[object]:
+    if operation == "read_all":
+        catch_up()
+        return ["ok", *(document["_id"] for document in server.test.values.find())]
+    if not server.admin.command("hello")["isWritablePrimary"]:
+        return ["fail", "not the primary"]  # certain, because the request was never sent
+    if operation == "write":
+        values.insert_one({"_id": int(value)})
+        return ["ok"]
+    return ["ok", value] if values.find_one({"_id": int(value)}) else ["ok"]
+
+
+def serve(w: str, read_concern: str) -> None:
+    values = server.test.values.with_options(
+        write_concern=WriteConcern(int(w) if w.isdigit() else w), read_concern=ReadConcern(read_concern)
+    )
+    for line in sys.stdin:
+        try:
+            print(*answer(values, *line.split()), flush=True)
+        except PyMongoError as error:
+            # A write that was sent may have reached the next primary, whatever the error says.
+            print(
+                "info" if line.startswith("write") else "fail",
+                *str(error).partition(", full error")[0].split(),
+                flush=True,
+            )
+
+
+def initiate(timeout_s: str, *members: str) -> None:
+    if "setName" not in server.admin.command("hello"):
+        config = {
+            "_id": "rs",
+            "members": [{"_id": index, "host": member} for index, member in enumerate(members)],
+            "settings": {"electionTimeoutMillis": round(float(timeout_s) * 1000)},
+        }
+        server.admin.command("replSetInitiate", config)
+
+
+def step_down() -> None:
+    """The server stays out of elections for 3 s.  The usual 60 s could leave a majority without a candidate."""
+    response = server.admin.command("replSetStepDown", 3, secondaryCatchUpPeriodSecs=2, check=False)
+    print(response.get("codeName", "ok"))  # it refuses if it is not the primary, or if no secondary catches up
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[1]](*sys.argv[2:])
