@@ -14,6 +14,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import (
+    RUN_S,
     Command,
     Ensemble,
     EventLines,
@@ -122,6 +123,7 @@ class TomlSystem:
         ports = [ServerPort(port) for port in file.ports]
         if file.clients is not None:
             ports.append(ServerPort(file.clients.port, peers=False))
+        recovery_s = self._claim("convergence").bound_s or 0.0
         return Profile(
             file.name,
             tuple(self._claim(promise) for promise in PROMISE_NAMES if promise not in MEASURED_ONLY),
@@ -133,6 +135,7 @@ class TomlSystem:
             ports=tuple(ports),
             title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
             boot_bound_s=file.boot_s,
+            run_s=max(RUN_S, round(3 * (recovery_s + file.detect_s))),  # room for a storm and two recovery phases
             read_mode=file.clients.read_mode if file.clients else "",
             leader_reads=file.clients is not None,
             reports_from=f"{'the command under [poll] and ' if self.polls else ''}the patterns under [patterns]",
