@@ -49,7 +49,7 @@ RUNS, RUNS_MAX = 3, 1000
     "--install",
     metavar="COMMAND",
     help="Install each version with this shell command, which contains {version} and prints the version's settings "
-    "as KEY=VALUE lines. Default: fetch releases from PyPI.",
+    "as KEY=VALUE lines. Default: the system fetches its releases.",
 )
 @click.option("--runs", type=click.IntRange(1, RUNS_MAX), help="Number of runs per release. Default: 3.")
 @click.option(
@@ -244,7 +244,7 @@ def _versions(text: str, system: System, install: str | None) -> list[str]:
             return select_releases(text, system.releases())
     except UsageError as error:
         raise UsageError(error.message, where="--versions") from None
-    raise UsageError(f"{system.profile().name} has no releases on PyPI: give --install, or another --system")
+    raise UsageError(f"{system.profile().name} has no releases to fetch: give --install, or another --system")
 
 
 def _unsafe_values(bisection: Bisection) -> list[trust.UnsafeValue]:

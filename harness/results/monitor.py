@@ -257,6 +257,12 @@ class ClusterMonitor:
         with self._lock:
             return all(server in self._exits and server not in self._up for server in servers)
 
+    def exit_code(self, server: str) -> int | None:
+        """The code with which a server that is not running has exited; None for any other."""
+        with self._lock:
+            end = {} if server in self._up else self._exits.get(server, {})
+        return end.get("code") if end.get("how") == "exit" else None
+
     def describe(self, servers: Iterable[str]) -> str:
         """The last state of each server: "n1 follows server 3, n2 does not run (exit 254)"."""
         with self._lock:

@@ -334,8 +334,15 @@ class Deployment:
 
     def sample_log_line(self, host: str) -> str:
         """A line that shows what the host's server reports; empty if there is none.  Raises HostError."""
+        return sample_line(self._own_lines(host))
+
+    def last_log_line(self, host: str) -> str:
+        """The last line that the host's server printed; empty if there is none.  Raises HostError."""
+        return next((line for line in reversed(self._own_lines(host)) if line.strip()), "")
+
+    def _own_lines(self, host: str) -> list[str]:
         parser, lines = self.intake.parsers[host], self._last_lines(host)
-        return sample_line(map(parser.unwrap, lines) if isinstance(parser, SupportsUnwrap) else lines)
+        return [parser.unwrap(line) for line in lines] if isinstance(parser, SupportsUnwrap) else lines
 
     def _last_lines(self, host: str) -> list[str]:
         path = shlex.quote(self.intake.parsers[host].path)

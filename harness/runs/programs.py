@@ -24,6 +24,7 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker import history
+from onethrone.harness import UsageError
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.user_dirs import PROGRAM_LINKS
@@ -43,6 +44,22 @@ _PROBLEMS = {
     "import": "{name} cannot be imported: {detail}",
     "no-user": "there is no user {user} to run the commands",
 }
+UNRUNNABLE_CODES = (126, 127)
+"""The exit codes of a shell, or of the loader, that cannot run or cannot find a program."""
+
+
+class UnrunnableCommand(UsageError):
+    """Servers have exited with one of UNRUNNABLE_CODES.  `last_lines` has the end of each one's log, by host."""
+
+    def __init__(self, last_lines: Mapping[str, str]) -> None:
+        hosts_of: dict[str, list[str]] = {}
+        for host, line in last_lines.items():
+            hosts_of.setdefault(line[:300], []).append(host)
+        problem = "a program or library that the server needs is missing, or may not be run"
+        super().__init__(
+            "\n".join(f"{', '.join(hosts)}: {problem}" + f": {line}" * bool(line) for line, hosts in hosts_of.items()),
+            remedy=f"{HIDDEN}\n  Install it there for every user, or name it under [programs] in a system file.",
+        )
 
 
 class ProgramRecord(msgspec.Struct, frozen=True):

@@ -81,7 +81,11 @@ LOG = logging.getLogger("onethrone.run")
 
 MAKE_ROOM = "Make room there, or keep results elsewhere with --results."
 
-REFUSALS: dict[type, str] = {UnreadableLog: "a log is not understood", UnusableClients: "the client does not start"}
+REFUSALS: dict[type, str] = {
+    UnreadableLog: "a log is not understood",
+    UnusableClients: "the client does not start",
+    programs.UnrunnableCommand: "a server's command cannot be run",
+}
 
 WRITE_OUTCOMES = {"ok": "acknowledged", "fail": "failed", "info": "with an unknown outcome"}
 JOIN_ROUNDS = 3
@@ -143,7 +147,7 @@ def execute(
     Args:
         results: The folder that holds all runs.
         keep: Leave the hosts up, with the run's files on them.
-        refuse_logs: Raise UnreadableLog, instead of returning it as a `failure` like any other.
+        refuse_logs: Raise the last three errors below, instead of returning them as a `failure` like any other.
 
     Returns:
         The outcome.  Once the history has begun, a failure of the harness is no exception: the outcome has it in
@@ -153,6 +157,7 @@ def execute(
         UsageError: The plan cannot run, or not on these hosts.  No folder is left.
         UnreadableLog: Nothing in a server's log was understood.  The folder stays, with the logs.
         UnusableClients: The system's client starts on no host.  The folder stays, too.
+        UnrunnableCommand: A server's command needs a program that its host lacks.  The folder stays, too.
     """
     progress.hold_clock()
     fixed_schedule = _check_schedule(plan, progress)
@@ -212,7 +217,7 @@ def _abandon(folder: RunFolder, error: BaseException) -> NoReturn:
 def _conclude(run: _Run, error: BaseException | None, refuse_logs: bool) -> RunOutcome:
     """Judge a run that has a history.  `error` is what ended it early."""
     failure = "" if error is None else _describe_error(error, run.folder)
-    refusal = error if refuse_logs and isinstance(error, UnreadableLog | UnusableClients) else None
+    refusal = error if refuse_logs and isinstance(error, tuple(REFUSALS)) else None
     if failure:
         run.progress.log(f"the run ended early: {REFUSALS.get(type(refusal), failure)}")
     if repair := run.repair():
@@ -494,6 +499,7 @@ class _Phases:
         if self.monitor.all_exited(self.names):
             why = "every server ended before there was a leader"
             remedy = f"Look at the servers' logs in {self.folder.path}."
+        self.refuse_unrunnable()
         unreadable = self.unreadable_logs()
         # The servers hold the ports that are to be tried.
         self.deployment.stop_servers(self.plan.time.collect_s)
@@ -520,6 +526,13 @@ class _Phases:
                 "[time] start_s.",
             )
         raise HarnessError(f"{why}: {situation}", remedy=remedy)
+
+    def refuse_unrunnable(self) -> None:
+        """Raise UnrunnableCommand if a server has ended because a shell or the loader could not run a program."""
+        hosts = [name for name in self.names if self.monitor.exit_code(name) in programs.UNRUNNABLE_CODES]
+        if hosts:
+            self.hindered = {name: f"the command of {name} could not be run" for name in hosts}
+            raise programs.UnrunnableCommand({name: self.deployment.last_log_line(name) for name in hosts})
 
     def unreadable_logs(self) -> dict[str, str]:
         """A sample line by host, of each server whose log has given no state although nothing else went wrong."""

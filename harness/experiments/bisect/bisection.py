@@ -37,6 +37,14 @@ class Release(msgspec.Struct):
 
     version: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9.!+_-]{0,39}\Z")]
     runs: list[ReleaseRun] = []
+    skipped: str = ""
+    """Why it cannot be fetched, or cannot run on the hosts."""
+
+    @property
+    def why_unknown(self) -> str:
+        """The reason for skipping it, or else that of its last unknown run, on one line."""
+        reasons = [self.skipped, *(run.summary for run in reversed(self.runs) if run.outcome == "unknown")]
+        return next(filter(None, reasons), "").partition("\n")[0]
 
     def count(self, outcome: Outcome) -> int:
         return sum(run.outcome == outcome for run in self.runs)
@@ -79,11 +87,11 @@ class Bisection(msgspec.Struct, kw_only=True):
     """None: the system fetches its own releases."""
 
     def state(self, release: Release) -> State:
-        if len(release.runs) < self.runs_per_release:
+        if len(release.runs) < self.runs_per_release and not release.skipped:
             return "untried"
         if release.count("broken") or release.version == self.failed:
             return "bad"
-        return "good" if release.count("held") == len(release.runs) else "unknown"
+        return "good" if release.count("held") == len(release.runs) and not release.skipped else "unknown"
 
     @property
     def states(self) -> list[State]:
@@ -176,5 +184,7 @@ def table(bisection: Bisection) -> str:
     for release, state in zip(bisection.releases, bisection.states, strict=True):
         counts = [plural(release.count("broken"), "run") + " broke it", f"{release.count('held')} held"]
         counts += [f"{release.count('unknown')} unknown"] if release.count("unknown") else []
-        lines.append(f"  {release.version:{width}}  {state:7}  {', '.join(counts) if release.runs else ''}".rstrip())
+        notes = [", ".join(counts)] if release.runs else ["skipped"] if release.skipped else []
+        notes += [release.why_unknown] if state == "unknown" else []
+        lines.append(f"  {release.version:{width}}  {state:7}  {': '.join(filter(None, notes))}".rstrip())
     return "\n".join(lines)

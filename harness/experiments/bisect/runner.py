@@ -5,6 +5,7 @@
     runs/0.3.14/<UTC time>/              each run, as `onethrone run` leaves it
 
 An interrupted run counts only if it broke the promise. Otherwise it is repeated when the bisection resumes.
+A release that cannot be fetched, or does not start, is unknown: the search continues with its neighbors.
 """
 
 from __future__ import annotations
@@ -15,8 +16,9 @@ from pathlib import Path
 
 import msgspec
 
+from onethrone.checker.catalog import LIVENESS
 from onethrone.checker.plural import plural
-from onethrone.harness import HarnessError
+from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.progress import Progress, Work
 from onethrone.harness.experiments.bisect.bisection import FILE, Bisection, Release, ReleaseRun, outcome_of
@@ -28,6 +30,7 @@ from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.runs.run import execute
 from onethrone.harness.runs.run_schedule import OVERHEAD_S, load_schedule
 from onethrone.harness.systems import registry
+from onethrone.harness.systems.program_cache import UnavailableProgram
 
 PLAN, SCHEDULE = "plan.toml", "schedule.json"
 
@@ -56,15 +59,25 @@ class BisectRunner:
 
         Raises KeyboardInterrupt if a run was interrupted.  The results of the others are in the folder.
         """
+        for earlier in self.bisection.releases:
+            earlier.skipped = ""  # the network may be back
         with self._progress.working("bisecting") as work:
             while (release := self.bisection.next()) is not None:
-                plan = self._prepare(release.version)
-                while self.bisection.next() is release:
-                    self._estimate(work, release, plan)
-                    started = time.monotonic()
-                    self._run(release, plan)
-                    self._took_s.append(time.monotonic() - started)
+                try:
+                    self._try(release, work)
+                except UnavailableProgram as error:
+                    release.skipped = error.message
+                    self._log(f"{release.version} is skipped: {error.message}")
+                    self._write()
         return self.bisection
+
+    def _try(self, release: Release, work: Work) -> None:
+        plan = self._prepare(release.version)
+        while self.bisection.next() is release:
+            self._estimate(work, release, plan)
+            started = time.monotonic()
+            self._run(release, plan)
+            self._took_s.append(time.monotonic() - started)
 
     def _estimate(self, work: Work, release: Release, plan: Plan) -> None:
         """A run takes as long as those before it, and the first one as long as its schedule."""
@@ -76,7 +89,10 @@ class BisectRunner:
     def _prepare(self, version: str) -> Plan:
         """Installs the version if there is a command for that, and returns the plan of its runs."""
         if self.bisection.installer is None:
-            return release_plan(self._plan, version)
+            try:
+                return release_plan(self._plan, version)
+            except UsageError as error:  # a plug-in may fetch its release when it is created
+                raise UnavailableProgram(error.message) from None
         self._log(f"installing {version}")
         plan = with_settings(self._plan, self.bisection.installer.install(version), "--install")
         return checks.check(plan.replace(name=version), "--install")
@@ -85,6 +101,8 @@ class BisectRunner:
         # A release whose log is not understood is unknown, and the search skips it.
         outcome = execute(plan, self.folder / "runs", Progress(quiet=True), refuse_logs=False)
         result = outcome_of(outcome.verdict, self.bisection.promise)
+        if outcome.failure and not outcome.verdict.counts.get("faults_verified") and self.bisection.promise in LIVENESS:
+            result = "unknown"  # servers that never came up say nothing about what the schedule does to them
         if result == "broken" or not outcome.interrupted:
             run = str(outcome.folder.path.relative_to(self.folder))
             summary = outcome.verdict.summary if result == "broken" else outcome.failure or outcome.verdict.summary

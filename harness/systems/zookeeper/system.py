@@ -12,6 +12,7 @@ from onethrone.harness.systems.interface import (
     Ensemble,
     EventLines,
     Profile,
+    Program,
     PromiseClaim,
     ReportedError,
     StateReport,
@@ -158,6 +159,11 @@ class ZooKeeper:
     @property
     def _jars_to_copy(self) -> tuple[Path, ...]:
         return release(self._jars).jars if self._jars else ()
+
+    def programs(self, host: str) -> list[Program]:
+        """Implements `SupportsPrograms`."""
+        server = [] if self._jars else [Program(DEBIAN[0], debian="zookeeper")]
+        return [Program("java", debian="default-jre-headless"), *server]
 
     def data_dir(self, host: str) -> str:
         return "data"
