@@ -39,7 +39,7 @@ def heal(
     directory: str,
     as_json: bool,
 ) -> int:
-    """Undo everything that runs did to your hosts: faults, servers, files.
+    """Undo everything that runs did to your hosts: faults, servers, files, programs.
 
     Without --force, active runs are listed and left alone, and the exit code is 254. It is 255 if something
     cannot be undone.

@@ -190,6 +190,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
 
 def _facts(run: _Run) -> dict[str, Any]:
     header = run.header
+    programs = header.get("programs")
     bounds = {name: bound for name, bound in as_dict(header.get("bounds")).items() if bound is not None}
     explanations = as_dict(header.get("why")) or ({} if "convergence_s" in bounds else FORMULA_0_1)
     return {
@@ -200,12 +201,22 @@ def _facts(run: _Run) -> dict[str, Any]:
         "seed": format_value(header.get("seed")),
         "quorum": format_value(as_dict(header.get("quorum")).get("kind")),
         "settings": [format_field(*setting) for setting in as_dict(header.get("settings")).items()],
+        "programs": [_program(as_dict(program)) for program in programs] if isinstance(programs, list) else [],
         "bounds": [format_field(*bound) for bound in bounds.items()],
         "explanations": {promise: format_value(text) for promise, text in explanations.items()},
         "end": run.timeline.now,
         "observed": observed(run.timeline),
         "ops": run.ops,
     }
+
+
+def _program(fields: Mapping[str, Any]) -> tuple[str, str]:
+    """The name and the description of an entry of `programs` in the op `run`."""
+    name, origin, version, sha256, original = (
+        format_value(fields.get(key)) for key in ("name", "origin", "version", "sha256", "original_sha256")
+    )
+    changed = f" (in the original run: {original[:16]})" if original else ""
+    return name, f"{origin} {version}".strip() + f", SHA-256 {sha256[:16]}{changed}"
 
 
 def _violation_rows(run: _Run, violations: Sequence[Violation], messages: Messages) -> list[ViolationRow]:

@@ -17,11 +17,19 @@ from onethrone.harness.hosts import reachability
 from onethrone.harness.plan import generator, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import NemesisPlan, Plan, ensemble_of, system_of
-from onethrone.harness.runs import run_schedule
+from onethrone.harness.runs import programs, run_schedule
 from onethrone.harness.runs.attach import attach
 from onethrone.harness.runs.cluster import Cluster, connected
 from onethrone.harness.systems.attached import AttachedSystem
-from onethrone.harness.systems.interface import Ensemble, Node, SupportsPrepare, SupportsStepDown, System, events_of
+from onethrone.harness.systems.interface import (
+    Ensemble,
+    Node,
+    SupportsPrepare,
+    SupportsStepDown,
+    System,
+    events_of,
+    programs_of,
+)
 from onethrone.nemesis import grudges, storm
 from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.nemesis.formatting import join_names
@@ -102,6 +110,8 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: s
         yield f"{name}:"
         yield f"  makes the folder {directory}, and removes it at the end"
         yield f"  runs an injector as root, which undoes all faults after {plan.nemesis.lease_s:g} s without contact"
+        if isinstance(system, AttachedSystem) or not plan.attach.enabled:
+            yield from (f"  {programs.describe(program)}" for program in programs_of(system, name))
         if isinstance(system, AttachedSystem):
             yield from _describe_attached(system, name)
         elif plan.attach.enabled:

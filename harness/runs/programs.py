@@ -20,6 +20,7 @@ import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Annotated
 
 import msgspec
 
@@ -62,15 +63,17 @@ class UnrunnableCommand(UsageError):
         )
 
 
-class ProgramRecord(msgspec.Struct, frozen=True):
+class ProgramRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     """An entry of `programs` in the `run` op.  `source` is conda, pypi or upload, and `origin` a package or a path."""
 
     name: str
     source: str
     origin: str
     version: str
-    sha256: str
+    sha256: Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{64}\Z")]
     hosts: tuple[str, ...] = ()
+    original_sha256: str = ""
+    """In a rerun, the hash that the same version had in the original run, if that was another one."""
 
 
 @dataclass
@@ -178,7 +181,7 @@ def _check(hosts: Mapping[str, HostPrograms]) -> None:
             host.environment = checked.environment
             for name, (code, detail) in checked.problems.items():
                 if name in programs and code in _PROBLEMS and not (code == "missing" and _is_label(programs[name])):
-                    problems.append(_describe(programs[name], code, detail[:300]))
+                    problems.append(_problem_and_remedy(programs[name], code, detail[:300]))
         return problems
 
     by_problem: dict[tuple[str, str], list[str]] = {}
@@ -199,8 +202,7 @@ def _is_label(program: Program) -> bool:
     )
 
 
-def _describe(program: Program, code: str, detail: str) -> tuple[str, str]:
-    """A problem and its remedy."""
+def _problem_and_remedy(program: Program, code: str, detail: str) -> tuple[str, str]:
     name, package = program.name, program.conda or program.pypi
     problem = _PROBLEMS[code].format(name=name, user=program.user, detail=detail)
     if code == "platform":
@@ -233,19 +235,26 @@ def provenance(hosts: Mapping[str, HostPrograms]) -> list[ProgramRecord]:
     return [msgspec.structs.replace(record, hosts=tuple(names)) for record, names in hosts_of.items()]
 
 
-def changes(records: Sequence[ProgramRecord], earlier_run: Path) -> Iterator[str]:
-    """A sentence for each program that had the same version but another hash in that run, if the folder is a run."""
+def compared(records: Sequence[ProgramRecord], original_run: Path) -> list[ProgramRecord]:
+    """The records, with the `original_sha256` of each that was another build in that folder, if it is a run."""
     try:
-        with contextlib.closing(history.read(earlier_run).chunks()) as chunks:  # type: ignore[type-var]
-            value = next(chunks)[0].value
-        earlier = msgspec.convert(value["programs"], list[ProgramRecord])
+        value = next(iter(history.read(original_run))).value
+        originals = msgspec.convert(value["programs"], list[ProgramRecord])
     except (history.HistoryError, StopIteration, LookupError, TypeError, msgspec.ValidationError):
-        return
-    for record in records:
-        hashes = [old.sha256 for old in earlier if (old.name, old.version) == (record.name, record.version)]
-        if hashes and record.sha256 not in hashes:
-            yield (
-                f"{record.name} {record.version}".strip()
-                + f" is not the build of the original run: its SHA-256 "
-                f"is {record.sha256[:16]}, and was {hashes[0][:16]!a}".replace("'", "")
-            )
+        return list(records)
+
+    def original_sha256(record: ProgramRecord) -> str:
+        hashes = [old.sha256 for old in originals if (old.name, old.version) == (record.name, record.version)]
+        return hashes[0] if hashes and record.sha256 not in hashes else ""
+
+    return [msgspec.structs.replace(record, original_sha256=original_sha256(record)) for record in records]
+
+
+def describe(program: Program) -> str:
+    """What a run does about a program, for a dry run."""
+    if program.upload:
+        return f"gets {program.name}, uploaded from {program.upload}"
+    if program.is_fetched:
+        package = f"{program.conda or program.pypi} {program.version}".strip()
+        return f"gets {program.name}, of {package} on {'conda-forge' if program.conda else 'PyPI'}"
+    return f"must have {program.name}" + f", of Debian's package {program.debian}" * bool(program.debian)

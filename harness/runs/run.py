@@ -336,8 +336,12 @@ class _Run:
         """The field `programs` of the op `run`.  A rerun warns of each program that differs from the original's."""
         records = programs.provenance(cluster.programs)
         if records and self.plan.nemesis.schedule:
-            for change in programs.changes(records, Path(self.plan.nemesis.schedule).parent):
-                self.progress.log(change)
+            records = programs.compared(records, Path(self.plan.nemesis.schedule).parent)
+        for record in (record for record in records if record.original_sha256):
+            self.progress.log(
+                f"{record.name} is not the build that the original run had: its SHA-256 begins with "
+                f"{record.sha256[:16]}, not {record.original_sha256[:16]}"
+            )
         return {"programs": msgspec.to_builtins(records)} if records else {}
 
     def repair(self) -> str:

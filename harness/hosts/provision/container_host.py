@@ -20,7 +20,7 @@ import subprocess
 import time
 from collections.abc import Sequence
 
-from onethrone.harness.hosts.provision import linux
+from onethrone.harness.hosts.provision import lab_host, linux
 
 READY_DEADLINE_S = 180.0
 """Seconds for all trials and all hosts.  Docker first copies the image."""
@@ -161,12 +161,14 @@ def _cgroup(directory: str) -> str:
 
 
 def _start(engine: Podman | Docker, directory: str, name: str, image: str) -> int:
+    programs = f"{directory}/hosts/{name}/{lab_host.PROGRAMS}"
     options = [
         *("--detach", "--network=none", f"--name={name}", f"--hostname={name}"),
         # A fault may need network rules and mounts, but no other right that an engine does not give.
         *(f"--cap-add={right}" for right in ("NET_ADMIN", "NET_RAW", "SYS_ADMIN")),
         *(_ulimit("nofile", resource.RLIMIT_NOFILE), _ulimit("nproc", resource.RLIMIT_NPROC)),
         *(f"--volume={directory}/hosts/{name}/{here}:{there}" for here, there in VOLUMES.items()),
+        *([f"--volume={programs}:{linux.SHARED_PROGRAMS}:ro"] if os.path.isdir(programs) else []),
         *([f"--cgroup-parent={_cgroup(directory)}"] if engine.cgroups else []),
     ]
     return engine.start(name, options, image)

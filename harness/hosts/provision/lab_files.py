@@ -87,6 +87,7 @@ def write_files(path: Path, hosts: Mapping[str, str], scheme: str) -> None:
         if scheme == "lab":
             _write_folders(host_dir)
             _write_users(host_dir / "etc", name)
+        if scheme != "vms":
             _link_programs(host_dir)
 
 

@@ -1,0 +1,240 @@
+"""Fetching programs into the controller's cache, and the table `[programs]`."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shutil
+import subprocess
+import threading
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness import UsageError
+from onethrone.harness.common import signals, user_dirs
+from onethrone.harness.plan import trust
+from onethrone.harness.systems import conda, program_cache, registry
+from onethrone.harness.systems.interface import Ensemble, Node, Program, Versioned, programs_of
+from onethrone.harness.systems.program_cache import Contents, Platform, UnavailableProgram, cached
+from onethrone.harness.systems.programs import fetched, releases_of
+from onethrone.harness.systems.toml_system import programs, schema
+from tests.support.programs import PLACEHOLDER, TOY, add_conda_package, add_wheel, write_toy
+
+HOST = Platform("x86_64", "3.9", "2.31")
+ENSEMBLE = Ensemble({"n1": Node("n1", 1)})
+
+
+@pytest.fixture(autouse=True)
+def empty_cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+
+
+def build(folder: Path, text: str = "1234") -> Contents:
+    folder.mkdir()
+    (folder / "file").write_text(text)
+    return Contents("1", hashlib.sha256(text.encode()).hexdigest())
+
+
+def use(text: str) -> Path:
+    with cached("thing", [text], lambda folder: build(folder, text)) as tree:
+        return tree.path
+
+
+# ---- the cache -------------------------------------------------------------------------------------------------------
+
+
+def test_a_tree_that_many_want_at_once_is_built_once() -> None:
+    builds, start = [], threading.Barrier(4)
+
+    def counted(folder: Path) -> Contents:
+        builds.append(folder)
+        return build(folder)
+
+    def read(_: int) -> str:
+        start.wait(60)
+        with cached("thing", ["request"], counted) as tree:
+            return (tree.path / "file").read_text()
+
+    assert signals.thread_map(read, range(4)) == ["1234"] * 4
+    assert len(builds) == 1
+
+
+def test_a_build_that_fails_or_was_killed_leaves_no_tree() -> None:
+    scratches = []
+
+    def failing(folder: Path) -> Contents:
+        scratches.append(folder)
+        build(folder, "half")
+        raise UnavailableProgram("the network is gone")
+
+    with pytest.raises(UnavailableProgram), cached("thing", ["whole"], failing):
+        pass
+    assert not list(user_dirs.programs().parent.glob("*/*"))
+    for killed in (scratches[0], scratches[0].parent.with_name("other") / "tree"):
+        killed.mkdir(parents=True)
+    assert (use("whole") / "file").read_text() == "whole"
+    assert not list(scratches[0].parents[1].iterdir())
+
+
+def test_a_full_cache_drops_the_least_recently_used_tree_unless_a_run_has_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(program_cache, "CACHE_BYTES_MAX", 250_000)
+    with cached("thing", ["held"], lambda folder: build(folder, "h" * 100_000)) as held:
+        old, reused = use("o" * 100_000), use("r" * 100_000)
+        for request in user_dirs.programs().parent.glob("requests/*"):
+            os.utime(request, (1, 1))
+        use("r" * 100_000)
+        new = use("n" * 100_000)
+        assert [path.exists() for path in (held.path, old, reused, new)] == [True, False, True, True]
+
+
+# ---- uploads ---------------------------------------------------------------------------------------------------------
+
+
+def test_an_uploaded_file_is_a_command_for_everybody_and_has_its_own_hash(tmp_path: Path) -> None:
+    (tmp_path / "a.out").write_text("one")
+    (tmp_path / "a.out").chmod(0o600)
+    program = Program("thingd", upload=str(tmp_path / "a.out"))
+    with fetched(program, HOST) as first:
+        (tmp_path / "a.out").write_text("two")
+        with fetched(program, HOST) as second:
+            assert (first.sha256, second.sha256) == tuple(hashlib.sha256(text).hexdigest() for text in (b"one", b"two"))
+        assert (first.path / "thingd").read_text() == "one"
+        assert (first.path / "thingd").stat().st_mode & 0o777 == 0o755
+    assert user_dirs.programs().parent.stat().st_mode & 0o777 == 0o700
+
+
+def test_an_uploaded_folder_has_nothing_from_outside_and_no_results(tmp_path: Path) -> None:
+    for path in ("app/bin/run", "app/.git/HEAD", "app/results/x", "app/lib/results/kept", "secret/key"):
+        (tmp_path / path).parent.mkdir(parents=True)
+        (tmp_path / path).write_text(path)
+    (tmp_path / "app/link").symlink_to(tmp_path / "secret")
+    os.mkfifo(tmp_path / "app/pipe")
+    with fetched(Program("app", upload=str(tmp_path / "app")), HOST) as tree:
+        copied = [os.path.join(folder, name) for folder, _, names in os.walk(tree.path) for name in names]
+        assert sorted(os.path.relpath(path, tree.path) for path in copied) == ["app/bin/run", "app/lib/results/kept"]
+        assert (tree.path / "app/link").is_symlink()
+
+
+@pytest.mark.parametrize("path", ["/nowhere/thingd", "/dev/zero"])
+def test_only_files_and_folders_are_uploaded(path: str) -> None:
+    with pytest.raises(UnavailableProgram, match=f"there is no file or folder {path} to upload"):
+        fetched(Program("thingd", upload=path), HOST)
+
+
+# ---- registries ------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.slow
+def test_a_conda_release_comes_with_its_libraries_and_then_needs_no_channel(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    channel = tmp_path / "channel"
+    monkeypatch.setenv(conda.MIRROR_VARIABLE, channel.as_uri())
+    add_conda_package(channel, "libthing", "1", {"lib/libthing.so": "old", "lib/libthing.a": "", "include/thing.h": ""})
+    add_conda_package(channel, "libthing", "2", {"lib/libthing.so": "new"}, ["__glibc >=2.34"])
+    for version in ("1.9", "1.10", "1.12"):
+        add_conda_package(channel, "thing", version, {"bin/thingd": f"{version} in {PLACEHOLDER}"}, ["libthing"])
+    with pytest.raises(UnavailableProgram, match=r"has no thing 1.11\n  The nearest releases: 1.9, 1.10, 1.12\.$"):
+        fetched(Program("thingd", conda="thing", version="1.11"), HOST).__enter__()
+    for _ in ("online", "offline"):
+        with fetched(Program("thingd", conda="thing", version="1.10"), HOST) as tree:
+            assert (tree.path / "bin/thingd").read_text() == f"1.10 in {user_dirs.PROGRAM_LINKS}/{tree.name}"
+            assert [path.read_text() for path in tree.path.glob("lib/*")] == ["old"], "the host's glibc decides"
+            assert not (tree.path / "include").exists()
+        shutil.rmtree(channel, ignore_errors=True)
+
+
+@pytest.mark.slow
+def test_a_pypi_release_comes_with_its_dependencies_for_the_host(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    index = tmp_path / "index"
+    monkeypatch.setenv("PIP_NO_INDEX", "1")
+    monkeypatch.setenv("PIP_FIND_LINKS", str(index))
+    add_wheel(index, "thing", "py3-none-any", "import native\ndef main(): print(native.TAG)", requires="native")
+    for tag in ("cp39-cp39-manylinux_2_28_aarch64", "cp39-cp39-manylinux_2_34_aarch64", "cp311-cp311-linux_x86_64"):
+        add_wheel(index, "native", tag, f"TAG = {tag!r}")
+    with fetched(Program("thing", pypi="thing"), HOST._replace(machine="aarch64")) as tree:
+        script = tree.path / "bin" / "thing"
+        assert tree.version == "1.0"
+        assert "/usr/bin/env python3" in script.read_text()
+        output = subprocess.check_output(
+            [script], env=os.environ | {"PYTHONPATH": str(tree.path)}, text=True, timeout=60
+        )
+        assert output == "cp39-cp39-manylinux_2_28_aarch64\n"
+
+
+# ---- in a system file ------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("entry", "message"),
+    [
+        ('x = "build/x"', 'needs a table, as in { upload = "build/x" }'),
+        ('x = { cnoda = "x" }', "did you mean conda?"),
+        ('x = { conda = "x", pypi = "x" }', "needs only one of"),
+        ('x = { conda = "bioconda::x" }', "conda needs the name of a package"),
+        ('x = { pypi = "--index-url=http://elsewhere" }', "pypi needs the name of a package"),
+        ('x = { pypi = "x", version = ">=1" }', "version needs one release"),
+        ('x = { debian = "x", version = "1" }', "version needs conda, pypi or upload"),
+        ('"a/x" = { upload = "x" }', "needs the name of a command or library"),
+    ],
+)
+def test_a_bad_entry_is_refused_with_its_line(tmp_path: Path, entry: str, message: str) -> None:
+    (tmp_path / "toy.toml").write_text(TOY.replace("[programs]\n", f"[programs]\n{entry}\n"))
+    with pytest.raises(UsageError) as refusal:
+        schema.read(tmp_path / "toy.toml")
+    assert message in str(refusal.value)
+    assert "toy.toml:9" in str(refusal.value)
+
+
+@pytest.mark.parametrize(
+    ("start", "command"),
+    [
+        ("thingd --id {sid}", "thingd"),
+        ("exec /home/me/thingd \\\n  --id 1\n", "/home/me/thingd"),
+        ("mkdir -p db && exec thingd", "thingd"),
+        ("mkdir -p db\nexec thingd -v", "thingd"),
+        ("exec ./run.sh", ""),
+        ("{programs}/thingd", ""),
+        ("GOGC=50 thingd", ""),
+        ("thingd || otherd", ""),
+        ("PATH=$PATH:/opt/bin\nexec thingd", ""),
+        ("if [ -e a ]; then exec a; fi\nexec thingd", ""),
+        ("cp /a /tmp/b\nexec /tmp/b", ""),
+        ("cat > run <<E\nexec thingd\nE", ""),
+    ],
+)
+def test_the_command_of_start_is_checked_only_if_it_is_certain(start: str, command: str) -> None:
+    assert programs.command_of(start) == command
+
+
+def test_the_releases_of_an_upload_are_the_builds_that_exist(tmp_path: Path) -> None:
+    path = write_toy(tmp_path, {"1.10": "", "1.9": "", "1.1": ""})
+    (tmp_path / "builds" / "2.0").mkdir()
+    system = registry.create(str(path), None, ENSEMBLE)
+    assert isinstance(system, Versioned)
+    assert system.releases() == ("1.1", "1.9", "1.10")
+    assert releases_of(Program("thingd", upload=str(tmp_path))) == ()
+    (tmp_path / "fixed.toml").write_text(TOY.replace("{version}", "1.1"))
+    assert not isinstance(registry.create(str(tmp_path / "fixed.toml"), None, ENSEMBLE), Versioned)
+
+
+def test_a_copy_of_a_copy_finds_the_upload_and_trust_lists_what_it_really_is(tmp_path: Path) -> None:
+    path = write_toy(tmp_path, {})
+    (tmp_path / "builds" / "1.1").mkdir(parents=True)
+    (tmp_path / "builds" / "1.1" / "thingd").symlink_to(tmp_path / ".ssh")
+    for run in ("first", "second"):
+        (tmp_path / run).mkdir()
+        schema.copy(path, path := tmp_path / run / "toy.toml")
+    system = registry.create(str(path), None, ENSEMBLE)
+    assert programs_of(system, "n1") == [Program("thingd", upload=f"{tmp_path}/builds/1.1/thingd", user="nobody")]
+    listing = "\n".join(trust.listing([trust.UnsafeValue("system", str(path))], path.parent))
+    assert f"{tmp_path}/.ssh is uploaded to each host" in listing
+
+
+def test_beside_an_attached_server_only_the_programs_of_other_commands_are_needed() -> None:
+    declared = {name: Program(name, conda=name) for name in ("mongod", "nomad", "pymongo")}
+    used = programs.used_by(declared, "mongod --config nomad.conf & nomad agent", ["nomad status", "cat mongod.log"])
+    assert list(used) == ["nomad", "pymongo"]

@@ -1,0 +1,87 @@
+"""Programs for tests: a conda channel and a package index on disk, and a toy system that is uploaded."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import json
+import tarfile
+import zipfile
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+PLACEHOLDER = "/opt/anaconda1anaconda2anaconda3"
+
+TOY = r"""
+detect_s = 0.5
+start = "exec thingd {host}"
+
+[settings]
+version = "1.1"
+
+[programs]
+thingd = { upload = "builds/{version}/thingd" }
+
+[patterns]
+leads = 'leader is {id} in epoch (?P<epoch>\d+)'
+follows = 'leader is (?P<leader>\w+) in epoch (?P<epoch>\d+)'
+
+[claims]
+unique-leader = "always"
+"""
+CORRECT = '#!/bin/sh\nwhile true; do echo "leader is n1 in epoch 1"; sleep 0.2; done\n'
+USURPER = CORRECT.replace("while", "leader=n1; [ ! -e begun ] || leader=$1; touch begun\nwhile").replace(
+    "is n1", "is $leader"
+)
+"""After a restart it takes epoch 1 for itself."""
+
+
+def write_toy(folder: Path, builds: Mapping[str, str | bytes]) -> Path:
+    """The toy's file, with the content of its program by version."""
+    for version, content in builds.items():
+        (folder / "builds" / version).mkdir(parents=True, exist_ok=True)
+        (folder / "builds" / version / "thingd").write_bytes(content.encode() if isinstance(content, str) else content)
+    (folder / "toy.toml").write_text(TOY)
+    return folder / "toy.toml"
+
+
+def add_conda_package(
+    channel: Path, name: str, version: str, files: Mapping[str, str], depends: Sequence[str] = ()
+) -> None:
+    index = {
+        "name": name,
+        "version": version,
+        "build": "0",
+        "build_number": 0,
+        "depends": depends,
+        "subdir": "linux-64",
+    }
+    relocated = {"file_mode": "text", "prefix_placeholder": PLACEHOLDER}
+    paths = [{"_path": path, "path_type": "hardlink", **relocated} for path in files]
+    info = {"info/index.json": json.dumps(index), "info/paths.json": json.dumps({"paths": paths, "paths_version": 1})}
+    for subdir in ("linux-64", "noarch"):
+        if not (channel / subdir).exists():
+            (channel / subdir).mkdir(parents=True)
+            (channel / subdir / "repodata.json").write_text(json.dumps({"info": {"subdir": subdir}, "packages": {}}))
+    archive = channel / "linux-64" / f"{name}-{version}-0.tar.bz2"
+    with tarfile.open(archive, "w:bz2") as tar:
+        for path, text in {**info, **files}.items():
+            member = tarfile.TarInfo(path)
+            member.size, member.mode = len(text), 0o700
+            tar.addfile(member, io.BytesIO(text.encode()))
+    repodata = json.loads(archive.with_name("repodata.json").read_text())
+    repodata["packages"][archive.name] = index | {"sha256": hashlib.sha256(archive.read_bytes()).hexdigest()}
+    archive.with_name("repodata.json").write_text(json.dumps(repodata))
+
+
+def add_wheel(index: Path, name: str, tag: str, source: str, requires: str = "") -> None:
+    """Version 1.0 of a module, with a command of the same name that calls its `main`."""
+    info = f"{name}-1.0.dist-info"
+    index.mkdir(exist_ok=True)
+    with zipfile.ZipFile(index / f"{name}-1.0-{tag}.whl", "w") as wheel:
+        wheel.writestr(f"{name}.py", source)
+        metadata = f"Metadata-Version: 2.1\nName: {name}\nVersion: 1.0\n"
+        wheel.writestr(f"{info}/METADATA", metadata + (f"Requires-Dist: {requires}\n" if requires else ""))
+        wheel.writestr(f"{info}/WHEEL", f"Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: {tag}\n")
+        wheel.writestr(f"{info}/entry_points.txt", f"[console_scripts]\n{name} = {name}:main\n")
+        wheel.writestr(f"{info}/RECORD", "")
