@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -34,14 +35,16 @@ def ensembles(text: str) -> list[EnsembleSpec]:
 def with_ensemble(plan: Plan, ensemble: EnsembleSpec, where: str = OPTION) -> Plan:
     """The plan with these systems; settings stay where the old system and the new one have the same."""
     name, version, changes = ensemble.default or SystemSpec(plan.system)
+    absolute = functools.partial(registry.absolute, folder=Path())
     with _in_option(str(ensemble), where):
-        name = registry.absolute(name, Path())
+        name = absolute(name)
         for system in ensemble.by_host.values():
             registry.load(notation.name_in(system))
         settings = registry.convert_settings(plan.system_settings, name)
         if version:
             settings = registry.with_version(settings, name, version)
-    by_host = ensemble.by_host if ensemble.default else plan.hosts.systems | ensemble.by_host
+    by_host = {host: notation.with_files(text, absolute) for host, text in ensemble.by_host.items()}
+    by_host = by_host if ensemble.default else plan.hosts.systems | by_host
     hosts = msgspec.structs.replace(plan.hosts, systems=by_host)
     return with_settings(plan.replace(system=name, system_settings=settings, hosts=hosts), changes, where or name)
 

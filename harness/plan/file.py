@@ -12,7 +12,7 @@ from onethrone.harness.common.toml import KeyPath, Problem
 from onethrone.harness.plan import checks, toml_document, trust
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import NO_TRUST, Trust, UnsafeValue
-from onethrone.harness.systems import registry
+from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.toml_system import schema as toml_system
 
 _VOTERS = ("observers", "groups", "weights")
@@ -77,7 +77,13 @@ def save(plan: Plan, path: Path) -> None:
         settings = plan.system_settings or registry.load(plan.system).Settings()
         if not (copy.exists() and copy.samefile(plan.system)):
             toml_system.copy(Path(plan.system), copy, msgspec.structs.asdict(settings))
-        plan = plan.replace(system=copy.name, system_settings=settings)
+        names = {plan.system: copy.name}  # single hosts may run another release of it
+        by_host = {
+            host: notation.with_files(text, lambda name: names.get(name, name))
+            for host, text in plan.hosts.systems.items()
+        }
+        hosts = msgspec.structs.replace(plan.hosts, systems=by_host)
+        plan = plan.replace(system=copy.name, system_settings=settings, hosts=hosts)
     trust.write(path, plan.to_toml())
 
 

@@ -61,12 +61,16 @@ def with_absolute_paths(document: Document, folder: Path) -> Document:
             table[SYSTEM] = _absolute(system, folder)
         elif isinstance(system, dict):
             table[SYSTEM] = {_absolute(text, folder): settings for text, settings in system.items()}
+        for owner in (table, table.get("hosts")):
+            if isinstance(owner, dict) and isinstance(by_host := owner.get("systems"), dict):
+                by_host |= {host: _absolute(text, folder) for host, text in by_host.items() if isinstance(text, str)}
     return document
 
 
 def _absolute(text: str, folder: Path) -> str:
-    name = text if text.endswith(notation.FILE) and os.path.isfile(folder / text) else notation.file_in(text)
-    return registry.absolute(name, folder) + text.removeprefix(name)
+    if text.endswith(notation.FILE) and os.path.isfile(folder / text):
+        return registry.absolute(text, folder)
+    return notation.with_files(text, lambda name: registry.absolute(name, folder))
 
 
 def _upgrade_lab(document: Document, *, simulated: bool) -> dict[str, str]:

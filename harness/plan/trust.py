@@ -205,6 +205,7 @@ def listing(unsafe: Iterable[UnsafeValue], folder: Path) -> list[str]:
             effect, inside = "the commands of this file run on each host", _commands(Path(notation.file_in(item.value)))
         elif item.is_system:
             effect = "Python imports or loads this on this machine"
+            inside = [line for file in notation.files_in(item.value) for line in _commands(Path(file))]
         elif item.key == "hosts.ssh_config":
             inside = _ssh_lines(folder / item.value)
         lines += _indented(f"{item.key} = {item.value}", 2)

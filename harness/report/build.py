@@ -210,7 +210,7 @@ def _facts(run: _Run) -> dict[str, Any]:
     }
 
 
-def _program(fields: Mapping[str, Any]) -> tuple[str, str]:
+def _program(fields: dict[str, Any]) -> tuple[str, str]:
     """The name and the description of an entry of `programs` in the op `run`."""
     name, origin, version, sha256, original = (
         format_value(fields.get(key)) for key in ("name", "origin", "version", "sha256", "original_sha256")

@@ -69,6 +69,9 @@ SAMPLED_BYTES = 64 << 10
 QUOTED_BYTES = 2000
 """How much of the end of a command's standard error is quoted."""
 
+EXEC_ERRORS = ("not found", "No such file or directory", "Permission denied", "Exec format error")
+"""How the messages of shells and of the loader end."""
+
 ELF_MAGIC = b"\x7fELF"
 """The first bytes of a Linux executable."""
 
@@ -334,15 +337,12 @@ class Deployment:
 
     def sample_log_line(self, host: str) -> str:
         """A line that shows what the host's server reports; empty if there is none.  Raises HostError."""
-        return sample_line(self._own_lines(host))
-
-    def last_log_line(self, host: str) -> str:
-        """The last line that the host's server printed; empty if there is none.  Raises HostError."""
-        return next((line for line in reversed(self._own_lines(host)) if line.strip()), "")
-
-    def _own_lines(self, host: str) -> list[str]:
         parser, lines = self.intake.parsers[host], self._last_lines(host)
-        return [parser.unwrap(line) for line in lines] if isinstance(parser, SupportsUnwrap) else lines
+        return sample_line(map(parser.unwrap, lines) if isinstance(parser, SupportsUnwrap) else lines)
+
+    def exec_error(self, host: str) -> str:
+        """The last line in a server's log about a program that cannot be run; empty if none is.  Raises HostError."""
+        return next((line for line in reversed(self._last_lines(host)) if line.endswith(EXEC_ERRORS)), "")
 
     def _last_lines(self, host: str) -> list[str]:
         path = shlex.quote(self.intake.parsers[host].path)

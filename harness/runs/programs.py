@@ -50,7 +50,7 @@ UNRUNNABLE_CODES = (126, 127)
 
 
 class UnrunnableCommand(UsageError):
-    """Servers have exited with one of UNRUNNABLE_CODES.  `last_lines` has the end of each one's log, by host."""
+    """Servers have exited with one of UNRUNNABLE_CODES.  `last_lines` has each one's own message, by host."""
 
     def __init__(self, last_lines: Mapping[str, str]) -> None:
         hosts_of: dict[str, list[str]] = {}

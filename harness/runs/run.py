@@ -536,7 +536,7 @@ class _Phases:
         hosts = [name for name in self.names if self.monitor.exit_code(name) in programs.UNRUNNABLE_CODES]
         if hosts:
             self.hindered = {name: f"the command of {name} could not be run" for name in hosts}
-            raise programs.UnrunnableCommand({name: self.deployment.last_log_line(name) for name in hosts})
+            raise programs.UnrunnableCommand({name: self.deployment.exec_error(name) for name in hosts})
 
     def unreadable_logs(self) -> dict[str, str]:
         """A sample line by host, of each server whose log has given no state although nothing else went wrong."""

@@ -21,7 +21,7 @@ from __future__ import annotations
 import os
 import re
 import tomllib
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Any, NamedTuple
 
 from onethrone.harness import UsageError
@@ -121,6 +121,32 @@ def file_in(text: str) -> str:
     """The path in a text that names one TOML system, perhaps with a release and settings.  Otherwise ""."""
     name = name_in(text)
     return name if is_file(name) and "," not in text.removeprefix(name) else ""
+
+
+def files_in(text: str) -> list[str]:
+    """The path of each TOML system in a text that names a system or an ensemble."""
+    return list(dict.fromkeys(filter(None, (file_in(system) for _, system in _parts(text)))))
+
+
+def with_files(text: str, rename: Callable[[str], str]) -> str:
+    """A text that names a system or an ensemble, with another path for each TOML system.
+
+    >>> with_files("thing.toml,n3=thing.toml@1.2", "/srv/{}".format)
+    '/srv/thing.toml,n3=/srv/thing.toml@1.2'
+    """
+
+    def renamed(system: str) -> str:
+        file = file_in(system)
+        return rename(file) + system.removeprefix(file) if file else system
+
+    return ",".join(host + renamed(system) for host, system in _parts(text)) if files_in(text) else text
+
+
+def _parts(text: str) -> list[tuple[str, str]]:
+    """Each system of an ensemble, after its "HOST=" or ""."""
+    parts = [text] if file_in(text) else [part.strip() for part in text.split(",")]
+    matches = [None if is_file(part) else _HOST.fullmatch(part) for part in parts]
+    return [(f"{m[1]}=", m[2].strip()) if m else ("", part) for m, part in zip(matches, parts, strict=True)]
 
 
 def settings_table(settings: Iterable[str], strings: Collection[str] = ()) -> dict[str, Any]:

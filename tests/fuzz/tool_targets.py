@@ -150,6 +150,10 @@ start = "true {peers}"
 ready = "true"
 ports = [7000]
 detect_s = 1.5
+[programs]
+thingd = { upload = "build/thingd" }
+mongod = { conda = "mongodb", version = "8.0.23" }
+curl = { debian = "curl" }
 [peers]
 format = "{id}={address}"
 separator = ","

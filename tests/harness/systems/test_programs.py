@@ -230,8 +230,9 @@ def test_a_copy_of_a_copy_finds_the_upload_and_trust_lists_what_it_really_is(tmp
         schema.copy(path, path := tmp_path / run / "toy.toml")
     system = registry.create(str(path), None, ENSEMBLE)
     assert programs_of(system, "n1") == [Program("thingd", upload=f"{tmp_path}/builds/1.1/thingd", user="nobody")]
-    listing = "\n".join(trust.listing([trust.UnsafeValue("system", str(path))], path.parent))
-    assert f"{tmp_path}/.ssh is uploaded to each host" in listing
+    for text in (str(path), f"etcd,n1={path}@1.1"):
+        listing = "\n".join(trust.listing([trust.UnsafeValue("system", text)], path.parent))
+        assert f"{tmp_path}/.ssh is uploaded to each host" in listing
 
 
 def test_beside_an_attached_server_only_the_programs_of_other_commands_are_needed() -> None:
