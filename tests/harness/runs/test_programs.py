@@ -26,8 +26,8 @@ from tests.support.programs import CORRECT, TOY, USURPER, write_toy
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 STORE = f"{STATE_DIRECTORY}/programs"
-KILL_N3 = """{"schema": 2, "seed": 1, "servers": 3, "duration_s": 1.5, "calm_s": 0.1, "majority_at_s": 1.3,
-"everyone_at_s": 1.4, "faults": [{"id": "f1", "kind": "kill", "at_s": 0.1, "for_s": 0.1, "targets": "n3"}]}"""
+KILL_FOLLOWERS = """{"schema": 2, "seed": 1, "servers": 3, "duration_s": 1.5, "calm_s": 0.1, "majority_at_s": 1.3,
+"everyone_at_s": 1.4, "faults": [{"id": "f1", "kind": "kill", "at_s": 0.1, "for_s": 0.1, "targets": "followers"}]}"""
 FOREIGN_ELF = b"\x7fELF\x02\x01".ljust(18, b"\0") + (b"\xb7\0" if platform.machine() == "x86_64" else b"\x3e\0")
 
 
@@ -110,7 +110,7 @@ def test_a_missing_program_that_only_the_shell_finds_is_wrong_input(tmp_path: Pa
 def test_uploaded_releases_are_mixed_recorded_and_bisected(tmp_path: Path) -> None:
     path = write_toy(tmp_path, {"1.1": CORRECT, "1.2": USURPER, "1.3": FOREIGN_ELF})
     results = ("--results", tmp_path / "results")
-    (tmp_path / "schedule.json").write_text(KILL_N3)
+    (tmp_path / "schedule.json").write_text(KILL_FOLLOWERS)
     mixed = ("--system", f"{path},n3={path}@1.2", "--hosts", "lab:3")
     result = onethrone("run", *mixed, "--schedule", tmp_path / "schedule.json", *results)
     assert result.returncode == 1, result.stdout + result.stderr
