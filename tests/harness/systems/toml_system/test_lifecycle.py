@@ -1,0 +1,248 @@
+"""The steps around a TOML system's servers.  The programs for hosts run here, in a folder for each server."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness import UsageError
+from onethrone.harness.plan.schema import HostsPlan, Plan
+from onethrone.harness.runs import run_schedule
+from onethrone.harness.systems.interface import (
+    Ensemble,
+    Node,
+    ProcessStarted,
+    ReportedError,
+    ServerReport,
+    StateReport,
+    events_of,
+)
+from onethrone.harness.systems.toml_system.schema import read
+from onethrone.harness.systems.toml_system.system import TomlSystem
+from onethrone.nemesis import storm
+from tests.support.lab_runs import until
+from tests.support.pythons import PYTHONS
+
+HOSTS = ("n1", "n2")
+"""The hosts whose servers are started."""
+ALL = (*HOSTS, "n3")
+PATTERNS = "\n[patterns]\nleads = 'I lead (?P<epoch>\\d+)'\nvotes = 'I vote for (?P<leader>\\w+) in (?P<epoch>\\d+)'\n"
+LEADS = "start = 'echo I lead 1; exec sleep 600'\n"
+PATIENT_S = 60.0
+
+
+class Servers:
+    """Starts servers and runs steps, as the injectors and the controller would."""
+
+    def __init__(self, root: Path, text: str, python: str) -> None:
+        self.root, self._python = root, python
+        self._processes: dict[str, subprocess.Popen[bytes]] = {}
+        (root / "thing.toml").write_text(text + PATTERNS)
+        nodes = {host: Node(host, sid, f"127.0.0.{sid}", str(root / host)) for sid, host in enumerate(ALL, 1)}
+        self.system = TomlSystem(read(root / "thing.toml"), Ensemble(nodes))
+        for host in HOSTS:
+            (root / host).mkdir(0o755)
+            for name, content in self.system.files(host).items():
+                (root / host / name).write_bytes(content)
+
+    def start(self, host: str = "n1") -> subprocess.Popen[bytes]:
+        with (self.root / host / "server.log").open("ab") as log:
+            argv = [self._python, *self.system.command(host).argv[1:]]
+            self._processes[host] = subprocess.Popen(argv, stdout=log, stderr=log, start_new_session=True, umask=0o077)
+        return self._processes[host]
+
+    def kill(self) -> None:
+        while self._processes:
+            process = self._processes.popitem()[1]
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+
+    def run(self, argv: Sequence[str] | None, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+        assert argv
+        return subprocess.run([self._python, *argv[1:]], input=stdin, capture_output=True, timeout=120, check=False)
+
+    def step(self, host: str, number: int, stdin: bytes = b"", within_s: float = PATIENT_S) -> tuple[bytes, str]:
+        """The output of a step of the initialization, and its error."""
+        result = self.run(self.system.init_commands(host, within_s)[number], stdin)
+        assert bool(result.returncode) == bool(result.stderr)
+        return result.stdout, result.stderr.decode().strip()
+
+    def log(self, host: str = "n1") -> str:
+        return (self.root / host / "server.log").read_text()
+
+    def reports(self, kind: type, host: str = "n1") -> list[ServerReport]:
+        parser, lines = self.system.log_parser(host), self.log(host).split("\n")[:-1]
+        return [report for line in lines for report in parser.parse(line) if isinstance(report, kind)]
+
+    def wait_for(self, kind: type, count: int = 1, host: str = "n1") -> list[ServerReport]:
+        until(lambda: len(self.reports(kind, host)) >= count, PATIENT_S, f"{count} of {kind.__name__}", 0.01)
+        return self.reports(kind, host)
+
+
+Create = Callable[..., Servers]
+
+
+@pytest.fixture
+def create() -> Iterator[Create]:
+    root = Path(tempfile.mkdtemp(prefix="lifecycle-"))
+    root.chmod(0o755)  # commands run as another user
+    with contextlib.ExitStack() as stack:
+        stack.callback(shutil.rmtree, root)
+
+        def servers(text: str, python: str = sys.executable) -> Servers:
+            created = Servers(root, text, python)
+            stack.callback(created.kill)
+            return created
+
+        yield servers
+
+
+# ---- making a cluster ------------------------------------------------------------------------------------------------
+
+STEPS = """
+init = 'echo tried >> tries; test $(wc -l < tries) = 2 && echo key-of-{count} && echo noise >&2'
+join = 'cp init.out joined'
+after_start = 'cat init.out >> unsealed'
+"""
+
+
+@pytest.mark.parametrize("python", PYTHONS)
+def test_init_is_retried_and_its_output_reaches_every_server(create: Create, python: str) -> None:
+    servers = create(LEADS + STEPS, python)
+    for host in HOSTS:
+        servers.start(host)
+    assert [servers.step(host, 0) for host in HOSTS] == [(b"", "")] * 2
+    assert servers.step("n1", 1) == servers.step("n2", 1, b"key-of-3\n") == (b"key-of-3\n", "")
+    assert (servers.root / "n2/data/joined").read_text() == "key-of-3\n"
+    assert not servers.reports(ProcessStarted), "the time that initializing takes is not the system's"
+
+    assert servers.step("n1", 2) == (b"", "")
+    servers.wait_for(StateReport)
+    servers.kill()
+    servers.start()
+    servers.wait_for(ProcessStarted, 2)
+    assert (servers.root / "n1/data/unsealed").read_text() == "key-of-3\n" * 2
+    assert (servers.root / "n1/data/tries").read_text() == "tried\n" * 2
+
+
+def test_without_ready_a_restarted_server_is_up_only_when_it_reports(create: Create) -> None:
+    servers = create("start = 'test -e init.out && echo restarted; exec sleep 600'\ninit = 'true'")
+    servers.start()
+    assert [servers.step("n1", number)[1] for number in range(3)] == [""] * 3
+    servers.wait_for(ProcessStarted)
+    servers.kill()
+    servers.start()
+    until(lambda: "restarted" in servers.log() and servers.log().count('"started"') == 2, PATIENT_S, "the restart")
+    assert '"held": false' in servers.log()
+
+
+def test_init_waits_for_ready_but_not_for_a_server_that_needs_init_first(create: Create) -> None:
+    servers = create(LEADS + "ready = 'touch asked; test -e init.out'\ninit = 'true'\nboot_s = 0.3")
+    servers.start()
+    assert [servers.step("n1", number)[1] for number in range(3)] == [""] * 3
+    servers.wait_for(ProcessStarted)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("init", "message"),
+    [("echo no quorum >&2; exit 3", "(exit code 3): no quorum"), ("echo hm; sleep 600", "(it did not end): hm")],
+)
+def test_an_init_that_never_succeeds_is_quoted(create: Create, init: str, message: str) -> None:
+    servers = create(f"{LEADS}init = '{init}'")
+    servers.start()
+    servers.step("n1", 0)
+    assert servers.step("n1", 1, within_s=3)[1] == f"`init` did not succeed within 3 s {message}"
+
+
+def test_a_server_that_exits_ends_the_initialization_with_its_last_words(create: Create) -> None:
+    servers = create("start = 'echo unknown flag; exit 2'\ninit = 'false'")
+    servers.start().wait(PATIENT_S)
+    error = servers.step("n1", 0)[1]
+    assert error.startswith("the server exited before the cluster was initialized")
+    assert "unknown flag" in error
+
+
+def test_a_server_whose_after_start_fails_is_not_up_and_says_why(create: Create) -> None:
+    servers = create(LEADS + "after_start = 'echo wrong key; false'\nboot_s = 0.1")
+    servers.start()
+    assert "wrong key" in str(servers.wait_for(ReportedError))
+    assert not servers.reports(ProcessStarted)
+
+
+# ---- faults ----------------------------------------------------------------------------------------------------------
+
+
+def test_a_refusal_to_step_down_is_an_answer_and_a_missing_program_is_not(create: Create) -> None:
+    servers = create(LEADS + "step_down = 'if [ {sid} = 1 ]; then echo not leader; exit 2; else nowhere; fi'")
+    for host in HOSTS:
+        servers.start(host)
+        servers.wait_for(ProcessStarted, host=host)
+    refused, missing = (servers.run(servers.system.step_down(host)) for host in HOSTS)
+    assert (refused.returncode, refused.stdout) == (0, b"exit code 2: not leader\n")
+    assert missing.returncode == 1
+    assert b"nowhere: not found" in missing.stderr
+
+
+@pytest.mark.parametrize("data_dir", ["var/{host}/db", "."])
+def test_the_user_gets_a_data_folder_that_was_mounted_for_root(create: Create, data_dir: str) -> None:
+    servers = create(f"start = 'cat a.conf > {data_dir}/copy'\ndata_dir = '{data_dir}'\nfiles.'a.conf' = 'a'")
+    mounted = servers.root / "n1" / servers.system.data_dir("n1")
+    mounted.mkdir(0o700, parents=True)
+    assert servers.start().wait(PATIENT_S) == 0
+    assert (mounted / "copy").read_text() == "a"
+
+
+def test_the_new_lines_of_a_log_file_count_once(create: Create) -> None:
+    start = "echo x >> starts; mkdir -p log; echo I lead $(wc -l < starts) >> log/{host}; exec sleep 600"
+    servers = create(f"start = '{start}'\nlog_files = ['log/{{host}}']")
+    for count in (1, 2):
+        servers.start()
+        until(lambda count=count: f"I lead {count}" in servers.log(), PATIENT_S, "the line is copied")  # type: ignore[misc]
+        servers.kill()
+    assert [getattr(report, "epoch", None) for report in servers.reports(StateReport)] == [1, 2]
+
+
+@pytest.mark.parametrize("has_keys", [False, True])
+def test_a_file_has_only_the_capabilities_that_it_has_keys_for(create: Create, has_keys: bool) -> None:
+    keys = "step_down = 'resign'\ndata_dir = 'db'\nevents.elected = 'I lead'"
+    system = create(LEADS + keys * has_keys).system
+    reasons = run_schedule.usable_capabilities({"n1": {storm.MOUNT: ""}}, system)["n1"]
+    assert (not reasons[storm.MOUNT], not reasons[storm.STEP_DOWN]) == (has_keys, has_keys)
+    assert not system.init_commands("n1", 1)
+    plan = Plan(seed=1, hosts=HostsPlan(names=ALL))
+    plan = plan.replace(nemesis=type(plan.nemesis)(triggers=1.0))
+    faults = run_schedule.draw(plan, system, set()).schedule.faults
+    assert {fault.when.event for fault in faults if fault.when} == ({"elected"} if has_keys else set())
+
+
+def test_an_event_is_a_text_a_line_or_several_lines(create: Create) -> None:
+    system = create(LEADS + "[events]\na = 'I am {host}'\nb = ['x', 'y']\n'c d' = [['x'], ['y']]").system
+    assert events_of(system, "n2") == {"a": [["I am n2"]], "b": [["x", "y"]], "c d": [["x"], ["y"]]}
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("events.a = ''", r"\[events\] a: needs"),
+        ("events.a = []", r"\[events\] a: needs"),
+        ("events.a = ['x', ['y']]", r"\[events\] a: needs"),
+        ('events.a = "x\\ny"', r"\[events\] a: needs"),
+        ("join = 'j'", "join: needs init"),
+        ("data_dir = '/var/db'", "data_dir: needs a folder below"),
+        ("data_dir = '../db'", "data_dir: needs a folder below"),
+    ],
+)
+def test_a_wrong_key_is_refused_with_its_line(create: Create, text: str, message: str) -> None:
+    with pytest.raises(UsageError, match=f"thing.toml:2: {message}"):
+        create(LEADS + text)
