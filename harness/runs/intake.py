@@ -39,6 +39,7 @@ from onethrone.harness.systems.interface import (
     ReportedError,
     ServerReport,
     StateReport,
+    StoredState,
     SupportsLiveStoredState,
     SupportsStoredState,
     System,
@@ -168,12 +169,13 @@ class Intake:
             return report.why
         if isinstance(report, GroupCreated):
             return self._record_group(report)
-        if isinstance(report, ProcessStarted):
+        if isinstance(report, ProcessStarted | StoredState):
             self._order[host].on_start()
+        if isinstance(report, StoredState):
+            return "stored", report.value(self.sid_by_identity), HostTime()
         if isinstance(report, ReportedError):
-            if report.at is None:
-                return "a reported error without a time"
-            return "complaint", {"signature": report.signature, "line": report.line}, report.at
+            value = {"signature": report.signature, "line": report.line}
+            return "a reported error without a time" if report.at is None else ("complaint", value, report.at)
         if isinstance(report, StateReport):
             return "state", report.value(self.sids[host], self.sid_by_identity), report.at
         return ("started" if isinstance(report, ProcessStarted) else "stopped"), dict(report.extra), report.at

@@ -331,8 +331,10 @@ class GroupCreated:
     label: str = ""
 
 
-ServerReport = StateReport | ProcessStarted | ProcessStopped | ReportedError | UnreadableLine | GroupCreated
-"""Anything that a `LogParser` can find in a log."""
+ServerReport = (
+    StateReport | ProcessStarted | ProcessStopped | ReportedError | UnreadableLine | GroupCreated | StoredState
+)
+"""Anything that a `LogParser` can find in a log.  A `StoredState` must come after one process and before the next."""
 
 
 class LogParser(Protocol):

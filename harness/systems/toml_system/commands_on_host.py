@@ -8,7 +8,7 @@ it succeeds.  `clients_on_host` runs those of clients.  It logs its own events a
 after PREFIX:
 
     {"stored": "..."}                                      the output of the command under [stored], before a restart
-    {"started": 4711, "held": false}                       `start` is running.  If `held`, wait for the next event
+    {"started": 4711, "held": false}                       `start` runs next.  If `held`, wait for the next event
     {"ready": true}                                        `init`, `after_start` and `ready` have succeeded
     {"failed": "ready", "code": 1, "output": "..."}        a command failed, or keeps failing
     {"answer": "...", "at_s": 12.3, "took_s": 0.01}        the output of `poll`; null if it was too slow or too long
@@ -310,12 +310,12 @@ def start(commands: Commands) -> subprocess.Popen[bytes]:
     """Start the server, and the threads that run beside it."""
     config = commands.config
     commands.give(1)  # a server may open /dev/stdout again
+    held = bool(commands.awaits_init() or config.get("after_start") or config.get("ready"))
+    if not config.get("attached"):
+        log_event(started=os.getpid(), held=held)  # first, or the server's first lines would belong to its predecessor
     for name in config.get("log_files", ()):
         commands.follow(name)
-    held = bool(commands.awaits_init() or config.get("after_start") or config.get("ready"))
     server = commands.spawn(["sh", "-c", config["start"]])
-    if not config.get("attached"):
-        log_event(started=server.pid, held=held)
     for wanted, task in (
         (held, commands.wait_until_ready),
         (config.get("poll"), commands.poll_forever),

@@ -36,7 +36,7 @@ from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, signat
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX, TICKS_S
 from onethrone.harness.systems.toml_system.names import ServerNames
 from onethrone.harness.systems.toml_system.patterns import PatternSet
-from onethrone.harness.systems.toml_system.state import ROLE_KEYS, ServerState, Update, Visibility
+from onethrone.harness.systems.toml_system.state import ROLE_KEYS, ServerState, Update, Visibility, stored_state
 
 LOG = "server.log"
 SILENT_S = 10.0
@@ -55,6 +55,7 @@ class _OwnLine(TypedDict, total=False):
     """A line of `commands_on_host`."""
 
     started: object
+    stored: str
     held: bool
     gone: object
     failed: str
@@ -76,6 +77,7 @@ class PatternLogParser:
         names: The names of all servers.
         log: The patterns for the server's lines.
         poll: The patterns for answers.
+        stored: The patterns for what a server left on its disk.
         has_ready: Whether the file has a `ready` command.
         started: Whether the server was already running before the first line.
         judges_votes: Whether the file claims `votes`.
@@ -89,6 +91,7 @@ class PatternLogParser:
         names: ServerNames,
         log: PatternSet,
         poll: PatternSet,
+        stored: PatternSet,
         *,
         has_ready: bool = False,
         started: bool = False,
@@ -98,6 +101,7 @@ class PatternLogParser:
         self._names = names
         self.log = log
         self.poll = poll
+        self.stored = stored
         self.updates: list[Update] = []
         """What the latest line said, whether that was news or not."""
         self._held = has_ready
@@ -163,7 +167,7 @@ class PatternLogParser:
 
     def unmatched(self) -> Iterator[tuple[str, str, str]]:
         """The table, the key and the text of each pattern that has never matched."""
-        for table in (self.log, self.poll):
+        for table in (self.log, self.poll, self.stored):
             yield from ((table.name, key, pattern.text) for key, pattern in table.patterns if not pattern.matches)
 
     def _line(self, text: str) -> Iterator[ServerReport]:
@@ -190,6 +194,8 @@ class PatternLogParser:
             yield from self._leftovers()
             self._reset()
             self._held = event.get("held", self._held)
+        elif "stored" in event:
+            yield stored_state(self.stored, event["stored"], self._resolve)
         elif "failed" in event:
             signature = f"failure of `{event['failed'][:LINE_MAX]}`"
             output = " ".join(event["output"].split())
@@ -254,6 +260,8 @@ class PatternLogParser:
             yield from self._report(replace(report, at=at))
 
     def _report(self, report: StateReport) -> Iterator[ServerReport]:
+        if self.stored.has("epoch") and report.epoch is not None:  # what the disk will be compared with
+            report = replace(report, extra={**report.extra, "accepted_epoch": report.epoch})
         if self._started:
             yield report
         elif self._held:

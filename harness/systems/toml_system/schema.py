@@ -52,7 +52,7 @@ SERVER_COMMANDS = ("start", "ready", "init", "join", "after_start", "step_down")
 """The keys of the top level that are shell commands."""
 BOUNDED = ("convergence", "stepping-down")
 """Promises that are claimed with a bound."""
-CLAIMABLE = ("unique-leader", "votes", "durability", "linearizable-reads", *BOUNDED)
+CLAIMABLE = ("unique-leader", "votes", "stored", "durability", "linearizable-reads", *BOUNDED)
 """Promises that patterns and clients provide enough information to judge."""
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,30}")
@@ -95,6 +95,18 @@ class PollTable(PatternsTable, frozen=True):
 
     command: str = ""
     every_s: Annotated[float, Meta(ge=0.05, le=60)] = 0.5
+
+
+class StoredTable(msgspec.Struct, frozen=True):
+    """A command that prints the epoch and the vote on the disk of a stopped server, and the patterns for its output."""
+
+    command: str = ""
+    epoch: Patterns = ()
+    votes: Patterns = ()
+
+    def by_key(self) -> dict[str, Patterns]:
+        """The keys that have patterns."""
+        return {key: getattr(self, key) for key in ("epoch", "votes") if getattr(self, key)}
 
 
 class ClientsTable(msgspec.Struct, frozen=True):
@@ -162,6 +174,7 @@ class SystemFile(msgspec.Struct, frozen=True):
     patterns: PatternsTable = PatternsTable()
     events: dict[str, Any] = msgspec.field(default_factory=dict)
     """The `EventLines` of each event that can trigger a fault, by name."""
+    stored: StoredTable = StoredTable()
     clients: ClientsTable | None = None
     claims: dict[str, Any] = msgspec.field(default_factory=dict)
 
@@ -218,7 +231,7 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
 
 
 def _decode(document: dict[str, Any], problems: list[Problem]) -> SystemFile:
-    for name in ("patterns", "poll"):
+    for name in ("patterns", "poll", "stored"):
         if isinstance(table := document.get(name), dict):
             document = document | {name: patterns.as_lists(table)}
     return toml.decode(document, SystemFile, problems)
@@ -327,8 +340,10 @@ def _pattern_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[
         yield Problem("poll" if polled else "patterns", "leads", "is missing: without it, nobody knows who leads")
     if polled and not system.poll.command:
         yield Problem("poll", "command", "is missing: the command whose answers these patterns match")
-    for name, table in (("patterns", system.patterns), ("poll", system.poll)):
-        for key, alternatives in table.by_key().items():
+    if "stored" in document and not (system.stored.command and system.stored.by_key()):
+        yield Problem("", "stored", "needs a command that prints what is on the disk, and a pattern epoch or votes")
+    for name in ("patterns", "poll", "stored"):
+        for key, alternatives in getattr(system, name).by_key().items():
             yield from (Problem(name, key, text) for source in alternatives for text in patterns.problems(key, source))
 
 
@@ -356,6 +371,9 @@ def _unmet_needs(system: SystemFile) -> Iterator[Problem]:
         yield Problem("claims", "unique-leader", "needs a group epoch in [patterns] leads, to show what a server leads")
     if "votes" in system.claims and not system.sources("votes"):
         yield Problem("claims", "votes", "needs [patterns] votes, to show them")
+    comparable = (system.stored.epoch and has_epochs) or (system.stored.votes and system.sources("votes"))
+    if "stored" in system.claims and not comparable:
+        yield Problem("claims", "stored", "needs [stored] and [patterns] that both show epochs, or both show votes")
     for promise in ("durability", "linearizable-reads"):
         if promise in system.claims and system.clients is None:
             yield Problem("claims", promise, "needs [clients], to write and read values")

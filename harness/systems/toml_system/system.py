@@ -35,6 +35,7 @@ from onethrone.harness.systems.toml_system.schema import (
     BOUNDED,
     SERVER_COMMANDS,
     Patterns,
+    StoredTable,
     SystemFile,
     parse,
     read_document,
@@ -164,6 +165,7 @@ class TomlSystem:
             self.names,
             self._pattern_set("patterns", file.log_patterns, host),
             self._pattern_set("poll" if file.poll.by_key() else "patterns", file.poll_patterns, host),
+            self._pattern_set("stored", file.stored.by_key(), host),
             has_ready=bool(file.ready),
             started=self._attached,
             judges_votes="votes" in file.claims,
@@ -183,7 +185,14 @@ class TomlSystem:
         if not (self.polls or self._file.ready):
             return None
         only_polls = msgspec.structs.replace(
-            self._file, start="exec sleep infinity", init="", after_start="", log_files=(), files={}, clients=None
+            self._file,
+            start="exec sleep infinity",
+            init="",
+            after_start="",
+            stored=StoredTable(),
+            log_files=(),
+            files={},
+            clients=None,
         )
         used = programs.used_by(self._file.programs, self._file.start, [self._file.poll.command, self._file.ready])
         only_polls = msgspec.structs.replace(only_polls, programs=used)
@@ -218,6 +227,7 @@ class TomlSystem:
             "data_dir": fill(file.data_dir, values),
             "log_files": [fill(name, values) for name in file.log_files],
             "poll": fill(file.poll.command, values),
+            "stored": fill(file.stored.command, values),
             "every_s": file.poll.every_s,
             "ticks": bool(file.sources("alias")),
             "files": {name: _content(entry, values) for name, entry in file.files.items()},

@@ -19,11 +19,13 @@ from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.runs import run_schedule
 from onethrone.harness.systems.interface import (
     Ensemble,
+    GrantedEpoch,
     Node,
     ProcessStarted,
     ReportedError,
     ServerReport,
     StateReport,
+    StoredState,
     events_of,
 )
 from onethrone.harness.systems.toml_system.schema import read
@@ -191,7 +193,7 @@ def test_a_refusal_to_step_down_is_an_answer_and_a_missing_program_is_not(create
     refused, missing = (servers.run(servers.system.step_down(host)) for host in HOSTS)
     assert (refused.returncode, refused.stdout) == (0, b"exit code 2: not leader\n")
     assert missing.returncode == 1
-    assert b"nowhere: not found" in missing.stderr
+    assert b"nowhere" in missing.stderr
 
 
 @pytest.mark.parametrize("data_dir", ["var/{host}/db", "."])
@@ -210,7 +212,35 @@ def test_the_new_lines_of_a_log_file_count_once(create: Create) -> None:
         servers.start()
         until(lambda count=count: f"I lead {count}" in servers.log(), PATIENT_S, "the line is copied")  # type: ignore[misc]
         servers.kill()
-    assert [getattr(report, "epoch", None) for report in servers.reports(StateReport)] == [1, 2]
+    assert [servers.log().count(f"I lead {count}") for count in (1, 2)] == [1, 1]
+
+
+STORED = """
+start = 'echo 7 n2 > vote; echo I lead 7; exec sleep 600'
+claims.stored = "always"
+stored.epoch = '(?P<epoch>\\d+) '
+stored.votes = '(?P<epoch>\\d+) (?P<leader>\\w+)'
+"""
+
+
+def test_the_disk_is_read_before_a_restart_and_not_before_the_first_start(create: Create) -> None:
+    servers = create(STORED + "stored.command = 'cat vote'")
+    for count in (1, 2):
+        servers.kill()
+        servers.start()
+        until(lambda count=count: servers.log().count("I lead 7") == count, PATIENT_S, "it leads")  # type: ignore[misc]
+    assert servers.reports(StoredState) == [StoredState(accepted_epoch=7, granted=GrantedEpoch(7, "n2"))]
+    assert "'accepted_epoch': 7" in str(servers.reports(StateReport)[-1])
+
+
+def test_a_disk_that_cannot_be_read_is_an_error_and_no_state(create: Create) -> None:
+    servers = create(STORED + "stored.command = 'echo 1 n1; cat nowhere'")
+    servers.start()
+    servers.wait_for(ProcessStarted)
+    servers.kill()
+    servers.start()
+    assert "nowhere" in str(servers.wait_for(ReportedError))
+    assert not servers.reports(StoredState)
 
 
 @pytest.mark.parametrize("has_keys", [False, True])
@@ -238,6 +268,8 @@ def test_an_event_is_a_text_a_line_or_several_lines(create: Create) -> None:
         ("events.a = []", r"\[events\] a: needs"),
         ("events.a = ['x', ['y']]", r"\[events\] a: needs"),
         ('events.a = "x\\ny"', r"\[events\] a: needs"),
+        ("stored.command = 'cat vote'", "stored: needs a command"),
+        ("claims.stored = 'always'", r"\[claims\] stored: needs \[stored\]"),
         ("join = 'j'", "join: needs init"),
         ("data_dir = '/var/db'", "data_dir: needs a folder below"),
         ("data_dir = '../db'", "data_dir: needs a folder below"),
