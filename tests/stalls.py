@@ -50,7 +50,9 @@ CASES = {
     "leader-silence-ignored": Case(("--bug", "leader-silence-ignored"), "convergence"),
     "never-steps-down": Case(("--bug", "never-steps-down"), "stepping-down"),
     "onethrone": Case(()),
-    "zookeeper": Case(("--system", "zookeeper")),
+    "zookeeper": Case(
+        ("--system", "zookeeper/tick_ms=500/init_limit=4/sync_limit=2/max_notification_interval_ms=1000")
+    ),
     "etcd": Case(("--system", "etcd")),
 }
 

@@ -113,7 +113,7 @@ max_notification_interval_ms = 1000
 #
 # [[targets]]
 # system = "zookeeper"                                        # any other system runs on hosts only
-# limit_s = 90.0                                              # the length of its runs, in place of that in [time]
+# limit_s = 600.0                                             # the length of its runs, in place of that in [time]
 # fault_sets = ["crashes", "network"]
 
 [time]                        # of a run on hosts

@@ -20,7 +20,7 @@ from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import attach
 from onethrone.harness.plan.hosts import address_problems
 from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
-from onethrone.harness.systems import registry
+from onethrone.harness.systems import extra_options, registry
 from onethrone.harness.systems.attached import SupportsAttach
 from onethrone.harness.systems.interface import SupportsValidation, System
 from onethrone.nemesis.faults import KINDS, conflicts
@@ -113,6 +113,12 @@ def _attach_problems(plan: Plan) -> list[Problem]:
         ]
         if plan.hosts.systems:
             result.append(Problem("hosts", "systems", "leave it out, as [attach] takes servers of one system"))
+        defaults = extra_options.recorded(registry.load(plan.system).Settings())
+        result += [
+            Problem("system", key, "leave it out, as [attach] takes servers as they are")
+            for key, text in extra_options.recorded(plan.system_settings).items()
+            if text != defaults.get(key)
+        ]
         if not issubclass(registry.load(plan.system), SupportsAttach):
             result.append(Problem("attach", "", f"{plan.system} cannot be attached; a system in a TOML file can"))
     return result

@@ -21,13 +21,13 @@ from onethrone.harness import HostError, UnusableHosts, UsageError
 from onethrone.harness.common import signals
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.attach import AttachPlan
-from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import find_server_on_host
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.attached import AttachedSystem, RunningServer, SupportsAttach
+from onethrone.harness.systems.attached import WHERE, AttachedSystem, RunningServer, SupportsAttach
 from onethrone.harness.systems.interface import Command, Ensemble, Node
 from onethrone.nemesis.formatting import join_names
 
@@ -37,16 +37,17 @@ LOG_STREAMER, POLLER = "log", "asker"
 
 def attach(plan: Plan, cluster: Cluster, directory: str) -> tuple[AttachedSystem, Ensemble]:
     """The servers that run on these hosts, and who they are.  Raises UsageError."""
-    plug_in = registry.load(plan.system)
-    assert issubclass(plug_in, SupportsAttach)
+    planned = system_of(plan)
+    assert isinstance(planned, SupportsAttach)
     servers = find_servers(cluster.remotes, cluster.privilege, plan.attach)
-    config = plug_in.read_configuration(servers)
+    config = planned.read_configuration(servers)
     nodes = {
         host: Node(host, config.sids[host], _address(host, config.addresses.get(host, ""), cluster), directory)
         for host in sorted(servers, key=config.sids.__getitem__)
     }
     ensemble = Ensemble(nodes, config.observers, config.groups, config.weights)
-    return AttachedSystem(plug_in(config.settings, ensemble), ensemble, servers, config.states), ensemble
+    system = registry.create(plan.system, config.settings, ensemble)
+    return AttachedSystem(system, ensemble, servers, config.states, config.leader_groups), ensemble
 
 
 def _address(host: str, configured: str, cluster: Cluster) -> str:
@@ -59,7 +60,7 @@ def _address(host: str, configured: str, cluster: Cluster) -> str:
     if not {*resolved} & {*own}:
         raise UsageError(
             f"{host}: its server is configured at {configured}, and the host has {join_names(list(own))}",
-            where="[attach]",
+            where=WHERE,
             remedy="See that the OpenSSH config leads to the right host.",
         )
     return next(address for address in resolved if address in own)
@@ -110,10 +111,12 @@ class AttachedDeployment(Deployment):
             {name: {"do": "attach", "server": self._attached.injector_spec(name)} for name in self._injectors},
             deadline_s,
         )
+        for group in self._attached.leader_groups:
+            if reason := self.intake.record_group(group):
+                raise UsageError(f"{group.label or group.group} cannot be judged: {reason}", where=WHERE)
         for name, sid in self.intake.sids.items():
             self._monitor.report(name, "started", {"sid": sid}, controller_ns=self._discovered_ns)
-            state = self._attached.current_state(name, self.intake.parsers[name])
-            if state is not None:
+            for state in self._attached.current_states(name, self.intake.parsers[name]):
                 self._monitor.report(
                     name, "state", state.value(sid, self.intake.sid_by_identity), controller_ns=self._discovered_ns + 1
                 )
@@ -169,9 +172,9 @@ for address in ("127.0.0.1", "::1", *sys.argv[3:]):
             sock.sendall(sys.argv[2].encode())
             sock.settimeout(3)
             reply = b""
-            while len(reply) < 65536 and (part := sock.recv(4096)):
+            while len(reply) < 8 << 20 and (part := sock.recv(65536)):
                 reply += part
-            print(reply.decode("utf-8", "replace"))
+            sys.stdout.buffer.write(reply)
             break
     except OSError:
         continue
@@ -222,6 +225,11 @@ def _find_server(remote: Remote, privilege: str, attach: AttachPlan) -> RunningS
             raise HostError(remote.name, f"{path}, which {facts['what']} uses, cannot be read")
         return result.stdout
 
+    def getenv(name: str) -> str:
+        """The other variables stay on the host, because they may hold secrets."""
+        entry = output(["grep", "-z", "-m1", f"^{name}=", f"/proc/{pid}/environ"], FILE_MAX)
+        return entry.decode("utf-8", "replace").rstrip("\0").partition("=")[2]
+
     def query(port: int, text: str) -> str:
         own = remote.run("hostname -I", check=False, idempotent=True).text.split()
         query_argv = ["python3", "-c", _QUERY, str(port), text, *own]
@@ -235,6 +243,7 @@ def _find_server(remote: Remote, privilege: str, attach: AttachPlan) -> RunningS
         listens=frozenset(facts["listens"]),
         read=read,
         query=query,
+        getenv=getenv,
         log=facts["log"],
         backlog=lambda: output(facts["backlog"], BACKLOG_MAX).decode("utf-8", "replace").splitlines(),
         attach={

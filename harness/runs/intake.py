@@ -168,7 +168,7 @@ class Intake:
         if isinstance(report, UnreadableLine):
             return report.why
         if isinstance(report, GroupCreated):
-            return self._record_group(report)
+            return self.record_group(report)
         if isinstance(report, ProcessStarted | StoredState):
             self._order[host].on_start()
         if isinstance(report, StoredState):
@@ -180,7 +180,7 @@ class Intake:
             return "state", report.value(self.sids[host], self.sid_by_identity), report.at
         return ("started" if isinstance(report, ProcessStarted) else "stopped"), dict(report.extra), report.at
 
-    def _record_group(self, report: GroupCreated) -> str:
+    def record_group(self, report: GroupCreated) -> str:
         """Record the op `group`, if the group is new.  Returns why it cannot be recorded."""
         members = [host for host in self.sids if self._system.identity(host) in report.members]
         with self._adding_group:

@@ -17,13 +17,15 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol, runtime_checkable
+from typing import Any, Protocol, TypeVar, runtime_checkable
 
 from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
+from onethrone.harness.systems import queries
 from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
+    GroupCreated,
     HostTime,
     Lifecycle,
     LogParser,
@@ -39,11 +41,16 @@ from onethrone.harness.systems.interface import (
 from onethrone.harness.workloads.interface import Connect
 from onethrone.nemesis.faults import KINDS
 
+WHERE = "[attach]"
+"""The `where` of errors about servers that are already running."""
 LOG = "server.log"
 LOG_MAX = 256 << 20
 """Maximum number of bytes that a run copies from a server's log."""
 JUDGED = ("unique-leader", "votes", "convergence", "stepping-down")
 """Promises that can be judged from a server's default log."""
+
+PORTS_MAX = 16
+"""Maximum number of a server's ports that are tried."""
 
 _NETWORK_CAPABILITIES = ("nft", "dup", "tbf", "netem", "frames")
 _UNSUPPORTED = {
@@ -54,6 +61,8 @@ _UNSUPPORTED = {
     "disk-failing": "the server's data is on its host's own disk, which never has to fail",
     "disk-lying": "the server's data is on its host's own disk, which is never made to lie",
 }
+
+Response = TypeVar("Response")
 
 
 @dataclass(frozen=True)
@@ -73,6 +82,7 @@ class RunningServer:
         backlog: Returns the most recent lines of its log.
         attach: How the host's injector finds and restarts it.
         irreversible: Why we could not undo a fault, under the key "start" (we cannot restart it) or "network".
+        getenv: Returns the value of a variable in its environment, or "".
     """
 
     host: str
@@ -86,6 +96,28 @@ class RunningServer:
     backlog: Callable[[], Sequence[str]]
     attach: Mapping[str, Any]
     irreversible: Mapping[str, str] = field(default_factory=dict)
+    getenv: Callable[[str], str] = lambda name: ""
+
+    @property
+    def description(self) -> str:
+        """The subject of an error, such as "n1: etcd.service (process 38, /usr/bin/etcd)"."""
+        return f"{self.host}: {self.label} (process {self.pid}, {self.argv[0][:60]})"
+
+    def find_port(self, request: str, kind: type[Response], likely: int) -> tuple[int, Response] | None:
+        """Find the port at which the server answers an HTTP request with JSON.
+
+        Args:
+            request: The text of the request.  It may be sent to any of the server's ports.
+            kind: The type of the response, for msgspec.
+            likely: The port to try first.
+
+        Returns:
+            The port and its response, or None if no port has a response of this type.
+        """
+        for port in sorted(self.listens, key=lambda port: (port != likely, port))[:PORTS_MAX]:
+            if (response := queries.json_body(self.query(port, request), kind)) is not None:
+                return port, response
+        return None
 
 
 @dataclass(frozen=True)
@@ -99,7 +131,9 @@ class ConfiguredServers:
         observers: The hosts whose servers do not vote.
         groups: With hierarchical quorums, the hosts in each group of voters.
         weights: With hierarchical quorums, the weights that are not 1, by host.
-        states: The current state of each server that answered a query, by host.
+        states: The current state of each server that answered a query, by host.  With many leaders, its state in
+            each of its groups.
+        leader_groups: With many leaders, the groups that the run judges.
     """
 
     settings: Any
@@ -108,16 +142,18 @@ class ConfiguredServers:
     observers: Sequence[str] = ()
     groups: Sequence[Sequence[str]] = ()
     weights: Mapping[str, int] = field(default_factory=dict)
-    states: Mapping[str, StateReport] = field(default_factory=dict)
+    states: Mapping[str, StateReport | Sequence[StateReport]] = field(default_factory=dict)
+    leader_groups: Sequence[GroupCreated] = ()
 
 
 @runtime_checkable
 class SupportsAttach(Protocol):
     """A `System` that can be tested on servers that are already running (docs/your-cluster.md)."""
 
-    @classmethod
-    def read_configuration(cls, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
+    def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         """Work out the ensemble from the servers' own configuration.  Never write to a host.
+
+        The harness calls this on a system with the plan's settings, and then creates another from the result.
 
         Args:
             servers: The running servers, by host.
@@ -152,9 +188,11 @@ class AttachedSystem:
         system: System,
         ensemble: Ensemble,
         servers: Mapping[str, RunningServer],
-        states: Mapping[str, StateReport],
+        states: Mapping[str, StateReport | Sequence[StateReport]],
+        leader_groups: Sequence[GroupCreated] = (),
     ) -> None:
-        """`states`: the result of querying the servers just now."""
+        """For `states` and `leader_groups`, see `ConfiguredServers`."""
+        self.leader_groups = leader_groups
         self._system = system
         self._states = states
         self._ensemble = ensemble
@@ -222,13 +260,13 @@ class AttachedSystem:
         """The command that polls the server's state or readiness, if the system has one."""
         return None if self._poller is None else self._poller.command(host)
 
-    def current_state(self, host: str, parser: LogParser) -> StateReport | None:
-        """The server's state, from its response or from the end of its log.  None if it is not known yet."""
-        if host in self._states:
-            return self._states[host]
+    def current_states(self, host: str, parser: LogParser) -> Sequence[StateReport]:
+        """The server's state in each group, from its response or from the end of its log.  Empty if not known yet."""
+        if (answer := self._states.get(host)) is not None:
+            return [answer] if isinstance(answer, StateReport) else answer
         reports = [report for line in self._servers[host].backlog() for report in parser.parse(line)]
-        states = [report for report in reports if isinstance(report, StateReport)]
-        return dataclasses.replace(states[-1], at=HostTime()) if states else None
+        states = {report.group: report for report in reports if isinstance(report, StateReport)}
+        return [dataclasses.replace(state, at=HostTime()) for state in states.values()]
 
     def injector_spec(self, host: str) -> dict[str, Any]:
         """What the host's injector needs to know about the server."""

@@ -28,6 +28,7 @@ Example: `tests/toys/claimant.py` is a complete plug-in in one file.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -415,6 +416,20 @@ RUN_S = 60.0
 """Default length of a run, in seconds."""
 BOOT_BOUND_S = 15.0
 """Default bound, in seconds, on the time from a server's start to its first `StateReport`."""
+
+
+def run_length_s(claims: Iterable[PromiseClaim], detect_s: float) -> float:
+    """Suggest a value for `Profile.run_s`, for a system whose bounds depend on its settings.
+
+    Args:
+        claims: The system's claims.  Each of a run's two recovery phases may take a third longer than their bounds.
+        detect_s: See `Profile.detect_s`.  The faults get twelve times as long.
+
+    Returns:
+        Seconds, rounded up to half a minute, and at least `RUN_S`.
+    """
+    recovery_s = max((claim.bound_s for claim in claims), default=0.0) * 4 / 3
+    return max(RUN_S, 30.0 * math.ceil((2 * recovery_s + 12 * detect_s) / 30))
 
 
 @dataclass(frozen=True)

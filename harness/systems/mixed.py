@@ -68,6 +68,8 @@ def create(default: str, by_host: Mapping[str, str], settings: msgspec.Struct | 
     does not exist, or if the systems cannot share an ensemble.
     """
     systems = {host: by_host.get(host, default) for host in ensemble.nodes} or {"": default}
+    if any(notation.name_in(system) != default for system in systems.values()):
+        settings = settings or registry.load(default).Settings()  # the other systems have defaults of their own
     instances = {system: _create_one(system, settings, ensemble) for system in dict.fromkeys(systems.values())}
     if len(instances) == 1:
         return next(iter(instances.values()))
@@ -101,31 +103,23 @@ class MixedSystem:
 
     def profile(self) -> Profile:
         profiles, first = self._profiles, self._profiles[0]
-        return Profile(
-            name(profile.name for profile in profiles),
-            _weakest([profile.claims for profile in profiles]),
-            max(profile.detect_s for profile in profiles),
-            first.epoch_word,
+        return dataclasses.replace(
+            first,
+            name=name(profile.name for profile in profiles),
+            title="",
+            claims=_weakest([profile.claims for profile in profiles]),
+            detect_s=max(profile.detect_s for profile in profiles),
+            simulated=False,
             observers=all(profile.observers for profile in profiles),
             groups=all(profile.groups for profile in profiles),
-            many_leaders=first.many_leaders,
-            groups_prepared=first.groups_prepared,
+            typical_boot_s=max(profile.typical_boot_s for profile in profiles),
             restart_s=max(profile.restart_s for profile in profiles),
             run_s=max(profile.run_s for profile in profiles),
             bugs=tuple(dict.fromkeys(bug for profile in profiles for bug in profile.bugs)),
-            settings=first.settings,
-            ports=first.ports,
-            protocol=first.protocol,
             boot_bound_s=max(profile.boot_bound_s for profile in profiles),
             detection_s=min(profile.detection_s or profile.detect_s for profile in profiles),
             complete_reports=all(profile.complete_reports for profile in profiles),
             reports_from=" and ".join(dict.fromkeys(filter(None, (profile.reports_from for profile in profiles)))),
-            leader_word=first.leader_word,
-            follower_word=first.follower_word,
-            looking_word=first.looking_word,
-            group_word=first.group_word,
-            read_mode=first.read_mode,
-            leader_reads=first.leader_reads,
             systems={host: _title(system.profile()) for host, system in self._systems.items()},
         )
 

@@ -59,10 +59,6 @@ class EtcdRegisters(ClientSession):
         response = self._call("kv/range", request, deadline_s)
         return [int(base64.b64decode(pair["key"])[len(PREFIX) :]) for pair in response.get("kvs", ())]
 
-    def status(self) -> dict[str, Any]:
-        """The response to `/v3/maintenance/status`.  Raises `ClientError`."""
-        return self._call("maintenance/status", {}, self._deadline_s)
-
     def _call(self, endpoint: str, request: Mapping[str, Any], deadline_s: float) -> dict[str, Any]:
         """Send one request, and return its response.  Raises `ClientError`."""
         self._check_usable()

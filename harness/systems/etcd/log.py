@@ -1,4 +1,4 @@
-"""Parses the JSON log (`--logger zap`) of etcd 3.4 and later.
+"""Parses the log of etcd 3.4 and later: JSON (`--logger zap`), or the plain text that 3.4 writes by default.
 
 The model.  etcd logs each change of its Raft state.  Each line is one instant, and names the server and the term:
 
@@ -23,11 +23,8 @@ What the log does not show:
     `became follower` keeps following, unless a later line shows that it lost its leader.
 *   **Whether a leader has committed anything in its term.**  `serving` is unknown.
 
-etcd's own status (`/v3/maintenance/status`) is only a second witness, of the leader alone.  It reads leader and term
-one after the other, and now and then names a server with the term of its predecessor.
-
-A line is dated by the wall clock, cut to a millisecond.  A line that is not JSON comes from the Go runtime when the
-process dies (`panic: ...`), or was cut off.
+A line of JSON is dated by the wall clock, cut to a millisecond.  Plain text has no time zone, so it is dated by when it
+appeared.  The Go runtime also writes plain text when the process dies (`panic: ...`).
 """
 
 from __future__ import annotations
@@ -61,6 +58,13 @@ _LEADER_KNOWN = re.compile(
 )
 _LOST = re.compile(r"raft\.node: [0-9a-f]+ lost leader [0-9a-f]+ at term \d+$")
 _HIGHER_TERM = re.compile(r"[0-9a-f]+ .* with higher term from (?P<sender>[0-9a-f]+) \[term: (?P<term>\d{1,20})\]$")
+_PLAIN = re.compile(
+    r"raft(?:[\d/]{10} [\d:.]{8,15} )?(?P<raft>[A-Z]+): |[\d-]{10} [\d:.]{8,15} (?P<etcd>[A-Z]) \| [\w/]+: "
+    r"|[\w:.+-]{20,35}\t(?P<console>[a-z]+)\t(?:raft\t)?\S+:\d+\t"
+)
+"""What precedes a plain message: from 3.4's Raft library, from the rest of 3.4, or in `--log-format console`."""
+_PLAIN_ERRORS = ("ERROR", "FATAL", "E", "C")
+_STARTED = re.compile(r"starting an etcd server|etcd Version: ")
 _DIED = re.compile(r"panic: |fatal error: ")
 _ERROR_LEVELS = ("error", "dpanic", "panic", "fatal")
 
@@ -85,20 +89,29 @@ class EtcdLog:
 
     path = LOG
 
-    def __init__(self) -> None:
+    def __init__(self, state: StateReport | None = None) -> None:
+        """`state`: that of a server that is already running."""
         self._at = HostTime(wall_ns=0)
         """When the last line was logged."""
-        self._last_state: _State | None = None
+        self._last_state = None if state is None else _State(state.role, state.leader, state.epoch)
         self._higher_term: re.Match[str] | None = None
         """The message that has just told it, as a leader, of a higher term."""
         self._errors = ErrorLimiter()
 
     def parse(self, line: str) -> Iterator[ServerReport]:
         """Implements `LogParser`."""
-        if not line.startswith("{"):
-            if _DIED.match(line):
-                yield from self._errors.report(self._at, without_numbers(line.strip()), line)
-            return
+        if line.startswith("{"):
+            yield from self._parse_json(line)
+        elif _DIED.match(line):
+            yield from self._errors.report(self._at, without_numbers(line.strip()), line)
+        elif (prefix := _PLAIN.match(line)) or _STARTED.match(line):  # in the journal, only Raft's lines have a prefix
+            self._at = HostTime()
+            level, message = (prefix[prefix.lastindex or 0], line[prefix.end() :]) if prefix else ("", line)
+            if level in (*_PLAIN_ERRORS, *_ERROR_LEVELS):
+                yield from self._errors.report(self._at, without_numbers(message), line)
+            yield from self._parse_message(message)
+
+    def _parse_json(self, line: str) -> Iterator[ServerReport]:
         try:
             entry = _decoder.decode(line)
             self._at = HostTime(wall_ns=unix_ns(datetime.fromisoformat(entry.ts)) + 500_000, error_ns=500_000)
@@ -108,16 +121,19 @@ class EtcdLog:
         if entry.level in _ERROR_LEVELS:
             message = f"{entry.msg}: {entry.error}" if entry.error else entry.msg
             yield from self._errors.report(self._at, without_numbers(message), line)
-        if entry.msg == "starting an etcd server":
+        yield from self._parse_message(entry.msg, entry.version)
+
+    def _parse_message(self, message: str, version: str = "") -> Iterator[ServerReport]:
+        if _STARTED.match(message):
             self._last_state = self._higher_term = None
-            yield ProcessStarted(self._at, {"version": entry.version} if entry.version else {})
+            yield ProcessStarted(self._at, {"version": version} if version else {})
             return
         role = self._last_state.role if self._last_state else None
         if role == "LEADING":
-            self._higher_term = _HIGHER_TERM.match(entry.msg) or self._higher_term
-        state = _state_in(entry.msg, role == "FOLLOWING")
+            self._higher_term = _HIGHER_TERM.match(message) or self._higher_term
+        state = _state_in(message, role == "FOLLOWING")
         if state is not None and state != self._last_state and not (state == _LOOKING and role == "LOOKING"):
-            yield self._report(state, entry.msg)
+            yield self._report(state, message)
 
     def _report(self, state: _State, message: str) -> StateReport:
         higher, leads = self._higher_term, state.role == "LEADING"
@@ -129,6 +145,14 @@ class EtcdLog:
             extra["candidate_epoch"] = state.candidate_term
         deposed_by = (int(higher["term"]), higher["sender"]) if higher else None
         return StateReport(self._at, state.role, state.leader, state.term, leads, None, extra, deposed_by=deposed_by)
+
+
+def is_log_line(line: str) -> bool:
+    """Whether a line has one of the layouts of etcd's log."""
+    try:
+        return bool(_PLAIN.match(line) or datetime.fromisoformat(_decoder.decode(line).ts))
+    except JSON_ERRORS:
+        return False
 
 
 def _state_in(message: str, follows: bool) -> _State | None:

@@ -1,4 +1,4 @@
-"""etcd 3.4 or later (Debian's package `etcd-server` has 3.4.23) as the system under test.
+"""etcd 3.4 or later as the system under test: as the hosts have it, a release from conda-forge, or your own build.
 
 What it claims.  Raft grants a term to at most one leader, always.  Its elections are randomised: a server campaigns
 after 1 to 2 election time-outs of silence, and two that campaign together may split the vote.  Four such rounds in a
@@ -12,28 +12,31 @@ deposes a healthy leader.  That is one more election, and breaks no promise.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping, Sequence
-from typing import Annotated, Literal
+import json
+import shlex
+from collections.abc import Mapping
 
-import msgspec
-from msgspec import Meta
-
+from onethrone.harness.systems import extra_options, queries
+from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
+from onethrone.harness.systems.etcd import attach
 from onethrone.harness.systems.etcd.log import LOG, EtcdLog
+from onethrone.harness.systems.etcd.settings import EtcdSettings, is_supported
 from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
-    HostTime,
     Node,
-    Port,
     Profile,
     PromiseClaim,
     ServerPort,
     StateReport,
+    run_length_s,
 )
-from onethrone.harness.workloads.etcd import EtcdClients, EtcdRegisters
+from onethrone.harness.systems.programs import Program, releases_of
+from onethrone.harness.workloads.etcd import EtcdClients
 from onethrone.harness.workloads.interface import Connect
 
+CONFIG = "etcd.yaml"
 TOKEN = "onethrone"
 """The cluster token, from which etcd derives the ids of its members."""
 
@@ -61,30 +64,8 @@ print(text)
 """
 
 
-class EtcdSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The settings of every server, with etcd's meanings and defaults."""
-
-    heartbeat_ms: Annotated[int, Meta(gt=0, le=10_000)] = 100
-    election_ms: Annotated[int, Meta(gt=0, le=50_000)] = 1000
-    pre_vote: bool | None = None
-    """None: the default of the installed release, which is off in 3.4 and on from 3.5."""
-    reads: Literal["linearizable", "serializable"] = "linearizable"
-    """How clients read.  A serializable read may be stale, so it breaks `linearizable-reads`."""
-    peer_port: Port = 2380
-    client_port: Port = 2379
-
-    def problems(self) -> Sequence[str]:
-        """Implements `SupportsValidation`."""
-        problems = []
-        if self.election_ms < 5 * self.heartbeat_ms:
-            problems.append("election_ms is less than 5 * heartbeat_ms, which etcd refuses")
-        if self.peer_port == self.client_port:
-            problems.append("client_port is the same as peer_port")
-        return problems
-
-
 class Etcd:
-    """etcd 3.4 or later, as installed on the hosts (Debian: etcd-server).
+    """etcd 3.4 or later, as installed on the hosts; etcd@VERSION fetches a release from conda-forge.
 
     Implements `System` and `Lifecycle`.
     """
@@ -94,49 +75,64 @@ class Etcd:
     def __init__(self, settings: EtcdSettings, ensemble: Ensemble) -> None:
         self._settings = settings
         self._nodes = ensemble.nodes
+        self._members = settings.members if isinstance(settings, attach.RunningSettings) else {}
+
+    def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
+        """Implements `SupportsAttach`."""
+        return attach.configured(servers)
 
     def profile(self) -> Profile:
-        election_s = self._settings.election_ms / 1000
+        settings, election_s = self._settings, self._settings.election_ms / 1000
         not_logged = "etcd does not log the data that it needs"
+        claims = (
+            PromiseClaim(
+                "convergence", "within", 10 * election_s + 1, "2 election time-outs, 4 rounds of 2 more, and 1 s"
+            ),
+            PromiseClaim("stepping-down", "within", 2 * election_s + 1, "2 election time-outs + 1 s"),
+            PromiseClaim("linearizable-reads"),
+            PromiseClaim("evidence", "reported", why=not_logged),
+            PromiseClaim("leader-history", "reported", why=not_logged),
+        )
+        version = settings.version or " and ".join(sorted({member.version for member in self._members.values()}))
         return Profile(
             "etcd",
-            (
-                PromiseClaim(
-                    "convergence", "within", 10 * election_s + 1, "2 election time-outs, 4 rounds of 2 more, and 1 s"
-                ),
-                PromiseClaim("stepping-down", "within", 2 * election_s + 1, "2 election time-outs + 1 s"),
-                PromiseClaim("linearizable-reads"),
-                PromiseClaim("evidence", "reported", why=not_logged),
-                PromiseClaim("leader-history", "reported", why=not_logged),
-            ),
+            claims,
             detect_s=2 * election_s,
             epoch_word="term",
-            read_mode=self._settings.reads,
-            settings={"heartbeat_ms": self._settings.heartbeat_ms, "election_ms": self._settings.election_ms},
-            ports=(ServerPort(self._settings.peer_port), ServerPort(self._settings.client_port, peers=False)),
+            read_mode=settings.reads,
+            settings={
+                "heartbeat_ms": settings.heartbeat_ms,
+                "election_ms": settings.election_ms,
+                **({"version": settings.version} if settings.version else {}),
+                **extra_options.recorded(settings),
+            },
+            ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),
+            title=f"etcd {version}" if version else "",
+            observers=bool(self._members),  # a running cluster may have learners
+            run_s=run_length_s(claims, 2 * election_s),
             boot_bound_s=BOOT_BOUND_S,
             detection_s=election_s,
-            reports_from="etcd's log, which has to be in JSON lines at level info",
+            reports_from="etcd's log, which has to be at level info",
         )
 
     def identity(self, host: str) -> str:
         """The member's id: a hash of its URL and the cluster's token, as etcd computes it for the initial members."""
+        if host in self._members:
+            return self._members[host].raft.id
         seed = f"{self._peer_url(self._nodes[host])}{TOKEN}".encode()
         return f"{int.from_bytes(hashlib.sha1(seed).digest()[:8]):x}"
 
     def log_parser(self, host: str) -> EtcdLog:
-        return EtcdLog()
+        return EtcdLog(self._members[host].raft.report() if host in self._members else None)
 
     def clients(self) -> EtcdClients:
         return EtcdClients(self._settings.client_port, serializable=self._settings.reads == "serializable")
 
     def status(self, host: str, connect: Connect, deadline_s: float) -> list[StateReport]:
-        """Implements `SupportsStatus`.  The term is left out, because it may belong to another leader."""
-        status = EtcdRegisters(connect(self._settings.client_port), deadline_s).status()
-        own, leader = int(status["header"]["member_id"]), int(status.get("leader", 0))
-        if not leader:
-            return [StateReport(HostTime(), "LOOKING")]
-        return [StateReport(HostTime(), "LEADING" if leader == own else "FOLLOWING", f"{leader:x}")]
+        """Implements `SupportsStatus`.  `/v3/maintenance/status` may name a leader with its predecessor's term."""
+        port = self._members[host].port if host in self._members else self._settings.client_port
+        variables = queries.json_body(queries.request(connect(port), attach.VARIABLES, deadline_s), attach.Variables)
+        return [] if variables is None else [variables.raft.report()]
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
         return {"clock": "a Go program reads the clock without the C library, so it cannot be skewed for etcd alone"}
@@ -145,17 +141,32 @@ class Etcd:
         """Implements `SupportsTriggers`."""
         return EVENT_LINES
 
+    def releases(self) -> list[str]:
+        """Implements `Versioned`."""
+        return list(filter(is_supported, releases_of(Program("etcd", conda="etcd"))))
+
     def lifecycle(self) -> Etcd:
         return self
 
     def logs(self, host: str) -> tuple[str, ...]:
-        return (LOG,)
+        return (CONFIG, LOG) if self._settings.config else (LOG,)
 
     def data_dir(self, host: str) -> str:
         return "data"
 
+    def programs(self, host: str) -> list[Program]:
+        """Implements `SupportsPrograms`."""
+        version, path = self._settings.version, self._settings.program
+        if version:
+            return [Program("etcd", conda="etcd", version=version)]
+        return [Program("etcd", upload=path) if path else Program("etcd", debian="etcd-server")]
+
     def files(self, host: str) -> dict[str, bytes]:
-        return {}
+        if not self._settings.config:
+            return {}
+        options = self._options(host) | {"log-outputs": ["stderr"], "enable-grpc-gateway": True}  # off in 3.4's files
+        lines = [*(f"{name}: {json.dumps(value)}" for name, value in options.items()), self._settings.config, ""]
+        return {CONFIG: "\n".join(lines).encode()}
 
     def step_down(self, host: str) -> list[str]:
         """etcd needs a successor, so we name the next server.  A leader that cannot reach it keeps the lead."""
@@ -164,9 +175,15 @@ class Etcd:
         return ["python3", "-c", _TRANSFER, self._client_address(self._nodes[host]), str(int(successor, 16))]
 
     def command(self, host: str) -> Command:
+        directory = self._nodes[host].directory
+        options = {"config-file": f"{directory}/{CONFIG}"} if self._settings.config else self._options(host)
+        flags = (f"--{name}={json.dumps(value) if type(value) is bool else value}" for name, value in options.items())
+        return Command(("etcd", *flags, *shlex.split(self._settings.flags)), directory, f"{directory}/{LOG}")
+
+    def _options(self, host: str) -> dict[str, object]:
         node, settings = self._nodes[host], self._settings
         client_url = f"http://{self._client_address(node)}"
-        options = {
+        return {
             "name": host,
             "data-dir": f"{node.directory}/data",
             "listen-peer-urls": self._peer_url(node),
@@ -177,12 +194,10 @@ class Etcd:
             "initial-cluster-token": TOKEN,
             "heartbeat-interval": settings.heartbeat_ms,
             "election-timeout": settings.election_ms,
-            **({} if settings.pre_vote is None else {"pre-vote": str(settings.pre_vote).lower()}),
+            **({} if settings.pre_vote is None else {"pre-vote": settings.pre_vote}),
             "logger": "zap",
             "log-outputs": "stderr",
         }
-        argv = ("etcd", *(f"--{name}={value}" for name, value in options.items()))
-        return Command(argv, node.directory, f"{node.directory}/{LOG}")
 
     def _client_address(self, node: Node) -> str:
         return f"{node.client_address}:{self._settings.client_port}"

@@ -29,7 +29,7 @@ What the log does not show:
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
@@ -50,7 +50,7 @@ LOG = "server.log"
 META = "_meta_"
 """The group that all servers of a cluster are in."""
 
-_LINE = re.compile(r"\[\d+\] (\d{4}/\d\d/\d\d \d\d:\d\d:\d\d\.\d{6}) \[([A-Z]{3})\] (.*)")
+_LINE = re.compile(r"\[\d+\] (?:(\d{4}/\d\d/\d\d \d\d:\d\d:\d\d\.\d{6}) )?\[([A-Z]{3})\] (.*)")
 _LINE_START = re.compile(r"\[\d")
 _RAFT = re.compile(r"RAFT \[(\w+) - ([\w-]+)\] (.*)")
 _GROUP_CREATED = re.compile(r"JetStream cluster creating raft group:&\{Name:([\w-]+) Peers:\[([\w ]*)\]")
@@ -88,12 +88,16 @@ class NatsLog:
 
     path = LOG
 
-    def __init__(self, sids: Mapping[str, int]) -> None:
-        """`sids`: of all servers, by the hashes of their names."""
+    def __init__(self, sids: Mapping[str, int], states: Sequence[StateReport] | None = None) -> None:
+        """`sids`: of all servers, by the hashes of their names.
+
+        `states`: those of a server that is already running.  Its other groups are ignored.
+        """
+        self._judged = None if states is None else {state.group for state in states}
         self._sids = sids
         self._at = HostTime(wall_ns=0)
         """When the last line was logged."""
-        self._groups: dict[str, _Group] = {}
+        self._groups = {str(state.group): _Group(state.role, state.leader, state.epoch) for state in states or ()}
         self._members: dict[str, list[str]] = {}
         self._errors = ErrorLimiter()
 
@@ -108,23 +112,27 @@ class NatsLog:
             return
         stamp, level, text = match.groups()
         try:
-            moment = datetime.fromisoformat(stamp.replace("/", "-")).replace(tzinfo=UTC)  # we start servers in UTC
-            self._at = HostTime(wall_ns=unix_ns(moment), error_ns=1000)
+            self._at = _time(stamp)
         except ValueError:
             yield UnreadableLine(line[:LINE_MAX], "it has no time")
             return
         if level in ("ERR", "FTL") and not _CONNECTION_ERROR.match(text):
             yield from self._errors.report(self._at, without_numbers(text), line)
         if raft := _RAFT.match(text):
-            yield from self._raft(*raft.groups())
-        elif created := _GROUP_CREATED.match(text):
+            if self._judged is None or raft[2] in self._judged:
+                yield from self._raft(*raft.groups())
+        elif text == "Starting nats-server":
+            self._groups.clear()
+            yield ProcessStarted(self._at)
+        elif self._judged is None:
+            yield from self._new_groups(text)
+
+    def _new_groups(self, text: str) -> Iterator[GroupCreated]:
+        if created := _GROUP_CREATED.match(text):
             self._members[created[1]] = created[2].split()
             yield GroupCreated(created[1], created[2].split())
         elif (stream := _STREAM_STARTED.match(text)) and stream[2] in self._members:
             yield GroupCreated(stream[2], self._members[stream[2]], f"stream {stream[1]}")
-        elif text == "Starting nats-server":
-            self._groups.clear()
-            yield ProcessStarted(self._at)
 
     def _raft(self, server: str, name: str, text: str) -> Iterator[ServerReport]:
         if text == "Started" or text.startswith("Started ("):  # newer releases add the size of the group
@@ -133,6 +141,8 @@ class NatsLog:
             self._groups[name] = _Group()
             yield self._state(name, text)
             return
+        if text == "Deleted" and self._judged is not None:
+            yield UnreadableLine(f"{name}: {text}", "a stream was deleted or moved during the run")
         group = self._groups.setdefault(name, _Group())
         if _update_votes(group, server, text) or _update_role(group, server, text):
             yield self._state(name, text)
@@ -150,6 +160,19 @@ class NatsLog:
         return StateReport(
             self._at, group.role, group.leader, group.term, established, None, extra, group.granted, name
         )
+
+
+def is_debug_line(line: str) -> bool:
+    """Whether a line is from the debug log of NATS."""
+    match = _LINE.match(line)
+    return match is not None and match[2] == "DBG"
+
+
+def _time(stamp: str | None) -> HostTime:
+    """We start servers in UTC.  One that somebody else started may log no time.  Raises ValueError."""
+    if stamp is None:
+        return HostTime()
+    return HostTime(wall_ns=unix_ns(datetime.fromisoformat(stamp.replace("/", "-")).replace(tzinfo=UTC)), error_ns=1000)
 
 
 def _update_role(group: _Group, server: str, text: str) -> bool:

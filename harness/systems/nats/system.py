@@ -5,7 +5,7 @@ An election takes 4 to 9 s, which no setting changes, so a run creates many stre
 
 What it claims.  A follower misses its leader after at most 9 s.  Two that campaign together may split the vote, which
 costs as much again.  With many groups it happens twice in a row now and then, so the bound of `convergence` is three
-elections.
+elections, after the servers' connections have recovered (`NatsSettings.reconnect_s`).
 
 What must not count as a violation:
 
@@ -25,23 +25,22 @@ from __future__ import annotations
 
 import hashlib
 import inspect
+import shlex
 import string
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from types import ModuleType
-from typing import Annotated
 
 import msgspec
-from msgspec import Meta
 
 from onethrone.harness import UsageError
-from onethrone.harness.systems import pypi
+from onethrone.harness.systems import extra_options, pypi, queries
+from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
     HostTime,
-    Port,
     Profile,
     PromiseClaim,
     ReportedError,
@@ -49,13 +48,15 @@ from onethrone.harness.systems.interface import (
     ServerPort,
     StateReport,
     StoredState,
+    run_length_s,
 )
-from onethrone.harness.systems.nats import on_host, release, tap, vote_files
+from onethrone.harness.systems.nats import attach, on_host, release, tap, vote_files
 from onethrone.harness.systems.nats.log import LOG, META, NatsLog
+from onethrone.harness.systems.nats.settings import DATA, NatsSettings, nats_conf
 from onethrone.harness.workloads import nats_session
 from onethrone.harness.workloads.interface import Connect
 from onethrone.harness.workloads.nats import NatsClients
-from onethrone.harness.workloads.nats_session import SYSTEM_USER, USER, NatsSession
+from onethrone.harness.workloads.nats_session import SYSTEM_USER, NatsSession
 
 ELECTION_S = 9.0
 """Maximum time for which a follower waits for its leader."""
@@ -66,9 +67,6 @@ BOOT_BOUND_S = 120.0
 a storm, which is a minute, and then three elections."""
 QUORUM_S = 10.0
 """Seconds between a leader's checks of its quorum, and also the silence after which a follower counts as lost."""
-PING_S = 2.0
-"""Seconds between pings.  After two without a response, servers reconnect.  By default they keep a connection that was
-cut for minutes, and it comes back only when TCP tries again, up to half a minute after the network has."""
 
 EVENT_LINES: dict[str, EventLines] = {
     "looking": (("Switching to candidate",),),
@@ -78,26 +76,10 @@ EVENT_LINES: dict[str, EventLines] = {
 
 SECOND_LEADER = "second leader in a term on the wire"
 """The error signature of a term in which several servers sent messages as leaders."""
-_START = 'conf=$1; shift; "$@" & exec "$0" -D -c "$conf"'
+_START = '{tap} & exec "$@"'
 """Starts the server with the tap as its child: signals reach both, so neither is left behind."""
 
 _DIGITS = string.digits + string.ascii_uppercase + string.ascii_lowercase
-
-
-class NatsSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The settings of every server."""
-
-    version: str = release.DEFAULT
-    """A release that PyPI has, or that of the server that is installed on the controller."""
-    streams: Annotated[int, Meta(gt=0, le=500)] = 24
-    replicas: Annotated[int, Meta(ge=3, le=5)] = 3
-    """Replicas of each stream.  The run needs at least as many hosts."""
-    peer_port: Port = 6222
-    client_port: Port = 4222
-
-    def problems(self) -> Sequence[str]:
-        """Implements `SupportsValidation`."""
-        return ["client_port is the same as peer_port"] if self.peer_port == self.client_port else []
 
 
 class Nats:
@@ -111,15 +93,25 @@ class Nats:
     def __init__(self, settings: NatsSettings, ensemble: Ensemble) -> None:
         self._settings = settings
         self._nodes = ensemble.nodes
+        self._members = settings.members if isinstance(settings, attach.RunningSettings) else {}
         if 0 < len(ensemble.nodes) < settings.replicas:
             raise UsageError(f"{settings.replicas} replicas of a stream need as many hosts, not {len(ensemble.nodes)}")
-        self._sha256 = release.sha256(settings.version)
+        self._sha256 = "" if self._members else release.sha256(settings.version)
         self._vote_files = {host: vote_files.VoteFiles(self.identity(host)) for host in ensemble.nodes}
+
+    def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
+        """Implements `SupportsAttach`."""
+        return attach.configured(servers)
 
     def profile(self) -> Profile:
         settings = self._settings
         claims = [
-            PromiseClaim("convergence", "within", 3 * ELECTION_S, "3 elections of 9 s each"),
+            PromiseClaim(
+                "convergence",
+                "within",
+                3 * ELECTION_S + settings.reconnect_s,
+                f"3 elections of 9 s each + {settings.reconnect_s:g} s until a connection that was cut works again",
+            ),
             PromiseClaim("stepping-down", "within", 2 * QUORUM_S + 1, "2 * 10 s + 1 s"),
             PromiseClaim(
                 "leader-history", "reported", why="NATS's log does not say how long the voters' histories are"
@@ -133,30 +125,41 @@ class Nats:
             "nats",
             claims,
             detect_s=ELECTION_S,
-            run_s=20 * ELECTION_S,
+            run_s=run_length_s(claims, ELECTION_S),
             epoch_word="term",
             many_leaders=True,
             read_mode="leader",
-            settings={"streams": settings.streams, "version": settings.version, "sha256": self._sha256},
+            settings={
+                "streams": settings.streams,
+                "version": settings.version,
+                **({"sha256": self._sha256} if self._sha256 else {}),
+                **extra_options.recorded(settings),
+            },
             ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),
             title=f"NATS {settings.version}",
-            boot_bound_s=BOOT_BOUND_S,
+            boot_bound_s=BOOT_BOUND_S + settings.reconnect_s,
             detection_s=ELECTION_MIN_S,
             reports_from="the debug log of NATS, whose wording may differ in this release",
         )
 
     def identity(self, host: str) -> str:
         """The id of a server in its cluster: a hash of its name."""
+        if host in self._members:
+            return self._members[host].identity
         return "".join(_DIGITS[byte % 62] for byte in hashlib.sha256(host.encode()).digest()[:8])
 
     def log_parser(self, host: str) -> NatsLog:
-        return NatsLog({self.identity(name): node.sid for name, node in self._nodes.items()})
+        sids = {self.identity(name): node.sid for name, node in self._nodes.items()}
+        return NatsLog(sids, self._members[host].states if host in self._members else None)
 
     def clients(self) -> NatsClients:
         return NatsClients(self._settings.client_port, self._settings.streams)
 
     def status(self, host: str, connect: Connect, deadline_s: float) -> Iterator[StateReport]:
         """Implements `SupportsStatus`.  Releases that do not name a stream's group answer only for `META`."""
+        if member := self._members.get(host):
+            yield from member.status(lambda request: queries.request(connect(member.port), request, deadline_s))
+            return
         session = NatsSession(connect(self._settings.client_port), SYSTEM_USER, deadline_s)
         status = on_host.jetstream_status(session, deadline_s)
         accounts = status.get("account_details", ())
@@ -191,18 +194,17 @@ class Nats:
         return ("nats.conf", LOG)
 
     def data_dir(self, host: str) -> str:
-        return "data"
+        return DATA
 
     def files(self, host: str) -> dict[str, bytes]:
         program = release.program(self._settings.version)
-        return {"nats-server": program, "nats.conf": self._conf(host), **host_modules()}
+        return {"nats-server": program, "nats.conf": nats_conf(self._settings, self._nodes, host), **host_modules()}
 
     def command(self, host: str) -> Command:
         directory = self._nodes[host].directory
-        tap_argv = (*self._module(host, tap), tap.FOLDER)
-        argv = ("sh", "-c", _START, f"{directory}/nats-server", f"{directory}/nats.conf", *tap_argv)
-        # With more threads than processors to spare, a busy machine would make it elect for no other reason.
-        return Command(argv, directory, f"{directory}/{LOG}", {"GOMAXPROCS": "1", "TZ": "UTC"})
+        start = _START.format(tap=shlex.join([*self._module(host, tap), tap.FOLDER]))
+        server = (f"{directory}/nats-server", "-D", "-c", f"{directory}/nats.conf", *shlex.split(self._settings.flags))
+        return Command(("sh", "-c", start, "sh", *server), directory, f"{directory}/{LOG}", {"TZ": "UTC"})
 
     def inspection_dir(self, host: str) -> str:
         """Implements `SupportsInspection`."""
@@ -243,31 +245,6 @@ class Nats:
         node = self._nodes[host]
         client = f"{node.client_address}:{self._settings.client_port}"
         return ("env", f"PYTHONPATH={node.directory}", "python3", "-B", "-m", module.__name__, client)
-
-    def _conf(self, host: str) -> bytes:
-        node, settings = self._nodes[host], self._settings
-        peers = [other.peer_address for other in self._nodes.values() if other is not node]
-        routes = ", ".join(f'"nats://{peer}:{settings.peer_port}"' for peer in peers)
-        # Since 2.10 servers have several connections with each other; one is enough to cut.
-        one_connection = "pool_size: -1" if release.at_least(settings.version, 2, 10) else ""
-        return f"""\
-server_name: "{host}"
-listen: "{node.client_address}:{settings.client_port}"
-ping_interval: "{PING_S:g}s"
-ping_max: 2
-jetstream {{ store_dir: "{node.directory}/{self.data_dir(host)}", max_mem: 64MB, max_file: 1GB }}
-cluster {{
-  name: onethrone
-  listen: "{node.peer_address}:{settings.peer_port}"
-  no_advertise: true
-  {one_connection}
-  routes: [{routes}]
-}}
-accounts {{
-  $SYS: {{ users: [{{ user: {SYSTEM_USER}, password: {SYSTEM_USER} }}] }}
-  STREAMS: {{ jetstream: enabled, users: [{{ user: {USER}, password: {USER} }}] }}
-}}
-""".encode()
 
 
 def host_modules() -> dict[str, bytes]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import tarfile
 from functools import cache
 from pathlib import Path
@@ -29,11 +30,23 @@ def sha256(version: str) -> str:
     return PINNED.get(version) or pypi.fetch_release(PROJECT, version, PINNED).sha256
 
 
+def option_names(version: str) -> list[str]:
+    """The options of `SyncObjConf` in a release.  Raises UsageError."""
+    source = _library(version).get(f"{PROJECT}/config.py", b"").decode(errors="replace")
+    return re.findall(r"""kwargs\.get\(['"](\w+)""", source)
+
+
 @cache
 def server(version: str) -> bytes:
     """The archive for hosts.  Raises UsageError."""
+    return pyz.pack({"__main__.py": SERVER.read_bytes(), **_library(version)})
+
+
+@cache
+def _library(version: str) -> dict[str, bytes]:
+    """The source files of a release, by path."""
     release = pypi.fetch_release(PROJECT, version, PINNED)
-    files = {"__main__.py": SERVER.read_bytes()}
+    files = {}
     try:
         with tarfile.open(release.path) as source:
             for member in source:
@@ -45,4 +58,4 @@ def server(version: str) -> bytes:
         raise UsageError(f"{release.path} cannot be read: {error}; remove it, and try again") from None
     if f"{PROJECT}/__init__.py" not in files:
         raise UsageError(f"{release.path} does not hold the library {PROJECT}")
-    return pyz.pack(files)
+    return files

@@ -6,21 +6,21 @@ What it claims.  Raft grants a term to at most one leader, and loses nothing tha
 after a random silence of up to `raft_max_timeout_s`, if it is connected to anybody; it tries to connect every
 `connection_retry_s`.  Two that campaign together may split the vote, but rarely four times in a row.  A leader without
 a quorum gives up after `leader_fallback_s`.
-
-In the library the last two settings are 5 and 30 s.  They are shorter here, so that a run of a minute has time for a
-storm.
 """
 
 from __future__ import annotations
 
 import json
+import tomllib
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 from msgspec import Meta
 
-from onethrone.harness.systems import pypi
+from onethrone.harness import UsageError
+from onethrone.harness.systems import extra_options, pypi
+from onethrone.harness.systems.extra_options import NOT_IN_BOUNDS, SET_BY_RUN, use
 from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
@@ -31,6 +31,7 @@ from onethrone.harness.systems.interface import (
     PromiseClaim,
     ServerPort,
     StoredState,
+    run_length_s,
 )
 from onethrone.harness.systems.pysyncobj import journal_meta, release
 from onethrone.harness.systems.pysyncobj.events import EVENTS, PySyncObjEvents
@@ -44,23 +45,47 @@ EVENT_LINES: dict[str, EventLines] = {
     "elected": (('"role": 2,',),),
 }
 
+_TIMEOUTS = {
+    "raftMinTimeout": "raft_min_timeout_s",
+    "raftMaxTimeout": "raft_max_timeout_s",
+    "connectionRetryTime": "connection_retry_s",
+    "leaderFallbackTimeout": "leader_fallback_s",
+}
+"""Our settings, by the library's names."""
+_RESERVED = {
+    **{option: use(setting) for option, setting in _TIMEOUTS.items()},
+    **dict.fromkeys(("connectionTimeout", "bindRetryTime"), NOT_IN_BOUNDS),
+    **dict.fromkeys(("autoTick*", "bindAddress", "journalFile", "fullDumpFile"), SET_BY_RUN),
+}
+
 Seconds = Annotated[float, Meta(gt=0, le=600)]
 
 
 class PySyncObjSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The release, and the settings of every server, with the library's meanings."""
+    """The release, and the settings of every server, with the library's meanings and defaults."""
 
     version: str = "0.3.17"
     raft_min_timeout_s: Seconds = 0.4
     raft_max_timeout_s: Seconds = 1.4
-    connection_retry_s: Seconds = 1.0
-    leader_fallback_s: Seconds = 3.0
+    connection_retry_s: Seconds = 5.0
+    leader_fallback_s: Seconds = 30.0
     peer_port: Port = 4321
     client_port: Port = 4322
+    config: str = ""
+    """More options of `SyncObjConf`, as lines of TOML."""
+
+    @property
+    def options(self) -> dict[str, Any]:
+        """`config`, parsed.  Raises ValueError, TypeError or RecursionError if JSON cannot carry it to the hosts."""
+        options: dict[str, Any] = json.loads(json.dumps(tomllib.loads(self.config)))
+        return options
 
     def problems(self) -> Sequence[str]:
         """Implements `SupportsValidation`."""
-        problems = []
+        try:
+            problems = extra_options.option_problems("config", self.options, _RESERVED)
+        except (ValueError, TypeError, RecursionError):
+            problems = ["config: write one option on each line, as in logCompactionMinEntries = 100"]
         if not 0.3 < self.raft_min_timeout_s < self.raft_max_timeout_s <= 3.5:
             problems.append("raft_min_timeout_s has to be above 0.3, and less than raft_max_timeout_s, at most 3.5")
         if self.peer_port == self.client_port:
@@ -84,19 +109,22 @@ class PySyncObj:
         settings = self._settings
         timeout_s = settings.raft_max_timeout_s
         timing = {name: getattr(settings, name) for name in settings.__struct_fields__ if name.endswith("_s")}
+        claims = (
+            PromiseClaim(
+                "convergence",
+                "within",
+                5 * timeout_s + settings.connection_retry_s + 1,
+                "5 * raft_max_timeout_s + connection_retry_s + 1 s",
+            ),
+            PromiseClaim("stepping-down", "within", settings.leader_fallback_s + 1, "leader_fallback_s + 1 s"),
+            PromiseClaim("evidence", "reported", why="the library does not name the voters of a leader"),
+            PromiseClaim("leader-history", "reported", why="the library does not name the voters of a leader"),
+        )
+        timing |= extra_options.recorded(settings)
         return Profile(
             "pysyncobj",
-            (
-                PromiseClaim(
-                    "convergence",
-                    "within",
-                    5 * timeout_s + settings.connection_retry_s + 1,
-                    "5 * raft_max_timeout_s + connection_retry_s + 1 s",
-                ),
-                PromiseClaim("stepping-down", "within", settings.leader_fallback_s + 1, "leader_fallback_s + 1 s"),
-                PromiseClaim("evidence", "reported", why="the library does not name the voters of a leader"),
-                PromiseClaim("leader-history", "reported", why="the library does not name the voters of a leader"),
-            ),
+            claims,
+            run_s=run_length_s(claims, timeout_s),
             detect_s=timeout_s,
             restart_s=BOOT_S + settings.connection_retry_s + timeout_s,
             epoch_word="term",
@@ -129,6 +157,10 @@ class PySyncObj:
         return EVENT_LINES
 
     def lifecycle(self) -> PySyncObj:
+        """The library ignores options that it does not know, so we refuse them."""
+        version = self._settings.version
+        if unknown := [option for option in self._settings.options if option not in release.option_names(version)]:
+            raise UsageError(f"pysyncobj {version} has no option {unknown[0]}", where="config")
         return self
 
     def logs(self, host: str) -> tuple[str, ...]:
@@ -140,12 +172,7 @@ class PySyncObj:
             "name": self.identity(host),
             "peers": [self.identity(peer) for peer in self._nodes if peer != host],
             "client_port": settings.client_port,
-            "options": {
-                "raftMinTimeout": settings.raft_min_timeout_s,
-                "raftMaxTimeout": settings.raft_max_timeout_s,
-                "connectionRetryTime": settings.connection_retry_s,
-                "leaderFallbackTimeout": settings.leader_fallback_s,
-            },
+            "options": {option: getattr(settings, name) for option, name in _TIMEOUTS.items()} | settings.options,
         }
         return {SERVER: release.server(settings.version), CONFIG: json.dumps(config, indent=1).encode()}
 

@@ -65,22 +65,23 @@ def load_class(path: Path) -> type[System]:
         Settings = settings_type
 
         def __init__(self, settings: msgspec.Struct, ensemble: Ensemble) -> None:
-            values = msgspec.structs.asdict(settings)
+            values = self._settings = msgspec.structs.asdict(settings)
             configured = file if values == file.settings else parse(document, path, values)
             super().__init__(configured, ensemble, attached=isinstance(settings, already_running))
 
-        @classmethod
-        def read_configuration(cls, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
+        def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
             """Implements `SupportsAttach`.  The file has the configuration, so this only checks the ports."""
             for host, server in servers.items():
-                if missing := sorted({*file.ports} - server.listens):
+                if missing := sorted({*self._file.ports} - server.listens):
                     raise UsageError(
                         f"{host}: {server.label} is process {server.pid} ({server.argv[0]}), which does not listen on "
                         f"port {missing[0]}",
                         where="[attach]",
                         remedy=f"Name what runs the server, or correct `ports` in {path}.",
                     )
-            return ConfiguredServers(already_running(), {host: sid for sid, host in enumerate(servers, 1)}, {})
+            return ConfiguredServers(
+                already_running(**self._settings), {host: sid for sid, host in enumerate(servers, 1)}, {}
+            )
 
     class WithReleases(FromFile):
         __doc__ = FromFile.__doc__

@@ -10,12 +10,12 @@ import re
 from collections.abc import Mapping
 
 from onethrone.harness import UsageError
-from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
+from onethrone.harness.systems.attached import WHERE, ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import StateReport
 from onethrone.harness.systems.log_parsing import UnreadableLog
 from onethrone.harness.systems.zookeeper import srvr
 from onethrone.harness.systems.zookeeper.log import DEFAULT_LAYOUT, unknown_layout
-from onethrone.harness.systems.zookeeper.release import ReleaseSettings
+from onethrone.harness.systems.zookeeper.release import NOTIFICATION_KEY, ReleaseSettings
 from onethrone.node import properties
 from onethrone.node.properties import LONG, ConfigError
 
@@ -23,7 +23,7 @@ _SERVER = re.compile(
     r"(?P<address>\[[^]]+\]|[^:;|]+):(?P<quorum>\d+):(?P<election>\d+)(?::(?P<role>\w+))?(?:;(?:.*:)?(?P<client>\d+))?"
 )
 
-WHERE = "[attach]"
+PROPERTY = "-Dzookeeper."
 MAIN = ".QuorumPeerMain"
 """The suffix of the main class of every server in an ensemble."""
 
@@ -43,7 +43,7 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         tick_ms=_number(first, config, "tickTime", 3000),
         init_limit=_number(first, config, "initLimit", 10),
         sync_limit=_number(first, config, "syncLimit", 5),
-        max_notification_interval_ms=_number(first, config, "fastleader.maxNotificationInterval", 60_000),
+        max_notification_interval_ms=_number(first, _properties(servers[first]) | config, NOTIFICATION_KEY, 60_000),
         quorum_port=int(ports["quorum"]),
         election_port=int(ports["election"]),
         client_port=int(ports["client"] or _number(first, config, "clientPort", 2181)),
@@ -111,6 +111,12 @@ def _config(server: RunningServer) -> Config:
     if not any(key.startswith("server.") for key in config):
         raise UsageError(f"{server.host}: {path} names no servers, so {server.label} is in no ensemble", where=WHERE)
     return config
+
+
+def _properties(server: RunningServer) -> Config:
+    """The options that a server was given as system properties, by their names in `zoo.cfg`."""
+    pairs = (word.removeprefix(PROPERTY).partition("=") for word in server.argv if word.startswith(PROPERTY))
+    return {key: value for key, _, value in pairs}
 
 
 def _read(server: RunningServer, path: str) -> Config:

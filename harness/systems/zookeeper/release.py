@@ -14,8 +14,20 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
+from typing import Annotated
 
+from msgspec import Meta
+
+from onethrone.harness.systems.extra_options import (
+    LOG_IS_PARSED,
+    NOT_IN_BOUNDS,
+    SET_BY_RUN,
+    flag_problems,
+    option_problems,
+    use,
+)
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.node import properties
 
 JARS = "/usr/share/java"
 DEBIAN = tuple(
@@ -43,16 +55,51 @@ _LOGGERS = ("logback-classic", "slf4j-log4j12", "slf4j-reload4j")
 _VERSION_IN_NAME = re.compile(r"-(\d[\w.-]*)\.jar$")
 _VERSION = re.compile(r"^(?:Implementation|Bundle)-Version: *(\d[\w.-]*)", re.MULTILINE)
 
+NOTIFICATION_KEY = "fastleader.maxNotificationInterval"
+NOTIFICATION_INTERVAL_MS = 60_000
+"""The default of that key.  Releases before 3.6 do not have the key, and always use this value."""
+_RESERVED_KEYS = {
+    "tickTime": use("tick_ms"),
+    "initLimit": use("init_limit"),
+    "syncLimit": use("sync_limit"),
+    NOTIFICATION_KEY: use("max_notification_interval_ms"),
+    "clientPort": use("client_port"),
+    **dict.fromkeys(("server.*", "group.*", "weight.*", "peerType"), "describe the ensemble under [ensemble] instead"),
+    **dict.fromkeys(("dataDir", "dataLogDir", "clientPortAddress", "dynamicConfigFile", "electionAlg"), SET_BY_RUN),
+    **dict.fromkeys(
+        ("cnxTimeout", "quorumCnxnTimeoutMs", "fastleader.*", "connectToLearnerMasterLimit"), NOT_IN_BOUNDS
+    ),
+    **dict.fromkeys(("leaderConnectDelayDuringRetryMs", "observer.*Ms", "oraclePath"), NOT_IN_BOUNDS),
+}
+_RESERVED_FLAGS = {
+    **{f"Dzookeeper.{key}": why for key, why in _RESERVED_KEYS.items()},
+    **dict.fromkeys(("cp", "classpath", "class-path", "jar"), use("jars")),
+    **dict.fromkeys(("Dlog4j.*", "Dlogback.*", "Duser.timezone"), LOG_IS_PARSED),
+}
+
 
 class ReleaseSettings(ZooKeeperSettings, frozen=True, forbid_unknown_fields=True):
-    """The settings of Apache ZooKeeper's servers."""
+    """The settings of Apache ZooKeeper's servers.  The timeouts are those of its `zoo_sample.cfg`."""
 
+    tick_ms: Annotated[int, Meta(gt=0, le=60_000)] = 2000
+    init_limit: Annotated[int, Meta(gt=0, le=1000)] = 10
+    sync_limit: Annotated[int, Meta(gt=0, le=1000)] = 5
+    max_notification_interval_ms: Annotated[int, Meta(gt=0, le=3_600_000)] = NOTIFICATION_INTERVAL_MS
     jars: str = ""
     """A folder with the jars of a release; empty is Debian's package on the hosts."""
+    flags: str = ""
+    """More flags for the JVM."""
+    config: str = ""
+    """More lines for `zoo.cfg`."""
 
     def problems(self) -> Sequence[str]:
         """Implements `SupportsValidation`."""
-        problems = list(super().problems())
+        problems = [*super().problems(), *flag_problems(self.flags, _RESERVED_FLAGS)]
+        try:
+            keys = [entry.key.strip() for entry in properties.parse(self.config.encode(errors="replace"), "config")]
+            problems += option_problems("config", keys, _RESERVED_KEYS)
+        except properties.ConfigError as error:
+            problems.append(str(error))
         try:
             if self.jars:
                 release(self.jars)

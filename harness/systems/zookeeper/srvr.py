@@ -3,30 +3,14 @@
 from __future__ import annotations
 
 import re
-import time
 
 from onethrone.harness.systems.interface import HostTime, Role, StateReport
-from onethrone.harness.workloads.interface import SocketLike
 
 WORD = "srvr"
-RESPONSE_BYTES_MAX = 64 << 10
 
 _ZXID, _MODE = re.compile(r"^Zxid: 0x([0-9a-f]+)$", re.MULTILINE), re.compile(r"^Mode: ([\w-]+)$", re.MULTILINE)
 _NOT_SERVING = "is not currently serving requests"
 _LEARNERS: dict[str, Role] = {"follower": "FOLLOWING", "observer": "OBSERVING"}
-
-
-def request(connection: SocketLike, deadline_s: float) -> str:
-    """Send `srvr`, and return the response.  Raises OSError, which is a TimeoutError after `deadline_s`."""
-    deadline, response = time.monotonic() + deadline_s, b""
-    connection.settimeout(deadline_s)
-    connection.sendall(WORD.encode())
-    while len(response) < RESPONSE_BYTES_MAX and (remaining_s := deadline - time.monotonic()) > 0:
-        connection.settimeout(remaining_s)
-        if not (part := connection.recv(4096)):
-            return response.decode("utf-8", "replace")
-        response += part
-    raise TimeoutError
 
 
 def parse(response: str, identity: str) -> StateReport | None:

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+import msgspec
+
+from onethrone.harness.systems import extra_options, queries
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import (
     Command,
@@ -17,6 +21,7 @@ from onethrone.harness.systems.interface import (
     ReportedError,
     StateReport,
     StoredState,
+    run_length_s,
 )
 from onethrone.harness.systems.zookeeper import attach, epoch_files, srvr, txn_log
 from onethrone.harness.systems.zookeeper.log import LOG, ZooKeeperLog
@@ -25,6 +30,7 @@ from onethrone.harness.systems.zookeeper.release import (
     DEBIAN_VERSION,
     LOG4J,
     LOGBACK,
+    NOTIFICATION_INTERVAL_MS,
     InvalidRelease,
     ReleaseSettings,
     release,
@@ -39,13 +45,12 @@ BOOT_BOUND_S = 60.0
 _JVM = (
     "-Xms32m",
     "-Xmx128m",
-    "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",  # starting costs half; nothing here runs long enough for the second compiler to pay
     "-XX:-UsePerfData",  # it would leave a file in /tmp after a kill
     "-Duser.timezone=UTC",
     "-Dzookeeper.jmx.log4j.disable=true",
 )
-
+_COLLECTOR = re.compile(r"-XX:\+Use\w+GC\b")
 
 _ACCEPTED = (("Learner] - i UNKNOWN17 ",), ("] - Peer state changed: ", " - synchronization"))
 """LEADERINFO was received, and then ACKEPOCH was sent, which happens only once the epoch is on disk."""
@@ -60,7 +65,7 @@ _EVENTS = {
     "serving": (("] - Peer state changed: ", " - broadcast"),),
 }
 _WITHOUT_PHASES = re.compile(r"3\.4\.|3\.5\.\d\b")
-"""Releases up to 3.5.9 never log `Peer state changed`."""
+"""Releases up to 3.5.9 never log `Peer state changed`, and their notification interval is fixed."""
 
 
 class ZooKeeper:
@@ -74,10 +79,12 @@ class ZooKeeper:
     def __init__(self, settings: ZooKeeperSettings, ensemble: Ensemble) -> None:
         self._settings = settings
         self._jars = settings.jars if isinstance(settings, ReleaseSettings) else ""
+        self._options = extra_options.recorded(settings)
         self._ensemble = ensemble
+        if _WITHOUT_PHASES.match(self._version.get("version", "")):
+            self._settings = msgspec.structs.replace(settings, max_notification_interval_ms=NOTIFICATION_INTERVAL_MS)
 
-    @classmethod
-    def read_configuration(cls, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
+    def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         """Implements `SupportsAttach`."""
         return attach.configured(servers)
 
@@ -93,7 +100,8 @@ class ZooKeeper:
             self._settings.detect_s,
             observers=True,
             groups=True,
-            settings=self._settings.timing | self._version,
+            settings=self._settings.timing | self._version | self._options,
+            run_s=run_length_s(self._settings.bounds(), self._settings.detect_s),
             ports=self._settings.ports,
             read_mode=self._settings.reads,
             title=f"ZooKeeper {self._version.get('version', DEBIAN_VERSION)}",
@@ -123,7 +131,8 @@ class ZooKeeper:
 
     def status(self, host: str, connect: Connect, deadline_s: float) -> list[StateReport]:
         """Implements `SupportsStatus`."""
-        state = srvr.parse(srvr.request(connect(self._settings.client_port), deadline_s), self.identity(host))
+        response = queries.request(connect(self._settings.client_port), srvr.WORD, deadline_s)
+        state = srvr.parse(response, self.identity(host))
         return [] if state is None else [state]
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
@@ -143,13 +152,13 @@ class ZooKeeper:
 
     def files(self, host: str) -> dict[str, bytes]:
         extra = {
-            "4lw.commands.whitelist": "*",
             "admin.enableServer": "false",
             "preAllocSize": "1024",  # KiB; by default each log file takes 64 MiB at once
             "maxClientCnxns": "0",
         }
+        config = f"{self._options['config']}\n".encode() if "config" in self._options else b""
         return {
-            "zoo.cfg": zoo_cfg(self._settings, self._ensemble, host, extra),
+            "zoo.cfg": zoo_cfg(self._settings, self._ensemble, host, extra) + config,  # the last value of a key counts
             "log4j.properties": LOG4J.encode(),
             "logback.xml": LOGBACK.encode(),
             "data/myid": b"%d\n" % self._ensemble.nodes[host].sid,
@@ -186,5 +195,7 @@ class ZooKeeper:
         jars = [f"{directory}/jars/{jar.name}" for jar in self._jars_to_copy] or DEBIAN
         classpath = ":".join([directory, *jars])
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-        argv = ("java", *_JVM, "-cp", classpath, main, f"{directory}/zoo.cfg")
+        flags = self._options.get("flags", "")
+        collector = () if _COLLECTOR.search(flags) else ("-XX:+UseSerialGC",)  # a JVM refuses to start with two
+        argv = ("java", *_JVM, *collector, *shlex.split(flags), "-cp", classpath, main, f"{directory}/zoo.cfg")
         return Command(argv, directory, f"{directory}/{LOG}")

@@ -111,10 +111,10 @@ def test_options_override_a_plan(capsys: Capture) -> None:
 
 
 def test_a_target_without_time_for_a_run_is_refused_with_a_length_that_suffices(capsys: Capture) -> None:
-    systems = ("--system", "onethrone", "--system", "zookeeper")
+    systems = ("--system", "onethrone", "--system", "etcd")
     code, _, err = command(capsys, "campaign", *systems, "--for", "200s")
     assert code == 254
-    assert err.startswith("onethrone: zookeeper would get no run on hosts in 3 min 20 s")
+    assert err.startswith("onethrone: etcd would get no run on hosts in 3 min 20 s")
     assert "Give --for 4m or more" in err
     assert [target["runs"] for target in dry_run(capsys, *systems, "--for", "4m")["targets"]] == [1, 1]
     assert not list(Path().iterdir())

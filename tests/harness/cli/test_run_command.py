@@ -102,7 +102,7 @@ def test_a_run_that_was_interrupted_is_no_failure_of_the_harness(tmp_path: Path)
     assert output == ["Interrupted by SIGTERM.", "Interrupted.", "The harness failed: no host is left", verdict.summary]
 
 
-@pytest.mark.parametrize(("system", "length_s"), [("onethrone", 60), ("etcd", 60), ("nats", 180)])
+@pytest.mark.parametrize(("system", "length_s"), [("onethrone", 60), ("etcd", 60), ("nats", 300), ("zookeeper", 480)])
 def test_without_a_time_limit_the_system_chooses_the_length(
     capsys: pytest.CaptureFixture[str], system: str, length_s: int
 ) -> None:

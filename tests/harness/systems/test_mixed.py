@@ -81,7 +81,7 @@ def test_the_weakest_claim_counts_with_the_longest_bound(monkeypatch: pytest.Mon
         PromiseClaim("stepping-down", "reported", 90.0, "long", why="it never does"),
     )
     monkeypatch.setattr(Other, "changes", {"claims": claims, "detect_s": 7.0, "observers": False})
-    profile = mixed.create("zookeeper", {"n1": OTHER}, None, THREE).profile()
+    profile = mixed.create("zookeeper", {"n1": OTHER}, ZooKeeperSettings(), THREE).profile()
     actual = {claim.promise: claim for claim in profile.claims}
     ours = {claim.promise: claim for claim in ZooKeeperSettings().bounds()}
     assert actual["convergence"] == ours["convergence"], "9 s are weaker than 2 s"
@@ -97,7 +97,7 @@ def test_a_system_that_only_reports_takes_the_longest_bound_of_the_others(monkey
     )
     monkeypatch.setattr(Other, "changes", {"claims": claims})
     actual = {c.promise: c for c in mixed.create("zookeeper", {"n1": OTHER}, None, THREE).profile().claims}
-    longest = ZooKeeperSettings().bounds()[0]
+    longest = ZooKeeper.Settings().bounds()[0]
     assert actual["convergence"] == replace(longest, kind="reported", why="it cannot know")
 
 

@@ -77,7 +77,7 @@ def test_every_command_and_plan_reads_the_same_system(
     [
         ("nats@", "'nats@' is not a system"),
         ("etcd/election_ms", "'election_ms' is not KEY=VALUE"),
-        ("etcd@3.5", "etcd has no releases to choose from"),
+        ("onethrone@3.5", "onethrone has no releases to choose from"),
         ("zookeeper,n3=onethrone/tick_ms=1", "all servers have the same settings"),
     ],
 )

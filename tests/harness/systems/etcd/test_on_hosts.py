@@ -16,7 +16,7 @@ PLAN = """
 name = "etcd"
 seed = 5
 hosts.make = "lab:3"
-system.etcd = { heartbeat_ms = 50, election_ms = 500 }
+system.etcd = { heartbeat_ms = 50, election_ms = 500, config = "max-wals: 3" }
 time.limit_s = 40
 """
 

@@ -1,4 +1,4 @@
-"""Why etcd's status is never polled: it would accuse a correct cluster, which its log does not.
+"""Why etcd's maintenance status is never polled: it would accuse a correct cluster, which its log does not.
 
 `etcd_polls/` is one recording of three servers of etcd 3.4.23, whose leader n1 was killed.  `status.jsonl` has each
 answer of `/v3/maintenance/status` with a new leader or term.  The logs have every line of the Raft module.

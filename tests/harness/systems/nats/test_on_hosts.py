@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.pypi, pytest.mark
 def judged(version: str, results: Path) -> dict[str, Any]:
     """A run in which leaders are asked to step down, and what `results.json` says of it."""
     arguments = ["--hosts", "lab:3", "--system", f"nats@{version}", "--set", f"streams={STREAMS}"]
+    arguments += ["--set", "ping_interval_s=2", "--set", "config=jetstream { max_mem: 64MB }"]
     process = onethrone("run", *arguments, "--schedule", HERE / "nats-votes.json", "--results", results, "--json")
     assert process.returncode in (0, 1, 2), process.stderr + process.stdout
     verdict: dict[str, Any] = json.loads((results / "latest" / "results.json").read_text())

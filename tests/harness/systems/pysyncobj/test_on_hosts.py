@@ -17,8 +17,13 @@ name = "pysyncobj"
 seed = 7
 hosts.make = "lab:3"
 nemesis.kinds = ["kill", "pause", "partition", "cold-start"]
-system.pysyncobj = { version = "0.3.17", raft_max_timeout_s = 0.9, connection_retry_s = 0.5 }
 time.limit_s = 30
+[system.pysyncobj]
+version = "0.3.17"
+raft_max_timeout_s = 0.9
+connection_retry_s = 0.5
+leader_fallback_s = 3
+config = "appendEntriesPeriod = 0.05"
 """
 
 pytestmark = [pytest.mark.lab, pytest.mark.pypi, pytest.mark.timeout(500)]

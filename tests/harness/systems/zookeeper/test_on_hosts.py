@@ -35,6 +35,7 @@ COMMAND = [
     "--json",
 ]
 """It is Debian's ZooKeeper, given as the jars of a release."""
+FAST = ("tick_ms=500", "init_limit=4", "sync_limit=2", "max_notification_interval_ms=1000")
 PROCESSOR = "CPU time"
 
 pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.timeout(700)]  # at a load of 36 the minute took five
@@ -57,6 +58,7 @@ def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     with Lab.up(3, folder / "lab") as lab:
         arguments = ["-F", str(lab.ssh_config), "--hosts", "n1,n2,n3", "--time-limit", "60", "--seed", "7"]
         arguments += ["--set", f"jars={folder / 'release'}"]
+        arguments += [word for setting in FAST for word in ("--set", setting)]
         run = subprocess.Popen(
             [*COMMAND, *arguments, "--results", str(folder / "results")],
             stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,

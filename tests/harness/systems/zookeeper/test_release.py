@@ -100,7 +100,7 @@ def test_settings_are_set_on_the_command_line_and_refused_there(tmp_path: Path) 
 @pytest.mark.parametrize("system", ["onethrone", "zookeeper"])
 def test_a_plan_for_the_other_system_keeps_the_settings_that_both_have(system: str, tmp_path: Path) -> None:
     other = {"onethrone": "zookeeper", "zookeeper": "onethrone"}[system]
-    settings = {"onethrone": ZooKeeperSettings(tick_ms=200), "zookeeper": ReleaseSettings(tick_ms=200)}
+    settings = {"onethrone": ZooKeeperSettings(200, 3, 3, 900), "zookeeper": ReleaseSettings(200, 3, 3, 900)}
     plan = system_option.apply(
         Plan(system=other, system_settings=settings[other], hosts=HostsPlan(simulated=3)), system
     )

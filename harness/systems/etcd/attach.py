@@ -1,0 +1,177 @@
+"""Reads the members and timeouts of etcd servers that are already running.
+
+Each server shows its command line and its Raft state at `/debug/vars` of its client port.  That needs neither the JSON
+gateway nor a password.  The timeouts come from where etcd takes them: its configuration file if it has one, or else
+its flags, and then its environment.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from onethrone.harness import UsageError
+from onethrone.harness.systems import queries
+from onethrone.harness.systems.attached import WHERE, ConfiguredServers, RunningServer
+from onethrone.harness.systems.etcd.log import is_log_line
+from onethrone.harness.systems.etcd.settings import EtcdSettings, yaml_scalars
+from onethrone.harness.systems.interface import HostTime, StateReport
+from onethrone.harness.systems.log_parsing import UnreadableLog, sample_line
+
+VARIABLES = queries.http_get("/debug/vars")
+_METRICS = queries.http_get("/metrics")
+_LEARNER = re.compile(r"^etcd_server_is_learner 1$", re.MULTILINE)
+_VERSION = re.compile(r'^etcd_server_version\{server_version="([\w.-]{1,40})"\}', re.MULTILINE)
+
+
+class RaftStatus(msgspec.Struct, frozen=True):
+    """A server's Raft state at one instant.  Ids are in hex, and `lead` is "0" without a leader."""
+
+    id: str
+    term: int
+    lead: str
+    progress: dict[str, msgspec.Raw] = {}
+    """A leader has an entry for each member."""
+
+    def report(self) -> StateReport:
+        if self.lead == "0":
+            return StateReport(HostTime(), "LOOKING")
+        leads = self.lead == self.id
+        return StateReport(HostTime(), "LEADING" if leads else "FOLLOWING", self.lead, self.term, leads)
+
+
+class Variables(msgspec.Struct, frozen=True):
+    """The response to `VARIABLES`."""
+
+    cmdline: tuple[str, ...]
+    raft: RaftStatus = msgspec.field(name="raft.status")
+
+
+class Member(NamedTuple):
+    """A running server: the port at which it answers plain HTTP, and its state when it was found."""
+
+    port: int
+    raft: RaftStatus
+    command: tuple[str, ...]
+    version: str
+    learner: bool
+
+
+class RunningSettings(EtcdSettings, frozen=True):
+    """The settings of a cluster that is already running."""
+
+    members: dict[str, Member] = {}  # noqa: RUF012 - msgspec copies it
+    """By host."""
+
+
+def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
+    """Implements `SupportsAttach`."""
+    members = {host: _member(server) for host, server in servers.items()}
+    _check_members(members)
+    options = {host: _options(server, members[host].command) for host, server in servers.items()}
+    for host, server in servers.items():
+        _check_log(server, options[host]("log-level"))
+    settings = RunningSettings(
+        heartbeat_ms=_common_number(options, "heartbeat-interval", EtcdSettings().heartbeat_ms),
+        election_ms=_common_number(options, "election-timeout", EtcdSettings().election_ms),
+        members=members,
+    )
+    return ConfiguredServers(
+        settings,
+        {host: sid for sid, host in enumerate(servers, 1)},
+        {},
+        [host for host, member in members.items() if member.learner],
+        states={host: member.raft.report() for host, member in members.items()},
+    )
+
+
+def _member(server: RunningServer) -> Member:
+    answer = server.find_port(VARIABLES, Variables, EtcdSettings().client_port)
+    if answer is None:
+        raise UsageError(
+            f"{server.description} does not answer as etcd 3.4 or later does, over HTTP without TLS",
+            where=WHERE,
+            remedy="Name what runs the etcd server. If it has only TLS ports, add one such as http://127.0.0.1:2378 to "
+            "its listen-client-urls.",
+        )
+    port, variables = answer
+    if server.argv[-len(variables.cmdline) :] != variables.cmdline:  # a wrapper may change etcd's environment
+        raise UsageError(
+            f"{server.description} is not the etcd that answers on port {port}",
+            where=WHERE,
+            remedy="Name what runs the server itself. A script that starts etcd should `exec` it.",
+        )
+    metrics = server.query(port, _METRICS)
+    version = _VERSION.search(metrics)
+    return Member(
+        port, variables.raft, variables.cmdline, version[1] if version else "", bool(_LEARNER.search(metrics))
+    )
+
+
+def _check_members(members: Mapping[str, Member]) -> None:
+    """Raise UsageError unless the hosts are exactly the members of one cluster, which has a leader."""
+    statuses = {member.raft.id: member.raft for member in members.values()}
+    leaders = {status.lead for status in statuses.values()}
+    if len(leaders) > 1 or "0" in leaders:
+        raise UsageError(
+            "the servers do not all follow one leader",
+            where=WHERE,
+            remedy="Name the hosts of one cluster, and wait until it is healthy.",
+        )
+    (leader,) = leaders
+    if missing := sorted({*(statuses[leader].progress if leader in statuses else [leader])} - statuses.keys()):
+        raise UsageError(
+            f"the cluster also has the member {missing[0][:16]}",
+            where=WHERE,
+            remedy="Name the hosts of all members; --never HOST spares one.",
+        )
+    if len(statuses) < len(members):
+        raise UsageError("two hosts lead to the same member", where=WHERE, remedy="Name each host once.")
+
+
+def _options(server: RunningServer, command: Sequence[str]) -> Callable[[str], str]:
+    """Looks up a server's options by name.  One that is not set is empty."""
+    flags = {}
+    for word, following in zip(command, [*command[1:], ""], strict=True):
+        if word.startswith("-"):
+            name, equals, value = word.lstrip("-").partition("=")
+            flags[name] = value if equals else following
+
+    def option(name: str) -> str:
+        return flags.get(name) or server.getenv(f"ETCD_{name.upper().replace('-', '_')}")
+
+    if not (path := option("config-file")):
+        return option
+    scalars = yaml_scalars(server.read(path).decode("utf-8", "replace"))
+    return lambda name: scalars.get(name, "")
+
+
+def _common_number(options: Mapping[str, Callable[[str], str]], name: str, default: int) -> int:
+    """The value that all servers have for an option.  Raises UsageError."""
+    (first, text), *others = ((host, option(name) or str(default)) for host, option in options.items())
+    if not re.fullmatch(r"[1-9][0-9]{0,4}", text):
+        raise UsageError(f"{first}: {name} is {text[:20]!r}, which is not a number of milliseconds", where=WHERE)
+    for host, other in others:
+        if other != text:
+            raise UsageError(
+                f"{name} is {text} on {first}, and {other[:20]!r} on {host}",
+                where=WHERE,
+                remedy="Give all members the same value, as etcd recommends. The bounds follow from it.",
+            )
+    return int(text)
+
+
+def _check_log(server: RunningServer, level: str) -> None:
+    """The first states come from `VARIABLES`, so a useless log would otherwise go unnoticed until after a fault."""
+    if level not in ("", "info", "debug"):
+        raise UsageError(
+            f"{server.host}: etcd's log-level is {level[:20]!r}, at which it does not log elections",
+            where=WHERE,
+            remedy="Set it to info.",
+        )
+    lines = server.backlog()
+    if (sample := sample_line(lines)) and not any(map(is_log_line, lines)):
+        raise UnreadableLog({server.host: sample}, remedy="Name the file that etcd logs to in [attach] log.")

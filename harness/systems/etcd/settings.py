@@ -1,0 +1,90 @@
+"""etcd's settings, and which of its options users may add."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+
+from onethrone.harness.systems.extra_options import (
+    LOG_IS_PARSED,
+    PLAIN_CLIENTS,
+    SET_BY_RUN,
+    flag_problems,
+    option_problems,
+    use,
+)
+from onethrone.harness.systems.interface import Port
+
+_RESERVED = {
+    "heartbeat-interval": use("heartbeat_ms"),
+    "election-timeout": use("election_ms"),
+    "pre-vote": use("pre_vote"),
+    "config-file": use("config"),
+    "*-peer-urls": use("peer_port"),
+    "*-client-*urls": use("client_port"),
+    **dict.fromkeys(("name", "data-dir", "wal-dir", "initial-cluster*", "force-new-cluster"), SET_BY_RUN),
+    **dict.fromkeys(("discovery*", "proxy", "enable-grpc-gateway"), SET_BY_RUN),
+    **dict.fromkeys(("log*", "enable-log-rotation"), LOG_IS_PARSED),
+    **dict.fromkeys(("*-transport-security", "*cert-*", "*key-file", "*ca-file", "*auto-tls"), PLAIN_CLIENTS),
+}
+
+_COMMENT = re.compile(r"(?:^|[ \t])#.*", re.MULTILINE)
+_SCALAR = re.compile(r"""(?:^|[{,])[ \t]*["']?([\w-]+)["']?[ \t]*:[ \t]*["']?([\w.-]*)""", re.MULTILINE)
+
+
+class EtcdSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The settings of every server, with etcd's meanings and defaults."""
+
+    heartbeat_ms: Annotated[int, Meta(gt=0, le=10_000)] = 100
+    election_ms: Annotated[int, Meta(gt=0, le=50_000)] = 1000
+    pre_vote: bool | None = None
+    """None: the default of the release, which is off in 3.4 and on from 3.5."""
+    reads: Literal["linearizable", "serializable"] = "linearizable"
+    """How clients read.  A serializable read may be stale, so it breaks `linearizable-reads`."""
+    peer_port: Port = 2380
+    client_port: Port = 2379
+    version: str = ""
+    """A release from conda-forge.  It takes precedence over `program`."""
+    program: str = ""
+    """The path of a build on the controller.  With neither this nor `version`, hosts run the etcd that they have."""
+    flags: str = ""
+    """More flags for etcd's command line."""
+    config: str = ""
+    """More lines for etcd's configuration file, in YAML."""
+
+    def problems(self) -> Sequence[str]:
+        """Implements `SupportsValidation`."""
+        problems = [
+            *flag_problems(self.flags, _RESERVED),
+            *option_problems("config", yaml_scalars(self.config), _RESERVED),
+        ]
+        if self.version and not is_supported(self.version):
+            problems.append(f"version: etcd {self.version} has no JSON log; choose a release from 3.4.0 on")
+        if self.program and not os.path.isabs(self.program):
+            problems.append(f"program: give an absolute path, such as {os.path.abspath(self.program)}")
+        if self.flags and self.config:
+            problems.append("flags: etcd ignores its flags when it has a configuration file; move them to config")
+        if self.election_ms < 5 * self.heartbeat_ms:
+            problems.append("election_ms is less than 5 * heartbeat_ms, which etcd refuses")
+        if self.peer_port == self.client_port:
+            problems.append("client_port is the same as peer_port")
+        return problems
+
+
+def is_supported(version: str) -> bool:
+    """Whether a release is 3.4 or later.  A text that is no version at all is left to whoever fetches it."""
+    return not re.match(r"[0-2]\.|3\.[0-3](?!\d)", version)
+
+
+def yaml_scalars(text: str) -> dict[str, str]:
+    """The keys of etcd's configuration file, which is YAML or JSON.  A value that is not one word is empty or cut off.
+
+    >>> yaml_scalars("election-timeout: 500  # ms\\n# name: n1\\nlog-level: 'warn'")
+    {'election-timeout': '500', 'log-level': 'warn'}
+    """
+    return dict(_SCALAR.findall(_COMMENT.sub("", text)))

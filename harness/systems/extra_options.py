@@ -1,0 +1,51 @@
+"""The settings `flags` and `config`, with which users add their own options to a built-in system.
+
+The rule.  An option that could make a verdict false is refused before the run: a timeout from which a bound follows,
+an address that clients and faults rely on, the format of the log.  The error says which setting to use instead.
+
+>>> reserved = {"election-timeout": use("election_ms"), "log*": LOG_IS_PARSED}
+>>> flag_problems("--snapshot-count 10 -election-timeout=500", reserved)
+['flags: election-timeout: use the setting election_ms instead']
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Mapping
+from fnmatch import fnmatchcase
+
+Reserved = Mapping[str, str]
+"""Why users may not set an option, by its name.  In a name, `*` matches anything."""
+
+SET_BY_RUN = "a run sets this itself; leave it out"
+LOG_IS_PARSED = "a run must be able to parse the log; leave it out"
+NOT_IN_BOUNDS = "the bounds of the promises do not account for it; leave it out"
+PLAIN_CLIENTS = "the clients of a run use neither TLS nor your credentials; leave it out"
+
+
+def use(setting: str) -> str:
+    """The reason for an option that has a setting of its own."""
+    return f"use the setting {setting} instead"
+
+
+def option_problems(setting: str, names: Iterable[str], reserved: Reserved) -> list[str]:
+    """One sentence for each option in this setting that is reserved."""
+    reasons = ((name, [why for glob, why in reserved.items() if fnmatchcase(name, glob)]) for name in names)
+    return list(dict.fromkeys(f"{setting}: {name}: {matches[0]}" for name, matches in reasons if matches))
+
+
+def flag_problems(flags: str, reserved: Reserved) -> list[str]:
+    """What is wrong with the setting `flags`, whose words are quoted as in a shell.  Names have no leading dashes."""
+    try:
+        words = shlex.split(flags)
+    except ValueError:
+        return ["flags: a quotation mark is not closed, or a backslash ends the text"]
+    if "\0" in flags:
+        return ["flags: a command line cannot hold a null character"]
+    names = (word.lstrip("-").partition("=")[0] for word in words if word.startswith("-"))
+    return option_problems("flags", names, reserved)
+
+
+def recorded(settings: object) -> dict[str, str]:
+    """The extra options that are set, for `Profile.settings`."""
+    return {name: text for name in ("flags", "config") if (text := getattr(settings, name, ""))}

@@ -1,0 +1,190 @@
+"""Reads the members, groups and terms of NATS servers that are already running, from their monitoring ports.
+
+A run judges the meta group and the replicated streams that exist when it begins.  Consumers have groups, too, but they
+come and go with their clients.  No request here needs an account, and none changes anything.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from typing import Annotated, NamedTuple
+from urllib.parse import quote
+
+import msgspec
+from msgspec import Meta
+
+from onethrone.harness import UsageError
+from onethrone.harness.systems import queries
+from onethrone.harness.systems.attached import WHERE, ConfiguredServers, RunningServer
+from onethrone.harness.systems.interface import GroupCreated, HostTime, StateReport
+from onethrone.harness.systems.log_parsing import UnreadableLog, sample_line
+from onethrone.harness.systems.nats.log import META, is_debug_line
+from onethrone.harness.systems.nats.settings import NatsSettings
+
+MONITORING_PORT = 8222
+STREAMS_MAX = 500
+"""Maximum number of streams that a run judges."""
+RECENT_LINES = 200
+"""Number of last lines of a log among which one must be at the debug level."""
+
+Query = Callable[[str], str]
+"""Sends a request to a server's monitoring port, and returns the response."""
+
+
+class _Varz(msgspec.Struct):
+    version: Annotated[str, Meta(pattern=r"^[\w.+-]{1,40}\Z")]
+    port: int
+    ping_interval: Annotated[int, Meta(gt=0)]
+    """In nanoseconds."""
+    ping_max: Annotated[int, Meta(gt=0)]
+
+
+class _Stream(msgspec.Struct):
+    name: str
+    stream_raft_group: str = ""
+
+
+class _Account(msgspec.Struct):
+    id: str
+    stream_detail: list[_Stream] = []
+
+
+class _Jsz(msgspec.Struct):
+    account_details: list[_Account] = []
+
+
+class RaftNode(msgspec.Struct):
+    """A server's state in one group, at one instant."""
+
+    id: str
+    size: int
+    term: int
+    leader: str = ""
+
+    def report(self, group: str) -> StateReport:
+        if self.leader == self.id:
+            return StateReport(HostTime(), "LEADING", self.id, self.term, established=True, group=group)
+        return StateReport(HostTime(), "FOLLOWING" if self.leader else "LOOKING", self.leader or None, group=group)
+
+
+class Member(NamedTuple):
+    """A running server, as it was found."""
+
+    port: int
+    """Of its monitoring."""
+    varz: _Varz
+    accounts: tuple[str, ...]
+    """Those that have replicated streams here."""
+    labels: Mapping[str, str]
+    """What people call each of its groups."""
+    nodes: Mapping[str, RaftNode]
+    """By group."""
+
+    @property
+    def identity(self) -> str:
+        return self.nodes[META].id
+
+    @property
+    def states(self) -> list[StateReport]:
+        return [node.report(group) for group, node in self.nodes.items()]
+
+    def status(self, query: Query) -> list[StateReport]:
+        """Its states now."""
+        return [node.report(group) for group, node in _raft_nodes(query, self.accounts) if group in self.nodes]
+
+    def within(self, groups: Collection[str]) -> Member:
+        return self._replace(nodes={group: node for group, node in self.nodes.items() if group in groups})
+
+
+class RunningSettings(NatsSettings, frozen=True):
+    """The settings of a cluster that is already running."""
+
+    members: dict[str, Member] = {}  # noqa: RUF012 - msgspec copies it
+    """By host."""
+
+
+def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
+    """Implements `SupportsAttach`."""
+    members = {host: _member(server) for host, server in servers.items()}
+    for host, server in servers.items():
+        _check_log(server, members[host].varz.port)
+    labels = {group: label for member in members.values() for group, label in member.labels.items()}
+    groups = [_group(name, labels[name], members.values()) for name in list(labels)[: 1 + STREAMS_MAX]]
+    members = {host: member.within({group.group for group in groups}) for host, member in members.items()}
+    candidates = [
+        RunningSettings(varz.version, ping_interval_s=varz.ping_interval / 1e9, ping_max=varz.ping_max)
+        for varz in (member.varz for member in members.values())
+    ]
+    slowest = max(candidates, key=lambda settings: settings.reconnect_s)
+    return ConfiguredServers(
+        msgspec.structs.replace(slowest, streams=len(groups) - 1, members=members),
+        {host: sid for sid, host in enumerate(servers, 1)},
+        {},
+        leader_groups=groups,
+        states={host: member.states for host, member in members.items()},
+    )
+
+
+def _raft_nodes(query: Query, accounts: Iterable[str]) -> Iterator[tuple[str, RaftNode]]:
+    """A server's state in the meta group and in each group of these accounts, with the group's name."""
+    for path in ("/raftz", *(f"/raftz?acc={quote(account, safe='')}" for account in accounts)):
+        by_account = queries.json_body(query(queries.http_get(path)), dict[str, dict[str, RaftNode]])
+        for nodes in (by_account or {}).values():
+            yield from nodes.items()
+
+
+def _member(server: RunningServer) -> Member:
+    answer = server.find_port(queries.http_get("/varz"), _Varz, MONITORING_PORT)
+    if answer is None:
+        raise UsageError(
+            f"{server.description} has no monitoring port of NATS without TLS",
+            where=WHERE,
+            remedy=f"Name what runs the NATS server, and add `http: 127.0.0.1:{MONITORING_PORT}` to its configuration.",
+        )
+    port, varz = answer
+    jsz = queries.json_body(server.query(port, queries.http_get("/jsz?accounts=true&streams=true&raft=true")), _Jsz)
+    accounts = (jsz or _Jsz()).account_details
+    streams = [(account.id, stream) for account in accounts for stream in account.stream_detail]
+    replicated = tuple(dict.fromkeys(account for account, stream in streams if stream.stream_raft_group))
+    nodes = dict(_raft_nodes(lambda text: server.query(port, text), replicated[:STREAMS_MAX]))
+    if META not in nodes:
+        raise UsageError(
+            f"{server.description} does not show a JetStream cluster at /raftz of its monitoring port",
+            where=WHERE,
+            remedy=f"Attaching needs a clustered JetStream, and NATS 2.10.25 or later. This is {varz.version}.",
+        )
+    labels = {stream.stream_raft_group: f"stream {stream.name}" for _, stream in streams}
+    replicated_labels = {group: label for group, label in labels.items() if group in nodes and nodes[group].size > 1}
+    return Member(port, varz, replicated, {META: "the meta group", **replicated_labels}, nodes)
+
+
+def _group(name: str, label: str, members: Iterable[Member]) -> GroupCreated:
+    """Raises UsageError unless all members of the group were found, and follow one leader."""
+    nodes = [member.nodes[name] for member in members if name in member.nodes]
+    identities, size = {node.id for node in nodes}, max(node.size for node in nodes)
+    if not len(identities) == len(nodes) == size:
+        raise UsageError(
+            f"{label[:80]} has {size} servers, and these hosts run {len(identities)} of them",
+            where=WHERE,
+            remedy="Name the host of each server once; --never HOST spares one.",
+        )
+    leaders = {node.leader for node in nodes}
+    if len(leaders) > 1 or not leaders <= identities:
+        raise UsageError(
+            f"the servers of {label[:80]} do not all follow one leader",
+            where=WHERE,
+            remedy="Name the hosts of one cluster, and wait until it is healthy.",
+        )
+    return GroupCreated(name, sorted(identities), label)
+
+
+def _check_log(server: RunningServer, client_port: int) -> None:
+    """NATS logs elections only at the debug level.  There it also logs each client, so we connect as one."""
+    server.query(client_port, "?\r\n")  # not a command, so the server hangs up at once
+    lines = server.backlog()[-RECENT_LINES:]
+    if not any(map(is_debug_line, lines)):
+        raise UnreadableLog(
+            {server.host: sample_line(lines)},
+            remedy="Add `debug: true` to the configuration of NATS, and reload it. If it logs to a file, name the file "
+            "in [attach] log.",
+        )

@@ -1,0 +1,123 @@
+"""Runs that attach to real etcd and NATS clusters, which their owners have started in their own ways."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.history import read
+from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.systems.nats import release
+from onethrone.harness.systems.nats.system import host_modules
+from tests.harness.runs.attached_zookeeper import HOSTS, plan, run, verdict
+from tests.support.injectors import wait_for
+from tests.support.lab_runs import on_host
+
+pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.timeout(600)]
+
+HOME = "/run/theirs"
+ATTACH = f'pid_file = "{HOME}/pid"\nstart = "sh {HOME}/start"\nlog = "{HOME}/log"'
+ADDRESSES = {host: f"10.42.0.{number}" for number, host in enumerate(HOSTS, 1)}
+SCHEDULE = """
+{"schema": 3, "seed": 1, "servers": 3, "calm_s": 0.5, "majority_at_s": 3, "everyone_at_s": 4, "duration_s": 5,
+ "until": "converged",
+ "faults": [
+  {"id": "f1", "kind": "kill", "at_s": 0.5, "for_s": 1, "targets": "leader", "until": "converged"},
+  {"id": "f2", "kind": "partition", "shape": "isolate", "at_s": 2.5, "targets": "leader", "after": "converged"}
+ ]}
+"""
+
+
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[Lab]:
+    with Lab.up(3, tmp_path / "lab") as lab:
+        yield lab
+
+
+def start(lab: Lab, host: str, command: str, files: Mapping[str, bytes]) -> None:
+    script = f"cd {HOME}; setsid sh -c {shlex.quote(f'echo $$ > pid; exec {command}')} >> log 2>&1 &"
+    with Remote(host, lab.ssh_config) as remote:
+        for name, content in {**files, "start": script.encode()}.items():
+            remote.run(["install", "-D", "/dev/stdin", f"{HOME}/{name}"], input=content, deadline_s=60)
+        remote.run(["sh", f"{HOME}/start"])
+
+
+def judged(lab: Lab, folder: Path, system: str) -> dict[str, Any]:
+    """Kill the leader, and then isolate the next one."""
+    (folder / "schedule.json").write_text(SCHEDULE)
+    options = ("--json", "--schedule", str(folder / "schedule.json"))
+    return verdict(run(plan(lab.ssh_config, folder, ATTACH, system), *options))
+
+
+def etcd_options(host: str) -> dict[str, Any]:
+    peer_url = f"http://{ADDRESSES[host]}:2390"
+    return {
+        "name": f"member-{host}",
+        "data-dir": "data",
+        "listen-peer-urls": peer_url,
+        "initial-advertise-peer-urls": peer_url,
+        "listen-client-urls": f"http://{ADDRESSES[host]}:2389",
+        "advertise-client-urls": f"http://{ADDRESSES[host]}:2389",
+        "initial-cluster": ",".join(f"member-{name}=http://{address}:2390" for name, address in ADDRESSES.items()),
+        "heartbeat-interval": 50,
+        "election-timeout": 600,
+    }
+
+
+def test_etcd_with_flags_with_variables_and_with_a_file_is_judged_and_keeps_its_data(lab: Lab, tmp_path: Path) -> None:
+    flags = " ".join(f"--{name} {value}" for name, value in etcd_options("n1").items())
+    variables = " ".join(f"ETCD_{name.upper().replace('-', '_')}={value}" for name, value in etcd_options("n2").items())
+    config = "".join(f"{name}: {value}\n" for name, value in (etcd_options("n3") | {"logger": "zap"}).items())
+    start(lab, "n1", f"etcd {flags}", {})
+    start(lab, "n2", f"env {variables} etcd", {})
+    start(lab, "n3", "etcd --config-file etcd.yaml --election-timeout 5000", {"etcd.yaml": config.encode()})
+
+    def everything() -> str:
+        request = """'{"key": "AA==", "range_end": "AA=="}'"""
+        return on_host(lab, "n1", f"curl -s -m 5 -d {request} {ADDRESSES['n1']}:2389/v3/kv/range || true")
+
+    wait_for(lambda: "revision" in everything(), "the cluster has a leader", 60)
+    result = judged(lab, tmp_path, "etcd")
+    ops = list(read(Path(result["run"])))
+    assert ops[0].value["settings"] == {"heartbeat_ms": 50, "election_ms": 600}
+    assert len({op.value["epoch"] for op in ops if op.f == "state" and op.value["established"]}) >= 2
+    assert not [op for op in ops if op.f == "unreadable"]
+    wait_for(lambda: '"revision":"1"' in everything(), "nothing was written", 60)
+
+
+@pytest.mark.attach
+@pytest.mark.pypi
+def test_nats_is_refused_without_its_debug_log_and_then_judged_by_its_streams(lab: Lab, tmp_path: Path) -> None:
+    routes = ", ".join(f"nats://{address}:6333" for address in ADDRESSES.values())
+    for host in HOSTS:
+        config = f"""
+            server_name: theirs-{host}, port: 4333, http: 127.0.0.1:8333, ping_interval: "3s"
+            logtime: {host != "n2"}
+            jetstream {{ store_dir: data }}
+            cluster {{ name: theirs, port: 6333, routes: [{routes}] }}
+            accounts {{ "A&B": {{ jetstream: enabled, users: [{{ user: onethrone, password: onethrone }}] }} }}
+        """
+        files = {"nats-server": release.program(release.DEFAULT), "nats.conf": config.encode(), **host_modules()}
+        start(lab, host, "./nats-server -c nats.conf", files)
+    create = f"cd {HOME}; python3 -m onethrone.harness.systems.nats.on_host 127.0.0.1:4333 streams 2 3 || true"
+    wait_for(lambda: "2 streams" in on_host(lab, "n1", create), "the streams exist", 120)
+
+    refused = run(plan(lab.ssh_config, tmp_path, ATTACH, "nats"), "--dry-run")
+    assert refused.returncode == 254
+    assert "Add `debug: true`" in refused.stderr
+
+    for host in HOSTS:
+        on_host(lab, host, f"cd {HOME}; echo 'debug: true' >> nats.conf; kill -HUP $(cat pid)")
+    result = judged(lab, tmp_path, "nats")
+    ops = list(read(Path(result["run"])))
+    assert {op.value["label"] for op in ops if op.f == "label"} == {"the meta group", "stream S1", "stream S2"}
+    assert (
+        len({(op.value["group"], op.value["epoch"]) for op in ops if op.f == "state" and op.value["established"]}) > 3
+    )
+    assert not [op for op in ops if op.f == "unreadable"]
+    assert [op for op in ops if op.f == "status"]
