@@ -84,6 +84,9 @@ class AttachedDeployment(Deployment):
         super().__init__(plan, cluster, system, directory, run, monitor)
         self._attached = system
         self.intake.skewed = set(cluster.remotes)  # nobody knows the time zone of their logs
+        for group in system.leader_groups:  # before the time of the first states
+            if reason := self.intake.record_group(group):
+                raise UsageError(f"{group.label or group.group} cannot be judged: {reason}", where=WHERE)
         self._discovered_ns = time.monotonic_ns()
         """Before any injector starts, and so before every time that a line of a log can get."""
 
@@ -111,9 +114,6 @@ class AttachedDeployment(Deployment):
             {name: {"do": "attach", "server": self._attached.injector_spec(name)} for name in self._injectors},
             deadline_s,
         )
-        for group in self._attached.leader_groups:
-            if reason := self.intake.record_group(group):
-                raise UsageError(f"{group.label or group.group} cannot be judged: {reason}", where=WHERE)
         for name, sid in self.intake.sids.items():
             self._monitor.report(name, "started", {"sid": sid}, controller_ns=self._discovered_ns)
             for state in self._attached.current_states(name, self.intake.parsers[name]):

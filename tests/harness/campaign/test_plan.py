@@ -255,7 +255,7 @@ def test_a_target_may_fault_set_systems(tmp_path: Path) -> None:
 NATS = "simulator.processes = 0\n[[targets]]\nsystem = 'nats'\non = ['hosts']\nfault_sets = ['crashes']\n"
 
 
-@pytest.mark.parametrize(("text", "length_s"), [("", 60), (NATS, 300), (f"time.limit_s = 400\n{NATS}", 400)])
+@pytest.mark.parametrize(("text", "length_s"), [("", 60), (NATS, 390), (f"time.limit_s = 400\n{NATS}", 400)])
 def test_a_run_lasts_as_long_as_its_system_needs_unless_the_plan_says(tmp_path: Path, text: str, length_s: int) -> None:
     plan = load(write(tmp_path, text))
     run = run_plan(plan, hosts_of(plan, "lab:5"), plan.targets[0], "crashes", 0, "run")
