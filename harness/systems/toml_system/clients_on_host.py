@@ -163,7 +163,7 @@ class DriverPool:
 
     def __init__(self, commands: Commands, command: str) -> None:
         self._commands = commands
-        self._command = command
+        self._command = f"export PYTHONUNBUFFERED=1; {command}"  # a missing flush is the most common mistake
         self._idle: list[Client] = []
         self._changed = threading.Condition()
         self._wanted = False
