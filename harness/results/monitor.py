@@ -129,8 +129,10 @@ class ClusterMonitor:
             return any(server in servers for servers in self._paused.values())
 
     def newest_leader(self) -> str | None:
-        """The server that was the last to begin leading, whether or not it still leads."""
-        return next(iter(self._past_leaders), None)
+        """The server that was the last to begin leading, if it still says that it leads."""
+        with self._lock:
+            host = next(iter(self._past_leaders), "")
+            return host if any(map(_leads, self._states.get(host, {}).values())) else None
 
     def _update_state(self, host: str, value: dict[str, Any]) -> None:
         group = value.get("group")

@@ -3,7 +3,8 @@
 The model.  Each client is a thread with one session on one server.  The system's plug-in decides how a value is written
 and read (`harness.workloads.interface.Clients`).  Half of the operations are writes.
 
-*   A *writer* writes the next unused integer.  It moves to another server when a write is not acknowledged.
+*   A *writer* writes the next unused integer.  It moves to another server when a write is not acknowledged,
+    and slows down while all servers refuse.
 *   The *scout* writes one value through each new leader, at once, while the writers may still wait for the old one.
 *   Each server has a *reader*, which never leaves it.  When its turn has come, it waits for the next value to be
     committed, and asks for that.  Sometimes it then asks for an older value, or for one whose write is undecided.
@@ -58,6 +59,8 @@ SECOND_READS = 0.5
 """The share of a reader's turns that have a second read."""
 REFUSED_TURNS = 3
 """A reader waits this many times as long after a refusal, since some followers refuse every read."""
+BACKOFF_TURNS_MAX = 5
+"""While every server refuses, a writer slows down by up to this factor."""
 PAUSED_READ_S = 120.0
 """Maximum number of seconds that a read waits for a paused server."""
 LEADER_POLL_S = 0.05
@@ -80,7 +83,7 @@ class Workload:
     Args:
         now: Gives nanoseconds since the run began, on the controller's clock.
         workers: The number of writers.
-        leader: Gives the host that was elected last, if that is known.
+        leader: Gives the host that was elected last, if that is known and it still leads.
         is_paused: Whether a fault may be pausing the server on a host.
     """
 
@@ -255,6 +258,7 @@ class _Writer(_ClientThread):
         self._newest_at_move: Commit | None = None
 
     def _work(self) -> None:
+        refusals = 0
         due = first = time.monotonic() + self._offset_s
         while not self._stop.wait(max(0.0, due - time.monotonic())):
             caller = self._caller(self._workload._deadline_s)
@@ -264,8 +268,17 @@ class _Writer(_ClientThread):
             due = first + ((time.monotonic() - first) // self._period_s + 1) * self._period_s
             outcome = self._operations.write(caller)[0]
             self._finish(caller, outcome)
+            refusals = refusals + 1 if outcome == "fail" else 0
+            if refusals:
+                self._back_off(min(refusals, BACKOFF_TURNS_MAX) * self._period_s)
             if outcome != "ok":
                 self._move(refused=outcome == "fail")
+
+    def _back_off(self, wait_s: float) -> None:
+        """Wait after a refusal, but only until some server has committed a value."""
+        workload = self._workload
+        with workload._news:
+            workload._news.wait_for(lambda: self._stop.is_set() or workload._newest is not self._newest_at_move, wait_s)
 
     def _move(self, *, refused: bool) -> None:
         """Go to the next server.  After a refusal, prefer one that has committed a value since the last move."""
@@ -285,7 +298,8 @@ class _Scout(_ClientThread):
             leader = self._workload._leader()
             if leader is not None and leader != known:
                 self._drop_session()
-                known, self._host, until = leader, leader, time.monotonic() + SCOUT_S
+                self._host, until = leader, time.monotonic() + SCOUT_S
+            known = leader
             if time.monotonic() >= until or self._write():
                 self._drop_session()
                 until = 0.0

@@ -92,3 +92,31 @@ def test_a_value_first_read_while_a_final_read_is_under_way_may_be_missing_from_
     story.add(4, "ok", "read", [9, 9], at=8.5, server="n2")
     story.add(3, "ok", "read-all", [[1, 5]], at=8.6, server="n1")
     assert story.check(tmp_path).valid is True
+
+
+@pytest.mark.parametrize(
+    ("refused", "reasons"), [(35, []), (36, ["durability: only 4 of 41 writes were acknowledged"])]
+)
+def test_a_tenth_of_the_writes_has_to_be_acknowledged(refused: int, reasons: list[str], tmp_path: Path) -> None:
+    story = good()
+    for n in range(refused):
+        story.create(100 + n, at=3.1 + n / 50, type="fail")
+    assert [reason.message for reason in story.check(tmp_path).unknown if reason.code == "few-writes"] == reasons
+
+
+@pytest.mark.parametrize(
+    ("leader_reads", "outcome", "is_enough"), [(True, "fail", True), (True, "info", False), (False, "fail", False)]
+)
+def test_followers_may_refuse_a_final_read_only_if_the_run_says_so(
+    leader_reads: bool, outcome: Any, is_enough: bool, tmp_path: Path
+) -> None:
+    story = Story(3, leader_reads=leader_reads)
+    story.create(1, at=1.0)
+    story.phase("end", at=3.0)
+    story.read_all("n1", [[1, 1]], at=4.0)
+    for process, host in ((8, "n2"), (9, "n3")):
+        story.add(process, "invoke", "read-all", at=4.1, server=host)
+        story.add(process, outcome, "read-all", at=4.2, server=host, error="not the leader")
+    story.end(at=5.0)
+    reasons = [reason.message for reason in story.check(tmp_path).unknown if reason.code == "no-final-read"]
+    assert reasons == ([] if is_enough else ["durability: no final read of n2, n3; on n2: not the leader"])

@@ -15,7 +15,9 @@ def durability(case: Case) -> str:
     failed: set[int] = set()
     committed: set[int] = set()
     returned_ever: set[int] = set()
-    acknowledged = untried = False
+    acknowledged: set[int] = set()
+    untried = False
+    last_errors: dict[Any, str] = {}  # by server, how its last final read without values ended
     showing = []  # the answers that show a violation
     invoked: dict[Any, tuple[bool, set[int]]] = {}  # whether a final read, and what was committed at the invoke
     read_at_the_end: set[str] = set()
@@ -37,9 +39,10 @@ def durability(case: Case) -> str:
             failed.add(op["value"])
             showing += [op] if op["value"] in returned_ever else []
         if op["type"] != "ok":
+            last_errors |= {op.get("server"): op["type"]} if f == "read-all" and final else {}
             continue
         if f == "create":
-            acknowledged = True
+            acknowledged.add(op["value"])
             committed.add(op["value"])
             continue
         if f == "read":
@@ -55,5 +58,9 @@ def durability(case: Case) -> str:
         if f == "read-all" and final:
             read_at_the_end.add(op["server"])
             showing += [op] if then - returned else []
-    everybody = set(case.ensemble.voters) <= read_at_the_end
-    return case.of_proofs([[op] for op in showing], unknown=untried or not (acknowledged and everybody))
+    invoked_creates = [op for op in case.ops if is_client(op) and (op["f"], op["type"]) == ("create", "invoke")]
+    may_refuse = read_at_the_end and fields_of(case.ops[0]).get("leader_reads")
+    refusing = {server for server, outcome in last_errors.items() if may_refuse and outcome == "fail"}
+    everybody = set(case.ensemble.voters) <= read_at_the_end | refusing
+    enough = acknowledged and 10 * len(acknowledged) >= len(invoked_creates)
+    return case.of_proofs([[op] for op in showing], unknown=untried or not (enough and everybody))
