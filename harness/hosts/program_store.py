@@ -6,7 +6,7 @@ import contextlib
 import json
 import secrets
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -61,17 +61,17 @@ class ProgramStore:
         """Those of the trees that the host neither has nor sees."""
         return self._request("missing", list[str], shared=SHARED_PROGRAMS, trees=trees)
 
-    def upload(self, tree: str, archive: Path, on_sent: Callable[[int], None]) -> None:
-        """Send a tree's archive in parts, and unpack it.  `on_sent` gets the size of each part."""
+    def upload(self, tree: str, archive: Path) -> Generator[int, None, None]:
+        """Send a tree's archive in parts, and unpack it.  Yields the size of each part; close it to give up."""
         name = f"{tree}.{secrets.token_hex(4)}{programs_on_host.PART}"
         try:
             with archive.open("rb") as file:
                 for number, part in enumerate(iter(lambda: file.read(PART_BYTES), b"")):
                     options = f"bs={PART_BYTES} seek={number} conv=notrunc status=none"
                     self._folder.run(f'dd of="$1/{name}" {options}', part)
-                    on_sent(len(part))
+                    yield len(part)
             self._request("unpack", type(None), archive=name, tree=tree)
-        except BaseException:  # Ctrl-C, too
+        except BaseException:  # also when the generator is closed
             with contextlib.suppress(*UNREACHABLE):
                 self._folder.run(f'rm -f "$1/{name}"')
             raise

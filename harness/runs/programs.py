@@ -86,13 +86,17 @@ class HostPrograms:
     environment: dict[str, str] = field(default_factory=dict)
     """The variables with which commands find the programs."""
 
+    @property
+    def tree_names(self) -> list[str]:
+        return [tree.name for tree in self.trees.values()]
+
     def link_into(self, run_folder: str) -> None:
         """Create `programs/NAME` in the run's folder.  A host that has rebooted needs this again.  Raises HostError."""
         if self.trees:
             names = {
                 f"{run_folder}/programs/{program.name}": _root(program, tree) for program, tree in self.trees.items()
             }
-            self.store.link([tree.name for tree in self.trees.values()], names)
+            self.store.link(self.tree_names, names)
 
 
 @contextlib.contextmanager
@@ -141,12 +145,18 @@ def _upload(hosts: Mapping[str, HostPrograms], progress: Progress) -> None:
                 f"{hosts[receivers[0]].store.path} for later runs, until `onethrone heal` removes them"
             )
 
-        def send(name: str) -> None:
-            for tree in needed[name]:
-                hosts[name].store.upload(tree.name, archives[tree], work.count)
-            hosts[name].store.link([tree.name for tree in hosts[name].trees.values()], {})
-
-        signals.thread_map(send, hosts, CONNECTING_AT_ONCE)
+        # One part of each upload at a time, so that Ctrl-C does not wait for whole uploads.
+        with contextlib.ExitStack() as stack:
+            uploads = [
+                stack.enter_context(contextlib.closing(hosts[name].store.upload(tree.name, archives[tree])))
+                for name, trees in needed.items()
+                for tree in trees
+            ]
+            while uploads:
+                sent = signals.thread_map(lambda upload: next(upload, 0), uploads, CONNECTING_AT_ONCE)
+                uploads = [upload for upload, size in zip(uploads, sent, strict=True) if size]
+                work.count(sum(sent))
+    signals.thread_map(lambda host: host.store.link(host.tree_names, {}), hosts.values(), CONNECTING_AT_ONCE)
 
 
 def _root(program: Program, tree: Tree) -> str:
@@ -167,7 +177,7 @@ def _search_paths(trees: Mapping[Program, Tree]) -> dict[str, list[str]]:
             modules += [top] if (tree.path / program.name / "__init__.py").exists() else [root]
         else:
             commands += [top]
-            modules += [top] if program.name.endswith(".py") else []
+            modules += [top] if any(tree.path.glob("*.py")) else []
     return {"PATH": commands, "PYTHONPATH": modules}
 
 

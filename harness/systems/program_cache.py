@@ -73,8 +73,8 @@ class Tree(msgspec.Struct, frozen=True):
 
 
 def tree_name(package: str, sha256: str) -> str:
-    """The name of a tree's folder, here and on hosts."""
-    return f"{re.sub('[^A-Za-z0-9]+', '-', package)[:40].strip('-') or 'program'}-{sha256[:16]}"
+    """The name of a tree's folder, here and on hosts.  `package` has passed `programs.problems`."""
+    return f"{package.partition('[')[0]}-{sha256[:16]}"
 
 
 @contextlib.contextmanager
@@ -137,7 +137,8 @@ def locked(scratch: Path, subject: str) -> Iterator[None]:
 
 
 def _lock_new(folder: Path, stack: contextlib.ExitStack) -> bool:
-    folder.mkdir(parents=True, exist_ok=True)
+    with contextlib.suppress(FileExistsError):  # `exist_ok` fails if its owner removes it at that moment
+        folder.mkdir(parents=True)
     with contextlib.ExitStack() as attempt:
         if not _lock(folder, fcntl.LOCK_EX, attempt):
             return False

@@ -52,6 +52,8 @@ def copy(source: Path, expected_sha256: str, name: str, folder: Path) -> Content
     else:
         shutil.copyfile(source, target)
         target.chmod(0o755)
+        if source.suffix == ".py" and target.suffix != ".py":  # so that it can be imported, too
+            (folder / f"{name}.py").symlink_to(name)
     if sha256(target) != expected_sha256:
         raise UnavailableProgram(f"{source} changed while it was copied", remedy="Wait for its build to finish.")
     return Contents("", expected_sha256)
