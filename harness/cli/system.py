@@ -1,118 +1,233 @@
-"""`onethrone system`: validate a TOML system, and show how a log is parsed."""
+"""`onethrone system`: start a file that describes a system, and find the mistakes in it."""
 
 from __future__ import annotations
 
+import json
 import os
-from collections.abc import Iterator
+import shlex
+from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
+import msgspec
 
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.cli import system_option
-from onethrone.harness.cli.options import Duration
-from onethrone.harness.common import exit_codes, files
-from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, host_names, system_of
+from onethrone.harness.cli.options import JSON, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, RunPath
+from onethrone.harness.cli.run import source_plan
+from onethrone.harness.common import exit_codes, provenance
+from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.plan import checks
+from onethrone.harness.plan.schema import HostsPlan, Plan, system_of
+from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.results import folder as folders
+from onethrone.harness.runs import consent
 from onethrone.harness.systems import notation
-from onethrone.harness.systems.interface import System
-from onethrone.harness.systems.toml_system.local_server import HOST, run_local_server
-from onethrone.harness.systems.toml_system.log_check import CheckedLine, LogCheck
-from onethrone.harness.systems.toml_system.schema import read
-from onethrone.harness.systems.toml_system.system import TomlSystem
+from onethrone.harness.systems.interface import Node, System
 
-SHOWN_MAX = 50
-"""Maximum number of matching lines to show.  All are counted."""
-LINE_SHOWN = 200
-LAST_SHOWN = 5
+if TYPE_CHECKING:
+    from onethrone.harness.experiments.system_check.check import SystemCheck
+
+SERVERS = 3
+"""The size of an ensemble of which nothing else is known."""
+NETWORK = "10.42.0"
+"""Where its servers are, as in a lab."""
 
 
 @click.group()
 def system() -> None:
-    """Check the TOML file that defines your system.
+    """Describe your own system in a TOML file, and check it.
 
     \b
-      onethrone system check thing.toml --start 10s
-      onethrone system check thing.toml --log results/latest/n1/server.log
-      onethrone system check etcd --log etcd.log
+      onethrone system init thing.toml
+      onethrone system check thing.toml --hosts lab:3
+      onethrone system check thing.toml --log results/latest
     """
 
 
-@system.command(short_help="Validate a TOML system, and try it on a log or on this machine.")
-@click.argument("name", metavar="FILE|SYSTEM", type=click.Path())
-@click.option("--log", "log_path", type=click.Path(path_type=Path), help="Try every pattern on this server log.")
-@click.option("--server", type=click.IntRange(1, 99), default=1, help="Which server wrote the log, counting from 1.")
+@system.command(short_help="Write a commented file to start from.")
+@click.argument("path", metavar="[FILE]", type=click.Path(path_type=Path), required=False)
 @click.option(
-    "--start", "start_s", metavar="10s", type=Duration(), help="Start a single server on this machine for this long."
+    "--from",
+    "source",
+    metavar="NAME",
+    help="Copy this system of the catalog, with its client.",
+    shell_complete=system_option.complete,
 )
-def check(name: str, log_path: Path | None, server: int, start_s: float | None) -> int:
-    """Validate a TOML system.  With --log or --start, show how each line is parsed and which patterns never matched.
+def init(path: Path | None, source: str | None) -> int:
+    """Write a commented TOML file that describes a system, for you to fill in.  It never overwrites a file.
 
-    Write SYSTEM as you would for `run --system`, such as etcd or nats@2.12.3.  Exits with 2 if no line shows a leader.
+    FILE defaults to my-system.toml, or to NAME.toml with --from.
     """
-    if log_path is not None and start_s is not None:
-        raise UsageError("give either --log or --start: --start reads the log of the server that it starts")
-    plan = Plan(hosts=HostsPlan(names=tuple(f"n{sid}" for sid in range(1, max(3, server) + 1))))
-    host, hosts = f"n{server}", host_names(plan)
-    if notation.is_file(name) or os.path.isfile(name):
-        under_test: System = TomlSystem(read(Path(name)), ensemble_of(plan))
-    elif start_s is not None:
-        raise UsageError(f"--start needs a TOML file, and {name} is not one", remedy="Give a log with --log.")
-    else:
-        under_test = system_of(system_option.apply(plan, name, where=""))
-    text = "" if log_path is None else _read_log(log_path)
-    for line in _promises(under_test) if isinstance(under_test, TomlSystem) else ():
-        click.echo(line)
-    if start_s is not None:
-        under_test, text, notes = run_local_server(read(Path(name)), start_s)
-        host, hosts = HOST, ()
-        for line in notes:
-            click.echo(line)
-    elif log_path is None:
-        click.echo("no pattern was tried: give a log with --log, or start a server with --start 10s")
-        return exit_codes.VALID
-    return _explain(LogCheck(under_test, host, hosts), text)
+    from onethrone.harness.systems.toml_system import scaffold
+
+    written = scaffold.create(path, source)
+    click.echo(f"Wrote {', '.join(map(str, written))}.")
+    click.echo("Change it as you like, then try it:" if source else "Fill in `start`, then see what its servers log:")
+    click.echo(f"  onethrone system check {shlex.quote(str(written[0]))} --hosts lab:3")
+    return exit_codes.VALID
 
 
-def _explain(explainer: LogCheck, text: str) -> int:
-    """Print how the log is parsed, and return the exit code."""
-    shown, leaders = 0, 0
-    for line in explainer.explain(text):
-        shown += 1
-        leaders += line.leads
-        if shown <= SHOWN_MAX:
-            click.echo(_format(line))
-    if shown > SHOWN_MAX:
-        click.echo(f"  ... and {plural(shown - SHOWN_MAX, 'more line')}")
-    for key, pattern in explainer.unmatched():
-        click.echo(f"never matched: [patterns] {key}: {' ... then '.join(pattern.strip().splitlines())}")
-    if not shown and text:
-        click.echo("no line matched; the log ends with:")
-        for last in text.splitlines()[-LAST_SHOWN:]:
-            click.echo(f"    {last[:LINE_SHOWN]}")
-    if not leaders:
-        click.echo("no line shows a leader")
-    return exit_codes.VALID if leaders else exit_codes.UNKNOWN
+@system.command(short_help="Try a system in a short run, or on recorded logs.")
+@click.argument("name", metavar="FILE|SYSTEM", type=click.Path())
+@click.option("--hosts", metavar="lab:N|A,B,C", help="Try the system in a short run on these hosts.")
+@SSH_CONFIG
+@SSH
+@OWN_HOSTS
+@click.option("--set", "changes", metavar="KEY=VALUE", multiple=True, help="Change a setting of the system.")
+@click.option("--kinds", metavar="A,B", help="Inject only these of the faults kill, partition and step-down.")
+@RESULTS
+@click.option(
+    "--log",
+    "log_paths",
+    metavar="RUN|FILE",
+    type=RunPath(),
+    multiple=True,
+    help="Try the patterns on the logs of this run, or on this log. Repeat it for the logs of the next servers.",
+)
+@click.option("--poll", type=click.Path(path_type=Path), help="Try the patterns on this output of the poll command.")
+@click.option("--server", type=click.IntRange(1, 99), help="The server that wrote the log or the output. Default: 1.")
+@click.option("--addresses", metavar="A,B,C", help="The addresses of the servers. Default: the run's, or a lab's.")
+@JSON
+@click.option("--quiet", is_flag=True, help="Print nothing but the result.")
+def check(
+    name: str,
+    hosts: str | None,
+    ssh_config: Path | None,
+    ssh: SshTransport | None,
+    own_hosts: bool,
+    changes: tuple[str, ...],
+    kinds: str | None,
+    results: Path,
+    log_paths: tuple[Path, ...],
+    poll: Path | None,
+    server: int | None,
+    addresses: str | None,
+    as_json: bool,
+    quiet: bool,
+) -> int:
+    """Find the mistakes in the description of a system.
+
+    \b
+      onethrone system check thing.toml                        validate the file
+      onethrone system check thing.toml --hosts lab:3          try all of it
+      onethrone system check thing.toml --log results/latest   try new patterns
+      onethrone system check mongodb@8.0.23 --hosts lab:3
+
+    With --hosts, a short run kills the leader, cuts off the next one, and asks the third to step down.  You see what
+    was understood of each server, which patterns and commands work, how long a failover takes, and which promises can
+    be judged.  Write SYSTEM as you would for `run --system`.
+
+    Exits with 2 if it finds a problem, and with 1 if the run breaks a promise.
+    """
+    if hosts and (log_paths or poll or server or addresses):
+        raise UsageError("--hosts makes its own logs: leave out --log, --poll, --server and --addresses")
+    if os.path.isfile(name) and not notation.is_file(name):
+        raise UsageError(f"{name}: the name of a system file has to end in {notation.FILE}")
+    names = tuple(f"n{sid}" for sid in range(1, SERVERS + 1))
+    plan = source_plan(None, None, hosts)[0] if hosts else Plan(hosts=HostsPlan(names=names))
+    plan = with_settings(system_option.apply(plan, name, where=""), changes)
+    described = shlex.join([name, *(word for change in changes for word in ("--set", change))])
+    if hosts:
+        where = msgspec.structs.replace(plan.hosts, ssh_config=str(ssh_config or ""), ssh=ssh or plan.hosts.ssh)
+        nemesis = msgspec.structs.replace(plan.nemesis, kinds=tuple(kinds.split(",")) if kinds else ())
+        plan = checks.check(plan.replace(hosts=where, nemesis=nemesis), "")
+        plan = plan.replace(name=f"{system_of(plan).profile().name}-check", hosts=consent.with_consent(where, own_hosts))
+        on_hosts = shlex.join(["--hosts", hosts, *(["-F", str(ssh_config)] if ssh_config else [])])
+        return _check_on_hosts(plan, results, described, on_hosts, as_json, quiet)
+    if log_paths or poll:
+        result = _check_logs(plan, log_paths, poll, server, addresses)
+        return _print(result, as_json, [f"Next: onethrone system check {described} --hosts lab:3"])
+    return _validate(system_of(plan), described, as_json)
 
 
-def _read_log(log: Path) -> str:
-    try:
-        return files.read(log).decode(errors="replace")
-    except OSError as error:
-        raise UsageError(f"{log}: cannot be read as a log: {error.strerror}") from None
-
-
-def _promises(under_test: System) -> Iterator[str]:
+def _validate(under_test: System, described: str, as_json: bool) -> int:
+    """Loading the system has found every mistake that shows without a run."""
     claims = under_test.profile().claims
-    judged = [
-        f"{claim.promise} ({'always' if claim.kind == 'always' else f'within {claim.bound_s:g} s'})"
-        for claim in claims
-        if claim.kind != "reported"
-    ]
-    yield f"judged: {', '.join(judged) or 'nothing'}"
-    yield f"not judged: {', '.join(claim.promise for claim in claims if claim.kind == 'reported')}"
+    for host in (f"n{sid}" for sid in range(1, SERVERS + 1)):
+        under_test.log_parser(host)
+    judged = [claim for claim in claims if claim.kind != "reported"]
+    if as_json:
+        click.echo(json.dumps({"claims": [claim.promise for claim in judged], "findings": [], "exit_code": 0}))
+        return exit_codes.VALID
+    bounds = [f"{one.promise} ({'always' if one.kind == 'always' else f'within {one.bound_s:g} s'})" for one in judged]
+    click.echo(f"claimed: {', '.join(bounds) or 'nothing'}")
+    click.echo(f"not claimed: {', '.join(claim.promise for claim in claims if claim.kind == 'reported') or 'nothing'}")
+    click.echo("The description is well-formed, but nothing was tried yet.")
+    click.echo(f"Next: onethrone system check {described} --hosts lab:3")
+    return exit_codes.VALID
 
 
-def _format(line: CheckedLine) -> str:
-    text = line.text if len(line.text) <= LINE_SHOWN else f"{line.text[:LINE_SHOWN]}..."
-    return f"line {line.number}: {line.meaning}\n    {text}"
+def _check_on_hosts(plan: Plan, results: Path, described: str, on_hosts: str, as_json: bool, quiet: bool) -> int:
+    from onethrone.harness.common.progress import Progress
+    from onethrone.harness.experiments.system_check import check as system_check
+
+    result, outcome = system_check.on_hosts(plan, results, Progress(quiet=quiet))
+    folder = shlex.quote(str(folders.resolve(outcome.folder.path)))
+    next_steps = [f"Next: onethrone run --system {described} {on_hosts}"]
+    if result.problems:
+        next_steps = [f"To try other patterns on the same logs: onethrone system check {described} --log {folder}"]
+    exit_code = _print(result, as_json, [f"The run and its logs are in {folder}.", *next_steps])
+    if outcome.repair:
+        click.echo(outcome.repair, err=as_json)
+    return exit_code
+
+
+def _print(result: SystemCheck, as_json: bool, next_steps: Sequence[str]) -> int:
+    if as_json:
+        click.echo(json.dumps(msgspec.to_builtins(result)))
+    else:
+        summary = f"Found {plural(result.problems, 'problem')}." if result.problems else "Found no problem."
+        click.echo("\n".join([*result.lines(), summary, *next_steps]))
+    return result.exit_code
+
+
+def _check_logs(
+    plan: Plan, paths: Sequence[Path], poll: Path | None, server: int | None, addresses: str | None
+) -> SystemCheck:
+    from onethrone.harness.experiments.system_check import check as system_check
+    from onethrone.harness.systems.toml_system import explain
+
+    run, host = _run_of(paths)
+    first = server or 1
+    nodes = system_check.nodes_of_run(run) if run else _numbered_nodes(max(SERVERS, first + len(paths) - 1))
+    nodes = _with_addresses(nodes, addresses) if addresses else nodes
+    hosts = list(nodes)[first - 1 :] if server or host not in nodes else [host]
+    if len(hosts) < max(1, len(paths)):
+        raise UsageError(f"there are only {plural(len(nodes), 'server')}", where="--server")
+    under_test = system_check.system_on(plan, nodes)
+    logs: dict[str, Iterator[str]] = dict(system_check.logs_of_run(run, under_test, nodes)) if run else {}
+    if run and not host and not logs:
+        raise UsageError(f"it has no log {under_test.log_parser(hosts[0]).path} of any server", where=str(run))
+    logs |= {own: system_check.read_lines(path) for own, path in zip(hosts, paths, strict=False) if path != run}
+    if poll:
+        answer = explain.poll_line(under_test, "\n".join(system_check.read_lines(poll)))
+        logs[hosts[0]] = iter([*logs.get(hosts[0], ()), answer])
+    result = system_check.on_logs(under_test, nodes, logs)
+    only = hosts[0] if run and (host or server) else None  # the other logs were read for the names in them
+    return msgspec.structs.replace(result, servers={only: result.servers[only]}) if only in result.servers else result
+
+
+def _run_of(paths: Sequence[Path]) -> tuple[Path | None, str]:
+    """The run's folder if the only path is one, or is a log in one; and that log's host."""
+    if len(paths) != 1:
+        return None, ""
+    if paths[0].is_dir():
+        return paths[0], ""
+    host_folder = paths[0].absolute().parent
+    return (host_folder.parent, host_folder.name) if provenance.is_run(host_folder.parent) else (None, "")
+
+
+def _numbered_nodes(count: int) -> dict[str, Node]:
+    return {f"n{sid}": Node(f"n{sid}", sid, f"{NETWORK}.{sid}") for sid in range(1, count + 1)}
+
+
+def _with_addresses(nodes: dict[str, Node], text: str) -> dict[str, Node]:
+    """One server for each address, named like those in `nodes` if there are as many."""
+    addresses = [address.strip() for address in text.split(",")]
+    if not all(addresses) or len(set(addresses)) < len(addresses) or not SERVERS <= len(addresses) <= 99:
+        raise UsageError(f"needs 3 to 99 different addresses, with commas between them, not {text!r}", where="--addresses")
+    hosts = nodes if len(nodes) == len(addresses) else _numbered_nodes(len(addresses))
+    return {host: Node(host, sid, address) for sid, (host, address) in enumerate(zip(hosts, addresses, strict=True), 1)}

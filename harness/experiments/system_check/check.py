@@ -1,0 +1,174 @@
+"""The two ways to check a system, on hosts and on recorded logs, and their common result."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import IO
+
+import msgspec
+
+from onethrone.checker import history
+from onethrone.checker.plural import plural
+from onethrone.harness import UsageError
+from onethrone.harness.common import exit_codes, files
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.experiments.failover.rounds import read_rounds
+from onethrone.harness.experiments.system_check import trial
+from onethrone.harness.experiments.system_check.findings import Finding, format_findings
+from onethrone.harness.experiments.system_check.logs import ExplainedLine, LogCheck
+from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
+from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.systems.interface import Node, System
+from onethrone.harness.systems.toml_system import explain
+
+LINE_BYTES_MAX = 1 << 20
+"""A longer line is parsed in pieces."""
+SHOWN_OF_ONE, SHOWN_OF_SEVERAL = 50, 10
+"""Maximum number of lines to show for a server, if there is one log, and if there are several."""
+
+Nodes = Mapping[str, Node]
+Logs = Mapping[str, Iterator[str]]
+"""The lines of each log, by host."""
+
+
+class ServerSummary(msgspec.Struct, frozen=True):
+    """What was understood of one server."""
+
+    names: list[str]
+    lines: list[ExplainedLine]
+
+
+class SystemCheck(msgspec.Struct, frozen=True, kw_only=True):
+    """The result, as `--json` prints it."""
+
+    servers: dict[str, ServerSummary]
+    findings: list[Finding]
+    exit_code: int
+    run: str | None = None
+    """The folder of the run, if the check made one."""
+
+    @property
+    def problems(self) -> int:
+        return sum(finding.level == "problem" for finding in self.findings)
+
+    def lines(self) -> Iterator[str]:
+        """The result for the terminal."""
+        shown_max = SHOWN_OF_ONE if len(self.servers) == 1 else SHOWN_OF_SEVERAL
+        for host, server in self.servers.items():
+            names = [name for name in server.names if name != host]
+            yield f"{host}, also named {', '.join(names)}" if names else host
+            shown = _varied(server.lines, shown_max)
+            for line in shown:
+                yield f"  line {line.number}: {line.meaning}" + (f"   <- {', '.join(line.matches)}" * bool(line.matches))
+                yield f"    | {line.text}"
+            if len(shown) < len(server.lines):
+                yield f"  ... and {plural(len(server.lines) - len(shown), 'more line')}"
+            yield from ([""] if shown else ["  nothing was understood", ""])
+        yield from format_findings(self.findings)
+
+
+def _varied(lines: Sequence[ExplainedLine], count: int) -> list[ExplainedLine]:
+    """At most `count` lines, in their order.  The first one with each kind of meaning comes before any second one."""
+    kinds: dict[str, int] = {}
+    ranks = []
+    for line in lines:
+        kind = "".join(char for char in line.meaning if not char.isdigit())
+        kinds[kind] = kinds.get(kind, 0) + 1
+        ranks.append((kinds[kind], line.number))
+    chosen = {number for _, number in sorted(ranks)[:count]}
+    return [line for line in lines if line.number in chosen]
+
+
+def on_logs(system: System, nodes: Nodes, logs: Logs) -> SystemCheck:
+    """Check a system on recorded logs.  Raises UsageError if one cannot be read."""
+    log_check = LogCheck(system, list(nodes), logs)
+    return _result(log_check, list(log_check.findings()))
+
+
+def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck, RunOutcome]:
+    """Check the plan's system in a short run.  Raises UsageError if that cannot begin."""
+    outcome = trial.run_trial(plan, results, progress)
+    folder, ops = outcome.folder.path, list(history.read(outcome.folder.path))
+    nodes = nodes_of_run(folder)
+    system = system_on(plan, nodes)
+    log_check = LogCheck(system, list(nodes), logs_of_run(folder, system, nodes))
+    findings = list(log_check.findings())
+    if not trial.began(ops):
+        findings = [*_failed_start(outcome, log_check), *(findings if _printed_much(log_check) else ())]
+    elif outcome.failure:
+        findings.append(Finding("Start", "problem", "ended-early", "the run", outcome.failure.partition("\n")[0]))
+    else:
+        rounds = [round_ for of_fault in read_rounds(folder).by_fault.values() for round_ in of_fault]
+        findings += trial.check_clients(ops, list(nodes)) if system.clients() else ()
+        findings += trial.check_commands(ops, system)
+        findings += trial.check_times(ops, rounds, outcome.verdict, system.profile())
+        findings += trial.check_promises(outcome.verdict, system.profile(), explain.claim_needs(system))
+    result = msgspec.structs.replace(_result(log_check, findings), run=str(folder))
+    judged = trial.began(ops) or outcome.interrupted or outcome.repair
+    return msgspec.structs.replace(result, exit_code=(judged and outcome.exit_code) or result.exit_code), outcome
+
+
+def _printed_much(log_check: LogCheck) -> bool:
+    """Whether the patterns had anything to match.  A server that exits at once prints a line or two."""
+    return any(log.last_poll or log.lines or len(log.samples) > 2 for log in log_check.logs.values())
+
+
+def _failed_start(outcome: RunOutcome, log_check: LogCheck) -> Iterator[Finding]:
+    remedy = "If the servers only need more time, raise boot_s."
+    stops = [op.value for op in history.read(outcome.folder.path) if op.f == "stopped"]
+    if any(stop.get("code") in (126, 127) for stop in stops):
+        remedy = "A program cannot be run. Lab hosts hide /home, /root, /tmp and /var/tmp: upload it with [programs]."
+    yield Finding("Start", "problem", "no-start", "the cluster", outcome.failure.partition("\n")[0], remedy)
+    yield from log_check.last_words()
+
+
+def _result(log_check: LogCheck, findings: list[Finding]) -> SystemCheck:
+    servers = {host: ServerSummary(log_check.names[host], log_check.explain(host)) for host in log_check.logs}
+    failed = any(finding.level == "problem" for finding in findings)
+    return SystemCheck(servers=servers, findings=findings, exit_code=exit_codes.UNKNOWN if failed else exit_codes.VALID)
+
+
+# ---- recorded logs ---------------------------------------------------------------------------------------------------
+
+
+class _Server(msgspec.Struct):
+    sid: int
+    address: str | None = None
+
+
+class _Run(msgspec.Struct):
+    ensemble: dict[str, _Server]
+
+
+def nodes_of_run(folder: Path) -> dict[str, Node]:
+    """The servers of a run, with their addresses.  Raises UsageError, or HistoryError."""
+    first = next(iter(history.read(folder)), None)
+    try:
+        ensemble = msgspec.convert(first and first.value, _Run).ensemble
+    except msgspec.ValidationError:
+        raise UsageError("its history does not begin with the op `run`", where=str(folder)) from None
+    return {host: Node(host, server.sid, server.address or "") for host, server in ensemble.items()}
+
+
+def system_on(plan: Plan, nodes: Nodes) -> System:
+    """The plan's system on these servers.  Raises UsageError."""
+    plan = plan.replace(hosts=HostsPlan(names=tuple(nodes), systems=plan.hosts.systems))
+    return system_of(plan, ensemble_of(plan, nodes))
+
+
+def logs_of_run(folder: Path, system: System, nodes: Nodes) -> Logs:
+    """The logs that a run's folder has."""
+    names = {host: f"{host}/{system.log_parser(host).path}" for host in nodes}
+    return {host: read_lines(folder / name, folder) for host, name in names.items() if (folder / name).is_file()}
+
+
+def read_lines(path: Path, below: Path | None = None) -> Iterator[str]:
+    """The lines of a file, which must not lead out of the folder `below`.  Raises UsageError when it is iterated."""
+    try:
+        file: IO[bytes]
+        with files.open_below(below, str(path.relative_to(below))) if below else files.open_file(path, -1) as file:
+            while line := file.readline(LINE_BYTES_MAX):
+                yield line.decode(errors="replace").removesuffix("\n")
+    except OSError as error:
+        raise UsageError(f"{path}: cannot be read as a log: {error.strerror}") from None

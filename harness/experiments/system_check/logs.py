@@ -1,0 +1,322 @@
+"""Parses recorded logs with a system's own parser, and shows what it understood and what it missed.
+
+The logs may be those of a run, or come from anywhere else.  All logs are parsed before any name is looked up, because
+a server may reveal its name only in its own log.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from onethrone.checker.plural import plural
+from onethrone.harness import describe_unexpected
+from onethrone.harness.experiments.system_check.findings import Finding, Level, shorten
+from onethrone.harness.systems.interface import (
+    ReportedError,
+    ServerReport,
+    StateReport,
+    SupportsUnwrap,
+    System,
+    UnreadableLine,
+    events_of,
+)
+from onethrone.harness.systems.toml_system import explain
+from onethrone.nemesis.formatting import join_names
+
+KEPT_MAX = 2000
+"""Maximum number of lines of one log that are kept with their meaning.  All lines are parsed."""
+SAMPLES_MAX = 5000
+"""Maximum number of different lines of one log that are searched for near misses."""
+LINE_MAX = 2000
+"""Number of characters of a line that are kept."""
+LAST_LINES, NEAR_MISSES = 8, 3
+
+_WORD = re.compile(r"[a-z]{3,}")
+_SYNTAX = re.compile(r"\(\?P<\w+>|\\[a-zA-Z]|\[[^\]]*\]|\{\w+\}")
+_VARIABLE = re.compile(r"\w*\d\w*")
+_ELECTION_WORDS = ("lead", "elect", "follow", "candidate", "primary", "master", "term", "epoch", "vote")
+_HINTS = {
+    "leads": ("lead", "elect", "won", "primary", "master"),
+    "follows": ("follow", "lead", "primary", "master"),
+    "no_leader": ("candidate", "election", "lost", "looking"),
+    "steps_down": ("step", "follow", "lost", "quorum"),
+    "votes": ("vote", "grant"),
+    "epoch": ("term", "epoch"),
+}
+"""By key of a pattern, parts of words that suggest the line that it is looking for."""
+
+
+class ParsedLine(NamedTuple):
+    """A line, or the output of a poll, in which the parser found something."""
+
+    number: int
+    text: str
+    matches: Sequence[explain.Match]
+    reports: Sequence[ServerReport]
+
+
+class ExplainedLine(msgspec.Struct, frozen=True):
+    """A `ParsedLine` for people: what it means, and which patterns matched with which values."""
+
+    number: int
+    meaning: str
+    matches: list[str]
+    text: str
+
+
+class ServerLog:
+    """What the parser of one server finds in its log."""
+
+    def __init__(self, system: System, host: str) -> None:
+        self.host = host
+        self.parser = system.log_parser(host)
+        self.count = 0
+        self.lines: list[ParsedLine] = []
+        self.last_lines: deque[str] = deque(maxlen=LAST_LINES)
+        self.last_poll: str | None = None
+        self.samples: dict[str, str] = {}
+        """One line of each form, by its text without numbers and ids."""
+        self.poll_samples: dict[str, str] = {}
+        self.events: Counter[str] = Counter()
+        self._event_lines = events_of(system, host)
+        self._event_progress = dict.fromkeys(self._event_lines, 0)
+
+    @property
+    def states(self) -> list[StateReport]:
+        return [report for line in self.lines for report in line.reports if isinstance(report, StateReport)]
+
+    def feed(self, line: str) -> None:
+        """Parse the next line."""
+        self.count += 1
+        try:
+            reports = list(self.parser.parse(line))
+        except Exception as error:  # noqa: BLE001 - a plug-in's parser, which a run would treat in the same way
+            reports = [UnreadableLine(line, f"the parser failed: {describe_unexpected(error)}")]
+        output, poll = self._split(line)
+        self._sample(output, poll)
+        self._match_events(line)
+        reports = [report for report in reports if isinstance(report, StateReport | ReportedError | UnreadableLine)]
+        matches = explain.last_matches(self.parser)
+        if (reports or (matches and poll is None)) and len(self.lines) < KEPT_MAX:  # polls repeat themselves
+            text = output if poll is None else f"poll: {poll}"
+            self.lines.append(ParsedLine(self.count, text[:LINE_MAX], matches, reports))
+
+    def _split(self, line: str) -> tuple[str, str | None]:
+        if explain.has_patterns(self.parser):
+            return explain.split_line(line)
+        return (self.parser.unwrap(line) if isinstance(self.parser, SupportsUnwrap) else line), None
+
+    def _sample(self, output: str, poll: str | None) -> None:
+        if output.strip():
+            self.last_lines.append(output[:LINE_MAX])
+        if poll is not None:
+            self.last_poll = poll
+        for text, samples in ((output, self.samples), (poll or "", self.poll_samples)):
+            if text.strip() and len(samples) < SAMPLES_MAX:
+                samples.setdefault(_VARIABLE.sub("", text[:LINE_MAX]), text[:LINE_MAX])
+
+    def _match_events(self, line: str) -> None:
+        for name, lines in self._event_lines.items():
+            if lines and all(part in line for part in lines[self._event_progress[name]]):
+                self._event_progress[name] = (self._event_progress[name] + 1) % len(lines)
+                self.events[name] += not self._event_progress[name]
+
+
+class LogCheck:
+    """The logs of some or all servers of an ensemble.
+
+    Args:
+        system: The system, with the addresses that its servers had.
+        hosts: The whole ensemble.
+        logs: The lines of each log, by host.
+    """
+
+    def __init__(self, system: System, hosts: Sequence[str], logs: Mapping[str, Iterable[str]]) -> None:
+        self._system = system
+        self._profile = system.profile()
+        self._complete = set(logs) == set(hosts)
+        self.logs = {host: ServerLog(system, host) for host in logs}
+        for host, lines in logs.items():
+            for line in lines:
+                self.logs[host].feed(line)
+        self.names = {host: explain.names(system, host, self._parser(host)) for host in hosts}
+        self._hosts = {name: host for host, names in self.names.items() for name in names}
+
+    def _parser(self, host: str) -> object:
+        return self.logs[host].parser if host in self.logs else None
+
+    # ---- line by line ------------------------------------------------------------------------------------------------
+
+    def explain(self, host: str) -> list[ExplainedLine]:
+        """Every line of a server's log in which the parser found something."""
+        return [
+            ExplainedLine(
+                line.number,
+                "; ".join(dict.fromkeys(map(self._describe, line.reports))) or "no new state",
+                [str(match) for match in line.matches],
+                shorten(line.text),
+            )
+            for line in self.logs[host].lines
+        ]
+
+    def _describe(self, report: ServerReport) -> str:
+        if isinstance(report, ReportedError):
+            return f"error: {report.signature}"
+        if isinstance(report, UnreadableLine):
+            return f"cannot be read: {report.why}"
+        assert isinstance(report, StateReport)
+        word = self._profile.epoch_word
+        epoch = f"an unknown {word}" if report.epoch is None else f"{word} {report.epoch}"
+        if report.role == "LEADING":
+            meaning = {True: "leads", None: "may still lead", False: "is about to lead"}[report.established]
+            meaning = f"{meaning} {epoch}"
+        elif report.role == "LOOKING":
+            meaning = "has no leader" if report.epoch is None else f"has no leader in {epoch}"
+        else:
+            meaning = f"follows {self._name(report.leader, 'an unknown leader')} in {epoch}"
+        if vote := report.granted:
+            meaning += f", voted for {self._name(vote.leader, 'nobody')} in {word} {vote.epoch}"
+        return meaning if report.group is None else f"{report.group}: {meaning}"
+
+    def _name(self, name: str | None, default: str) -> str:
+        return default if name is None else self._hosts.get(name, repr(name))
+
+    # ---- findings ----------------------------------------------------------------------------------------------------
+
+    @property
+    def shows_leader(self) -> bool:
+        """Whether any server leads, or names its leader."""
+        states = [state for log in self.logs.values() for state in log.states]
+        return any(state.established or (state.leader and not self._complete) for state in states)
+
+    def findings(self) -> Iterator[Finding]:
+        """What is right and wrong with the names, the patterns and the events."""
+        yield from self._check_names()
+        yield from self._check_states()
+        yield from self._check_patterns()
+        yield from self._check_epochs()
+        yield from self._check_events()
+
+    def last_words(self) -> Iterator[Finding]:
+        """How each log ends, for a cluster that did not start.  Logs that end alike are shown once."""
+        alike: dict[str, list[ServerLog]] = {}
+        for log in self.logs.values():
+            alike.setdefault(_VARIABLE.sub("", "\n".join([*log.last_lines, log.last_poll or ""])), []).append(log)
+        for log, *others in alike.values():
+            subject = log.host + (f" (likewise {join_names([other.host for other in others])})" if others else "")
+            message = "its log ends with" if log.last_lines else "its log is empty"
+            yield Finding("Start", "note", "last-lines", subject, message, quotes=tuple(log.last_lines))
+            if log.last_poll is not None:
+                message = "its last poll printed" if log.last_poll.strip() else "its last poll printed nothing"
+                yield Finding("Start", "note", "last-poll", subject, message, quotes=_wrapped(log.last_poll))
+
+    def _check_names(self) -> Iterator[Finding]:
+        strangers: dict[str, tuple[str, ParsedLine]] = {}
+        for log in self.logs.values():
+            for line in log.lines:
+                for name in (name for report in line.reports for name in _names_in(report)):
+                    if name not in self._hosts:
+                        strangers.setdefault(name, (log.host, line))
+        level: Level = "problem" if self._complete else "note"
+        remedy = "Add it to `aliases`, or capture it with an `alias` pattern." if self._from_file else ""
+        if not self._complete:
+            remedy = "If the name depends on an address, give --addresses. If another log reveals it, add that --log."
+        for name, (host, line) in list(strangers.items())[:LAST_LINES]:
+            message = f"{host} uses it in line {line.number}, but no server has this name"
+            yield Finding("Names", level, "unknown-name", repr(name), message, remedy, (line.text,))
+        for name, count in Counter(name for names in self.names.values() for name in names).items():
+            if count > 1:
+                yield Finding("Names", "problem", "shared-name", repr(name), f"{count} servers have this name")
+
+    @property
+    def _from_file(self) -> bool:
+        return any(explain.has_patterns(log.parser) for log in self.logs.values())
+
+    def _check_states(self) -> Iterator[Finding]:
+        if not self.shows_leader:
+            quotes = self._near_misses((), _ELECTION_WORDS, 2 * NEAR_MISSES)
+            message = "no line shows a leader" + ("; these lines look like an election" if quotes else "")
+            yield Finding("Patterns", "problem", "no-leader", join_names(list(self.logs)), message, quotes=quotes)
+        elif silent := [host for host, log in self.logs.items() if not log.states]:
+            remedy = "Every server has to report a state, or the run cannot tell that it has started."
+            yield Finding("Patterns", "problem", "no-state", join_names(silent), "no line shows a state", remedy)
+        for host, log in self.logs.items():
+            unreadable = [(line, one) for line in log.lines for one in line.reports if isinstance(one, UnreadableLine)]
+            if unreadable:
+                line, report = unreadable[0]
+                message = f"{plural(len(unreadable), 'line')} cannot be read; line {line.number}: {report.why}"
+                yield Finding("Patterns", "problem", "unreadable", host, message, quotes=(line.text,))
+
+    def _check_patterns(self) -> Iterator[Finding]:
+        """A pattern that never matched may be for a rare event, so only its consequences are problems."""
+        uses = [explain.pattern_uses(log.parser) for log in self.logs.values()]
+        for of_each_server in zip(*uses, strict=True):
+            use, count = of_each_server[0], sum(use.matches for use in of_each_server)
+            subject = f"[{use.table}] {use.key}"
+            if count:
+                yield Finding("Patterns", "ok", "matched", subject, f"matched {plural(count, 'time')}: {use.text}")
+                continue
+            words = _WORD.findall(_SYNTAX.sub(" ", use.text).lower())
+            quotes = self._near_misses(words, _HINTS.get(use.key, ()), NEAR_MISSES, polls=use.table == "poll")
+            quotes = () if use.key == "error" else quotes
+            yield Finding("Patterns", "note", "never-matched", subject, f"never matched: {use.text}", quotes=quotes)
+
+    def _check_epochs(self) -> Iterator[Finding]:
+        """A follower's leader must have reported that epoch itself, or `unique-leader` is blind to it."""
+        if not self._complete or any(len(log.lines) == KEPT_MAX for log in self.logs.values()):
+            return
+        leading = [(host, state) for host, log in self.logs.items() for state in log.states if state.role == "LEADING"]
+        led = {(host, state.group, state.epoch) for host, state in leading}
+        word = self._profile.epoch_word
+        for log in self.logs.values():
+            for line in log.lines:
+                for state in (one for one in line.reports if isinstance(one, StateReport) and one.role == "FOLLOWING"):
+                    leader = self._hosts.get(state.leader or "")
+                    if leader and state.epoch is not None and (leader, state.group, state.epoch) not in led:
+                        message = f"follows {leader} in {word} {state.epoch}, which {leader} never reports that it leads"
+                        remedy = f"Either a leader's line is missed, or this is a proposed {word}, as in a pre-vote."
+                        yield Finding("Patterns", "note", "epoch-not-led", log.host, message, remedy, (line.text,))
+                        return
+
+    def _check_events(self) -> Iterator[Finding]:
+        for name, lines in events_of(self._system).items():
+            if count := sum(log.events[name] for log in self.logs.values()):
+                yield Finding("Events", "ok", "event-seen", name, f"seen {plural(count, 'time')}")
+            else:
+                words = _WORD.findall(" ".join(part for line in lines for part in line).lower())
+                quotes = self._near_misses(words, (), NEAR_MISSES) if self._from_file else ()
+                yield Finding("Events", "note", "event-never-seen", name, "never seen", quotes=quotes)
+
+    def _near_misses(
+        self, words: Sequence[str], hints: Sequence[str], count: int, *, polls: bool = False
+    ) -> tuple[str, ...]:
+        """The lines that contain the most of these words, and then of these hints; of equal ones the shortest."""
+        samples = {
+            form: text for log in self.logs.values() for form, text in (log.poll_samples if polls else log.samples).items()
+        }
+
+        def score(text: str) -> tuple[int, int]:
+            lower = text.lower()
+            return sum(word in lower for word in set(words)), sum(hint in lower for hint in hints)
+
+        scores = {text: score(text) for text in samples.values()}
+        close = [text for text, (hits, hinted) in scores.items() if polls or hinted or 2 * hits > len(set(words))]
+        return tuple(sorted(close, key=lambda text: (scores[text], -len(text)), reverse=True)[:count])
+
+
+def _names_in(report: ServerReport) -> list[str]:
+    """The names of servers that a report uses."""
+    if not isinstance(report, StateReport):
+        return []
+    return [name for name in (report.leader, report.granted and report.granted.leader) if name]
+
+
+def _wrapped(text: str, width: int = 200) -> tuple[str, ...]:
+    """The beginning of a poll's output, which may be one long line of JSON."""
+    line = " ".join(text.split())
+    return tuple(line[start : start + width] for start in range(0, min(len(line), LAST_LINES * width), width))

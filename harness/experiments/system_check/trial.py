@@ -1,0 +1,333 @@
+"""A short run with fixed faults that uses every part of a system's description once.
+
+It is an ordinary run, with an ordinary folder, so whatever works here works in `onethrone run`.  The leader is killed
+and restarted, the next one is cut off, and the third is asked to step down if the system can do that.  Each fault lasts
+only until the cluster has converged.  The findings come from the history and the verdict alone.
+"""
+
+from __future__ import annotations
+
+import math
+import tempfile
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+
+from onethrone.checker.catalog import MEASURED_ONLY
+from onethrone.checker.history import Op
+from onethrone.checker.plural import plural
+from onethrone.checker.results import Result
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.experiments.failover.rounds import Round
+from onethrone.harness.experiments.system_check.findings import Finding, Level
+from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
+from onethrone.harness.runs.run import RunOutcome, execute
+from onethrone.harness.runs.run_schedule import run_op_value, usable_capabilities
+from onethrone.harness.systems.interface import Profile, SupportsStoredState, System
+from onethrone.nemesis import storm
+from onethrone.nemesis.faults import CONVERGED, Fault
+from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.schedule import Schedule
+
+KILL, CUT, STEP_DOWN = "kill", "cut", "step_down"
+"""The ids of the faults."""
+WARM_UP_S, GAP_S = 2.0, 0.5
+COLLECT_S = 30.0
+"""Seconds for the end of the run.  A `read_all` that fails is retried for half of them."""
+MARGIN = 2.0
+"""A bound is tight if it is less than this many times what one calm failover took."""
+
+
+def run_trial(plan: Plan, results: Path, progress: Progress) -> RunOutcome:
+    """Run the plan's system through the faults.  Raises UsageError as `execute` does."""
+    system = system_of(plan)
+    bounds = run_op_value(plan, system, ensemble_of(plan))["bounds"]
+    start_s = min(plan.time.start_s, math.ceil(bounds["boot_s"] + bounds["convergence_s"]))
+    time = msgspec.structs.replace(plan.time, start_s=float(start_s), collect_s=COLLECT_S)
+    with tempfile.TemporaryDirectory(prefix="onethrone-") as folder:
+        file = Path(folder, "schedule.json")
+        schedule_for(system, host_names(plan)).save(file)
+        nemesis = msgspec.structs.replace(plan.nemesis, schedule=str(file))
+        return execute(plan.replace(time=time, nemesis=nemesis), results, progress, refuse_logs=False)
+
+
+def schedule_for(system: System, hosts: Sequence[str]) -> Schedule:
+    """The faults that apply to this system, each aimed at the leader."""
+    faults = [
+        Fault(KILL, "kill", 0, for_s=1.0, targets="leader", until=CONVERGED),
+        Fault(CUT, "partition", 0, for_s=system.profile().detect_s, targets="leader", shape="isolate", until=CONVERGED),
+    ]
+    if not any(own[storm.STEP_DOWN] for own in usable_capabilities(dict.fromkeys(hosts, {}), system).values()):
+        faults.append(Fault(STEP_DOWN, "step-down", 0, for_s=1.0, targets="leader"))
+    unsupported = {kind for host in hosts for kind in system.unsupported_faults(host)}
+    timed, at_s = [], WARM_UP_S
+    for fault in (fault for fault in faults if fault.kind not in unsupported):
+        timed.append(msgspec.structs.replace(fault, at_s=at_s, after=CONVERGED))
+        at_s = round(at_s + (fault.for_s or 0) + GAP_S, 3)
+    return Schedule(0, len(hosts), at_s + 2 * GAP_S, WARM_UP_S, at_s, at_s + GAP_S, tuple(timed), until=CONVERGED)
+
+
+def began(ops: Sequence[Op]) -> bool:
+    """Whether the cluster started, so that the schedule could begin."""
+    return any(op.f == "phase" for op in ops)
+
+
+# ---- clients ---------------------------------------------------------------------------------------------------------
+
+
+def check_clients(ops: Sequence[Op], hosts: Sequence[str]) -> Iterator[Finding]:
+    """Whether each operation of the clients works."""
+    attempted: set[int] = set()
+    acknowledged: set[int] = set()
+    outcomes: dict[str, list[Op]] = {"create": [], "written": [], "unwritten": [], "pending": [], "read-all": []}
+    kinds: dict[object, str] = {}
+    for op in (op for op in ops if type(op.process) is int):
+        if op.type != "invoke":
+            outcomes.setdefault(kinds.get(op.process, ""), []).append(op)
+            if (op.f, op.type) == ("create", "ok"):
+                acknowledged.add(op.value)
+        elif op.f == "read":
+            key = op.value[0]
+            kinds[op.process] = "written" if key in acknowledged else "pending" if key in attempted else "unwritten"
+        else:
+            kinds[op.process] = op.f
+            if op.f == "create":
+                attempted.add(op.value)
+    yield _check_writes(outcomes["create"])
+    if acknowledged:
+        yield _check_reads(outcomes["written"])
+    yield _check_unwritten_reads(outcomes["unwritten"])
+    yield from _check_final_reads(outcomes["read-all"], acknowledged, hosts)
+
+
+def _errors(ops: Sequence[Op]) -> tuple[str, ...]:
+    """The most common errors of these operations."""
+    counts = Counter(op.error for op in ops if op.type != "ok" and op.error)
+    return tuple(error for error, _ in counts.most_common(3))
+
+
+def _check_writes(writes: Sequence[Op]) -> Finding:
+    if not writes:
+        remedy = "Check that the client starts, and look for its errors in the servers' logs."
+        return Finding("Clients", "problem", "no-session", "write", "no client could open a session", remedy)
+    servers = sorted({str(op.server) for op in writes if op.type == "ok"})
+    count = sum(op.type == "ok" for op in writes)
+    if not count:
+        message = f"none of {plural(len(writes), 'write')} was acknowledged"
+        return Finding("Clients", "problem", "write-fails", "write", message, quotes=_errors(writes))
+    message = f"{count} of {len(writes)} were acknowledged, through {join_names(servers)}"
+    if 2 * count < len(writes):
+        return Finding("Clients", "note", "write-often-fails", "write", message, quotes=_errors(writes))
+    return Finding("Clients", "ok", "write-works", "write", message)
+
+
+def _check_reads(reads: Sequence[Op]) -> Finding:
+    subject, answers = "read of a written value", [op.value for op in reads if op.type == "ok"]
+    found = sum(key == result for key, result in answers)
+    if wrong := [(key, result) for key, result in answers if result not in (key, None)]:
+        message = f"a read of {wrong[0][0]} returned {wrong[0][1]}"
+        return Finding("Clients", "problem", "read-garbage", subject, message, "Print the value, and no other number.")
+    if not found:
+        message = f"none of {plural(len(reads), 'read')} found it"
+        return Finding("Clients", "problem", "read-fails", subject, message, quotes=_errors(reads))
+    missed = f", and {len(answers) - found} did not see it yet" if found < len(answers) else ""
+    return Finding("Clients", "ok", "read-works", subject, f"{found} of {len(reads)} found it{missed}")
+
+
+def _check_unwritten_reads(reads: Sequence[Op]) -> Finding:
+    subject, results = "read of an unwritten value", [op.value[1] for op in reads if op.type == "ok"]
+    remedy = "A read of a missing value must succeed, and return no value."
+    if garbage := [result for result in results if result is not None]:
+        return Finding("Clients", "problem", "missing-is-garbage", subject, f"it returned {garbage[0]}", remedy)
+    if not results:
+        return Finding("Clients", "problem", "missing-fails", subject, "it failed everywhere", remedy, _errors(reads))
+    return Finding("Clients", "ok", "missing-works", subject, "it found nothing")
+
+
+def _check_final_reads(reads: Sequence[Op], acknowledged: set[int], hosts: Sequence[str]) -> Iterator[Finding]:
+    answers = {op.server: op.value for op in reads if op.type == "ok"}
+    if failed := [host for host in hosts if host not in answers]:
+        message = f"it failed on {join_names(failed)}"
+        remedy = "It has to work on every server, not only on the leader."
+        yield Finding("Clients", "problem", "read-all-fails", "read_all", message, remedy, _errors(reads))
+    complete = not failed
+    for host, ranges in answers.items():
+        if missing := sorted(value for value in acknowledged if not any(low <= value <= high for low, high in ranges)):
+            complete = False
+            message = f"{host} lacks {len(missing)} of {len(acknowledged)} acknowledged values; the first is {missing[0]}"
+            remedy = "Either the system lost them, or read_all answers before its server has caught up."
+            yield Finding("Clients", "problem", "read-all-incomplete", "read_all", message, remedy)
+    if complete:
+        message = f"every server has all {plural(len(acknowledged), 'acknowledged value')}"
+        yield Finding("Clients", "ok", "read-all-works", "read_all", message)
+
+
+# ---- commands --------------------------------------------------------------------------------------------------------
+
+
+def check_commands(ops: Sequence[Op], system: System) -> Iterator[Finding]:
+    """Whether a server restarts, steps down when asked, and leaves a state on disk that can be read."""
+    if (kill := _fault_op(ops, KILL, "start")) and kill.type == "ok":
+        host = kill.value["hosts"][0]
+        if _boot_s(ops) is None:
+            message = f"{host} reported no state after it was killed and started again"
+            remedy = "A server has to start on its old files, and a pattern has to match once it runs."
+            yield Finding("Commands", "problem", "no-restart", "restart", message, remedy)
+        else:
+            yield Finding("Commands", "ok", "restarts", "restart", f"{host} came back after it was killed")
+    if request := _fault_op(ops, STEP_DOWN, "start"):
+        yield _check_step_down(ops, request)
+    lifecycle = system.lifecycle()
+    if any(op.f == "stored" for op in ops) or (
+        isinstance(lifecycle, SupportsStoredState) and any(map(lifecycle.state_files, ops[0].value["ensemble"]))
+    ):
+        yield _check_stored(ops, system.profile().epoch_word)
+
+
+def _fault_op(ops: Sequence[Op], fault: str, step: str, *, invoke: bool = False) -> Op | None:
+    """The completion of a fault's step, or its invocation."""
+    own = (op for op in ops if op.process == "nemesis" and (op.value["fault"], op.value["step"]) == (fault, step))
+    return next((op for op in own if (op.type == "invoke") == invoke), None)
+
+
+def _check_step_down(ops: Sequence[Op], request: Op) -> Finding:
+    if not request.value.get("hosts"):
+        return Finding("Commands", "note", "step-down-untried", "step_down", "not tried: there was no leader to ask")
+    host, asked = request.value["hosts"][0], _fault_op(ops, STEP_DOWN, "start", invoke=True) or request
+    if request.type != "ok":
+        message = f"the command failed on {host}"
+        return Finding("Commands", "problem", "step-down-fails", "step_down", message, quotes=(request.error or "",))
+    states = [op for op in ops if (op.process, op.f) == (host, "state")]
+    led = [op.value for op in states if op.index < asked.index][-1:]
+    later = [op.value for op in states if op.index > asked.index and not op.value.get("assumed")]
+    if any(state["role"] != "LEADING" or state["epoch"] != before["epoch"] for state in later for before in led):
+        return Finding("Commands", "ok", "steps-down", "step_down", f"{host} stepped down")
+    answer = request.value["evidence"][host].get("answer")
+    message = f"the command succeeded, but {host} reported no change"
+    return Finding("Commands", "note", "step-down-ignored", "step_down", message, quotes=(answer,) if answer else ())
+
+
+def _check_stored(ops: Sequence[Op], epoch_word: str) -> Finding:
+    states = {op.process: op.value for op in ops if op.f == "stored" and set(op.value) - {"group"}}
+    if not states:
+        message = f"no {epoch_word} and no vote could be read from the disk of a stopped server"
+        return Finding("Commands", "problem", "stored-empty", "stored", message, "Check its files and its patterns.")
+    hosts = {entry["sid"]: host for host, entry in ops[0].value["ensemble"].items()}
+
+    def describe(state: Mapping[str, object]) -> str:
+        vote, epoch = state.get("granted"), state.get("accepted_epoch", state.get("current_epoch"))
+        parts = [] if epoch is None else [f"{epoch_word} {epoch}"]
+        parts += [f"a vote for {hosts.get(vote['to'], 'nobody')}"] if isinstance(vote, dict) else []
+        return " and ".join(parts)
+
+    message = "; ".join(f"{host} had {describe(state)}" for host, state in sorted(states.items()))
+    return Finding("Commands", "ok", "stored-works", "stored", message)
+
+
+# ---- times -----------------------------------------------------------------------------------------------------------
+
+
+def check_times(ops: Sequence[Op], rounds: Sequence[Round], verdict: Verdict, profile: Profile) -> Iterator[Finding]:
+    """The measured times, beside those that the system states."""
+    for round_ in rounds:
+        if round_.fault in (KILL, CUT):
+            yield _check_failover(round_, profile.detect_s)
+    if (boot_s := _boot_s(ops)) is not None:
+        yield _against_bound("boot", boot_s, profile.boot_bound_s, "boot_s")
+    for result in verdict.results:
+        if result.judged and (took_s := _measured_s(result)):
+            yield _against_bound(result.name, took_s, result.stats["bound_s"], "the bound")
+
+
+def _boot_s(ops: Sequence[Op]) -> float | None:
+    """Seconds from the restart of the killed server to its first state; None if it reported none."""
+    restart = _fault_op(ops, KILL, "stop", invoke=True)
+    if restart is None:
+        return None
+    states = (op for op in ops[restart.index :] if op.f == "state" and op.process in restart.value["hosts"])
+    return next((max(0, op.time - restart.time) / 1e9 for op in states), None)
+
+
+def _measured_s(result: Result) -> float | None:
+    """The longest wait of a promise that has a bound."""
+    key = {"convergence": "longest_without_leader_s", "stepping-down": "longest_s"}.get(result.name)
+    return result.stats.get(key) if key and "bound_s" in result.stats else None
+
+
+def _check_failover(round_: Round, detect_s: float) -> Finding:
+    subject = "failover after a kill" if round_.fault == KILL else "failover after a partition"
+    if round_.without_leader_ms is None:
+        why = {
+            "starved": "a host was short of CPU time",
+            "not verified": "the fault did not take effect",
+            "no leader": "no new leader came",
+        }.get(round_.outcome, "no new leader was seen")
+        return Finding("Times", "note", "failover-unmeasured", subject, f"not measured: {why}")
+    took_s = round_.without_leader_ms / 1000
+    message = f"{took_s:.1f} s; detect_s is {detect_s:g} s"
+    if took_s > MARGIN * detect_s:
+        remedy = f"Raise detect_s to about {math.ceil(took_s)}, or most faults will end before they cause an election."
+        return Finding("Times", "note", "detect-too-short", subject, message, remedy)
+    return Finding("Times", "ok", "failover", subject, message)
+
+
+def _against_bound(subject: str, took_s: float, bound_s: float, name: str) -> Finding:
+    message = f"{took_s:.1f} s; {name} is {bound_s:g} s"
+    if took_s * MARGIN <= bound_s:
+        return Finding("Times", "ok", "within-bound", subject, message)
+    if took_s <= bound_s:
+        return Finding("Times", "note", "bound-tight", subject, message, "That leaves little room for a bad day.")
+    return Finding("Times", "note", "bound-exceeded", subject, message)  # the verdict says whether that is excused
+
+
+# ---- promises --------------------------------------------------------------------------------------------------------
+
+
+def check_promises(verdict: Verdict, profile: Profile, needs: Mapping[str, str] | None) -> Iterator[Finding]:
+    """Which promises a run can judge, and why it cannot judge the others.
+
+    Args:
+        needs: For a system in a file, each promise that a file may claim, with what this one lacks for it or "".
+    """
+    unclaimed = {claim.promise: claim.why for claim in profile.claims if claim.kind == "reported"}
+    for result in verdict.results:
+        if result.name in MEASURED_ONLY:
+            continue
+        if result.name not in unclaimed:
+            yield _check_claim(result, explicit=needs is not None)
+        elif needs is None:
+            yield Finding("Promises", "note", "not-claimed", result.name, f"not judged: {unclaimed[result.name]}")
+        elif result.name in needs:
+            yield _check_unclaimed(result, needs[result.name])
+    for reason in verdict.unknown:
+        if reason.promise is None:
+            yield Finding("Promises", "problem", reason.code, "the run is unknown", reason.message)
+
+
+def _check_claim(result: Result, *, explicit: bool) -> Finding:
+    """A plug-in claims whatever it does not mention, so only an `explicit` claim must be one that can be judged."""
+    reasons = "; ".join(result.reasons[:2])
+    if not result.judged:
+        level: Level = "problem" if explicit else "note"
+        return Finding("Promises", level, "cannot-judge", result.name, f"cannot be judged: {reasons}")
+    if result.violations:
+        remedy = "Compare this with the logs: so simple a fault more often shows a wrong description than a bug."
+        return Finding("Promises", "problem", "broken", result.name, f"broken: {result.violations[0].message}", remedy)
+    if result.status == "not tested":
+        return Finding("Promises", "note", "not-tested", result.name, f"not tested by these faults: {reasons}")
+    if result.valid is True:
+        return Finding("Promises", "ok", "held", result.name, "judged, and held")
+    return Finding("Promises", "problem", "unknown", result.name, f"unknown: {reasons}")
+
+
+def _check_unclaimed(result: Result, lacks: str) -> Finding:
+    if lacks or result.valid is not True:
+        why = f"it {lacks}" if lacks else result.violations[0].message if result.violations else result.reasons[0]
+        return Finding("Promises", "note", "not-claimed", result.name, f"not claimed; {why}")
+    took_s = _measured_s(result)
+    claim = "always" if took_s is None else f"{max(5, math.ceil(2 * MARGIN * took_s))}s"
+    remedy = f'If your system promises it, add {result.name} = "{claim}" to [claims].'
+    return Finding("Promises", "note", "could-claim", result.name, "not claimed, but it could be judged", remedy)
