@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -198,13 +200,15 @@ def _check_logs(
     if len(hosts) < max(1, len(paths)):
         raise UsageError(f"there are only {plural(len(nodes), 'server')}", where="--server")
     under_test = system_check.system_on(plan, nodes)
-    logs: dict[str, Iterator[str]] = dict(system_check.logs_of_run(run, under_test, nodes)) if run else {}
+    logs = dict(system_check.logs_of_run(run, under_test, nodes)) if run else {}
     if run and not host and not logs:
         raise UsageError(f"it has no log {under_test.log_parser(hosts[0]).path} of any server", where=str(run))
-    logs |= {own: system_check.read_lines(path) for own, path in zip(hosts, paths, strict=False) if path != run}
+    given = {own: path for own, path in zip(hosts, paths, strict=False) if path != run}
+    logs |= {own: partial(system_check.read_lines, path) for own, path in given.items()}
     if poll:
-        answer = explain.poll_line(under_test, "\n".join(system_check.read_lines(poll)))
-        logs[hosts[0]] = iter([*logs.get(hosts[0], ()), answer])
+        answers = explain.poll_lines(under_test.log_parser(hosts[0]), "\n".join(system_check.read_lines(poll)))
+        read_log = logs.get(hosts[0], tuple)
+        logs[hosts[0]] = lambda: itertools.chain(read_log(), answers)
     result = system_check.on_logs(under_test, nodes, logs)
     only = hosts[0] if run and (host or server) else None  # the other logs were read for the names in them
     return msgspec.structs.replace(result, servers={only: result.servers[only]}) if only in result.servers else result

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
-from typing import IO
 
 import msgspec
 
 from onethrone.checker import history
+from onethrone.checker.history.reader import open_file
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.common import exit_codes, files
@@ -16,7 +18,7 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.failover.rounds import read_rounds
 from onethrone.harness.experiments.system_check import trial
 from onethrone.harness.experiments.system_check.findings import Finding, format_findings
-from onethrone.harness.experiments.system_check.logs import ExplainedLine, LogCheck
+from onethrone.harness.experiments.system_check.logs import ExplainedLine, LogCheck, Logs
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.systems.interface import Node, System
@@ -28,8 +30,6 @@ SHOWN_OF_ONE, SHOWN_OF_SEVERAL = 50, 10
 """Maximum number of lines to show for a server, if there is one log, and if there are several."""
 
 Nodes = Mapping[str, Node]
-Logs = Mapping[str, Iterator[str]]
-"""The lines of each log, by host."""
 
 
 class ServerSummary(msgspec.Struct, frozen=True):
@@ -160,14 +160,14 @@ def system_on(plan: Plan, nodes: Nodes) -> System:
 def logs_of_run(folder: Path, system: System, nodes: Nodes) -> Logs:
     """The logs that a run's folder has."""
     names = {host: f"{host}/{system.log_parser(host).path}" for host in nodes}
-    return {host: read_lines(folder / name, folder) for host, name in names.items() if (folder / name).is_file()}
+    paths = {host: folder / name for host, name in names.items()}
+    return {host: partial(read_lines, path, folder) for host, path in paths.items() if os.path.isfile(path)}
 
 
 def read_lines(path: Path, below: Path | None = None) -> Iterator[str]:
     """The lines of a file, which must not lead out of the folder `below`.  Raises UsageError when it is iterated."""
     try:
-        file: IO[bytes]
-        with files.open_below(below, str(path.relative_to(below))) if below else files.open_file(path, -1) as file:
+        with files.open_below(below, str(path.relative_to(below))) if below else open_file(path, -1) as file:
             while line := file.readline(LINE_BYTES_MAX):
                 yield line.decode(errors="replace").removesuffix("\n")
     except OSError as error:

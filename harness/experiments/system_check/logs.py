@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter, deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -51,6 +51,10 @@ _HINTS = {
 """By key of a pattern, parts of words that suggest the line that it is looking for."""
 
 
+Logs = Mapping[str, Callable[[], Iterable[str]]]
+"""By host, a function that reads the lines of its log from the beginning."""
+
+
 class ParsedLine(NamedTuple):
     """A line, or the output of a poll, in which the parser found something."""
 
@@ -75,6 +79,7 @@ class ServerLog:
     def __init__(self, system: System, host: str) -> None:
         self.host = host
         self.parser = system.log_parser(host)
+        explain.assume_ready(self.parser)
         self.count = 0
         self.lines: list[ParsedLine] = []
         self.last_lines: deque[str] = deque(maxlen=LAST_LINES)
@@ -133,22 +138,21 @@ class LogCheck:
     Args:
         system: The system, with the addresses that its servers had.
         hosts: The whole ensemble.
-        logs: The lines of each log, by host.
+        logs: Those that there are.
     """
 
-    def __init__(self, system: System, hosts: Sequence[str], logs: Mapping[str, Iterable[str]]) -> None:
+    def __init__(self, system: System, hosts: Sequence[str], logs: Logs) -> None:
         self._system = system
         self._profile = system.profile()
         self._complete = set(logs) == set(hosts)
-        self.logs = {host: ServerLog(system, host) for host in logs}
-        for host, lines in logs.items():
-            for line in lines:
-                self.logs[host].feed(line)
-        self.names = {host: explain.names(system, host, self._parser(host)) for host in hosts}
-        self._hosts = {name: host for host, names in self.names.items() for name in names}
-
-    def _parser(self, host: str) -> object:
-        return self.logs[host].parser if host in self.logs else None
+        self._from_file = explain.has_patterns(system.log_parser(hosts[0]))
+        for _ in range(2 if self._from_file else 1):  # the first pass learns the names that servers report
+            self.logs = {host: ServerLog(system, host) for host in logs}
+            for host, read in logs.items():
+                for line in read():
+                    self.logs[host].feed(line)
+        self.names = {host: explain.names(system, host) for host in hosts}
+        self._hosts = {system.identity(host): host for host in hosts}
 
     # ---- line by line ------------------------------------------------------------------------------------------------
 
@@ -200,6 +204,7 @@ class LogCheck:
         yield from self._check_states()
         yield from self._check_patterns()
         yield from self._check_epochs()
+        yield from self._check_inferred_epochs()
         yield from self._check_events()
 
     def last_words(self) -> Iterator[Finding]:
@@ -222,6 +227,8 @@ class LogCheck:
                 for name in (name for report in line.reports for name in _names_in(report)):
                     if name not in self._hosts:
                         strangers.setdefault(name, (log.host, line))
+                for name in explain.unknown_names(log.parser, log.host, line.matches):
+                    strangers.setdefault(name, (log.host, line))
         level: Level = "problem" if self._complete else "note"
         remedy = "Add it to `aliases`, or capture it with an `alias` pattern." if self._from_file else ""
         if not self._complete:
@@ -229,13 +236,15 @@ class LogCheck:
         for name, (host, line) in list(strangers.items())[:LAST_LINES]:
             message = f"{host} uses it in line {line.number}, but no server has this name"
             yield Finding("Names", level, "unknown-name", repr(name), message, remedy, (line.text,))
-        for name, count in Counter(name for names in self.names.values() for name in names).items():
-            if count > 1:
-                yield Finding("Names", "problem", "shared-name", repr(name), f"{count} servers have this name")
+        for name in dict.fromkeys(name for names in self.names.values() for name in names):
+            hosts = [host for host, names in self.names.items() if name in names]
+            if len(hosts) > 1 and any(name == match.values.get("alias") for match in self._matches()):
+                message = f"{join_names(hosts)} each report it as their own name"
+                remedy = "Let `alias` match only a line in which a server names itself."
+                yield Finding("Names", "problem", "shared-name", repr(name), message, remedy)
 
-    @property
-    def _from_file(self) -> bool:
-        return any(explain.has_patterns(log.parser) for log in self.logs.values())
+    def _matches(self) -> Iterator[explain.Match]:
+        return (match for log in self.logs.values() for line in log.lines for match in line.matches)
 
     def _check_states(self) -> Iterator[Finding]:
         if not self.shows_leader:
@@ -282,6 +291,14 @@ class LogCheck:
                         remedy = f"Either a leader's line is missed, or this is a proposed {word}, as in a pre-vote."
                         yield Finding("Patterns", "note", "epoch-not-led", log.host, message, remedy, (line.text,))
                         return
+
+    def _check_inferred_epochs(self) -> Iterator[Finding]:
+        states = [state for log in self.logs.values() for state in log.states if state.established]
+        if inferred := sum(bool(state.extra.get("epoch_inferred")) for state in states):
+            word = self._profile.epoch_word
+            message = f"the {word} of {plural(inferred, 'leader')} is a guess, so a clash would be unknown, not invalid"
+            remedy = f"Capture the {word} in `leads` itself, or with a pattern of two lines."
+            yield Finding("Patterns", "note", "epoch-inferred", "leads", message, remedy)
 
     def _check_events(self) -> Iterator[Finding]:
         for name, lines in events_of(self._system).items():

@@ -1,0 +1,107 @@
+"""What `onethrone system check` can learn of a TOML system beyond the interface that all systems have.
+
+Each function takes any system or parser.  For one that is not from a file, it has nothing to add.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+import msgspec
+
+from onethrone.checker.history import JSON_ERRORS
+from onethrone.harness import UsageError
+from onethrone.harness.systems.interface import LogParser, System
+from onethrone.harness.systems.toml_system import schema
+from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
+from onethrone.harness.systems.toml_system.log import PatternLogParser
+from onethrone.harness.systems.toml_system.system import TomlSystem
+
+
+class Match(NamedTuple):
+    """The keys of the patterns that matched one text, and the values that they captured."""
+
+    keys: tuple[str, ...]
+    values: dict[str, str | int]
+
+    def __str__(self) -> str:
+        return " ".join(["+".join(self.keys), *(f"{name}={value}" for name, value in self.values.items())])
+
+
+class PatternUse(NamedTuple):
+    """How often one pattern has matched.  Its `text` has the placeholders filled in."""
+
+    table: str
+    key: str
+    text: str
+    matches: int
+
+
+class _Poll(msgspec.Struct):
+    answer: str | None
+
+
+def has_patterns(parser: LogParser) -> bool:
+    return isinstance(parser, PatternLogParser)
+
+
+def assume_ready(parser: LogParser) -> None:
+    """Let a parser report states from the first line on.  A log from elsewhere never says that `ready` succeeded."""
+    if has_patterns(parser):
+        list(parser.parse(PREFIX + json.dumps({"ready": True})))
+
+
+def split_line(line: str) -> tuple[str, str | None]:
+    """The server's own text in a line of `server.log`, and the output of a poll if the line has one."""
+    output, _, own_line = line.partition(PREFIX)
+    with contextlib.suppress(*JSON_ERRORS):
+        return output, msgspec.json.decode(own_line, type=_Poll).answer or ""
+    return output, None
+
+
+def poll_lines(parser: LogParser, answer: str) -> list[str]:
+    """The lines of `server.log` for a server that keeps giving this answer.  Raises UsageError."""
+    if not (isinstance(parser, PatternLogParser) and parser.poll):
+        raise UsageError("this system has no patterns for a poll", where="--poll", remedy="Give a log with --log.")
+    return [PREFIX + json.dumps({"answer": answer, "at_s": 0, "took_s": 0})] * 2  # a leader counts the second time
+
+
+def last_matches(parser: LogParser) -> list[Match]:
+    """What matched in the line that the parser saw last."""
+    matches = []
+    for update in parser.updates if isinstance(parser, PatternLogParser) else ():
+        values = {"leader": update.leader, "epoch": update.epoch, "alias": update.alias}
+        if update.vote is not None:
+            values |= {"leader": update.leader or update.vote.leader, "epoch": update.highest_epoch}
+        if update.keys:
+            matches.append(Match(update.keys, {name: value for name, value in values.items() if value is not None}))
+    return matches
+
+
+def pattern_uses(parser: LogParser) -> Iterator[PatternUse]:
+    """Every pattern, in the order of the file."""
+    for table in (parser.log, parser.poll) if isinstance(parser, PatternLogParser) else ():
+        for key, pattern in table.patterns:
+            yield PatternUse(table.name, key, " ... then ".join(pattern.text.strip().splitlines()), pattern.matches)
+
+
+def names(system: System, host: str) -> list[str]:
+    """A server's id, its aliases, and the names that its parsers have found so far."""
+    parser = system.log_parser(host)
+    return parser.names.of(host) if isinstance(parser, PatternLogParser) else [system.identity(host)]
+
+
+def unknown_names(parser: LogParser, host: str, matches: Iterable[Match]) -> list[str]:
+    """The names in these matches of a host's parser that stand for no server.  A vote for one is never reported."""
+    if not isinstance(parser, PatternLogParser):
+        return []
+    used = [str(match.values["leader"]) for match in matches if "leader" in match.values]
+    return [name for name in used if parser.names.resolve(name, host) is None]
+
+
+def claim_needs(system: System) -> dict[str, str] | None:
+    """Each promise that a file may claim, with what this file lacks for it or "".  None for any other system."""
+    return schema.claim_needs(system.file) if isinstance(system, TomlSystem) else None
