@@ -136,7 +136,9 @@ def check(
         where = msgspec.structs.replace(plan.hosts, ssh_config=str(ssh_config or ""), ssh=ssh or plan.hosts.ssh)
         nemesis = msgspec.structs.replace(plan.nemesis, kinds=tuple(kinds.split(",")) if kinds else ())
         plan = checks.check(plan.replace(hosts=where, nemesis=nemesis), "")
-        plan = plan.replace(name=f"{system_of(plan).profile().name}-check", hosts=consent.with_consent(where, own_hosts))
+        plan = plan.replace(
+            name=f"{system_of(plan).profile().name}-check", hosts=consent.with_consent(where, own_hosts)
+        )
         on_hosts = shlex.join(["--hosts", hosts, *(["-F", str(ssh_config)] if ssh_config else [])])
         return _check_on_hosts(plan, results, described, on_hosts, as_json, quiet)
     if log_paths or poll:
@@ -232,6 +234,8 @@ def _with_addresses(nodes: dict[str, Node], text: str) -> dict[str, Node]:
     """One server for each address, named like those in `nodes` if there are as many."""
     addresses = [address.strip() for address in text.split(",")]
     if not all(addresses) or len(set(addresses)) < len(addresses) or not SERVERS <= len(addresses) <= 99:
-        raise UsageError(f"needs 3 to 99 different addresses, with commas between them, not {text!r}", where="--addresses")
+        raise UsageError(
+            f"needs 3 to 99 different addresses, with commas between them, not {text!r}", where="--addresses"
+        )
     hosts = nodes if len(nodes) == len(addresses) else _numbered_nodes(len(addresses))
     return {host: Node(host, sid, address) for sid, (host, address) in enumerate(zip(hosts, addresses, strict=True), 1)}

@@ -24,6 +24,8 @@ from onethrone.checker.plural import plural
 from onethrone.harness.workloads.interface import ClientError, OutcomeUnknown, RegisterClient
 from onethrone.harness.workloads.operations import NO_SESSION, Caller, Operations
 
+UNWRITTEN = 0
+"""A value that nobody writes.  Reading it shows what a client makes of a missing value."""
 RETRY_PAUSE_S = 0.5
 SETTLE_S = 2.0
 PATIENCE_S = 10.0
@@ -100,6 +102,8 @@ class FinalReads:
         with contextlib.closing(client):
             caller = Caller(self._operations.new_process(), host, client)
             outcome = self._operations.read_all(caller, lambda: self._list(caller, deadline_s))
+            if outcome == "ok":
+                self._operations.read(caller, UNWRITTEN, client.read)
         (self._refusing.add if outcome == "fail" else self._refusing.discard)(host)
         if outcome == "ok":
             del self._problems[host]

@@ -60,7 +60,9 @@ class SystemCheck(msgspec.Struct, frozen=True, kw_only=True):
             yield f"{host}, also named {', '.join(names)}" if names else host
             shown = _varied(server.lines, shown_max)
             for line in shown:
-                yield f"  line {line.number}: {line.meaning}" + (f"   <- {', '.join(line.matches)}" * bool(line.matches))
+                yield f"  line {line.number}: {line.meaning}" + (
+                    f"   <- {', '.join(line.matches)}" * bool(line.matches)
+                )
                 yield f"    | {line.text}"
             if len(shown) < len(server.lines):
                 yield f"  ... and {plural(len(server.lines) - len(shown), 'more line')}"

@@ -287,7 +287,9 @@ class LogCheck:
                 for state in (one for one in line.reports if isinstance(one, StateReport) and one.role == "FOLLOWING"):
                     leader = self._hosts.get(state.leader or "")
                     if leader and state.epoch is not None and (leader, state.group, state.epoch) not in led:
-                        message = f"follows {leader} in {word} {state.epoch}, which {leader} never reports that it leads"
+                        message = (
+                            f"follows {leader} in {word} {state.epoch}, which {leader} never reports that it leads"
+                        )
                         remedy = f"Either a leader's line is missed, or this is a proposed {word}, as in a pre-vote."
                         yield Finding("Patterns", "note", "epoch-not-led", log.host, message, remedy, (line.text,))
                         return
@@ -314,7 +316,9 @@ class LogCheck:
     ) -> tuple[str, ...]:
         """The lines that contain the most of these words, and then of these hints; of equal ones the shortest."""
         samples = {
-            form: text for log in self.logs.values() for form, text in (log.poll_samples if polls else log.samples).items()
+            form: text
+            for log in self.logs.values()
+            for form, text in (log.poll_samples if polls else log.samples).items()
         }
 
         def score(text: str) -> tuple[int, int]:

@@ -157,7 +157,9 @@ def _check_final_reads(reads: Sequence[Op], acknowledged: set[int], hosts: Seque
     for host, ranges in answers.items():
         if missing := sorted(value for value in acknowledged if not any(low <= value <= high for low, high in ranges)):
             complete = False
-            message = f"{host} lacks {len(missing)} of {len(acknowledged)} acknowledged values; the first is {missing[0]}"
+            message = (
+                f"{host} lacks {len(missing)} of {len(acknowledged)} acknowledged values; the first is {missing[0]}"
+            )
             remedy = "Either the system lost them, or read_all answers before its server has caught up."
             yield Finding("Clients", "problem", "read-all-incomplete", "read_all", message, remedy)
     if complete:

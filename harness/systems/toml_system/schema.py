@@ -55,7 +55,7 @@ BOUNDED = ("convergence", "stepping-down")
 CLAIMABLE = ("unique-leader", "votes", "stored", "durability", "linearizable-reads", *BOUNDED)
 """Promises that patterns and clients provide enough information to judge."""
 
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,30}")
+NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,30}")
 _EventName = Annotated[str, Meta(pattern=r"\A\w[\w -]{0,39}\Z")]
 _EventText = Annotated[str, Meta(pattern=r"\A[^\n]+\Z", max_length=TEXT_MAX_CHARS)]
 _EventLine = Annotated[tuple[_EventText, ...], Meta(min_length=1, max_length=TEXTS_MAX)]
@@ -312,7 +312,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     yield from out_of_range(system)
     if system.clients is not None:
         yield from _client_problems(system.clients)
-    if not _NAME.fullmatch(system.name):
+    if not NAME.fullmatch(system.name):
         yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {system.name!r}")
     if "start" not in document:
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
@@ -363,6 +363,12 @@ def _claim_problems(system: SystemFile) -> Iterator[Problem]:
         elif promise not in BOUNDED and claim != "always":
             yield Problem("claims", promise, f'needs "always", not {claim!r}')
     yield from _unmet_needs(system)
+
+
+def claim_needs(system: SystemFile) -> dict[str, str]:
+    """Each promise that a file may claim, with what this one lacks for that, or ""."""
+    claims_all = msgspec.structs.replace(system, claims=dict.fromkeys(CLAIMABLE))
+    return dict.fromkeys(CLAIMABLE, "") | {problem.key: problem.message for problem in _unmet_needs(claims_all)}
 
 
 def _unmet_needs(system: SystemFile) -> Iterator[Problem]:
