@@ -32,7 +32,7 @@ _SECTIONS = {
         "preflight": "Test a cluster with six faults before it goes live.",
         "failover": "Measure how long a cluster has no leader after a fault.",
         "campaign": "Run tests all night, and get one report in the morning.",
-        "system": "Check a TOML file that describes your system.",
+        "system": "Describe your own system in a TOML file, and check it.",
         "list": "List the systems, the faults, or the planted bugs.",
     },
     "Look at results": {

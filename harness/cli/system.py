@@ -143,7 +143,9 @@ def check(
         return _check_on_hosts(plan, results, described, on_hosts, as_json, quiet)
     if log_paths or poll:
         result = _check_logs(plan, log_paths, poll, server, addresses)
-        return _print(result, as_json, [f"Next: onethrone system check {described} --hosts lab:3"])
+        return _print(
+            result, as_json, [] if result.problems else [f"Next: onethrone system check {described} --hosts lab:3"]
+        )
     return _validate(system_of(plan), described, as_json)
 
 

@@ -30,6 +30,7 @@ from onethrone.harness.systems.interface import (
     events_of,
     programs_of,
 )
+from onethrone.harness.systems.toml_system import explain
 from onethrone.nemesis import grudges, storm
 from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.nemesis.formatting import join_names
@@ -117,16 +118,20 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: s
         elif plan.attach.enabled:
             yield "  looks for the server of [attach], follows its log, and starts it again after each fault"
         else:
-            ports = [str(port.number) for port in system.profile().ports]
-            listens = f", which listens on {join_names(ports)}" if ports else ""
-            yield f"  starts a server as root{listens}: {_one_line(system.lifecycle().command(name).argv)}"
-            yield from _other_commands(system, name, first=name == spec.names[0])
+            yield from _describe_server(system, name, first=name == spec.names[0])
         if name in plan.nemesis.never:
             yield "  no fault does anything here (--never)"
 
 
-def _other_commands(system: System, name: str, *, first: bool) -> Iterator[str]:
-    lifecycle = system.lifecycle()
+def _describe_server(system: System, name: str, *, first: bool) -> Iterator[str]:
+    lifecycle, ports = system.lifecycle(), [str(port.number) for port in system.profile().ports]
+    listens = f", which listens on {join_names(ports)}" if ports else ""
+    if described := explain.shell_commands(system, name):
+        user, commands = described
+        yield f"  starts a server as {user}{listens}, with these commands of its file:"
+        yield from (f"    {key}: " + command.replace("\n", "\n        ") for key, command in commands.items())
+        return
+    yield f"  starts a server as root{listens}: {_one_line(lifecycle.command(name).argv)}"
     if first and isinstance(lifecycle, SupportsPrepare) and (argv := lifecycle.prepare(name)):
         yield f"  prepares the servers with: {_one_line(argv)}"
     if isinstance(lifecycle, SupportsStepDown) and (step_down := lifecycle.step_down(name)):

@@ -149,6 +149,10 @@ class MixedSystem:
             if all(event in events_of(system) for system in self._systems.values())
         }
 
+    def on(self, host: str) -> System:
+        """The system that a host runs."""
+        return self._systems[host]
+
     def lifecycle(self) -> MixedSystem:
         for system in self._systems.values():
             reject_old_methods(type(system.lifecycle()))

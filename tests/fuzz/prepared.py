@@ -143,7 +143,6 @@ def _harmless(folder: Path) -> Iterator[None]:
             ("os.execv", forbidden),
             ("click.shell_completion.BashComplete._check_version", lambda shell: None),
             ("onethrone.harness.systems.nats.release._installed", lambda version: None),
-            ("onethrone.harness.cli.system.run_local_server", started),
             ("onethrone.harness.cli.explore._ExplorationWatch.run", started),
             ("onethrone.harness.hosts.provision.images.Image.remove", started),
             ("onethrone.harness.hosts.provision.images.Image.size_bytes", 0),

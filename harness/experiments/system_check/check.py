@@ -71,14 +71,14 @@ class SystemCheck(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def _varied(lines: Sequence[ExplainedLine], count: int) -> list[ExplainedLine]:
-    """At most `count` lines, in their order.  The first one with each kind of meaning comes before any second one."""
+    """At most `count` lines, in their order: changes of state first, and one of each kind before any second one."""
     kinds: dict[str, int] = {}
     ranks = []
     for line in lines:
         kind = "".join(char for char in line.meaning if not char.isdigit())
         kinds[kind] = kinds.get(kind, 0) + 1
-        ranks.append((kinds[kind], line.number))
-    chosen = {number for _, number in sorted(ranks)[:count]}
+        ranks.append((not line.reported, kinds[kind], line.number))
+    chosen = {number for *_, number in sorted(ranks)[:count]}
     return [line for line in lines if line.number in chosen]
 
 

@@ -71,6 +71,8 @@ class ExplainedLine(msgspec.Struct, frozen=True):
     meaning: str
     matches: list[str]
     text: str
+    reported: bool
+    """Whether it changed what a run knows."""
 
 
 class ServerLog:
@@ -161,9 +163,10 @@ class LogCheck:
         return [
             ExplainedLine(
                 line.number,
-                "; ".join(dict.fromkeys(map(self._describe, line.reports))) or "no new state",
+                "; ".join(dict.fromkeys(map(self._describe, line.reports))) or "no change",
                 [str(match) for match in line.matches],
                 shorten(line.text),
+                bool(line.reports),
             )
             for line in self.logs[host].lines
         ]
@@ -267,6 +270,8 @@ class LogCheck:
         for of_each_server in zip(*uses, strict=True):
             use, count = of_each_server[0], sum(use.matches for use in of_each_server)
             subject = f"[{use.table}] {use.key}"
+            if use.table == "patterns" and not any(log.samples for log in self.logs.values()) and not count:
+                continue  # there was nothing to match
             if count:
                 yield Finding("Patterns", "ok", "matched", subject, f"matched {plural(count, 'time')}: {use.text}")
                 continue

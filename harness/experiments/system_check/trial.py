@@ -32,7 +32,7 @@ from onethrone.nemesis.faults import CONVERGED, Fault
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 
-KILL, CUT, STEP_DOWN = "kill", "cut", "step_down"
+KILL, CUT, STEP_DOWN = "f1", "f2", "f3"
 """The ids of the faults."""
 WARM_UP_S, GAP_S = 2.0, 0.5
 COLLECT_S = 30.0
@@ -60,7 +60,7 @@ def schedule_for(system: System, hosts: Sequence[str]) -> Schedule:
         Fault(KILL, "kill", 0, for_s=1.0, targets="leader", until=CONVERGED),
         Fault(CUT, "partition", 0, for_s=system.profile().detect_s, targets="leader", shape="isolate", until=CONVERGED),
     ]
-    if not any(own[storm.STEP_DOWN] for own in usable_capabilities(dict.fromkeys(hosts, {}), system).values()):
+    if not any(own[storm.STEP_DOWN] for own in usable_capabilities({host: {} for host in hosts}, system).values()):
         faults.append(Fault(STEP_DOWN, "step-down", 0, for_s=1.0, targets="leader"))
     unsupported = {kind for host in hosts for kind in system.unsupported_faults(host)}
     timed, at_s = [], WARM_UP_S
@@ -99,7 +99,8 @@ def check_clients(ops: Sequence[Op], hosts: Sequence[str]) -> Iterator[Finding]:
     yield _check_writes(outcomes["create"])
     if acknowledged:
         yield _check_reads(outcomes["written"])
-    yield _check_unwritten_reads(outcomes["unwritten"])
+    if outcomes["unwritten"]:
+        yield _check_unwritten_reads(outcomes["unwritten"])
     yield from _check_final_reads(outcomes["read-all"], acknowledged, hosts)
 
 
@@ -148,22 +149,28 @@ def _check_unwritten_reads(reads: Sequence[Op]) -> Finding:
 
 
 def _check_final_reads(reads: Sequence[Op], acknowledged: set[int], hosts: Sequence[str]) -> Iterator[Finding]:
-    answers = {op.server: op.value for op in reads if op.type == "ok"}
-    if failed := [host for host in hosts if host not in answers]:
-        message = f"it failed on {join_names(failed)}"
-        remedy = "It has to work on every server, not only on the leader."
-        yield Finding("Clients", "problem", "read-all-fails", "read_all", message, remedy, _errors(reads))
-    complete = not failed
-    for host, ranges in answers.items():
-        if missing := sorted(value for value in acknowledged if not any(low <= value <= high for low, high in ranges)):
-            complete = False
-            message = (
-                f"{host} lacks {len(missing)} of {len(acknowledged)} acknowledged values; the first is {missing[0]}"
-            )
-            remedy = "Either the system lost them, or read_all answers before its server has caught up."
-            yield Finding("Clients", "problem", "read-all-incomplete", "read_all", message, remedy)
-    if complete:
-        message = f"every server has all {plural(len(acknowledged), 'acknowledged value')}"
+    answers = {str(op.server): op.value for op in reads if op.type == "ok"}
+    last = {op.server: op for op in reads}
+    refusing = [host for host in hosts if answers and host in last and last[host].type == "fail"]
+    if failed := [host for host in hosts if host not in (*answers, *refusing)]:
+        errors = _errors([last[host] for host in failed if host in last])
+        yield Finding(
+            "Clients", "problem", "read-all-fails", "read_all", f"it failed on {join_names(failed)}", "", errors
+        )
+    if refusing:
+        message = f"it was refused on {join_names(refusing)}, so a value that is lost only there is not noticed"
+        yield Finding("Clients", "note", "read-all-refused", "read_all", message, "", _errors(reads))
+    complete = []
+    for host, ranges in sorted(answers.items()):
+        missing = sorted(value for value in acknowledged if not any(low <= value <= high for low, high in ranges))
+        if not missing:
+            complete.append(host)
+            continue
+        message = f"{host} lacks {len(missing)} of {len(acknowledged)} acknowledged values; the first is {missing[0]}"
+        remedy = "Either the system lost them, or read_all does not list them."
+        yield Finding("Clients", "problem", "read-all-incomplete", "read_all", message, remedy)
+    if complete and acknowledged:
+        message = f"it found every acknowledged value on {join_names(complete)}"
         yield Finding("Clients", "ok", "read-all-works", "read_all", message)
 
 

@@ -22,7 +22,7 @@ The rules:
     deadline even if this program has died.
 3.  Killing this program's process group kills the server.  No process of the group outlives the server, and neither
     does a daemon that `start` leaves behind.
-4.  A server is killed if it prints more than LOG_MAX bytes, or runs longer than the optional `for_s`.
+4.  A server is killed if it prints more than LOG_MAX bytes.
 """
 
 from __future__ import annotations
@@ -291,17 +291,13 @@ def stop_others() -> None:
     signal_others(signal.SIGKILL)
 
 
-def supervise(server: subprocess.Popen[bytes], limit_s: float) -> None:
-    """Wait until the server exits.  Kill it if it prints too much or runs too long."""
-    deadline = time.monotonic() + limit_s
+def supervise(server: subprocess.Popen[bytes]) -> None:
+    """Wait until the server exits.  Kill it if it prints too much."""
     while server.poll() is None:
         with contextlib.suppress(subprocess.TimeoutExpired):
             server.wait(LOG_PERIOD_S)
-        flooded = os.fstat(1).st_size > LOG_MAX
-        if flooded or time.monotonic() > deadline:
-            log_event(
-                ended=f"the server printed more than {LOG_MAX >> 20} MB" if flooded else "the server's time is up"
-            )
+        if os.fstat(1).st_size > LOG_MAX:
+            log_event(ended=f"the server printed more than {LOG_MAX >> 20} MB")
             server.kill()
             server.wait()
 
@@ -341,7 +337,7 @@ def main(config_path: str) -> int:
     signal.signal(signal.SIGTERM, lambda *_: None)  # the server gets it, too, and we exit when it does
     become_subreaper()
     server = start(commands)
-    supervise(server, commands.config.get("for_s", float("inf")))
+    supervise(server)
     if commands.config.get("log_files"):
         time.sleep(5 * FOLLOW_PERIOD_S)  # its last lines say why it exited
     stop_others()

@@ -1,4 +1,4 @@
-"""What `onethrone system check` can learn of a TOML system beyond the interface that all systems have.
+"""What `system check` and `run --dry-run` can learn of a TOML system, beyond the interface of all systems.
 
 Each function takes any system or parser.  For one that is not from a file, it has nothing to add.
 """
@@ -15,7 +15,7 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
 from onethrone.harness.systems.interface import LogParser, System
-from onethrone.harness.systems.toml_system import schema
+from onethrone.harness.systems.mixed import MixedSystem
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.log import PatternLogParser
 from onethrone.harness.systems.toml_system.system import TomlSystem
@@ -102,6 +102,12 @@ def unknown_names(parser: LogParser, host: str, matches: Iterable[Match]) -> lis
     return [name for name in used if parser.names.resolve(name, host) is None]
 
 
+def shell_commands(system: System, host: str) -> tuple[str, dict[str, str]] | None:
+    """See `TomlSystem.shell_commands`.  None if the host runs any other system."""
+    own = system.on(host) if isinstance(system, MixedSystem) else system
+    return own.shell_commands(host) if isinstance(own, TomlSystem) else None
+
+
 def claim_needs(system: System) -> dict[str, str] | None:
     """Each promise that a file may claim, with what this file lacks for it or "".  None for any other system."""
-    return schema.claim_needs(system.file) if isinstance(system, TomlSystem) else None
+    return system.claim_needs() if isinstance(system, TomlSystem) else None

@@ -98,7 +98,7 @@ class PatternLogParser:
         judges_votes: bool = False,
     ) -> None:
         self._host = host
-        self._names = names
+        self.names = names
         self.log = log
         self.poll = poll
         self.stored = stored
@@ -125,7 +125,7 @@ class PatternLogParser:
     def _reset(self, *, started: bool = False) -> None:
         """Prepare for the lines of a new process."""
         self._started = started
-        self._state = ServerState(self._names.identity(self._host), self._resolve, self._visibility, fresh=not started)
+        self._state = ServerState(self.names.identity(self._host), self._resolve, self._visibility, fresh=not started)
         self._pending: list[ServerReport] = []
         self._partial = ""
         self._last: StateReport | None = None
@@ -137,7 +137,7 @@ class PatternLogParser:
         self.log.reset()
 
     def _resolve(self, name: str) -> str | None:
-        return self._names.resolve(name, self._host)
+        return self.names.resolve(name, self._host)
 
     def parse(self, line: str) -> Iterator[ServerReport]:
         self.updates = []
@@ -164,11 +164,6 @@ class PatternLogParser:
     def read_answer(self, text: str) -> Update:
         """What the answer to a poll says.  Raises ValueError if its epoch is not a whole number."""
         return Update.of(self.poll.match_answer(text), self._resolve, from_poll=True)
-
-    def unmatched(self) -> Iterator[tuple[str, str, str]]:
-        """The table, the key and the text of each pattern that has never matched."""
-        for table in (self.log, self.poll, self.stored):
-            yield from ((table.name, key, pattern.text) for key, pattern in table.patterns if not pattern.matches)
 
     def _line(self, text: str) -> Iterator[ServerReport]:
         """Parse a line from the server."""
@@ -237,7 +232,7 @@ class PatternLogParser:
         if update.keys:
             self.updates.append(update)
         if update.alias is not None:
-            self._names.learn(self._host, update.alias)
+            self.names.learn(self._host, update.alias)
         if update.error is not None:
             yield from self._errors.report(WHEN_READ, signature_of(update.error), text)
 

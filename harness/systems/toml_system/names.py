@@ -70,6 +70,10 @@ class ServerNames:
         """The id of a host's server."""
         return self._configured[host][0]
 
+    def of(self, host: str) -> list[str]:
+        """The id of a host's server, its aliases, and the names that it has reported."""
+        return list(dict.fromkeys([*self._configured[host], *self._found.get(host, ())]))
+
     def learn(self, host: str, name: str) -> None:
         """Note that the server on a host calls itself by this name."""
         known = self._found.get(host, ())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -37,6 +38,7 @@ from onethrone.harness.systems.toml_system.schema import (
     Patterns,
     StoredTable,
     SystemFile,
+    claim_needs,
     parse,
     read_document,
 )
@@ -119,6 +121,10 @@ class TomlSystem:
     def polls(self) -> bool:
         """Whether a server's state is polled."""
         return bool(self._file.poll.command)
+
+    def claim_needs(self) -> dict[str, str]:
+        """See `schema.claim_needs`."""
+        return claim_needs(self._file)
 
     def profile(self) -> Profile:
         file = self._file
@@ -247,6 +253,17 @@ class TomlSystem:
             STEPS_PROGRAM: Path(steps_on_host.__file__).read_bytes(),
             COMMANDS: json.dumps(commands).encode(),
         }
+
+    def shell_commands(self, host: str) -> tuple[str, dict[str, str]]:
+        """The user that runs the file's commands on a host, and each by its key.  An unknown address is `<n1>`."""
+        nodes = {name: replace(node, address=node.address or f"<{name}>") for name, node in self._nodes.items()}
+        file, values = self._file, TomlSystem(self._file, Ensemble(nodes))._values(host)
+        commands = {key: getattr(file, key) for key in SERVER_COMMANDS}
+        del commands["join" if host == next(iter(nodes)) else "init"]
+        commands["[poll] command"] = file.poll.command
+        for key in ("command", *clients_on_host.OPERATIONS) if file.clients else ():
+            commands[f"[clients] {key}"] = getattr(file.clients, key)
+        return file.user, {key: fill(command, values).strip() for key, command in commands.items() if command}
 
     def programs(self, host: str) -> list[Program]:
         """Implements `SupportsPrograms`."""

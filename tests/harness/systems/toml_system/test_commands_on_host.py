@@ -152,13 +152,6 @@ def test_a_server_that_prints_without_end_is_killed() -> None:
             assert b"the server printed more than 256 MB" in log.read()
 
 
-def test_a_server_is_killed_when_its_time_is_up(python: str) -> None:
-    with running(python, "sleep 1000 & sleep 1000", for_s=0.5) as server:
-        assert server.process.wait(30) == 128 + signal.SIGKILL
-        assert server.events()[-1] == {"ended": "the server's time is up"}
-        server.wait(lambda: not server.group())
-
-
 def test_clients_write_and_read_with_commands(python: str) -> None:
     address, port = f"{network()}.1", 7099
     commands = {
