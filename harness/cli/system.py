@@ -19,7 +19,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.cli import system_option
 from onethrone.harness.cli.options import JSON, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, RunPath
 from onethrone.harness.cli.run import source_plan
-from onethrone.harness.common import exit_codes, provenance
+from onethrone.harness.common import exit_codes
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import HostsPlan, Plan, system_of
@@ -225,7 +225,7 @@ def _run_of(paths: Sequence[Path]) -> tuple[Path | None, str]:
     if paths[0].is_dir():
         return paths[0], ""
     host_folder = paths[0].absolute().parent
-    return (host_folder.parent, host_folder.name) if provenance.is_run(host_folder.parent) else (None, "")
+    return (host_folder.parent, host_folder.name) if any(host_folder.parent.glob("history.jsonl*")) else (None, "")
 
 
 def _numbered_nodes(count: int) -> dict[str, Node]:

@@ -192,6 +192,21 @@ _SENTINEL_LOG = b"""+monitor master main 10.0.0.1
 """
 
 
+def _system_init(box: Box) -> list[str]:
+    """Only below the working directory, since it writes the file that it is given."""
+    name = box.word().replace("/", "")
+    path = box.rng.choice(([], ["thing.toml"], [f"./{name}"], [f"./{name}.toml"], ["none/thing.toml"]))
+    return ["system", "init", *path, *box.options(GROUPS["system"]["init"])]
+
+
+def _system_on_run(box: Box) -> list[str]:
+    registry.load.cache_clear()
+    folder = run_folder(box, "history.jsonl")
+    log = box.write(f"{folder}/n1/server.log", box.changed(_SENTINEL_LOG, "text"))
+    name, options = box.rng.choice(("etcd", box.write("thing.toml", _POLLED))), GROUPS["system"]["check"]
+    return ["system", "check", name, "--log", box.rng.choice((folder, log)), *box.options(options, 1)]
+
+
 def _system(box: Box) -> list[str]:
     rng = box.rng
     polls = rng.randrange(2)
@@ -204,9 +219,11 @@ def _system(box: Box) -> list[str]:
     if polls:
         log = b"".join(b"onethrone> " + line for line in log.splitlines(keepends=True))
     path = box.write("thing.toml", text)
+    registry.load.cache_clear()  # it remembers the file of an earlier case
     if rng.randrange(4) == 0:
-        registry.load.cache_clear()  # it remembers the file of an earlier case
         return [*rng.choice((["run", "--dry-run"], ["preflight"], ["failover"])), "--hosts=lab:3", "--system", path]
+    if rng.randrange(8) == 0:
+        return ["system", "check", path, "--hosts=lab:3", *box.options({"--kinds": ["kill", "pause"]})]
     return ["system", "check", path, "--log", box.write("log", log), *box.options(GROUPS["system"]["check"], 1)]
 
 
@@ -224,7 +241,18 @@ GROUPS: dict[str, dict[str, Options]] = {
         "shell": {"--dir": []},
     },
     "hosts images": {"build": {"--json": None, "--vm": None}, "list": {"--json": None}, "remove": {"--all": None}},
-    "system": {"check": {"--server": ["2", "9"], "--start": ["1s"], "--log": []}},
+    "system": {
+        "check": {
+            "--server": ["2", "9"],
+            "--log": ["log"],
+            "--poll": ["log"],
+            "--addresses": ["a,b,c", "10.0.0.1,::1,c,d"],
+            "--hosts": ["lab:3"],
+            "--set": ["w=1"],
+            "--json": None,
+        },
+        "init": {"--from": ["ovsdb", "mongodb", "etcd"]},
+    },
 }
 """The options of each sub-command."""
 
@@ -261,6 +289,8 @@ TARGETS = {
     "pack": Target(1, _pack, onethrone),
     "check PACK": Target(6, _unpack, onethrone),
     "system": Target(10, _system, onethrone),
+    "system check RUN": Target(3, _system_on_run, onethrone),
+    "system init": Target(2, _system_init, onethrone),
     "heal": Target(3, _heal, onethrone),
     "list": Target(1, _list, onethrone),
     "compile": Target(1, _compile, onethrone),

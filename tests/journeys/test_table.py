@@ -152,6 +152,11 @@ def tries_both_releases(result: CommandResult, run: Run) -> None:
     assert len(list(result.expect(0, 2).folder.glob("**/2*/history.jsonl*"))) >= 2
 
 
+def explains_its_logs(result: CommandResult, run: Run) -> None:
+    """Whatever wrote the logs, these patterns find what they find, and the result has every server."""
+    assert set(result.expect(0, 2).json["servers"]) == set(next(iter(read(run.folder))).value["ensemble"])
+
+
 class Column(NamedTuple):
     line: str
     """RUN stands for the run."""
@@ -167,6 +172,7 @@ COLUMNS = {
     "perfetto": Column("report RUN --to perfetto --out out", exports_a_trace),
     "shiviz": Column("report RUN --to shiviz --until 5 --out out", exports_vector_clocks),
     "compare": Column("compare RUN RUN", finds_nothing_worse),
+    "system": Column("system check PATTERNS --log RUN --json", explains_its_logs),
     "replay": Column("replay RUN", finds_no_difference),
     "simulate": Column(f"simulate --schedule RUN {' '.join(QUICKLY)}", simulates_it),
     "shrink": Column(f"shrink RUN --runs 3 {' '.join(QUICKLY)}", breaks_the_same_promise),
@@ -186,7 +192,6 @@ TAKE_NO_RUN = {
     "hosts",
     "heal",
     "list",
-    "system",
     "compile",
     "completion",
 }
@@ -197,6 +202,7 @@ IN_CI = [("attached", "dry-run"), ("attached", "run")]
 """Cells on hosts that `make test-all` follows to the end.  It does so for our own server in `test_readme.py`."""
 
 ASKED_FOR_HOSTS = 97
+USURPER = Path(__file__).with_name("usurper.toml")
 
 
 @pytest.fixture(scope="module")
@@ -222,7 +228,8 @@ def cells(*contents: str, but: tuple[str, ...] = ()) -> list[tuple[str, str]]:
 
 
 def command(column: str, run: Run) -> CommandResult:
-    values = {"RUN": str(run.path), "RELEASES": RELEASES.get(run.kind, "0.3.14,0.3.16")}
+    patterns = "onethrone" if (run.folder / "n1/events.jsonl").exists() else str(USURPER)
+    values = {"RUN": str(run.path), "PATTERNS": patterns, "RELEASES": RELEASES.get(run.kind, "0.3.14,0.3.16")}
     arguments = [values.get(word, word) for word in COLUMNS[column].line.split()]
     if column == "simulate" and not (run.folder / "simulated.json").exists():
         arguments += ["--seeds", "0:1"]

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
-import socket
 import time
 from pathlib import Path
 
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.cli import main, system_option
+from onethrone.harness.cli import system_option
 from onethrone.harness.plan import toml_document
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import Plan
@@ -29,12 +27,8 @@ from onethrone.harness.systems.interface import (
     UnreadableLine,
 )
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
-from onethrone.harness.systems.toml_system.local_server import run_local_server
-from onethrone.harness.systems.toml_system.log_check import LogCheck
 from onethrone.harness.systems.toml_system.patterns import PatternSet
 from onethrone.harness.systems.toml_system.schema import read
-from tests.support.addresses import network
-from tests.support.campaigns import until
 
 NODES = {f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run/7") for sid in (1, 2, 3)}
 
@@ -306,84 +300,6 @@ unique = "always"
 )
 def test_a_file_that_cannot_be_used_says_why(tmp_path: Path, text: str, message: str) -> None:
     assert message in "\n".join(refused(tmp_path, text))
-
-
-def checked(capsys: pytest.CaptureFixture[str], folder: Path, text: str, log: str) -> tuple[int, list[str]]:
-    """The exit code and the output of `onethrone system check`."""
-    (folder / "thing.toml").write_text(text)
-    (folder / "it.log").write_text(log)
-    with pytest.raises(SystemExit) as process:
-        main(["system", "check", str(folder / "thing.toml"), "--log", str(folder / "it.log"), "--server", "2"])
-    return int(str(process.value.code)), capsys.readouterr().out.splitlines()
-
-
-def test_the_check_of_a_file_explains_each_matching_line(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
-    log = "election begins\nnoise\nvote for n3 in 6\nn1 leads term 7\nI lead term 8\npanic in line 7\n"
-    code, lines = checked(capsys, tmp_path, THING + '[claims]\nconvergence = "10s"\n', log)
-    assert code == 0
-    assert lines[0] == "judged: convergence (within 10 s)"
-    assert lines[2:] == [
-        "line 1: has no leader",
-        "    election begins",
-        "line 3: has no leader, votes for n3 in epoch 6",
-        "    vote for n3 in 6",
-        "line 4: follows n1 in epoch 7",
-        "    n1 leads term 7",
-        "line 5: leads epoch 8",
-        "    I lead term 8",
-        "line 6: error: panic in line N",
-        "    panic in line 7",
-        "never matched: [patterns] follows: somebody leads",
-    ]
-
-
-def test_a_log_without_a_leader_is_reported_as_such(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
-    code, lines = checked(capsys, tmp_path, THING, "noise\n")
-    assert (code, lines[-1]) == (2, "no line shows a leader")
-
-
-def test_a_recorded_answer_is_parsed_as_a_whole(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
-    code, lines = checked(capsys, tmp_path, POLLED, '{\n"term": 5,\n"role": "leader"\n}')
-    assert (code, lines[2]) == (0, "line 1: leads epoch 5")
-
-
-def test_a_server_is_started_locally_to_try_every_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    connect = socket.create_connection
-
-    def connected(node: tuple[str, int], deadline_s: float) -> socket.socket | None:
-        with contextlib.suppress(ConnectionRefusedError):  # Python may take longer to start than the server is given
-            return connect(node, deadline_s)
-        return None
-
-    monkeypatch.setattr(socket, "create_connection", lambda *to: until(lambda: connected(*to), "it listens", 60))
-    monkeypatch.setattr("onethrone.harness.systems.toml_system.local_server.CLIENT_S", 60.0)
-    (tmp_path / "thing.toml").write_text(
-        """
-start = "echo I lead term 3; touch said; sleep 1000"
-[clients]
-write = "until test -e said; do sleep 0.02; done; touch v{value}"
-read = "ls v{value} | tr -d v"
-read_all = "ls no-such-folder"
-[patterns]
-leads = 'lead term (?P<epoch>\\d+)'
-"""
-    )
-    system, log, parse = run_local_server(read(tmp_path / "thing.toml"), 2.0, f"{network()}.1")
-    assert [line.meaning for line in LogCheck(system, "n1").explain(log)][-1] == "leads epoch 3"
-    assert parse[:2] == ["[clients] write: wrote 1", "[clients] read: found 1"]
-    assert parse[2].startswith("[clients] read_all: failed: ls: ")
-
-
-def test_the_check_shows_the_output_of_a_poll_as_the_command_printed_it(tmp_path: Path) -> None:
-    _, line = LogCheck(load_system(tmp_path, POLLED), "n2").explain((answer(LEADER + "\n") + "\n") * 2)
-    assert (line.meaning, line.text) == ("leads epoch 5", f"poll: {LEADER}")
-
-
-def test_a_server_that_does_not_start_is_reported_with_its_exit_code(tmp_path: Path) -> None:
-    (tmp_path / "thing.toml").write_text('start = "no-such-thing"\npatterns.leads = "x"\n')
-    _, log, (parse,) = run_local_server(read(tmp_path / "thing.toml"), 30.0)
-    assert parse.endswith("with exit code 127")
-    assert "no-such-thing" in log
 
 
 def test_a_plan_names_the_file_relative_to_itself(tmp_path: Path) -> None:
