@@ -26,7 +26,7 @@ COMPACT_FILES = ("results.json", "report.html", "schedule.json", "history.jsonl.
 
 HOST_REASONS = frozenset({"starved", "hindered", "events-missing", "late-ops", "clock-error", "in-doubt"})
 """Codes of the reasons for which a run's hosts make it unknown."""
-SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted"})
+SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-inferred"})
 """Codes of the reasons that point at the system under test.  A repeat that goes well must not hide them."""
 
 

@@ -30,6 +30,10 @@ EXPLANATIONS = {
     "crashed": ("A server crashed without a fault.", "Read the end of its log: the crash may be a bug."),
     "in-doubt": ("A fault could not be verified.", "Look at its error under Faults, and run it again."),
     "contradicted": ("A witness contradicts a server's log.", _PATTERNS),
+    "epoch-inferred": (
+        "A {leader} did not name its epoch.",
+        "Capture the epoch in the pattern `leads`, or poll a status that shows it.",
+    ),
     "not-reported": ("The system did not report what a promise needs.", _PATTERNS),
     "no-recovery": ("The run did not show that the cluster recovers.", _LONGER),
     "not-tested": ("The run did not test every promise.", _LONGER),

@@ -37,6 +37,8 @@ ROLE_KEYS = ("leads", "follows", "no_leader", "steps_down")
 """The keys whose patterns show a role.  If several match one text, the first counts."""
 NAME_MAX = 200
 """Maximum number of characters of a server's name."""
+LEADERSHIPS_MAX = 1000
+"""Maximum number of a process's past leaderships that are remembered."""
 VOTES_MAX = 100
 """Maximum number of votes that wait for the name of their candidate."""
 
@@ -148,8 +150,8 @@ class ServerState:
         """The highest epoch in the log."""
         self._spent_epoch = -1
         """The highest epoch that a new leadership cannot belong to."""
-        self._led_epoch = -1
-        """The highest epoch of a leadership that has ended."""
+        self._led_epochs: deque[int] = deque(maxlen=LEADERSHIPS_MAX)
+        """The epochs of the leaderships that have ended."""
         self._leads_epoch: int | None = None
         """The epoch that the present leadership has established."""
         self._answer = Update()
@@ -240,7 +242,7 @@ class ServerState:
     def _lead(self, update: Update, confirmed: bool) -> None:
         epoch, state = update.epoch, self._state
         if epoch is not None and confirmed:
-            returns = self._visibility.polled_roles and epoch <= self._led_epoch and epoch != self._leads_epoch
+            returns = self._visibility.polled_roles and epoch in self._led_epochs
             self._set(self._leading(epoch, inferred=returns))
         elif state is not None and state.role == "LEADING" and self._continues(state, update):
             return
@@ -277,11 +279,11 @@ class ServerState:
             self._spent_epoch = max(self._spent_epoch, before.epoch)
         if state.role == "FOLLOWING" and state.leader is not None:
             self._spent_epoch = max(self._spent_epoch, self._epoch)
-        established = state.epoch if state.established and not state.extra else None
-        if self._leads_epoch not in (None, established) and state.established is not None:
-            self._led_epoch = max(self._led_epoch, self._leads_epoch or 0)
-        if state.established is not None:
-            self._leads_epoch = established
+        if state.established is not None:  # one that may lead continues, as it does for the checkers
+            epoch = state.epoch if state.established and not state.extra else None
+            if self._leads_epoch is not None and self._leads_epoch != epoch:
+                self._led_epochs.append(self._leads_epoch)
+            self._leads_epoch = epoch
 
     def _has_role(self, role: str) -> bool:
         return self._state is not None and self._state.role == role
