@@ -160,7 +160,12 @@ separator = ","
 [poll]
 command = "true"
 every_s = 0.5
+leads = { when = "role == 'leader' && id == `{sid}`", epoch = "term" }
+follows = [{ leader = "leader" }, 'follows (?P<leader>\w+)']
+alias = { alias = "[0].uuid" }
 [patterns]
+epoch = 'term (?P<epoch>\S+)'
+votes = 'votes (?P<leader>\S+) (?P<epoch>\S+)'
 leads = '{id} leads (?P<epoch>\S+)'
 follows = ['follows (?P<leader>\w+)']
 no_leader = 'looks'
@@ -181,6 +186,8 @@ _EVENTS = b"""{"started": 4711}
 {"answer": null, "at_s": 13.3, "took_s": 0.01}
 {"answer": "", "at_s": 33.3, "took_s": 0.01}
 {"answer": "follows n2", "at_s": 34.3, "took_s": 0.01}
+{"answer": "{\\"role\\": \\"leader\\", \\"id\\": 1, \\"term\\": 3, \\"uuid\\": \\"5f3a\\"}", "at_s": 35, "took_s": 0}
+{"tick_s": 16}
 {"ended": "it hung"}
 """
 _SENTINEL_LOG = b"""+monitor master main 10.0.0.1

@@ -398,6 +398,11 @@ def is_established(state: Value) -> bool:
     return state["role"] == "LEADING" and state.get("established") is True
 
 
+def named_epoch(state: Value) -> int | None:
+    """Its epoch, unless that is a leader's which is only inferred."""
+    return None if state["role"] == "LEADING" and state.get("epoch_inferred") else state.get("epoch")
+
+
 def may_be_established(state: Value) -> bool:
     """Whether it leads, and says nothing of whether it is established."""
     return (
@@ -424,7 +429,7 @@ def follows(state: Value | None, leading: Value | None, sid: int) -> bool:
         and state["role"] == "FOLLOWING"
         and state.get("phase") in (None, "broadcast")
         and state.get("leader") in (None, sid)
-        and (leading.get("epoch") is None or state.get("epoch") in (None, leading["epoch"]))
+        and (named_epoch(leading) is None or state.get("epoch") in (None, leading["epoch"]))
     )
 
 

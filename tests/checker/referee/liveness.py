@@ -21,6 +21,7 @@ from tests.checker.referee.cluster import (
     is_established,
     latest,
     leads,
+    named_epoch,
 )
 from tests.checker.referee.time_account import (
     Account,
@@ -212,7 +213,8 @@ def is_reported(case: Case, status: Value) -> bool:
         state["role"] == answer["role"]
         and (leads(state) or (state["role"] == "FOLLOWING" and state.get("phase") in (None, "broadcast")))
         and all(
-            None in (state.get(name), answer.get(name)) or state[name] == answer[name]
+            None in (named_epoch(state) if name == "epoch" else state.get(name), answer.get(name))
+            or state[name] == answer[name]
             for name in (("epoch",) if leads(state) else ("epoch", "leader"))
         )
         for state in current(case, status["process"], (earliest(status), latest(status)))
@@ -262,7 +264,7 @@ def reported_role(state: Value | None) -> tuple[object, ...] | None:
         return None
     phase = state.get("phase") or "broadcast"
     leader = "itself" if state["role"] == "LEADING" else state.get("leader")
-    return (state["role"], phase, leader, state.get("epoch"), is_established(state))
+    return (state["role"], phase, leader, named_epoch(state), is_established(state))
 
 
 def intervals_of(case: Case, host: str) -> list[RoleInterval]:

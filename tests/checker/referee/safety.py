@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import pairwise
+from itertools import groupby, pairwise
 
 from tests.checker.referee.case import NOT_JUDGED, NOT_TESTED, Case
 from tests.checker.referee.cluster import (
@@ -15,6 +15,7 @@ from tests.checker.referee.cluster import (
     is_number,
     latest,
     may_be_established,
+    named_epoch,
 )
 
 
@@ -24,14 +25,43 @@ def unique_leader(case: Case) -> str:
         before = None  # the epoch in which the previous report was an established leader
         for op in reports:
             leading = op["f"] == "state" and is_established(op["value"])
-            epoch = op["value"].get("epoch") if leading else None
+            epoch = named_epoch(op["value"]) if leading else None
             if op["f"] == "state" and may_be_established(op["value"]) and op["value"].get("epoch") in (None, before):
                 continue
             if epoch is not None and epoch != before:
                 taken.setdefault(epoch, []).append(op)
             before = epoch
     in_order = [sorted(ops, key=case.sorted.index) for ops in taken.values() if len(ops) > 1]
-    return case.of_order([[op, first] for first, *others in in_order for op in others])
+    return case.of_order(
+        [[op, first] for first, *others in in_order for op in others], unknown=inferred_in_doubt(case, taken)
+    )
+
+
+def inferred_in_doubt(case: Case, taken: dict[int, list[Value]]) -> bool:
+    """Whether an inferred epoch is another host's too, or a leader of over 2 s has none."""
+    hosts = {epoch: {op["process"] for op in ops} for epoch, ops in taken.items()}
+    for host, reports in case.reports.items():
+        runs = [
+            list(ops) for _, ops in groupby(reports, lambda op: op["f"] == "state" and op["value"]["role"] == "LEADING")
+        ]
+        for ops, after in zip(runs, [*runs[1:], [max(case.sorted, key=lambda op: op["time"])]], strict=False):
+            claims = [op for op in ops if op["f"] == "state" and is_established(op["value"])]
+            steps = [
+                next(same)
+                for _, same in groupby(claims, lambda op: (op["value"].get("epoch"), op["value"].get("epoch_inferred")))
+            ]
+            for op, following in zip(steps, [*steps[1:], None], strict=False):
+                if not op["value"].get("epoch_inferred") or (
+                    following and not following["value"].get("epoch_inferred")
+                ):
+                    continue
+                if (epoch := op["value"].get("epoch")) is not None:
+                    hosts.setdefault(epoch, set()).add(host)
+                    if len(hosts[epoch]) > 1:
+                        return True
+                elif following is None and after[0]["time"] - op["time"] > 2_000_000_000:
+                    return True
+    return False
 
 
 def epochs(case: Case) -> str:

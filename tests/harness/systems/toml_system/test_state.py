@@ -146,7 +146,7 @@ def test_consul_names_itself_without_a_term(tmp_path: Path) -> None:
 
 def test_a_pattern_of_two_lines_does_not_reach_across_another_leader(tmp_path: Path) -> None:
     """The line with the term that it won was dropped."""
-    assert told(system(tmp_path, CONSUL).log_parser("n1"), CANDIDATE, ELECTED + "n3", WON)[-1] == "LEADING~"
+    assert told(system(tmp_path, CONSUL).log_parser("n1"), CANDIDATE, ELECTED + "n3", WON)[-1] == "LEADING~ 2"
 
 
 def test_a_line_that_a_poll_splits_is_put_together(tmp_path: Path) -> None:
