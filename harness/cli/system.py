@@ -63,7 +63,7 @@ def init(path: Path | None, source: str | None) -> int:
 
     FILE defaults to my-system.toml, or to NAME.toml with --from.
     """
-    from onethrone.harness.systems.toml_system import scaffold
+    from onethrone.harness.systems import scaffold
 
     written = scaffold.create(path, source)
     click.echo(f"Wrote {', '.join(map(str, written))}.")
@@ -194,7 +194,7 @@ def _check_logs(
     plan: Plan, paths: Sequence[Path], poll: Path | None, server: int | None, addresses: str | None
 ) -> SystemCheck:
     from onethrone.harness.experiments.system_check import check as system_check
-    from onethrone.harness.systems.toml_system import explain
+    from onethrone.harness.systems import explain
 
     run, host = _run_of(paths)
     first = server or 1

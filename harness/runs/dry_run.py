@@ -20,6 +20,7 @@ from onethrone.harness.plan.schema import NemesisPlan, Plan, ensemble_of, system
 from onethrone.harness.runs import programs, run_schedule
 from onethrone.harness.runs.attach import attach
 from onethrone.harness.runs.cluster import Cluster, connected
+from onethrone.harness.systems import explain
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import (
     Ensemble,
@@ -30,7 +31,6 @@ from onethrone.harness.systems.interface import (
     events_of,
     programs_of,
 )
-from onethrone.harness.systems.toml_system import explain
 from onethrone.nemesis import grudges, storm
 from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.nemesis.formatting import join_names

@@ -21,8 +21,8 @@ from onethrone.harness.experiments.system_check.findings import Finding, format_
 from onethrone.harness.experiments.system_check.logs import ExplainedLine, LogCheck, Logs
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
 from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.systems import explain
 from onethrone.harness.systems.interface import Node, System
-from onethrone.harness.systems.toml_system import explain
 
 LINE_BYTES_MAX = 1 << 20
 """A longer line is parsed in pieces."""

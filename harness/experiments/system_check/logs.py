@@ -16,6 +16,7 @@ import msgspec
 from onethrone.checker.plural import plural
 from onethrone.harness import describe_unexpected
 from onethrone.harness.experiments.system_check.findings import Finding, Level, shorten
+from onethrone.harness.systems import explain
 from onethrone.harness.systems.interface import (
     ReportedError,
     ServerReport,
@@ -25,7 +26,6 @@ from onethrone.harness.systems.interface import (
     UnreadableLine,
     events_of,
 )
-from onethrone.harness.systems.toml_system import explain
 from onethrone.nemesis.formatting import join_names
 
 KEPT_MAX = 2000

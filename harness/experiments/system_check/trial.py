@@ -210,13 +210,15 @@ def _check_step_down(ops: Sequence[Op], request: Op) -> Finding:
         message = f"the command failed on {host}"
         return Finding("Commands", "problem", "step-down-fails", "step_down", message, quotes=(request.error or "",))
     states = [op for op in ops if (op.process, op.f) == (host, "state")]
-    led = [op.value for op in states if op.index < asked.index][-1:]
-    later = [op.value for op in states if op.index > asked.index and not op.value.get("assumed")]
-    if any(state["role"] != "LEADING" or state["epoch"] != before["epoch"] for state in later for before in led):
+    before = {op.value.get("group"): op.value for op in states if op.index < asked.index}
+    led = {group: state["epoch"] for group, state in before.items() if state["role"] == "LEADING"}
+    end = next((op.index for op in ops if op.f == "phase" and op.value["phase"] == "end"), len(ops))
+    later = [op.value for op in states if asked.index < op.index < end and op.value.get("group") in led]
+    if any(state["role"] != "LEADING" or state["epoch"] != led[state.get("group")] for state in later):
         return Finding("Commands", "ok", "steps-down", "step_down", f"{host} stepped down")
     answer = request.value["evidence"][host].get("answer")
-    message = f"the command succeeded, but {host} reported no change"
-    return Finding("Commands", "note", "step-down-ignored", "step_down", message, quotes=(answer,) if answer else ())
+    message = f"{host} was asked, and still leads" + ("; the command printed" if answer else "")
+    return Finding("Commands", "problem", "step-down-ignored", "step_down", message, quotes=(answer,) if answer else ())
 
 
 def _check_stored(ops: Sequence[Op], epoch_word: str) -> Finding:
