@@ -114,9 +114,10 @@ class AttachedDeployment(Deployment):
             {name: {"do": "attach", "server": self._attached.injector_spec(name)} for name in self._injectors},
             deadline_s,
         )
+        states = self._attached.current_states(self.intake.parsers)
         for name, sid in self.intake.sids.items():
             self._monitor.report(name, "started", {"sid": sid}, controller_ns=self._discovered_ns)
-            for state in self._attached.current_states(name, self.intake.parsers[name]):
+            for state in states[name]:
                 self._monitor.report(
                     name, "state", state.value(sid, self.intake.sid_by_identity), controller_ns=self._discovered_ns + 1
                 )

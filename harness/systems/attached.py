@@ -260,14 +260,23 @@ class AttachedSystem:
         """The command that polls the server's state or readiness, if the system has one."""
         return None if self._poller is None else self._poller.command(host)
 
-    def current_states(self, host: str, parser: LogParser) -> Sequence[StateReport]:
-        """The server's state in each group, from its response or from the end of its log.  Empty if not known yet."""
-        if (answer := self._states.get(host)) is not None:
-            return [answer] if isinstance(answer, StateReport) else answer
-        reports = [report for line in self._servers[host].backlog() for report in parser.parse(line)]
-        states = {report.group: report for report in reports if isinstance(report, StateReport)}
-        return [dataclasses.replace(state, at=HostTime()) for state in states.values()]
+    def current_states(self, parsers: Mapping[str, LogParser]) -> dict[str, Sequence[StateReport]]:
+        """By host, the server's state in each group: from its response, or from the end of its log.  Maybe none."""
+        backlogs = {host: self.backlog(host) for host in parsers if host not in self._states}
+        for host, lines in backlogs.items():  # a server may name a peer by a name that only the peer's log has
+            _last_states(self.log_parser(host), lines)
+        answers = {
+            host: [states] if isinstance(states, StateReport) else states for host, states in self._states.items()
+        }
+        return answers | {host: _last_states(parsers[host], lines) for host, lines in backlogs.items()}
 
     def injector_spec(self, host: str) -> dict[str, Any]:
         """What the host's injector needs to know about the server."""
         return {**self._servers[host].attach, "log": f"{self._ensemble.nodes[host].directory}/{LOG}"}
+
+
+def _last_states(parser: LogParser, lines: Iterable[str]) -> Sequence[StateReport]:
+    """The last state of each group in a log, without its time."""
+    reports = (report for line in lines for report in parser.parse(line))
+    states = {report.group: report for report in reports if isinstance(report, StateReport)}
+    return [dataclasses.replace(state, at=HostTime()) for state in states.values()]

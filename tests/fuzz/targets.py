@@ -232,7 +232,8 @@ _RUN: dict[str, list[str] | None] = {
     "--hosts": ["lab:3", "lab:5", "n1,n2,n3"], "--time-limit": ["60s", "31s"], "--seed": ["7"], "--kinds": ["kill,pause", "partition"],
     "--name": ["a"], "--system": ["onethrone", "zookeeper"], "--bug": ["none", "half-quorum"], "--lease": ["30s"],
     "--ssh": ["paramiko", "openssh"], "--json": None, "--quiet": None, "--dry-run": None, "--max-down": ["1"],
-    "--never": ["n1"], "--set": ["tick_ms=100"], "--allow-host-clock": None, "--yes-i-own-these-hosts": None,
+    "--never": ["n1"], "--set": ["tick_ms=100", "flags=-Xmx1g -Da='b c'", "config=snapCount=9\na : \\u0041"],
+    "--allow-host-clock": None, "--yes-i-own-these-hosts": None,
 }  # fmt: skip
 
 

@@ -58,11 +58,8 @@ _LEADER_KNOWN = re.compile(
 )
 _LOST = re.compile(r"raft\.node: [0-9a-f]+ lost leader [0-9a-f]+ at term \d+$")
 _HIGHER_TERM = re.compile(r"[0-9a-f]+ .* with higher term from (?P<sender>[0-9a-f]+) \[term: (?P<term>\d{1,20})\]$")
-_PLAIN = re.compile(
-    r"raft(?:[\d/]{10} [\d:.]{8,15} )?(?P<raft>[A-Z]+): |[\d-]{10} [\d:.]{8,15} (?P<etcd>[A-Z]) \| [\w/]+: "
-    r"|[\w:.+-]{20,35}\t(?P<console>[a-z]+)\t(?:raft\t)?\S+:\d+\t"
-)
-"""What precedes a plain message: from 3.4's Raft library, from the rest of 3.4, or in `--log-format console`."""
+_PLAIN = re.compile(r"raft[\d/]{10} [\d:.]{8,15} ([A-Z]+): |[\d-]{10} [\d:.]{8,15} ([A-Z]) \| [\w/]+: ")
+"""What precedes a plain message, with its level: from the Raft library, or from the rest of etcd."""
 _PLAIN_ERRORS = ("ERROR", "FATAL", "E", "C")
 _STARTED = re.compile(r"starting an etcd server|etcd Version: ")
 _DIED = re.compile(r"panic: |fatal error: ")
@@ -107,7 +104,7 @@ class EtcdLog:
         elif (prefix := _PLAIN.match(line)) or _STARTED.match(line):  # in the journal, only Raft's lines have a prefix
             self._at = HostTime()
             level, message = (prefix[prefix.lastindex or 0], line[prefix.end() :]) if prefix else ("", line)
-            if level in (*_PLAIN_ERRORS, *_ERROR_LEVELS):
+            if level in _PLAIN_ERRORS:
                 yield from self._errors.report(self._at, without_numbers(message), line)
             yield from self._parse_message(message)
 

@@ -128,6 +128,8 @@ class TomlSystem:
 
     def profile(self) -> Profile:
         file = self._file
+        # Servers that are already running are of whatever release their owner installed.
+        settings = {key: value for key, value in file.settings.items() if not (self._attached and key == "version")}
         ports = [ServerPort(port) for port in file.ports]
         if file.clients is not None:
             ports.append(ServerPort(file.clients.port, peers=False))
@@ -139,9 +141,9 @@ class TomlSystem:
             epoch_word=file.epoch_word,
             leader_word=file.leader_word,
             follower_word=file.follower_word,
-            settings=file.settings,
+            settings=settings,
             ports=tuple(ports),
-            title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
+            title=f"{file.title or file.name} {settings.get('version', '')}".strip(),
             boot_bound_s=file.boot_s,
             run_s=max(RUN_S, round(3 * (recovery_s + file.detect_s))),  # room for a storm and two recovery phases
             read_mode=file.clients.read_mode if file.clients else "",
@@ -198,7 +200,6 @@ class TomlSystem:
             after_start="",
             stored=StoredTable(),
             log_files=(),
-            files={},
             clients=None,
         )
         used = programs.used_by(self._file.programs, self._file.start, [self._file.poll.command, self._file.ready])

@@ -68,7 +68,10 @@ def test_only_our_own_server_reports_completely_and_the_slowest_boot_counts(
     system: str, by_host: dict[str, str], boot_s: float, complete: bool
 ) -> None:
     value = run_value("x", 0, mixed.create(system, by_host, None, THREE), THREE)
-    assert (value["bounds"]["boot_s"], value["bounds"]["detection_s"]) == (boot_s, 10.0 if system == "zookeeper" else 1.0)
+    assert (value["bounds"]["boot_s"], value["bounds"]["detection_s"]) == (
+        boot_s,
+        10.0 if system == "zookeeper" else 1.0,
+    )
     assert (value["complete_reports"], "reports_from" in value) == (complete, not complete)
 
 

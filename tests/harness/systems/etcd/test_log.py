@@ -156,3 +156,16 @@ def test_pre_vote_is_left_to_the_release_unless_the_plan_sets_it(pre_vote: bool 
     settings = EtcdSettings() if pre_vote is None else EtcdSettings(pre_vote=pre_vote)
     command = Etcd(settings, Ensemble({"n1": Node("n1", 1)})).command("n1")
     assert [word for word in command.argv if "pre-vote" in word] == options
+
+
+def test_the_plain_text_of_etcd_3_4_says_the_same() -> None:
+    started, error, looking, leading = read(
+        "2026-12-26 23:32:30.237070 I | etcdmain: etcd Version: 3.4.23",
+        "2026-12-26 23:32:30.241054 I | embed: name = default",
+        "2026-12-26 23:32:30.286368 E | etcdserver: publish error: etcdserver: request timed out",
+        "raft2026/12/26 23:32:30 INFO: 8e9e05c52164694d became candidate at term 2",
+        "raft2026/12/26 23:32:30 INFO: 8e9e05c52164694d became leader at term 2",
+    )
+    assert (type(started), type(error), type(looking)) == (ProcessStarted, ReportedError, StateReport)
+    assert isinstance(leading, StateReport)
+    assert (leading.role, leading.epoch, leading.at.wall_ns) == ("LEADING", 2, None)

@@ -107,3 +107,13 @@ def test_a_plan_for_the_other_system_keeps_the_settings_that_both_have(system: s
     assert plan.system_settings == settings[system]
     (tmp_path / "plan.toml").write_text(plan.to_toml())
     assert load(tmp_path / "plan.toml").system_settings == settings[system]
+
+
+@pytest.mark.parametrize(("version", "interval_ms"), [("3.5.9", 60_000), ("3.6.2", 1000)])
+def test_a_release_that_ignores_the_notification_interval_keeps_its_own_bound(
+    version: str, interval_ms: int, tmp_path: Path
+) -> None:
+    server(tmp_path / "zookeeper.jar", version)
+    jar(tmp_path / "slf4j-log4j12-1.7.25.jar")
+    settings = ReleaseSettings(max_notification_interval_ms=1000, jars=str(tmp_path))
+    assert ZooKeeper(settings, ENSEMBLE).profile().settings["max_notification_interval_ms"] == interval_ms

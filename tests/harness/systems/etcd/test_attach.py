@@ -1,0 +1,77 @@
+"""Running etcd servers show their members and timeouts, or are refused with the reason."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+import pytest
+
+from onethrone.harness import UsageError
+from onethrone.harness.systems.attached import RunningServer
+from onethrone.harness.systems.etcd.attach import configured
+from onethrone.harness.systems.etcd.system import Etcd
+from onethrone.harness.systems.interface import Ensemble, Node, StateReport
+
+IDS = {"n1": "a1", "n2": "b2", "n3": "c3"}
+OK = "HTTP/1.0 200 OK\r\nContent-Type: application/json\r\n\r\n"
+
+
+def server(
+    host: str, flags: str = "", env: Mapping[str, str] = {}, lead: str = "a1", learner: bool = False, **more: Any
+) -> RunningServer:
+    argv = ("etcd", *flags.split())
+    progress = {member: {"match": 4} for member in IDS.values() if IDS[host] == lead}
+    variables = {"cmdline": argv, "raft.status": {"id": IDS[host], "term": 7, "lead": lead, "progress": progress}}
+    responses = {"/debug/vars": json.dumps(variables), "/metrics": f"etcd_server_is_learner {learner:d}\n"}
+    fields = {
+        "argv": argv,
+        "listens": frozenset({2380, 4001}),
+        "read": lambda path: b'{"name": "n1", "election-timeout": 3000}',
+        "query": lambda port, text: OK + responses[text.split()[1]] if port == 4001 else "HTTP/1.0 404 Not Found",
+        "backlog": list,
+        "getenv": lambda name: env.get(name, ""),
+    }
+    return RunningServer(host, "etcd.service", 38, log=["true"], attach={}, **(fields | more))
+
+
+def cluster(**changes: RunningServer) -> dict[str, RunningServer]:
+    return {host: server(host) for host in IDS} | changes
+
+
+def test_a_file_overrides_flags_and_flags_override_variables() -> None:
+    slow = {"ETCD_ELECTION_TIMEOUT": "9000"}
+    found = configured(
+        {
+            "n1": server("n1", "--config-file=etcd.json --election-timeout 9000", slow),
+            "n2": server("n2", "-election-timeout 3000", slow),
+            "n3": server("n3", "", {"ETCD_ELECTION_TIMEOUT": "3000"}, learner=True),
+        }
+    )
+    assert (found.settings.election_ms, found.settings.heartbeat_ms, found.observers) == (3000, 100, ["n3"])
+
+
+def test_a_follower_keeps_its_leader_in_a_new_term_although_the_log_never_named_it() -> None:
+    nodes = {host: Node(host, sid) for sid, host in enumerate(IDS, 1)}
+    system = Etcd(configured(cluster()).settings, Ensemble(nodes))
+    (report,) = system.log_parser("n2").parse("raft2026/12/26 23:32:30 INFO: b2 became follower at term 8")
+    assert isinstance(report, StateReport)
+    assert (system.identity("n2"), report.role, report.epoch) == ("b2", "FOLLOWING", 8)
+
+
+@pytest.mark.parametrize(
+    ("changed", "problem"),
+    [
+        (server("n2", query=lambda *_: "HTTP/1.0 400 Bad Request\r\n\r\n"), "over HTTP without TLS"),
+        (server("n2", argv=("sh", "start-etcd")), "is not the etcd that answers on port 4001"),
+        (server("n2", lead="0"), "do not all follow one leader"),
+        (server("n3"), "the cluster also has the member b2"),
+        (server("n2", "--election-timeout=5000"), "election-timeout is 1000 on n1, and '5000' on n2"),
+        (server("n2", env={"ETCD_LOG_LEVEL": "warn"}), "does not log elections"),
+        (server("n2", backlog=lambda: ["GET /index.html 200"]), "not understood, for example: GET /index.html"),
+    ],
+)
+def test_a_cluster_that_cannot_be_judged_is_refused(changed: RunningServer, problem: str) -> None:
+    with pytest.raises(UsageError, match=problem):
+        configured(cluster(n2=changed))
