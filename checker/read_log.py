@@ -20,13 +20,13 @@ from __future__ import annotations
 import heapq
 from collections.abc import Iterable
 from operator import attrgetter
-from typing import Any
+from typing import Any, Final
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER
 
-COMMITS_MAX = 10_000
+COMMITS_MAX: Final = 5_000
 """Number of values in each of the two generations whose commit is remembered."""
 
 READS_MAX = 100_000
@@ -58,7 +58,7 @@ class ReadLog:
         """For each client, the first `invoke` of a `read` since its last completion of one."""
         self.commits: dict[int, Op] = {}
         """Value -> the op that committed it, for the newest values."""
-        self._older_commits: dict[int, Op] = {}
+        self.older_commits: dict[int, Op] = {}
         self._forgotten_until = -FOREVER
         """The greatest time, in ns, of the commits that were forgotten."""
         self.checked = 0
@@ -73,16 +73,15 @@ class ReadLog:
         self.next_time = FOREVER
         """The least time in the queue, in ns."""
 
-    def trim(self) -> dict[int, Op]:
-        """Starts a new generation of `commits` if this one is full, and returns the current one."""
-        if len(self.commits) >= COMMITS_MAX:
-            latest = max(map(_time_of, self._older_commits.values()), default=-FOREVER)
-            self._forgotten_until = max(self._forgotten_until, latest)
-            self._older_commits, self.commits = self.commits, {}
+    def next_generation(self) -> dict[int, Op]:
+        """Forgets `older_commits`, replaces them with `commits`, and returns the new, empty `commits`."""
+        latest = max(map(_time_of, self.older_commits.values()), default=-FOREVER)
+        self._forgotten_until = max(self._forgotten_until, latest)
+        self.older_commits, self.commits = self.commits, {}
         return self.commits
 
     def _commit_of(self, value: int) -> Op | None:
-        return self.commits.get(value) or self._older_commits.get(value)
+        return self.commits.get(value) or self.older_commits.get(value)
 
     def _committed_at(self, value: int) -> int:
         commit = self._commit_of(value)

@@ -44,7 +44,7 @@ import msgspec
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER
-from onethrone.checker.read_log import ReadLog
+from onethrone.checker.read_log import COMMITS_MAX, ReadLog
 from onethrone.checker.results import Reason, Result, Violations, seconds
 from onethrone.checker.schema import InvalidValue
 
@@ -268,7 +268,7 @@ class Durability:
                         key, result = op.value
                         if op.type == "ok" and type(key) is type(result) is int and key == result:
                             invoke = invokes[op.process]
-                            if commits[key].time < invoke.time:
+                            if (commits.get(key) or log.older_commits[key]).time < invoke.time:
                                 del invokes[op.process]
                                 reads += 1
                                 continue
@@ -276,7 +276,8 @@ class Durability:
                         pass  # no invoke, no value that was committed lately, or no value at all
                 if not self._feed_client(op, phase):
                     return op
-                commits = log.trim()
+                if len(commits) >= COMMITS_MAX:
+                    commits = log.next_generation()
                 if op.f == "create" and op.type != "info":
                     first, page = op.value & ~_IN_PAGE, self.values.page(op.value)
                     end = first + _PAGE

@@ -209,4 +209,4 @@ def test_a_value_whose_commit_was_forgotten_is_at_least_as_old_as_the_last_forgo
     (violation,) = check(story.write(tmp_path / "history.jsonl")).violations
     assert violation.servers == ["n1"]
     assert "committed at least" in violation.message
-    assert 7 < violation.numbers["age_s"] < 10
+    assert 8.5 < violation.numbers["age_s"] < 10
