@@ -38,6 +38,8 @@ _time_of = attrgetter("time")
 class StaleRead:
     """A read that missed `value`.  `commit` is the op that committed it, or None if that was forgotten."""
 
+    __slots__ = ("age_ns", "commit", "faults", "invoke", "ok", "successor", "value")
+
     def __init__(self, invoke: Op, ok: Op, value: int, commit: Op | None, age_ns: int) -> None:
         self.invoke = invoke
         self.ok = ok
@@ -80,11 +82,8 @@ class ReadLog:
         self.older_commits, self.commits = self.commits, {}
         return self.commits
 
-    def _commit_of(self, value: int) -> Op | None:
-        return self.commits.get(value) or self.older_commits.get(value)
-
     def _committed_at(self, value: int) -> int:
-        commit = self._commit_of(value)
+        commit = self.commits.get(value) or self.older_commits.get(value)
         return self._forgotten_until if commit is None else commit.time
 
     def read(self, ok: Op, is_committed: bool) -> None:
@@ -115,7 +114,9 @@ class ReadLog:
         if len(self.stale) >= READS_MAX:
             self.more_stale += 1
             return
-        read = StaleRead(invoke, ok, value, self._commit_of(value), invoke.time - self._committed_at(value))
+        commit = self.commits.get(value) or self.older_commits.get(value)
+        age_ns = invoke.time - (self._forgotten_until if commit is None else commit.time)
+        read = StaleRead(invoke, ok, value, commit, age_ns)
         self.stale.append(read)
         self._enqueue(invoke, read)
 

@@ -266,10 +266,9 @@ class Durability:
                         continue
                     try:
                         key, result = op.value
-                        if op.type == "ok" and type(key) is type(result) is int and key == result:
-                            invoke = invokes[op.process]
-                            if (commits.get(key) or log.older_commits[key]).time < invoke.time:
-                                del invokes[op.process]
+                        if key == result and type(key) is type(result) is int and op.type == "ok":
+                            commit = commits[key] if key in commits else log.older_commits[key]
+                            if commit.time < invokes.pop(op.process).time:
                                 reads += 1
                                 continue
                     except (KeyError, TypeError, ValueError):

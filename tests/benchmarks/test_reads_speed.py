@@ -82,7 +82,9 @@ def check_s(code: Path, history: Path) -> float:
 def test_the_promise_adds_little_to_the_time_of_a_check(name: str, tmp_path: Path) -> None:
     history, old = tmp_path / "history.jsonl", checkers_of(BEFORE, tmp_path / "old")
     HISTORIES[name](history)
-    history.write_bytes(history.read_bytes().replace(b'"ensemble":', b'"claimed":["linearizable-reads"],"ensemble":', 1))
+    history.write_bytes(
+        history.read_bytes().replace(b'"ensemble":', b'"claimed":["linearizable-reads"],"ensemble":', 1)
+    )
     turns = [(check_s(old, history), check_s(TESTS.parent, history)) for _ in range(TURNS)]
     history.unlink()
     before_s, now_s = map(min, zip(*turns, strict=True))
