@@ -121,6 +121,7 @@ from onethrone.harness.systems.interface import (
     System,
     UnreadableLine,
     Versioned,
+    run_length_s,
 )
 from onethrone.harness.systems.log_parsing import ErrorLimiter, unix_ns, without_numbers
 from onethrone.harness.systems.programs import releases_of
@@ -192,6 +193,7 @@ __all__ = [
     "fetch_release",
     "list_releases",
     "releases_of",
+    "run_length_s",
     "unix_ns",
     "without_numbers",
 ]

@@ -49,7 +49,7 @@ from onethrone.harness.systems.interface import (
     System,
     events_of,
 )
-from onethrone.harness.systems.log_parsing import sample_line
+from onethrone.harness.systems.log_parsing import exit_reason, sample_line
 from onethrone.nemesis.faults import Request, When
 from onethrone.nemesis.kinds.interface import POWER_COMMAND
 
@@ -343,6 +343,10 @@ class Deployment:
     def exec_error(self, host: str) -> str:
         """The last line in a server's log about a program that cannot be run; empty if none is.  Raises HostError."""
         return next((line for line in reversed(self._last_lines(host)) if line.endswith(EXEC_ERRORS)), "")
+
+    def exit_reason(self, host: str) -> str:
+        """The line of a server's log that most likely says why it exited; empty if none does.  Raises HostError."""
+        return exit_reason(self._last_lines(host))
 
     def _last_lines(self, host: str) -> list[str]:
         path = shlex.quote(self.intake.parsers[host].path)

@@ -503,6 +503,8 @@ class _Phases:
         if self.monitor.all_exited(self.names):
             why = "every server ended before there was a leader"
             remedy = f"Look at the servers' logs in {self.folder.path}."
+            if line := self.deployment.exit_reason(self.names[0]):
+                remedy += f" That of {self.names[0]} says: {line}"
         self.refuse_unrunnable()
         unreadable = self.unreadable_logs()
         # The servers hold the ports that are to be tried.

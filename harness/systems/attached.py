@@ -96,7 +96,7 @@ class RunningServer:
     backlog: Callable[[], Sequence[str]]
     attach: Mapping[str, Any]
     irreversible: Mapping[str, str] = field(default_factory=dict)
-    getenv: Callable[[str], str] = lambda name: ""
+    getenv: Callable[[str], str] = field(default_factory=lambda: lambda name: "")
 
     @property
     def description(self) -> str:

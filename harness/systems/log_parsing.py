@@ -30,6 +30,9 @@ _UUID = re.compile(r"\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", re.IGNORE
 _WORD = re.compile(r"[A-Za-z0-9]+")
 _NUMBERED = re.compile(r"(?![a-f0-9]{4,}$)([A-Za-z]+)[0-9]+")
 _NUMBERS = re.compile(r"\bN(?:[-.:,/+ ]+N\b)+")
+_COMPLAINT = re.compile(
+    r"not defined|unknown|unrecognized|invalid|error|exception|fatal|panic", re.IGNORECASE
+)
 _ABOUT_ELECTIONS = re.compile(r"lead|follow|elect|primary|master|candidate", re.IGNORECASE)
 
 
@@ -121,8 +124,20 @@ def sample_line(lines: Iterable[str]) -> str:
     return next(filter(_ABOUT_ELECTIONS.search, reversed(texts)), texts[-1] if texts else "")
 
 
+def exit_reason(lines: Iterable[str]) -> str:
+    """The line that most likely says why a server exited: its first complaint, which a long usage text may follow.
+
+    >>> exit_reason(["starting", "flag provided but not defined: -x", "Usage:", "  --log-level  error, or warn"])
+    'flag provided but not defined: -x'
+    """
+    return _printable(next(filter(_COMPLAINT.search, lines), "").strip())
+
+
+def _printable(line: str) -> str:
+    return "".join(char if char.isprintable() else " " for char in line[:LENGTH_MAX])
+
+
 def _problem(host: str, line: str) -> str:
     if not line:
         return f"{host}: its server has reported nothing"
-    printable = "".join(char if char.isprintable() else " " for char in line[:LENGTH_MAX])
-    return f"{host}: what its server reports is not understood, for example: {printable}"
+    return f"{host}: what its server reports is not understood, for example: {_printable(line)}"
