@@ -185,6 +185,7 @@ def _new_bisection(
 
     file = schedule_file(run)
     plan, _ = source_plan(None, run, hosts, trust_from_options(trusted, hosts, None, system))
+    original_mix = plan.hosts.systems
     plan = system_option.apply(plan, system) if system else plan
     plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=str(file.resolve()), kinds=()))
     under_test = system_of(checks.check(plan, ""))
@@ -202,6 +203,7 @@ def _new_bisection(
         for name in (names[0], names[-1]):
             release_plan(plan, name)
     settings = plan.system_settings or registry.load(plan.system).Settings()
+    has_failed = promise in broken and not install and plan.hosts.systems == original_mix
     return plan, Bisection(
         onethrone=version.full(),
         started=datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC"),
@@ -211,7 +213,7 @@ def _new_bisection(
         hosts=host_spec(plan.hosts).text,
         runs_per_release=RUNS,
         releases=[Release(name) for name in names],
-        failed=getattr(settings, "version", "") if promise in broken and not install else "",
+        failed=getattr(settings, "version", "") if has_failed else "",
         installer=Installer(install, str(Path.cwd())) if install else None,
     )
 

@@ -46,7 +46,7 @@ async def answer(request: dict[str, str]) -> dict[str, Any]:
         solution,
         folder,
         cache_dir=folder.with_name("packages"),
-        platform=rattler.Subdir(request["subdir"]),  # type: ignore[arg-type]
+        platform=rattler.Subdir(request["subdir"]),
         execute_link_scripts=False,
         show_progress=False,
         alternative_target_prefix=f"{PROGRAM_LINKS}/{tree_name(package, sha256)}",

@@ -245,8 +245,8 @@ def digest(folder: Path, paths: Iterable[Path]) -> str:
         elif path.is_dir():
             content = "folder"
         else:
-            with files.open_file(path) as file:
-                content = f"{path.stat().st_mode & 0o100} {hashlib.file_digest(file, 'sha256').hexdigest()}"  # type: ignore[arg-type]
+            with path.open("rb") as file:
+                content = f"{path.stat().st_mode & 0o100} {hashlib.file_digest(file, 'sha256').hexdigest()}"
         total.update(os.fsencode(f"{path.relative_to(folder)}\0{content}\0"))
     return total.hexdigest()
 
