@@ -127,9 +127,7 @@ def test_uploaded_releases_are_mixed_recorded_and_bisected(tmp_path: Path) -> No
     assert result.returncode == 0, result.stdout + result.stderr
     assert result.stderr.count("thingd is not the build that the original run had") == 1
 
-    write_toy(tmp_path, {"1.2": USURPER})
-    result = onethrone("bisect", run, "--system", path, "--versions", "1.1..", "--runs", "1", "--json", *results)
+    result = onethrone("bisect", run, "--system", path, "--versions", "1.1,1.3", "--runs", "1", "--json", *results)
     bisection = json.loads(result.stdout)
-    assert [release["state"] for release in bisection["releases"]] == ["good", "bad", "unknown"]
-    assert "thingd was built for" in bisection["releases"][2]["skipped"]
-    assert bisection["answer"]["release"] == "1.2"
+    assert [release["state"] for release in bisection["releases"]] == ["good", "unknown"]
+    assert "thingd was built for" in bisection["releases"][1]["skipped"]

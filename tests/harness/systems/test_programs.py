@@ -104,6 +104,13 @@ def test_an_uploaded_file_is_a_command_for_everybody_and_has_its_own_hash(tmp_pa
     assert user_dirs.programs().parent.stat().st_mode & 0o777 == 0o700
 
 
+def test_an_uploaded_module_has_the_name_of_its_key(tmp_path: Path) -> None:
+    (tmp_path / "v2.py").write_text("x = 1")
+    for name in ("raft_lib", "raft-lib"):
+        with fetched(Program(name, upload=str(tmp_path / "v2.py")), HOST) as tree:
+            assert (tree.path / f"{name}.py").read_text() == "x = 1"
+
+
 def test_an_uploaded_folder_has_nothing_from_outside_and_no_results(tmp_path: Path) -> None:
     for path in ("app/bin/run", "app/.git/HEAD", "app/results/x", "app/lib/results/kept", "secret/key"):
         (tmp_path / path).parent.mkdir(parents=True)
