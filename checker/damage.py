@@ -2,7 +2,8 @@
 
 The sentences are made from the fields of the violations, in the system's own words.  Wrong data is worst, then two
 leaders, then the broken rules that make those possible, then missed bounds.  Of two violations of one type, the one
-that lost more, lasted longer or was staler is worse, and otherwise the earlier one.
+that lost more, lasted longer or was staler is worse, and otherwise the earlier one.  A deposed leader's stale reads are
+worse than any others.
 
 >>> two = Violation("unique-leader", "", [], ["n1", "n2"], [], 16, code="two-leaders", numbers={"epoch": 1})
 >>> lost = Violation("durability", "", [], ["n1"], [], 63, code="lost-write", numbers={"lost": 35, "acknowledged": 164})
@@ -68,11 +69,12 @@ def damage_rank(promise: str, code: str) -> tuple[int, int]:
 def worst_first(results: Iterable[Result]) -> list[Violation]:
     """Returns the listed violations of the judged promises, worst first."""
 
-    def badness(violation: Violation) -> tuple[int, int, float, int]:
+    def badness(violation: Violation) -> tuple[int, int, bool, float, int]:
         extent = next(
             (violation.numbers[name] for name in ("lost", "duration_s", "age_s") if name in violation.numbers), 0
         )
-        return *damage_rank(violation.promise, violation.code), -extent, violation.time
+        from_deposed_leader = violation.code == "stale-read" and violation.leader is not None
+        return *damage_rank(violation.promise, violation.code), not from_deposed_leader, -extent, violation.time
 
     return sorted((v for r in results if r.judged and r.valid is False for v in r.violations), key=badness)
 
@@ -137,10 +139,19 @@ def _stale_reads(violations: Sequence[Violation], words: Vocabulary) -> str:
     servers = {server for violation in violations for server in violation.servers}
     deposed = len(servers) == 1 and all(violation.leader for violation in violations)
     reads = sum(int(violation.numbers.get("reads", 0)) for violation in violations)
-    return (
-        f"{f'Deposed {words.leader} ' if deposed else ''}{_servers(servers)} answered {plural(reads, 'stale read')}, "
-        f"{'up to ' if reads > 1 else ''}{format_age(violations[0].numbers.get('age_s', 0))} behind"
-    )
+    age_s = max(violation.numbers.get("age_s", 0) for violation in violations)
+    who = f"{f'Deposed {words.leader} ' if deposed else ''}{_servers(servers)}"
+    return f"{who} answered {plural(reads, 'stale read')}, {missing_writes(reads, age_s)}"
+
+
+def missing_writes(reads: int, age_s: float) -> str:
+    """Says how stale these reads were.  The server may have been further behind than the write that they missed.
+
+    >>> missing_writes(1, 0.19), missing_writes(2, 4.12), missing_writes(2, 0.0003)
+    ('missing a write 190 ms old', 'missing writes up to 4.1 s old', 'missing writes under 1 ms old')
+    """
+    writes = "a write" if reads == 1 else "writes up to" if age_s >= 0.001 else "writes"
+    return f"missing {writes} {format_age(age_s)} old"
 
 
 def _lost_writes(violations: Sequence[Violation], result: Result) -> str:

@@ -10,11 +10,11 @@ import msgspec
 
 from onethrone.checker.catalog import MEASURED_ONLY, OPT_IN, PROMISE_NAMES
 from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.damage import damage_of, worst_first
+from onethrone.checker.damage import damage_of, missing_writes, worst_first
 from onethrone.checker.history import History
 from onethrone.checker.inconclusive import RunFacts
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Reason, Result, Valid, format_age, seconds
+from onethrone.checker.results import Reason, Result, Valid, seconds
 from onethrone.checker.schema import UNSORTED_REPORTS, Bound
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 
@@ -229,7 +229,7 @@ def _describe_reads(result: Result, words: Vocabulary) -> str:
         return ""
     return (
         f"Stale reads, which the system does not claim to prevent: {stats['stale']} of {stats['checked']}, "
-        f"{'up to ' if stats['stale'] > 1 else ''}{format_age(stats['longest_stale_s'])} behind."
+        f"{missing_writes(stats['stale'], stats['longest_stale_s'])}."
     )
 
 

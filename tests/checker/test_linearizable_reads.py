@@ -105,7 +105,7 @@ def test_stale_reads_of_a_system_that_does_not_claim_the_promise_are_only_report
     assert (verdict.valid, result.status, result.violations) == (True, "reported", [])
     assert result.stats["stale_by_server"] == {"n3": 2}
     assert verdict.summary.startswith("Valid: ")
-    assert "Stale reads, which the system does not claim to prevent: 2 of 3, up to 500 ms behind." in verdict.summary
+    assert "does not claim to prevent: 2 of 3, missing writes up to 500 ms old." in verdict.summary
 
 
 def test_a_misspelled_claim_is_refused(tmp_path: Path) -> None:
@@ -132,7 +132,7 @@ def test_a_lost_value_does_not_hide_a_stale_read_of_another(tmp_path: Path) -> N
     lose_5(story)
     assert [damage.text for damage in story.check(tmp_path).damage] == [
         "Lost 1 of 4 acknowledged writes.",
-        "n1 answered 1 stale read, 3.3 s behind.",
+        "n1 answered 1 stale read, missing a write 3.3 s old.",
     ]
 
 
@@ -163,12 +163,12 @@ def test_thousands_of_stale_reads_are_a_few_violations_that_name_the_deposed_lea
             story.read(5, server, at=at, client=client)
     verdict = check(story.write(tmp_path / "history.jsonl"))
     assert [(v.servers, v.leader, v.numbers["reads"], v.numbers["age_s"]) for v in verdict.worst_first] == [
-        (["n3"], None, 1000, 0.6),
         (["n3"], "n2", 2000, 0.4),
+        (["n3"], None, 1000, 0.6),
         (["n1"], None, 1000, 0.02),
     ]
-    assert [fault["fault"] for fault in verdict.worst_first[1].faults] == ["f1"]
-    assert verdict.headline == "Invalid: n1 and n3 answered 4000 stale reads, up to 600 ms behind."
+    assert [fault["fault"] for fault in verdict.worst_first[0].faults] == ["f1"]
+    assert verdict.headline == "Invalid: n1 and n3 answered 4000 stale reads, missing writes up to 600 ms old."
     assert "(read mode: serializable)" in verdict.summary
 
 
@@ -178,7 +178,9 @@ def test_the_deposed_leader_is_found_in_the_group_that_clients_use(tmp_path: Pat
         if op.f == "state":
             op.value["group"] = "used"
     story.read(5, "n3", at=3.2)
-    assert story.check(tmp_path).damage[0].text == "Deposed leader n3 answered 1 stale read, 190 ms behind."
+    assert (
+        story.check(tmp_path).damage[0].text == "Deposed leader n3 answered 1 stale read, missing a write 190 ms old."
+    )
 
 
 @pytest.mark.parametrize(

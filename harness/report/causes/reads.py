@@ -27,7 +27,7 @@ def stale_read(group: Group, violation: Violation, proof: list[Op]) -> Cause | N
     age_s = numbers.get("age_s", 0)
     committed_at = invoke.time - round(age_s * 1e9)
     value, others = numbers.get("value"), int(numbers.get("reads", 1)) - 1
-    text = f"A client asks {host} for {value}, {format_age(age_s)} later, and {host} does not have it"
+    text = f"A client asks {host} for write {value}, now {format_age(age_s)} old, and {host} does not have it"
     text += f" (the stalest of {others + 1} reads)" if others else ""
     lines = [StoryLine(invoke.time, text, proof[-1].index, host), _commit_line(proof[0], value)]
     if violation.leader is not None:
