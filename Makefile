@@ -27,7 +27,7 @@ run: $(RUNTIME) host-packages ## A minute of chaos on five real hosts
 
 # A test is in the first tier unless it has one of these markers; pyproject.toml says what each one means.
 EXTRA := browser or compiler or containers or pypi or pypy or shells or slow or sudo or system
-ON_REQUEST := attach or benchmark or long_journey or vms
+ON_REQUEST := attach or benchmark or catalog or long_journey or vms
 
 test: $(TOOLS) host-packages ## Style, types, unit tests, journeys and a real run; needs only what `make run` needs
 	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
@@ -52,7 +52,7 @@ docs: $(TOOLS) ## Build the documentation site into build/site
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
 
 help: ## List these targets
-	@awk -F ':.*## ' '/^##@/ { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-11s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^##@/ { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
 
 clean: ## Remove the virtual environment, builds and caches
 	rm -rf $(VENV) build .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis
@@ -100,6 +100,9 @@ journeys: $(TOOLS) host-packages test-packages ## Every journey, with those that
 
 attach: $(TOOLS) host-packages test-packages ## Faults on ZooKeeper ensembles that systemd and podman run (12 minutes)
 	$(PYTEST) -m attach
+
+test-catalog: $(TOOLS) host-packages test-packages ## Each system of the catalog, and settings that must fail (1 hour)
+	$(PYTEST) -m catalog
 
 vms: $(TOOLS) host-packages test-packages ## Every kind of fault on virtual machines (40 minutes without KVM)
 	@tools/require qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils

@@ -1,0 +1,86 @@
+"""The files of the catalog: each is a valid and short example, and understands its system's real log."""
+
+from __future__ import annotations
+
+import ast
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.interface import Ensemble, Node, StateReport, SupportsTriggers, System, UnreadableLine
+from onethrone.harness.systems.toml_system import schema
+
+FILES = sorted(registry.CATALOG.glob("*.toml"))
+LOGS = Path(__file__).with_name("catalog_logs")
+"""Excerpts of the log of n2 in real runs, with its polls.  In each it follows, wins, is cut off, and follows again."""
+HOSTS = ("n1", "n2", "n3")
+
+
+def create(name: str, count: int = 3) -> System:
+    nodes = {f"n{sid}": Node(f"n{sid}", sid, f"10.42.0.{sid}") for sid in range(1, count + 1)}
+    return registry.create(name, None, Ensemble(nodes))
+
+
+def reports(name: str, *, polls: bool = True) -> list[StateReport]:
+    parser = create(name).log_parser("n2")
+    lines = [line for line in (LOGS / f"{name}.log").read_text().splitlines() if polls or '{"answer"' not in line]
+    parsed = [report for line in lines for report in parser.parse(line)]
+    assert not [report for report in parsed if isinstance(report, UnreadableLine)]
+    return [report for report in parsed if isinstance(report, StateReport)]
+
+
+def story(name: str, *, polls: bool = True) -> list[str]:
+    """The states that the excerpt shows, apart from votes."""
+    hosts = {create(name).identity(host): host for host in HOSTS}
+    return [
+        f"{report.role} {hosts[report.leader]} {report.epoch}" if report.leader else report.role
+        for report in reports(name, polls=polls)
+        if report.granted is None
+    ]
+
+
+@pytest.mark.parametrize("file", FILES, ids=lambda file: file.stem)
+def test_a_file_is_a_short_and_valid_example(file: Path) -> None:
+    lines = file.read_text().splitlines()
+    assert len(lines) <= 70
+    assert max(map(len, lines)) <= 120
+    assert lines[0].startswith("# ")
+    assert "unique-leader" in schema.read(file).claims
+    for count in (3, 5):
+        assert create(file.stem, count).lifecycle().files(f"n{count}")
+
+
+@pytest.mark.parametrize("script", sorted(registry.CATALOG.glob("*.py")), ids=lambda script: script.name)
+def test_a_script_is_used_and_has_the_syntax_of_python_3_9(script: Path) -> None:
+    assert any(f'"{script.name}"' in file.read_text() for file in FILES)
+    ast.parse(script.read_text(), feature_version=(3, 9))
+
+
+@pytest.mark.parametrize(
+    ("name", "states"),
+    [
+        ("mongodb", ["FOLLOWING n3 2", "LEADING n2 3", "LOOKING", "FOLLOWING n3 4"]),
+        ("nomad", ["FOLLOWING n1 10", "LOOKING", "LEADING n2 11", "LOOKING", "FOLLOWING n1 12"]),
+        ("consul", ["FOLLOWING n3 16", "LOOKING", "LEADING n2 18", "LOOKING", "FOLLOWING n3 21"]),
+    ],
+)
+def test_a_real_log_is_understood(name: str, states: list[str]) -> None:
+    assert story(name)[-len(states) :] == states
+
+
+@pytest.mark.parametrize(("name", "term"), [("mongodb", 3), ("nomad", 11), ("consul", 18)])
+def test_a_leadership_between_two_polls_is_seen(name: str, term: int) -> None:
+    assert story(name, polls=False)[-2:] == [f"LEADING n2 {term}", "LOOKING"]
+
+
+def test_a_dry_run_of_mongodb_is_no_vote() -> None:
+    votes = [(report.granted.epoch, report.granted.leader) for report in reports("mongodb") if report.granted]
+    assert votes == [(2, "10.42.0.3:27017"), (3, "10.42.0.2:27017")]
+
+
+@pytest.mark.parametrize("name", ["mongodb", "nomad", "consul"])
+def test_each_event_is_in_the_real_log(name: str) -> None:
+    system, log = create(name), (LOGS / f"{name}.log").read_text()
+    assert isinstance(system, SupportsTriggers)
+    assert [text for lines in system.events().values() for line in lines for text in line if text not in log] == []

@@ -1,0 +1,91 @@
+"""The systems of the catalog, under faults: none is accused, and each weakened setting is caught."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.history import read
+from onethrone.checker.verdict import Verdict, check
+from onethrone.harness.systems.registry import CATALOG
+
+pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.pypi, pytest.mark.timeout(1300)]
+
+SYSTEMS = sorted(file.stem for file in CATALOG.glob("*.toml"))
+OLDEST = ["mongodb@5.0.3", "nomad@1.3.14"]
+ISOLATE_LEADER = """
+{"schema": 3, "seed": 1, "servers": 3, "calm_s": 1, "majority_at_s": 2, "everyone_at_s": 30, "duration_s": 60,
+ "until": "converged",
+ "faults": [{"id": "f1", "kind": "partition", "shape": "isolate", "at_s": 1, "targets": "leader"}]}
+"""
+
+
+def judge(folder: Path, command: str) -> Verdict:
+    """Run an `onethrone` command that makes one run, on three hosts."""
+    program = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
+    arguments = [*command.split(), "--hosts", "lab:3", "--results", str(folder)]
+    process = subprocess.run([*program, *arguments], capture_output=True, text=True, timeout=1200, check=False)
+    assert process.returncode in (0, 1, 2), process.stdout + process.stderr
+    return check(folder / "latest")
+
+
+def calm_writes(run: Path) -> list[bool]:
+    """For each write that was invoked while no fault was active, whether it was acknowledged."""
+    active: set[str] = set()
+    acknowledged: dict[int, bool] = {}
+    for op in read(run):
+        if op.process == "nemesis" and (op.type, op.value["step"]) == ("invoke", "start"):
+            active.add(op.value["fault"])
+        elif op.process == "nemesis" and op.type != "invoke" and op.value["step"] == "stop":
+            active.discard(op.value["fault"])
+        elif op.f == "create" and (op.value in acknowledged or (op.type == "invoke" and not active)):
+            acknowledged[op.value] = op.type == "ok"
+    return list(acknowledged.values())
+
+
+def assert_not_accused(verdict: Verdict, run: Path) -> None:
+    """A run on a busy machine may be unknown, but then for that reason alone."""
+    assert verdict.violations == []
+    assert all("CPU time" in reason for reason in verdict.reasons), verdict.reasons
+    writes = calm_writes(run)
+    assert 2 * sum(writes) >= len(writes)
+
+
+def test_consul_replaces_a_leader_that_is_cut_off(tmp_path: Path) -> None:
+    schedule = tmp_path / "schedule.json"
+    schedule.write_text(ISOLATE_LEADER)
+    verdict = judge(tmp_path, f"run --system consul --schedule {schedule}")
+    assert_not_accused(verdict, tmp_path / "latest")
+    states = [op.value for op in read(tmp_path / "latest") if op.f == "state"]
+    assert len({state["epoch"] for state in states if state["established"]} - {None}) >= 2
+
+
+@pytest.mark.catalog
+@pytest.mark.parametrize("system", [*SYSTEMS, *OLDEST])
+def test_a_drawn_run_does_not_accuse(system: str, tmp_path: Path) -> None:
+    assert_not_accused(judge(tmp_path, f"run --system {system} --seed 1"), tmp_path / "latest")
+
+
+@pytest.mark.catalog
+@pytest.mark.parametrize("system", SYSTEMS)
+def test_preflight_does_not_accuse(system: str, tmp_path: Path) -> None:
+    assert_not_accused(judge(tmp_path, f"preflight --system {system}"), tmp_path / "latest")
+
+
+@pytest.mark.catalog
+@pytest.mark.parametrize(
+    ("system", "setting", "promise"),
+    [
+        ("mongodb", "w=1", "durability"),
+        ("mongodb", "read_concern=local", "linearizable-reads"),
+        ("consul", "reads=stale", "linearizable-reads"),
+        ("etcd", "reads=serializable", "linearizable-reads"),
+    ],
+)
+def test_a_weaker_setting_breaks_a_promise(system: str, setting: str, promise: str, tmp_path: Path) -> None:
+    broken = judge(tmp_path, f"preflight --system {system} --set {setting}").broken
+    assert promise in broken
+    assert set(broken) <= {"durability", "linearizable-reads"}
