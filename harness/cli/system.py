@@ -26,8 +26,8 @@ from onethrone.harness.plan.schema import HostsPlan, Plan, system_of
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs import consent
-from onethrone.harness.systems import notation
-from onethrone.harness.systems.interface import Node, System
+from onethrone.harness.systems import notation, uploads
+from onethrone.harness.systems.interface import Node, System, programs_of
 
 if TYPE_CHECKING:
     from onethrone.harness.experiments.system_check.check import SystemCheck
@@ -154,6 +154,9 @@ def _validate(under_test: System, described: str, as_json: bool) -> int:
     claims = under_test.profile().claims
     for host in (f"n{sid}" for sid in range(1, SERVERS + 1)):
         under_test.log_parser(host)
+    for program in programs_of(under_test, "n1"):
+        if program.upload:
+            uploads.require(Path(program.upload))
     judged = [claim for claim in claims if claim.kind != "reported"]
     if as_json:
         click.echo(json.dumps({"claims": [claim.promise for claim in judged], "findings": [], "exit_code": 0}))

@@ -22,16 +22,21 @@ IGNORED = (".git", ".venv", "__pycache__", "results")
 """Folders that are left out at the top of an upload.  `__pycache__` and runs are left out at any depth."""
 
 
+def require(source: Path) -> None:
+    """Raise UnavailableProgram unless the source is a file or a folder."""
+    if not (os.path.isfile(source) or os.path.isdir(source)):
+        raise UnavailableProgram(
+            f"there is no file or folder {source} to upload", remedy="Build it, or correct the path."
+        )
+
+
 def sha256(source: Path) -> str:
     """The hash of a folder, or that of a file as `sha256sum` prints it.  Raises UnavailableProgram."""
+    require(source)
     try:
         with progress.working(f"reading {source}"):
             if source.is_dir():
                 return digest(source, _contents(source))
-            if not source.is_file():
-                raise UnavailableProgram(
-                    f"there is no file or folder {source} to upload", remedy="Build it, or correct the path."
-                )
             with source.open("rb") as file:
                 return hashlib.file_digest(file, "sha256").hexdigest()
     except OSError as error:

@@ -27,6 +27,7 @@ _PATH_BYTES_MAX = 4096
 _VERSION = "{version}"
 _WORD = r"[A-Za-z_/][\w./+-]*"
 _SIMPLE_COMMAND = re.compile(rf"\s*(?:exec +)?({_WORD})(?: [^;&|\n]*)?\s*", re.ASCII)
+_FIRST_EXEC = re.compile(rf"\s*exec +({_WORD})\s", re.ASCII)
 _FINAL_EXEC = re.compile(r"(?:^|\n|&& )exec +([A-Za-z_][\w.+-]*)(?: [^;&|\n]*)?\s*\Z", re.ASCII)
 _MAY_FIND_MORE = re.compile(r"PATH|(?:^|[\s;&|(])(?:\.|source|eval|exec|exit)\s")
 _SHELL_WORDS = re.compile(r"cd|command|eval|exec|exit|export|read|set|source|trap|ulimit|umask|wait")
@@ -121,7 +122,7 @@ def command_of(script: str) -> str:
     ('thingd', 'thingd', '')
     """
     script = script.replace("\\\n", " ")
-    if match := _SIMPLE_COMMAND.fullmatch(script):
+    if match := _SIMPLE_COMMAND.fullmatch(script) or _FIRST_EXEC.match(script):
         is_relative = "/" in match[1] and not match[1].startswith("/")
         return "" if is_relative or _SHELL_WORDS.fullmatch(match[1]) else match[1]
     match = _FINAL_EXEC.search(script)

@@ -154,7 +154,7 @@ def test_the_first_good_release_is_named_also_after_a_kill(
         (("{run}", "--versions", "0.3.17..0.3.11"), "--versions: 0.3.17 is newer than 0.3.11"),
         (("{run}", "--versions", "0.3.17"), "--versions: '0.3.17' is one release; give two or more"),
         (("{run}", "--versions", "0.3.11..0.3.17", "--promise", "durable"), "did you mean durability?"),
-        (("{run}", "--versions", "3.4..3.9", "--system", "etcd"), "etcd has no releases to fetch"),
+        (("{run}", "--versions", "3.4..3.9", "--system", "zookeeper"), "zookeeper has no releases to fetch"),
         (("{run}/schedule.json", "--versions", "1,2", "--system", "pysyncobj", "--promise", "votes"), "no release '1'"),
         (("{run}/nowhere", "--versions", "1,2"), "there is no such file or folder"),
         (("{run}", "--versions", "1..3", "--install", "get {{version}}"), "--install needs a list"),

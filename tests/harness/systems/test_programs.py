@@ -10,8 +10,10 @@ import threading
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from onethrone.harness import UsageError
+from onethrone.harness.cli.system import system as system_command
 from onethrone.harness.common import signals, user_dirs
 from onethrone.harness.plan import trust
 from onethrone.harness.systems import conda, program_cache, registry
@@ -203,6 +205,7 @@ def test_a_bad_entry_is_refused_with_its_line(tmp_path: Path, entry: str, messag
         ("exec /home/me/thingd \\\n  --id 1\n", "/home/me/thingd"),
         ("mkdir -p db && exec thingd", "thingd"),
         ("mkdir -p db\nexec thingd -v", "thingd"),
+        ("exec thingd -c 'a; b'", "thingd"),
         ("exec ./run.sh", ""),
         ("{programs}/thingd", ""),
         ("GOGC=50 thingd", ""),
@@ -215,6 +218,12 @@ def test_a_bad_entry_is_refused_with_its_line(tmp_path: Path, entry: str, messag
 )
 def test_the_command_of_start_is_checked_only_if_it_is_certain(start: str, command: str) -> None:
     assert programs.command_of(start) == command
+
+
+def test_system_check_refuses_an_upload_that_is_not_there(tmp_path: Path) -> None:
+    path = write_toy(tmp_path, {"1.1": ""})
+    assert CliRunner().invoke(system_command, ["check", str(path)]).exception is None
+    assert isinstance(CliRunner().invoke(system_command, ["check", f"{path}@1.2"]).exception, UnavailableProgram)
 
 
 def test_the_releases_of_an_upload_are_the_builds_that_exist(tmp_path: Path) -> None:
