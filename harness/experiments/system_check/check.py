@@ -97,7 +97,7 @@ def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck
     log_check = LogCheck(system, list(nodes), logs_of_run(folder, system, nodes))
     findings = list(log_check.findings())
     if not trial.began(ops):
-        findings = [*_failed_start(outcome, log_check), *(findings if _printed_much(log_check) else ())]
+        findings = [*_failed_start(outcome, ops, log_check), *(findings if _printed_much(log_check) else ())]
     elif outcome.failure:
         findings.append(Finding("Start", "problem", "ended-early", "the run", outcome.failure.partition("\n")[0]))
     else:
@@ -105,7 +105,7 @@ def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck
         findings += trial.check_clients(ops, list(nodes)) if system.clients() else ()
         findings += trial.check_commands(ops, system)
         findings += trial.check_times(ops, rounds, outcome.verdict, system.profile())
-        findings += trial.check_promises(outcome.verdict, system.profile(), explain.claim_needs(system))
+        findings += trial.check_promises(ops, outcome.verdict, explain.claim_needs(system))
     result = msgspec.structs.replace(_result(log_check, findings), run=str(folder))
     judged = trial.began(ops) or outcome.interrupted or outcome.repair
     return msgspec.structs.replace(result, exit_code=(judged and outcome.exit_code) or result.exit_code), outcome
@@ -116,10 +116,10 @@ def _printed_much(log_check: LogCheck) -> bool:
     return any(log.last_poll or log.lines or len(log.samples) > 2 for log in log_check.logs.values())
 
 
-def _failed_start(outcome: RunOutcome, log_check: LogCheck) -> Iterator[Finding]:
-    remedy = "If the servers only need more time, raise boot_s."
-    stops = [op.value for op in history.read(outcome.folder.path) if op.f == "stopped"]
-    if any(stop.get("code") in (126, 127) for stop in stops):
+def _failed_start(outcome: RunOutcome, ops: Sequence[history.Op], log_check: LogCheck) -> Iterator[Finding]:
+    led = any(op.f == "state" and op.value["established"] for op in ops)
+    remedy = "" if led or not _printed_much(log_check) else "If the servers only need more time, raise boot_s."
+    if any(op.f == "stopped" and op.value.get("code") in (126, 127) for op in ops):
         remedy = "A program cannot be run. Lab hosts hide /home, /root, /tmp and /var/tmp: upload it with [programs]."
     yield Finding("Start", "problem", "no-start", "the cluster", outcome.failure.partition("\n")[0], remedy)
     yield from log_check.last_words()

@@ -244,7 +244,7 @@ def _check_stored(ops: Sequence[Op], epoch_word: str) -> Finding:
 def check_times(ops: Sequence[Op], rounds: Sequence[Round], verdict: Verdict, profile: Profile) -> Iterator[Finding]:
     """The measured times, beside those that the system states."""
     for round_ in rounds:
-        if round_.fault in (KILL, CUT):
+        if round_.fault in (KILL, CUT) and round_.without_leader_ms != 0:  # 0: it hit another group's leader
             yield _check_failover(round_, profile.detect_s)
     if (boot_s := _boot_s(ops)) is not None:
         yield _against_bound("boot", boot_s, profile.boot_bound_s, "boot_s")
@@ -297,13 +297,14 @@ def _against_bound(subject: str, took_s: float, bound_s: float, name: str) -> Fi
 # ---- promises --------------------------------------------------------------------------------------------------------
 
 
-def check_promises(verdict: Verdict, profile: Profile, needs: Mapping[str, str] | None) -> Iterator[Finding]:
+def check_promises(ops: Sequence[Op], verdict: Verdict, needs: Mapping[str, str] | None) -> Iterator[Finding]:
     """Which promises a run can judge, and why it cannot judge the others.
 
     Args:
         needs: For a system in a file, each promise that a file may claim, with what this one lacks for it or "".
     """
-    unclaimed = {claim.promise: claim.why for claim in profile.claims if claim.kind == "reported"}
+    run = ops[0].value
+    unclaimed = {name: run["why"].get(name) or "the system does not claim it" for name in run["unjudged"]}
     for result in verdict.results:
         if result.name in MEASURED_ONLY:
             continue
@@ -320,7 +321,7 @@ def check_promises(verdict: Verdict, profile: Profile, needs: Mapping[str, str] 
 
 def _check_claim(result: Result, *, explicit: bool) -> Finding:
     """A plug-in claims whatever it does not mention, so only an `explicit` claim must be one that can be judged."""
-    reasons = "; ".join(result.reasons[:2])
+    reasons = "; ".join(result.reasons[:2]) or "the system does not claim it"
     if not result.judged:
         level: Level = "problem" if explicit else "note"
         return Finding("Promises", level, "cannot-judge", result.name, f"cannot be judged: {reasons}")
@@ -336,7 +337,7 @@ def _check_claim(result: Result, *, explicit: bool) -> Finding:
 
 def _check_unclaimed(result: Result, lacks: str) -> Finding:
     if lacks or result.valid is not True:
-        why = f"it {lacks}" if lacks else result.violations[0].message if result.violations else result.reasons[0]
+        why = f"it {lacks}" if lacks else result.violations[0].message if result.violations else "; ".join(result.reasons[:1])
         return Finding("Promises", "note", "not-claimed", result.name, f"not claimed; {why}")
     took_s = _measured_s(result)
     claim = "always" if took_s is None else f"{max(5, math.ceil(2 * MARGIN * took_s))}s"
