@@ -74,6 +74,7 @@ from onethrone.harness.watch import screen
 from onethrone.harness.workloads.registers import UnusableClients, Workload
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import UndoFailure
 
@@ -86,6 +87,9 @@ REFUSALS: dict[type, str] = {
     UnusableClients: "the client does not start",
     programs.UnrunnableCommand: "a server's command cannot be run",
 }
+
+EXIT_GRACE_S = 5.0
+"""Seconds that a run waits for the other servers to exit, once one has exited at the start."""
 
 WRITE_OUTCOMES = {"ok": "acknowledged", "fail": "failed", "info": "with an unknown outcome"}
 JOIN_ROUNDS = 3
@@ -488,23 +492,30 @@ class _Phases:
         self,
         condition: Callable[[ClusterMonitor, Sequence[str]], bool],
     ) -> None:
-        """Raises HarnessError if the condition does not hold for all servers in time, or if all of them have exited."""
-        reached = self.monitor.wait(
-            lambda current: condition(current, self.names) or current.all_exited(self.names), self.plan.time.start_s
-        )
-        if not reached or self.monitor.all_exited(self.names):
+        """Raises HarnessError if the condition does not hold for all servers in time, or if one has exited."""
+        monitor, names = self.monitor, self.names
+        reached = monitor.wait(lambda _: condition(monitor, names) or bool(self.exited()), self.plan.time.start_s)
+        if self.exited():  # the others may be about to exit for the same reason
+            monitor.wait(lambda _: monitor.all_exited(names), EXIT_GRACE_S)
+        if self.exited() or not reached:
             self.fail_without_leader()
+
+    def exited(self) -> list[str]:
+        """The servers that are gone before the first fault.  An attached one may be restarted by its own service."""
+        exited = [name for name in self.names if self.monitor.all_exited([name])]
+        return exited if len(exited) == len(self.names) or not self.plan.attach.enabled else []
 
     def fail_without_leader(self) -> NoReturn:
         """No first leader came: finds out whether the servers can be blamed, and ends the run."""
         start_s, situation = self.plan.time.start_s, self.monitor.describe(self.names)
         why = f"not every server follows one leader {start_s:g} s after the start"
         remedy = f"Look at the servers' logs in {self.folder.path}; [time] start_s gives them longer."
-        if self.monitor.all_exited(self.names):
-            why = "every server ended before there was a leader"
+        if exited := self.exited():
+            who = "every server" if len(exited) == len(self.names) else join_names(exited)
+            why = f"{who} ended before there was a leader"
             remedy = f"Look at the servers' logs in {self.folder.path}."
-            if line := self.deployment.exit_reason(self.names[0]):
-                remedy += f" That of {self.names[0]} says: {line}"
+            if line := self.deployment.exit_reason(exited[0]):
+                remedy += f" That of {exited[0]} says: {line}"
         self.refuse_unrunnable()
         unreadable = self.unreadable_logs()
         # The servers hold the ports that are to be tried.

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
@@ -18,7 +19,13 @@ from onethrone.harness.systems.interface import LogParser, System
 from onethrone.harness.systems.mixed import MixedSystem
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.log import PatternLogParser
+from onethrone.harness.systems.toml_system.patterns import Text
+from onethrone.harness.systems.toml_system.state import ROLE_KEYS
 from onethrone.harness.systems.toml_system.system import TomlSystem
+
+
+_ELECTION_KEY = re.compile(r"(state|role|term|epoch|leader|primary|master|vote|voted_?for)(_?(id|addr\w*|str|name))?$")
+_DEPTH_MAX = 8
 
 
 class Match(NamedTuple):
@@ -26,6 +33,10 @@ class Match(NamedTuple):
 
     keys: tuple[str, ...]
     values: dict[str, str | int]
+
+    @property
+    def has_role(self) -> bool:
+        return any(key in ROLE_KEYS for key in self.keys)
 
     def __str__(self) -> str:
         return " ".join(["+".join(self.keys), *(f"{name}={value}" for name, value in self.values.items())])
@@ -60,6 +71,25 @@ def split_line(line: str) -> tuple[str, str | None]:
     with contextlib.suppress(*JSON_ERRORS):
         return output, msgspec.json.decode(own_line, type=_Poll).answer or ""
     return output, None
+
+
+def election_fields(answer: str) -> str:
+    """The fields of a JSON answer that seem to be about the election, with their paths; "" if there are none.
+
+    >>> election_fields('{"uptime": 7, "raft": {"state": "Leader", "term": 3}}')
+    '... raft.state: "Leader", raft.term: 3 ...'
+    """
+    fields = [field for document in Text(answer).documents for field in _fields(document, "", 0)]
+    shown = [f"{path}: {json.dumps(value)}" for path, value in fields if _ELECTION_KEY.search(path.lower())]
+    return f"... {', '.join(shown)} ..." if shown else ""
+
+
+def _fields(value: object, path: str, depth: int) -> Iterator[tuple[str, object]]:
+    if not isinstance(value, dict | list):
+        yield path.removeprefix("."), value
+    elif depth < _DEPTH_MAX:
+        for key, item in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _fields(item, f"{path}.{key}" if isinstance(key, str) else f"{path}[{key}]", depth + 1)
 
 
 def poll_lines(parser: LogParser, answer: str) -> list[str]:

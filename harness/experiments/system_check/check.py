@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -20,6 +21,7 @@ from onethrone.harness.experiments.system_check import trial
 from onethrone.harness.experiments.system_check.findings import Finding, format_findings
 from onethrone.harness.experiments.system_check.logs import ExplainedLine, LogCheck, Logs
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
+from onethrone.harness.results import log_index
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.systems import explain
 from onethrone.harness.systems.interface import Node, System
@@ -97,7 +99,8 @@ def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck
     log_check = LogCheck(system, list(nodes), logs_of_run(folder, system, nodes))
     findings = list(log_check.findings())
     if not trial.began(ops):
-        findings = [*_failed_start(outcome, ops, log_check), *(findings if _printed_much(log_check) else ())]
+        ran = all(op.value.get("asked") for op in ops if op.f == "stopped")  # else the patterns are not to blame
+        findings = [*_failed_start(outcome, ops, log_check, trial.start_limit_s(plan)), *(findings if ran else ())]
     elif outcome.failure:
         findings.append(Finding("Start", "problem", "ended-early", "the run", outcome.failure.partition("\n")[0]))
     else:
@@ -111,18 +114,23 @@ def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck
     return msgspec.structs.replace(result, exit_code=(judged and outcome.exit_code) or result.exit_code), outcome
 
 
-def _printed_much(log_check: LogCheck) -> bool:
-    """Whether the patterns had anything to match.  A server that exits at once prints a line or two."""
-    return any(log.last_poll or log.lines or len(log.samples) > 2 for log in log_check.logs.values())
-
-
-def _failed_start(outcome: RunOutcome, ops: Sequence[history.Op], log_check: LogCheck) -> Iterator[Finding]:
-    led = any(op.f == "state" and op.value["established"] for op in ops)
-    remedy = "" if led or not _printed_much(log_check) else "If the servers only need more time, raise boot_s."
-    if any(op.f == "stopped" and op.value.get("code") in (126, 127) for op in ops):
+def _failed_start(
+    outcome: RunOutcome, ops: Sequence[history.Op], log_check: LogCheck, start_s: float
+) -> Iterator[Finding]:
+    """Why the cluster did not start, and how the logs end that may show it."""
+    exits = {str(op.process): op.value.get("code") for op in ops if op.f == "stopped" and not op.value.get("asked")}
+    timed_out = not exits and any(op.f == "stopped" and op.time > start_s * 1e9 for op in ops)
+    remedy = "If the servers only need more time, raise boot_s." if timed_out else ""
+    if {126, 127} & {*exits.values()}:
         remedy = "A program cannot be run. Lab hosts hide /home, /root, /tmp and /var/tmp: upload it with [programs]."
     yield Finding("Start", "problem", "no-start", "the cluster", outcome.failure.partition("\n")[0], remedy)
-    yield from log_check.last_words()
+    counts = dict.fromkeys(exits, sys.maxsize)
+    if timed_out:  # later lines are about the shutdown
+        counts = dict.fromkeys(log_check.logs, 0)
+        for batch in log_index.read(outcome.folder.path):
+            if batch.until <= start_s * 1e9 and batch.host in counts:
+                counts[batch.host] += batch.count
+    yield from log_check.last_words(counts)
 
 
 def _result(log_check: LogCheck, findings: list[Finding]) -> SystemCheck:

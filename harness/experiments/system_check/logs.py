@@ -6,6 +6,7 @@ a server may reveal its name only in its own log.
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -15,7 +16,7 @@ import msgspec
 
 from onethrone.checker.plural import plural
 from onethrone.harness import describe_unexpected
-from onethrone.harness.experiments.system_check.findings import Finding, Level, shorten
+from onethrone.harness.experiments.system_check.findings import QUOTE_MAX, Finding, Level, shorten
 from onethrone.harness.systems import explain
 from onethrone.harness.systems.interface import (
     ReportedError,
@@ -78,7 +79,7 @@ class ExplainedLine(msgspec.Struct, frozen=True):
 class ServerLog:
     """What the parser of one server finds in its log."""
 
-    def __init__(self, system: System, host: str) -> None:
+    def __init__(self, system: System, host: str, lines: Iterable[str]) -> None:
         self.host = host
         self.parser = system.log_parser(host)
         explain.assume_ready(self.parser)
@@ -92,13 +93,15 @@ class ServerLog:
         self.events: Counter[str] = Counter()
         self._event_lines = events_of(system, host)
         self._event_progress = dict.fromkeys(self._event_lines, 0)
+        self._poll_matches: list[explain.Match] = []
+        for line in lines:
+            self._feed(line)
 
     @property
     def states(self) -> list[StateReport]:
         return [report for line in self.lines for report in line.reports if isinstance(report, StateReport)]
 
-    def feed(self, line: str) -> None:
-        """Parse the next line."""
+    def _feed(self, line: str) -> None:
         self.count += 1
         try:
             reports = list(self.parser.parse(line))
@@ -109,13 +112,16 @@ class ServerLog:
         self._match_events(line)
         reports = [report for report in reports if isinstance(report, StateReport | ReportedError | UnreadableLine)]
         matches = explain.last_matches(self.parser)
-        if (reports or (matches and poll is None)) and len(self.lines) < KEPT_MAX:  # polls repeat themselves
+        repeats = poll is not None and matches == self._poll_matches
+        self._poll_matches = self._poll_matches if poll is None else matches
+        if (reports or (matches and not repeats)) and len(self.lines) < KEPT_MAX:
             text = output if poll is None else f"poll: {poll}"
             self.lines.append(ParsedLine(self.count, text[:LINE_MAX], matches, reports))
 
     def _split(self, line: str) -> tuple[str, str | None]:
         if explain.has_patterns(self.parser):
-            return explain.split_line(line)
+            output, poll = explain.split_line(line)
+            return output, explain.election_fields(poll) or poll if poll and len(poll) > QUOTE_MAX else poll
         return (self.parser.unwrap(line) if isinstance(self.parser, SupportsUnwrap) else line), None
 
     def _sample(self, output: str, poll: str | None) -> None:
@@ -146,13 +152,11 @@ class LogCheck:
     def __init__(self, system: System, hosts: Sequence[str], logs: Logs) -> None:
         self._system = system
         self._profile = system.profile()
+        self._readers = logs
         self._complete = set(logs) == set(hosts)
         self._from_file = explain.has_patterns(system.log_parser(hosts[0]))
         for _ in range(2 if self._from_file else 1):  # the first pass learns the names that servers report
-            self.logs = {host: ServerLog(system, host) for host in logs}
-            for host, read in logs.items():
-                for line in read():
-                    self.logs[host].feed(line)
+            self.logs = {host: ServerLog(system, host, read()) for host, read in logs.items()}
         self.names = {host: explain.names(system, host) for host in hosts}
         self._hosts = {system.identity(host): host for host in hosts}
 
@@ -210,10 +214,11 @@ class LogCheck:
         yield from self._check_inferred_epochs()
         yield from self._check_events()
 
-    def last_words(self) -> Iterator[Finding]:
-        """How each log ends, for a cluster that did not start.  Logs that end alike are shown once."""
+    def last_words(self, counts: Mapping[str, int]) -> Iterator[Finding]:
+        """How the logs of these hosts end, each after its given number of lines.  Those alike are shown once."""
         alike: dict[str, list[ServerLog]] = {}
-        for log in self.logs.values():
+        for host in (host for host in self._readers if host in counts):
+            log = ServerLog(self._system, host, itertools.islice(self._readers[host](), counts[host]))
             alike.setdefault(_VARIABLE.sub("", "\n".join([*log.last_lines, log.last_poll or ""])), []).append(log)
         for log, *others in alike.values():
             subject = log.host + (f" (likewise {join_names([other.host for other in others])})" if others else "")
@@ -240,21 +245,26 @@ class LogCheck:
             message = f"{host} uses it in line {line.number}, but no server has this name"
             yield Finding("Names", level, "unknown-name", repr(name), message, remedy, (line.text,))
         for name in dict.fromkeys(name for names in self.names.values() for name in names):
-            hosts = [host for host, names in self.names.items() if name in names]
-            if len(hosts) > 1 and any(name == match.values.get("alias") for match in self._matches()):
+            hosts = [host for host in self.logs if name in self.names[host]]
+            if len(hosts) > 1 and any(name == match.values.get("alias") for match in self._matches(hosts)):
                 message = f"{join_names(hosts)} each report it as their own name"
                 remedy = "Let `alias` match only a line in which a server names itself."
                 yield Finding("Names", "problem", "shared-name", repr(name), message, remedy)
 
-    def _matches(self) -> Iterator[explain.Match]:
-        return (match for log in self.logs.values() for line in log.lines for match in line.matches)
+    def _matches(self, hosts: Iterable[str]) -> Iterator[explain.Match]:
+        return (match for host in hosts for line in self.logs[host].lines for match in line.matches)
 
     def _check_states(self) -> Iterator[Finding]:
-        if not self.shows_leader:
+        silent = [host for host, log in self.logs.items() if not log.states]
+        if held := [host for host in silent if any(match.has_role for match in self._matches([host]))]:
+            message = "patterns match, but the server never counts as started"
+            remedy = "Check `ready`, `init` and `after_start`: each has to exit with 0."
+            yield Finding("Patterns", "problem", "never-ready", join_names(held), message, remedy)
+        elif not self.shows_leader:
             quotes = self._near_misses((), _ELECTION_WORDS, 2 * NEAR_MISSES)
             message = "no line shows a leader" + ("; these lines look like an election" if quotes else "")
             yield Finding("Patterns", "problem", "no-leader", join_names(list(self.logs)), message, quotes=quotes)
-        elif silent := [host for host, log in self.logs.items() if not log.states]:
+        elif silent:
             remedy = "Every server has to report a state, or the run cannot tell that it has started."
             yield Finding("Patterns", "problem", "no-state", join_names(silent), "no line shows a state", remedy)
         for host, log in self.logs.items():

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.catalog import MEASURED_ONLY
+from onethrone.checker.catalog import MEASURED_ONLY, OPT_IN
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Result
@@ -43,15 +43,18 @@ MARGIN = 2.0
 
 def run_trial(plan: Plan, results: Path, progress: Progress) -> RunOutcome:
     """Run the plan's system through the faults.  Raises UsageError as `execute` does."""
-    system = system_of(plan)
-    bounds = run_op_value(plan, system, ensemble_of(plan))["bounds"]
-    start_s = min(plan.time.start_s, math.ceil(bounds["boot_s"] + bounds["convergence_s"]))
-    time = msgspec.structs.replace(plan.time, start_s=float(start_s), collect_s=COLLECT_S)
+    time = msgspec.structs.replace(plan.time, start_s=start_limit_s(plan), collect_s=COLLECT_S)
     with tempfile.TemporaryDirectory(prefix="onethrone-") as folder:
         file = Path(folder, "schedule.json")
-        schedule_for(system, host_names(plan)).save(file)
+        schedule_for(system_of(plan), host_names(plan)).save(file)
         nemesis = msgspec.structs.replace(plan.nemesis, schedule=str(file))
         return execute(plan.replace(time=time, nemesis=nemesis), results, progress, refuse_logs=False)
+
+
+def start_limit_s(plan: Plan) -> float:
+    """How long to wait for a first leader: what the system says that it needs, and never longer than a run would."""
+    bounds = run_op_value(plan, system_of(plan), ensemble_of(plan))["bounds"]
+    return min(plan.time.start_s, float(math.ceil(bounds["boot_s"] + bounds["convergence_s"])))
 
 
 def schedule_for(system: System, hosts: Sequence[str]) -> Schedule:
@@ -304,7 +307,8 @@ def check_promises(ops: Sequence[Op], verdict: Verdict, needs: Mapping[str, str]
         needs: For a system in a file, each promise that a file may claim, with what this one lacks for it or "".
     """
     run = ops[0].value
-    unclaimed = {name: run["why"].get(name) or "the system does not claim it" for name in run["unjudged"]}
+    names = [*run["unjudged"], *(name for name in OPT_IN if name not in run.get("claimed", ()))]
+    unclaimed = {name: run["why"].get(name) or "the system does not claim it" for name in names}
     for result in verdict.results:
         if result.name in MEASURED_ONLY:
             continue
@@ -321,7 +325,7 @@ def check_promises(ops: Sequence[Op], verdict: Verdict, needs: Mapping[str, str]
 
 def _check_claim(result: Result, *, explicit: bool) -> Finding:
     """A plug-in claims whatever it does not mention, so only an `explicit` claim must be one that can be judged."""
-    reasons = "; ".join(result.reasons[:2]) or "the system does not claim it"
+    reasons = "; ".join(result.reasons[:2])
     if not result.judged:
         level: Level = "problem" if explicit else "note"
         return Finding("Promises", level, "cannot-judge", result.name, f"cannot be judged: {reasons}")
@@ -337,7 +341,13 @@ def _check_claim(result: Result, *, explicit: bool) -> Finding:
 
 def _check_unclaimed(result: Result, lacks: str) -> Finding:
     if lacks or result.valid is not True:
-        why = f"it {lacks}" if lacks else result.violations[0].message if result.violations else "; ".join(result.reasons[:1])
+        why = (
+            f"it {lacks}"
+            if lacks
+            else result.violations[0].message
+            if result.violations
+            else "; ".join(result.reasons[:1])
+        )
         return Finding("Promises", "note", "not-claimed", result.name, f"not claimed; {why}")
     took_s = _measured_s(result)
     claim = "always" if took_s is None else f"{max(5, math.ceil(2 * MARGIN * took_s))}s"

@@ -10,9 +10,11 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import Op
+from onethrone.checker.results import Reason, Result
+from onethrone.checker.verdict import Verdict
 from onethrone.harness.experiments.system_check import trial
 from onethrone.harness.experiments.system_check.findings import Finding
-from onethrone.harness.systems import registry
+from onethrone.harness.systems import explain, registry
 from onethrone.harness.systems.interface import Ensemble, Node, System
 from onethrone.nemesis import schedule as schedules
 from tests.journeys.command import CommandResult, onethrone
@@ -135,6 +137,16 @@ def test_a_saved_answer_is_parsed_as_a_whole() -> None:
     assert '| {"term": 5, "role": "Leader"}' in check(POLLED, options=["--poll=status"]).expect(2).stdout
 
 
+def test_a_long_answer_is_shown_by_its_fields_about_the_election() -> None:
+    Path("status").write_text(json.dumps({"config": "x" * 500, "raft": {"role": "leader", "term": 5}}))
+    assert 'raft.role: "leader", raft.term: 5' in check(POLLED, options=["--poll=status"]).expect(2).stdout
+
+
+def test_a_server_that_never_gets_ready_is_not_blamed_on_the_patterns() -> None:
+    result = check(THING, 'onethrone> {"started": 7, "held": true}\nI lead term 1\n', options=["--json"]).expect(2)
+    assert [finding["code"] for finding in result.json["findings"] if finding["level"] == "problem"] == ["never-ready"]
+
+
 @pytest.mark.parametrize("options", [["--hosts=lab:3"], ["--addresses=a,b"], ["--set=w=1"], ["--log=none"]])
 def test_wrong_options_are_refused(options: list[str]) -> None:
     check(THING, "", options=options).expect(254)
@@ -202,11 +214,30 @@ def test_a_request_to_step_down_is_checked_by_its_effect(outcome: Any, role: str
     assert [finding.code for finding in trial.check_commands(ops, thing())] == [code]
 
 
+def test_each_promise_is_judged_or_says_why_not() -> None:
+    run = {"unjudged": ["votes", "convergence"], "why": {}}
+    unread = Result("stepping-down", "unknown", unknown=[Reason("not-reported", "no report")], judged=False)
+    results = [
+        Result("unique-leader", True),
+        Result("votes", "unknown", judged=False),
+        Result("linearizable-reads", True, judged=False),
+        Result("convergence", True, stats={"bound_s": 9, "longest_without_leader_s": 2.5}, judged=False),
+        unread,
+    ]
+    needs = explain.claim_needs(thing(POLLED))
+    ops, verdict = [Op(0, 0, "controller", "info", "run", run)], Verdict(True, "", [], results, [], {}, {})
+    findings = list(trial.check_promises(ops, verdict, needs))
+    assert [one.code for one in findings] == ["held", "not-claimed", "not-claimed", "could-claim", "cannot-judge"]
+    assert "needs [clients]" in findings[2].message
+    assert 'convergence = "10s"' in findings[3].remedy
+
+
 @pytest.mark.lab
-def test_servers_that_exit_show_their_last_lines() -> None:
-    text = 'start = "echo unknown flag --peers; exit 2"\npatterns.leads = "I lead"\n'
+def test_a_server_that_exits_ends_the_check_and_shows_its_last_lines() -> None:
+    text = 'start = "test {sid} = 2 || exec sleep 600; echo unknown flag --peers; exit 2"\npatterns.leads = "I lead"\n'
     result = check(text, options=["--hosts=lab:3", "--json"]).expect(2)
     assert [finding["code"] for finding in result.json["findings"]] == ["no-start", "last-lines"]
+    assert found(result, "no-start")[0]["message"].startswith("n2 ended before there was a leader")
     assert found(result, "last-lines")[0]["quotes"] == ["unknown flag --peers"]
     assert Path(result.json["run"], "n3/server.log").is_file()
 
