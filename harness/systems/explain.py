@@ -23,8 +23,10 @@ from onethrone.harness.systems.toml_system.patterns import Text
 from onethrone.harness.systems.toml_system.state import ROLE_KEYS
 from onethrone.harness.systems.toml_system.system import TomlSystem
 
-
-_ELECTION_KEY = re.compile(r"(state|role|term|epoch|leader|primary|master|vote|voted_?for)(_?(id|addr\w*|str|name))?$")
+_ELECTION_KEY = re.compile(
+    r"(^|\.)((is|my|raft|current|ha)_?)?"
+    r"(state|role|term|epoch|leader|primary|master|vote|voted_?for)(_?(id|addr\w*|str|name))?$"
+)
 _DEPTH_MAX = 8
 
 

@@ -116,6 +116,7 @@ class ServerLog:
         self._poll_matches = self._poll_matches if poll is None else matches
         if (reports or (matches and not repeats)) and len(self.lines) < KEPT_MAX:
             text = output if poll is None else f"poll: {poll}"
+            text = text or next((report.line for report in reports if not isinstance(report, StateReport)), line)
             self.lines.append(ParsedLine(self.count, text[:LINE_MAX], matches, reports))
 
     def _split(self, line: str) -> tuple[str, str | None]:
