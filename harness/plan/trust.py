@@ -32,7 +32,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.toml_document import TARGETS, read, system_tables, with_absolute_paths
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Program
-from onethrone.harness.systems.toml_system import programs, schema, sources
+from onethrone.harness.systems.toml_system import programs, sources
 
 OPTION = "--trust"
 CONSENT = ("hosts.allowed", "hosts.allow_host_clock")
@@ -326,7 +326,7 @@ def _commands(description: Path) -> list[str]:
         return [error.message]
     harmless = ("patterns", "claims", "says")  # `says` is what 0.2 called the patterns
     shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in harmless}
-    named = (sources.find(description, source) for source in schema.source_names(document))
+    named = (sources.find(description, source) for source in sources.names(document))
     return [
         *(f"{key} = {value}" for key, value in _strings(shown)),
         *filter(None, map(_effect_of, programs.of_document(document, description))),

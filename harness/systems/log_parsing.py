@@ -30,9 +30,7 @@ _UUID = re.compile(r"\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", re.IGNORE
 _WORD = re.compile(r"[A-Za-z0-9]+")
 _NUMBERED = re.compile(r"(?![a-f0-9]{4,}$)([A-Za-z]+)[0-9]+")
 _NUMBERS = re.compile(r"\bN(?:[-.:,/+ ]+N\b)+")
-_COMPLAINT = re.compile(
-    r"not defined|unknown|unrecognized|invalid|error|exception|fatal|panic", re.IGNORECASE
-)
+_COMPLAINT = re.compile(r"not defined|unknown|unrecognized|invalid|error|exception|fatal|panic", re.IGNORECASE)
 _ABOUT_ELECTIONS = re.compile(r"lead|follow|elect|primary|master|candidate", re.IGNORECASE)
 
 

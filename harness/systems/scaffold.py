@@ -8,7 +8,7 @@ from pathlib import Path
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.toml_system import schema
+from onethrone.harness.systems.toml_system import schema, sources
 
 TEMPLATE = Path(__file__).with_name("template.toml")
 DEFAULT_NAME = "my-system"
@@ -34,7 +34,7 @@ def create(path: Path | None, source: str | None = None) -> list[Path]:
     original = registry.file_of(source) if source else None
     if original is None:
         return _write({path: TEMPLATE.read_bytes().replace(b"THIS_FILE", os.fsencode(shlex.quote(path.name)))})
-    names = schema.source_names(schema.read_document(original))
+    names = sources.names(schema.read_document(original))
     return _write({path: original.read_bytes()} | {path.parent / n: (original.parent / n).read_bytes() for n in names})
 
 

@@ -149,7 +149,22 @@ id = "{host}"
 start = "true {peers}"
 ready = "true"
 ports = [7000]
-detect_s = 1.5
+detect_s = "{2 * tick_s}"
+init = "true"
+join = "true"
+step_down = "true {w}"
+data_dir = "db"
+log_files = ["{host}.log"]
+[settings]
+w = "majority"
+tick_s = 0.75
+[files]
+"copy" = { from = "thing.toml" }
+[events]
+elected = [["won"], ["term", "{host}"]]
+[stored]
+command = "true"
+epoch = '(?P<epoch>\d+)'
 [programs]
 thingd = { upload = "build/thingd" }
 mongod = { conda = "mongodb", version = "8.0.23" }

@@ -1,4 +1,4 @@
-"""The format of a TOML system.  docs/writing-a-system.md walks through an example.
+"""The format of a TOML system.  docs/system-files.md describes every key.
 
     id = "{host}"                                 # how the servers refer to each other
     start = "thingd --me {id} --peers {peers}"    # runs for as long as the server does
@@ -18,10 +18,10 @@
 
 The rules:
 
-1.  A promise that the file does not claim is reported, and not judged.
+1.  The tables `[files]`, `[programs]` and `[claims]` are checked in the modules `sources`, `programs` and `claims`.
 2.  Any text may contain `placeholders`.  A `SystemFile` has those of its settings filled in already.
 3.  All mistakes are reported together, each with its line.
-4.  A key of 0.2 is an error that names the new key.  A file in a run's folder is exempt: we copied it there.
+4.  A key of 0.2 still works, with a warning.  A file in a run's folder gets no warnings: we copied it there.
 """
 
 from __future__ import annotations
@@ -29,19 +29,18 @@ from __future__ import annotations
 import re
 import shutil
 from collections.abc import Iterator, Mapping
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import Annotated, Any, ClassVar
 
 import msgspec
 import tomli_w
 from msgspec import Meta
 
-from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.checker.vocabulary import Word
-from onethrone.harness.common import durations, files, provenance, toml
+from onethrone.harness.common import provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
 from onethrone.harness.systems.interface import BOOT_BOUND_S, EventLines, Port
-from onethrone.harness.systems.toml_system import patterns, placeholders, programs, sources
+from onethrone.harness.systems.toml_system import claims, patterns, placeholders, programs, sources
 from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
 
 Texts = tuple[str, ...]
@@ -50,11 +49,6 @@ Patterns = tuple[Any, ...]
 
 SERVER_COMMANDS = ("start", "ready", "init", "join", "after_start", "step_down")
 """The keys of the top level that are shell commands."""
-BOUNDED = ("convergence", "stepping-down")
-"""Promises that are claimed with a bound."""
-CLAIMABLE = ("unique-leader", "votes", "stored", "durability", "linearizable-reads", *BOUNDED)
-"""Promises that patterns and clients provide enough information to judge."""
-
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,30}")
 _EventName = Annotated[str, Meta(pattern=r"\A\w[\w -]{0,39}\Z")]
 _EventText = Annotated[str, Meta(pattern=r"\A[^\n]+\Z", max_length=TEXT_MAX_CHARS)]
@@ -197,7 +191,7 @@ class SystemFile(msgspec.Struct, frozen=True):
 
     def bound_s(self, promise: str) -> float | None:
         """The claimed bound of a promise in seconds, or None if it is not claimed."""
-        return _bound_s(self.claims[promise]) if promise in self.claims else None
+        return claims.seconds(self.claims[promise]) if promise in self.claims else None
 
 
 def read(path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> SystemFile:
@@ -222,10 +216,13 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
     document = placeholders.with_settings(document, {**defaults, **(settings or {})})
     system = _decode(document, problems)
     system = msgspec.structs.replace(
-        system, name=system.name or path.stem, files=_files(system, path, problems), events=_events(system, problems)
+        system,
+        name=system.name or path.stem,
+        files=sources.decode(system.files, path, problems),
+        programs=programs.decode(system.programs, path, problems),
+        events=_events(system, problems),
     )
-    system = msgspec.structs.replace(system, programs=programs.decode(system.programs, path, problems))
-    problems += [*_problems(system, document), *_pattern_problems(system, document), *_claim_problems(system)]
+    problems += [*_problems(system, document), *_pattern_problems(system, document), *claims.problems(system)]
     toml.refuse(path, problems)
     return system
 
@@ -235,26 +232,6 @@ def _decode(document: dict[str, Any], problems: list[Problem]) -> SystemFile:
         if isinstance(table := document.get(name), dict):
             document = document | {name: patterns.as_lists(table)}
     return toml.decode(document, SystemFile, problems)
-
-
-def _files(system: SystemFile, path: Path, problems: list[Problem]) -> dict[str, str | Path]:
-    """The valid entries of `[files]`.  Each other one adds to `problems`."""
-    entries: dict[str, str | Path] = {}
-    for name, entry in system.files.items():
-        if not _is_below(name):
-            problems.append(Problem("", "files", f"needs names below the working directory, not {name!r}"))
-        elif isinstance(entry, str):
-            entries[name] = entry
-        elif (source := _source(entry)) is None:
-            message = f'needs a text, or {{ from = "FILE" }}, not {toml.describe_value(entry)}'
-            problems.append(Problem("files", name, message))
-        else:
-            entries[name] = found = sources.find(path, source)
-            try:
-                files.read(found, sources.BYTES_MAX)
-            except OSError as error:
-                problems.append(Problem("files", name, f"{found} cannot be read: {error.strerror}"))
-    return entries
 
 
 def _events(system: SystemFile, problems: list[Problem]) -> dict[str, EventLines]:
@@ -274,25 +251,6 @@ def _events(system: SystemFile, problems: list[Problem]) -> dict[str, EventLines
     return events
 
 
-def _source(entry: Any) -> str | None:
-    """The path in an entry `{ from = PATH }`; None for any other entry."""
-    source = entry["from"] if isinstance(entry, dict) and entry.keys() == {"from"} else None
-    return source if isinstance(source, str) and "\0" not in source else None
-
-
-def source_names(document: toml.Document, settings: Mapping[str, placeholders.Value] | None = None) -> list[str]:
-    """The path of each file that `[files]` copies, as the document gives it.  The document may be invalid."""
-    defaults = placeholders.defaults(document.get("settings"), [])
-    table = placeholders.with_settings(document, {**defaults, **(settings or {})}).get("files")
-    return list(filter(None, map(_source, table.values()))) if isinstance(table, dict) else []
-
-
-def _is_below(name: str) -> bool:
-    """Whether a path stays below the directory that it is relative to."""
-    path = PurePosixPath(name)
-    return bool(path.parts) and not path.is_absolute() and ".." not in path.parts and "\0" not in name
-
-
 def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None = None) -> None:
     """Copy a TOML system, and the files that it names with these settings.  Raises OSError.
 
@@ -300,7 +258,7 @@ def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] 
     """
     original = toml.read(source, noun="system file")
     document = toml.upgrade(original, SystemFile, {})
-    sources.copy(source_names(document, settings), source, target)
+    sources.copy(sources.names(document, settings), source, target)
     programs.note_origin(document, source, target)
     if document == original:
         shutil.copy(source, target)
@@ -318,7 +276,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
     if system.join and not system.init:
         yield Problem("", "join", 'needs init, which runs first; if server 1 has nothing to do, write init = "true"')
-    if system.data_dir and not (system.data_dir == "." or _is_below(system.data_dir)):
+    if system.data_dir and not (system.data_dir == "." or sources.is_below(system.data_dir)):
         yield Problem("", "data_dir", f'needs a folder below the working directory, or ".", not {system.data_dir!r}')
 
 
@@ -345,49 +303,3 @@ def _pattern_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[
     for name in ("patterns", "poll", "stored"):
         for key, alternatives in getattr(system, name).by_key().items():
             yield from (Problem(name, key, text) for source in alternatives for text in patterns.problems(key, source))
-
-
-def _claim_problems(system: SystemFile) -> Iterator[Problem]:
-    for promise, claim in system.claims.items():
-        if promise in PROMISE_NAMES and promise not in CLAIMABLE:
-            why = (
-                "is never judged"
-                if promise in MEASURED_ONLY
-                else "needs a plug-in: patterns cannot provide the data to judge it"
-            )
-            yield Problem("claims", promise, why)
-        elif promise not in CLAIMABLE:
-            yield Problem("claims", promise, f"there is no such promise{toml.did_you_mean(promise, CLAIMABLE)}")
-        elif promise in BOUNDED and not 0 < (_bound_s(claim) or 0) <= 86_400:
-            yield Problem("claims", promise, f'needs the longest time that it may take, as in "10s", not {claim!r}')
-        elif promise not in BOUNDED and claim != "always":
-            yield Problem("claims", promise, f'needs "always", not {claim!r}')
-    yield from _unmet_needs(system)
-
-
-def claim_needs(system: SystemFile) -> dict[str, str]:
-    """Each promise that a file may claim, with what this one lacks for that, or ""."""
-    claims_all = msgspec.structs.replace(system, claims=dict.fromkeys(CLAIMABLE))
-    return dict.fromkeys(CLAIMABLE, "") | {problem.key: problem.message for problem in _unmet_needs(claims_all)}
-
-
-def _unmet_needs(system: SystemFile) -> Iterator[Problem]:
-    has_epochs = any(patterns.captures(source, "epoch") for source in system.sources("leads", "no_leader", "epoch"))
-    if "unique-leader" in system.claims and not has_epochs:
-        yield Problem("claims", "unique-leader", "needs a group epoch in [patterns] leads, to show what a server leads")
-    if "votes" in system.claims and not system.sources("votes"):
-        yield Problem("claims", "votes", "needs [patterns] votes, to show them")
-    comparable = (system.stored.epoch and has_epochs) or (system.stored.votes and system.sources("votes"))
-    if "stored" in system.claims and not comparable:
-        yield Problem("claims", "stored", "needs [stored] and [patterns] that both show epochs, or both show votes")
-    for promise in ("durability", "linearizable-reads"):
-        if promise in system.claims and system.clients is None:
-            yield Problem("claims", promise, "needs [clients], to write and read values")
-    if "stepping-down" in system.claims and not system.sources("no_leader", "steps_down"):
-        yield Problem("claims", "stepping-down", "needs a pattern steps_down or no_leader, to show a leader giving up")
-
-
-def _bound_s(claim: Any) -> float | None:
-    if isinstance(claim, str):
-        return durations.seconds(claim)
-    return float(claim) if isinstance(claim, int | float) and not isinstance(claim, bool) else None

@@ -1,4 +1,4 @@
-"""The files on the controller that a TOML system names with `from`, and how they travel with its runs.
+"""The table `[files]` of a TOML system, and how the files that it names with `from` travel with its runs.
 
 A run's folder gets a copy of `thing.toml`, and beside it a folder `thing.files` with a copy of each such file.  That
 folder is searched first, so the TOML file needs no change, wherever its files came from.
@@ -8,13 +8,57 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Iterable
-from pathlib import Path
+from collections.abc import Iterable, Mapping
+from pathlib import Path, PurePosixPath
+from typing import Any
 from urllib.parse import quote
+
+from onethrone.harness.common import files, toml
+from onethrone.harness.common.toml import Problem
+from onethrone.harness.systems.toml_system import placeholders
 
 SUFFIX = ".files"
 BYTES_MAX = 1 << 20
 """Maximum size of one file.  Larger ones are programs."""
+
+
+def decode(table: Mapping[str, Any], path: Path, problems: list[Problem]) -> dict[str, str | Path]:
+    """The valid entries of `[files]`.  Each other one adds to `problems`."""
+    entries: dict[str, str | Path] = {}
+    for name, entry in table.items():
+        if not is_below(name):
+            problems.append(Problem("", "files", f"needs names below the working directory, not {name!r}"))
+        elif isinstance(entry, str):
+            entries[name] = entry
+        elif (source := _source(entry)) is None:
+            message = f'needs a text, or {{ from = "FILE" }}, not {toml.describe_value(entry)}'
+            problems.append(Problem("files", name, message))
+        else:
+            entries[name] = found = find(path, source)
+            try:
+                files.read(found, BYTES_MAX)
+            except OSError as error:
+                problems.append(Problem("files", name, f"{found} cannot be read: {error.strerror}"))
+    return entries
+
+
+def _source(entry: Any) -> str | None:
+    """The path in an entry `{ from = PATH }`; None for any other entry."""
+    source = entry["from"] if isinstance(entry, dict) and entry.keys() == {"from"} else None
+    return source if isinstance(source, str) and "\0" not in source else None
+
+
+def names(document: toml.Document, settings: Mapping[str, placeholders.Value] | None = None) -> list[str]:
+    """The path of each file that `[files]` copies, as the document gives it.  The document may be invalid."""
+    defaults = placeholders.defaults(document.get("settings"), [])
+    table = placeholders.with_settings(document, {**defaults, **(settings or {})}).get("files")
+    return list(filter(None, map(_source, table.values()))) if isinstance(table, dict) else []
+
+
+def is_below(name: str) -> bool:
+    """Whether a path stays below the directory that it is relative to."""
+    path = PurePosixPath(name)
+    return bool(path.parts) and not path.is_absolute() and ".." not in path.parts and "\0" not in name
 
 
 def folder_of(system_file: Path) -> Path:

@@ -21,24 +21,21 @@ from onethrone.harness.systems.interface import (
     EventLines,
     Profile,
     Program,
-    PromiseClaim,
     ServerPort,
     System,
 )
 from onethrone.harness.systems.programs import releases_of
-from onethrone.harness.systems.toml_system import clients_on_host, commands_on_host, programs, steps_on_host
+from onethrone.harness.systems.toml_system import claims, clients_on_host, commands_on_host, programs, steps_on_host
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser
 from onethrone.harness.systems.toml_system.names import ServerNames
 from onethrone.harness.systems.toml_system.patterns import PatternSet
 from onethrone.harness.systems.toml_system.placeholders import fill
 from onethrone.harness.systems.toml_system.schema import (
-    BOUNDED,
     SERVER_COMMANDS,
     Patterns,
     StoredTable,
     SystemFile,
-    claim_needs,
     parse,
     read_document,
 )
@@ -47,8 +44,6 @@ PROGRAM, COMMANDS = "commands_on_host.py", "commands.json"
 STEPS_PROGRAM = "steps_on_host.py"
 STEP_DOWN_S = 15.0
 """Seconds after which `step_down` is killed.  The injector stops waiting for its answer earlier."""
-UNCLAIMED_ROUNDS = 3
-"""The bound of an unclaimed promise, in multiples of `detect_s`.  It sets the length of a run's recovery phases."""
 
 
 def load_class(path: Path) -> type[System]:
@@ -123,8 +118,8 @@ class TomlSystem:
         return bool(self._file.poll.command)
 
     def claim_needs(self) -> dict[str, str]:
-        """See `schema.claim_needs`."""
-        return claim_needs(self._file)
+        """See `claims.needs`."""
+        return claims.needs(self._file)
 
     def profile(self) -> Profile:
         file = self._file
@@ -133,10 +128,10 @@ class TomlSystem:
         ports = [ServerPort(port) for port in file.ports]
         if file.clients is not None:
             ports.append(ServerPort(file.clients.port, peers=False))
-        recovery_s = self._claim("convergence").bound_s or 0.0
+        recovery_s = claims.claim_of(file, "convergence").bound_s or 0.0
         return Profile(
             file.name,
-            tuple(self._claim(promise) for promise in PROMISE_NAMES if promise not in MEASURED_ONLY),
+            tuple(claims.claim_of(file, promise) for promise in PROMISE_NAMES if promise not in MEASURED_ONLY),
             detect_s=file.detect_s,
             epoch_word=file.epoch_word,
             leader_word=file.leader_word,
@@ -150,19 +145,6 @@ class TomlSystem:
             leader_reads=file.clients is not None,
             reports_from=f"{'the command under [poll] and ' if self.polls else ''}the patterns under [patterns]",
         )
-
-    def _claim(self, promise: str) -> PromiseClaim:
-        file, bound_s = self._file, UNCLAIMED_ROUNDS * self._file.detect_s
-        if promise not in file.claims:
-            return PromiseClaim(promise, "reported", bound_s, why=f"{file.name} does not claim it")
-        if promise not in BOUNDED:
-            return PromiseClaim(promise)
-        bound_s, formula = file.bound_s(promise) or bound_s, "as its file claims"
-        if self.polls and file.log_patterns.keys() - {"error", "alias"}:  # a line of the log can void one answer
-            bound_s, formula = bound_s + 2 * file.poll.every_s, f"{formula}, and the time of two polls"
-        elif self.polls:
-            bound_s, formula = bound_s + file.poll.every_s, f"{formula}, and the time between two polls"
-        return PromiseClaim(promise, "within", bound_s, formula)
 
     def identity(self, host: str) -> str:
         return fill(self._file.id, self._node_values(host))
@@ -193,8 +175,10 @@ class TomlSystem:
     def poller(self) -> TomlSystem | None:
         if not (self.polls or self._file.ready):
             return None
+        file = self._file
         only_polls = msgspec.structs.replace(
-            self._file,
+            file,
+            programs=programs.used_by(file.programs, file.start, [file.poll.command, file.ready]),
             start="exec sleep infinity",
             init="",
             after_start="",
@@ -202,8 +186,6 @@ class TomlSystem:
             log_files=(),
             clients=None,
         )
-        used = programs.used_by(self._file.programs, self._file.start, [self._file.poll.command, self._file.ready])
-        only_polls = msgspec.structs.replace(only_polls, programs=used)
         return TomlSystem(only_polls, Ensemble(self._nodes), attached=True)
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
@@ -225,9 +207,18 @@ class TomlSystem:
         return (LOG, commands_on_host.CLIENTS_LOG) if self._file.clients else (LOG,)
 
     def files(self, host: str) -> dict[str, bytes]:
+        return {
+            PROGRAM: Path(commands_on_host.__file__).read_bytes(),
+            commands_on_host.CLIENTS_PROGRAM: Path(clients_on_host.__file__).read_bytes(),
+            STEPS_PROGRAM: Path(steps_on_host.__file__).read_bytes(),
+            COMMANDS: json.dumps(self._configuration(host)).encode(),
+        }
+
+    def _configuration(self, host: str) -> dict[str, Any]:
+        """What our programs on a host need to know."""
         file, values = self._file, self._values(host)
         address = self._nodes[host].client_address
-        commands = {
+        return {
             "user": file.user,
             "attached": self._attached,
             **{key: fill(getattr(file, key), values) for key in SERVER_COMMANDS},
@@ -248,12 +239,6 @@ class TomlSystem:
                 },
             },
         }
-        return {
-            PROGRAM: Path(commands_on_host.__file__).read_bytes(),
-            commands_on_host.CLIENTS_PROGRAM: Path(clients_on_host.__file__).read_bytes(),
-            STEPS_PROGRAM: Path(steps_on_host.__file__).read_bytes(),
-            COMMANDS: json.dumps(commands).encode(),
-        }
 
     def shell_commands(self, host: str) -> tuple[str, dict[str, str]]:
         """The user that runs the file's commands on a host, and each by its key.  An unknown address is `<n1>`."""
@@ -261,7 +246,7 @@ class TomlSystem:
         file, values = self._file, TomlSystem(self._file, Ensemble(nodes))._values(host)
         commands = {key: getattr(file, key) for key in SERVER_COMMANDS}
         del commands["join" if host == next(iter(nodes)) else "init"]
-        commands["[poll] command"] = file.poll.command
+        commands |= {"[poll] command": file.poll.command, "[stored] command": file.stored.command}
         for key in ("command", *clients_on_host.OPERATIONS) if file.clients else ():
             commands[f"[clients] {key}"] = getattr(file.clients, key)
         return file.user, {key: fill(command, values).strip() for key, command in commands.items() if command}
