@@ -112,10 +112,10 @@ class RegisterClient(Protocol):
         """
 
     def read(self, value: int) -> int | None:
-        """Look up a value on this server.  The read may be stale.
+        """Look up a value on this server.  A missing value can be a stale read, so raise for every error.
 
         Args:
-            value: A value that some client has tried to write.
+            value: A value that some client has tried to write, or 0, which nobody writes.
 
         Returns:
             The value, or None if this server does not have it.
@@ -125,7 +125,7 @@ class RegisterClient(Protocol):
         """
 
     def read_all(self, deadline_s: float) -> Iterable[int]:
-        """Read every value, after this server has caught up with all writes that were committed before the call.
+        """Read every value.  If the server has not caught up with all committed writes, it is asked again.
 
         Args:
             deadline_s: Maximum seconds to wait.  It replaces the session's deadline.
@@ -152,11 +152,12 @@ class Clients(Protocol):
 
         Args:
             connect: Opens a connection to a port of the server's host.
-            deadline_s: Maximum seconds for each call of the session.
+            deadline_s: Maximum seconds for each call of the session.  A reader's is long, and `abort` ends its calls.
 
         Returns:
             The new session.
 
         Raises:
             OperationFailed: The server refused the session.  The errors of `connect` may propagate, too.
+            ClientNotStarted: The client itself does not work.
         """

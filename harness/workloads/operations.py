@@ -75,7 +75,12 @@ class Operations:
             self._append(caller, "invoke", "create", value)
             self.last_value = value
             self._undecided.append(value)
-        outcome = self._complete(caller, "create", value, lambda: (caller.client.write(value), value)[1])[0]
+
+        def create() -> int:
+            caller.client.write(value)
+            return value
+
+        outcome = self._complete(caller, "create", value, create)[0]
         if outcome != "info":
             self._decide(value, caller.host, is_committed=outcome == "ok")
         return outcome, value

@@ -124,7 +124,7 @@ class Client:
 
     def _receive(self, output: bytearray, deadline: float, bytes_max: int, session: socket.socket | None) -> bool:
         """Append to `output`.  Returns False at its end.  Raises NoAnswer, also when the controller hangs up."""
-        watched = [self._stdout, session] if session else [self._stdout]
+        watched: list[IO[bytes] | socket.socket] = [self._stdout, session] if session else [self._stdout]
         if self._stdout not in select.select(watched, [], [], max(0.0, deadline - time.monotonic()))[0]:
             raise NoAnswer("no answer in time")
         data = self._stdout.read(1 << 16)
