@@ -23,6 +23,8 @@ KINDS_MAX = 1000
 """Maximum number of signatures that are counted separately; the others count as one."""
 NAMED_MAX = 5
 """Maximum number of signatures in the summary."""
+SUMMARY_CHARS = 250
+"""Maximum number of characters that the summary spends on signatures, unless the first is longer."""
 _OTHERS = "error of another kind"
 _NOUN = re.compile(r"[^:]*?(?= (?:above|in|of|on|out|with) |$)")
 """What there may be several of: "write" in "write out of order"."""
@@ -94,7 +96,9 @@ class ReportedErrors:
         if not errors:
             return ""
         phrases = [error.description for error in errors[:NAMED_MAX]]
-        if len(errors) > NAMED_MAX:
-            phrases.append(f"{plural(len(errors) - NAMED_MAX, 'more kind')} of errors")
+        while len(phrases) > 1 and sum(map(len, phrases)) > SUMMARY_CHARS:
+            phrases.pop()
+        if len(errors) > len(phrases):
+            phrases.append(f"{plural(len(errors) - len(phrases), 'more kind')} of errors")
         first = ", ".join(phrases[:-1])
         return f"The servers themselves reported {first}{' and ' if first else ''}{phrases[-1]}."

@@ -164,7 +164,7 @@ def _merge(lines: list[Any]) -> Captures:
 
 
 class JsonPattern:
-    """A table of JMESPath expressions.  If one begins with `[`, they also see the list of a text's documents."""
+    """A table of JMESPath expressions.  If one begins with `[`, they see a text's documents as one array."""
 
     def __init__(self, table: Mapping[str, str]) -> None:
         """Raises `JMESPathError`."""
@@ -179,7 +179,9 @@ class JsonPattern:
     def match_answer(self, answer: Text) -> Captures | None:
         """The captures in the first document that matches, or None."""
         documents = answer.documents
-        for document in [*documents, documents] if self._indexes and documents else documents:
+        if self._indexes and documents and [type(document) for document in documents] != [list]:
+            documents = [documents]
+        for document in documents:
             with contextlib.suppress(JMESPathError, TypeError, ValueError, ArithmeticError, RecursionError):
                 if self._when is None or _is_true(self._when.search(document)):
                     captures = {name: _as_text(value.search(document)) for name, value in self._values.items()}
@@ -358,7 +360,7 @@ def _expression_problem(text: str) -> str:
     bare = _LITERAL.sub("''", text)
     if _DOUBLE_QUOTED.search(bare) or re.search(r"[=!]=\s*(true|false)\b", bare):
         return f"it compares with the name of a field; {quotes}"
-    unknown = sorted(functions - set(Functions.FUNCTION_TABLE))  # type: ignore[attr-defined]
+    unknown = sorted(functions - set(Functions.FUNCTION_TABLE))
     return f"there is no function {unknown[0]}()" if unknown else ""
 
 

@@ -85,14 +85,14 @@ class Update:
         if roles[:2] == ["follows", "no_leader"] and named is not None and resolve(named) is None:
             del roles[0]  # as in "leader: none"
         captures = matches[roles[0]] if roles else {}
-        epoch = captures.get("epoch", matches.get("epoch", {}).get("epoch"))
         vote = matches.get("votes", {})
+        vote_epoch, candidate = _epoch(vote), _name(vote, "leader")
         return cls(
             tuple(matches),
             roles[0] if roles else None,
             _name(captures, "leader"),
-            None if epoch is None else integer(epoch),
-            GrantedEpoch(integer(vote["epoch"]), _name(vote, "leader")) if {"epoch", "leader"} <= set(vote) else None,
+            _epoch(matches.get("epoch", {}) | captures),
+            None if vote_epoch is None or candidate is None else GrantedEpoch(vote_epoch, candidate),
             _name(matches.get("alias", {}), "alias"),
             matches.get("error", {}).get("message"),
             from_poll,
@@ -103,6 +103,12 @@ class Update:
     def highest_epoch(self) -> int:
         """Of its epoch and its vote; -1 if it has neither."""
         return max(-1 if self.epoch is None else self.epoch, -1 if self.vote is None else self.vote.epoch)
+
+
+def _epoch(captures: Captures) -> int | None:
+    """A negative epoch is how some systems say that they have none.  Raises ValueError."""
+    epoch = integer(captures.get("epoch", "-1"))
+    return None if epoch < 0 else epoch
 
 
 def _name(captures: Captures, field: str) -> str | None:

@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 
+from onethrone.checker.history import Op
+from onethrone.checker.reported_errors import ReportedErrors
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.results.run_op import run_value
@@ -230,6 +232,17 @@ def test_an_index_reaches_the_documents_of_several_commands() -> None:
     patterns = PatternSet("poll", {"leads": [{"when": "[0].term > `0`", "epoch": "[1].term"}]})
     assert patterns.match_answer('{"term": 1} {"term": 5}') == {"leads": {"epoch": "5"}}
     assert patterns.match_answer('{"term": "text"} {"term": 5}') == {}
+    other = PatternSet("poll", {"steps_down": [{"when": "[0].role != 'leader'"}]})
+    assert [bool(other.match_answer(text)) for text in ('{"role": "leader"} {}', '[{"role": "leader"}]', "[{}]")] == [
+        False,
+        False,
+        True,
+    ]
+
+
+def test_a_negative_epoch_is_none(tmp_path: Path) -> None:
+    follows = status("follows", -1, leader="n1", vote="n1")
+    assert told(system(tmp_path, POLL).log_parser("n2"), follows, follows) == ["FOLLOWING n1"]
 
 
 def test_a_leader_that_is_empty_or_nobody_leaves_the_server_without_one(tmp_path: Path) -> None:
@@ -273,6 +286,13 @@ def test_errors_that_differ_in_ids_and_keys_are_one_kind(tmp_path: Path) -> None
     (error,) = parse(parser, '{"t": "12:00", "s": "E", "msg": "lost k7"}')
     assert isinstance(error, ReportedError)
     assert error.signature == "lost kN"
+
+
+def test_long_errors_leave_the_summary_short() -> None:
+    errors = ReportedErrors()
+    for word in "abcdefg":
+        errors.add(Op(1, 1, "n1", "info", "complaint", {"signature": signature_of(f"{word}: " * 200)}))
+    assert errors.summary().endswith("and 5 more kinds of errors.")
 
 
 # ---- names -----------------------------------------------------------------------------------------------------------
