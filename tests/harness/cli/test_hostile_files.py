@@ -61,7 +61,7 @@ def hostile(kind: str, path: Path) -> Path:
         ("shrink", "{it}"),
         ("hosts", "check", "-F", "{it}"),
         ("system", "check", "{it}"),
-        ("system", "check", "examples/redis-sentinel.toml", "--log", "{it}"),
+        ("system", "check", "harness/systems/catalog/redis-sentinel.toml", "--log", "{it}"),
     ],
 )
 def test_a_path_that_is_no_file_is_refused_with_one_sentence(tmp_path: Path, kind: str, argv: tuple[str, ...]) -> None:
