@@ -28,6 +28,8 @@ SUMMARY_CHARS = 250
 _OTHERS = "error of another kind"
 _NOUN = re.compile(r"[^:]*?(?= (?:above|in|of|on|out|with) |$)")
 """What there may be several of: "write" in "write out of order"."""
+_WORDS = re.compile(r"([A-Za-z][\w.'-]* ){0,3}[A-Za-z][\w.-]+")
+"""A noun is a few words.  A piece of a log line has no plural."""
 
 
 class ReportedError(msgspec.Struct):
@@ -56,9 +58,11 @@ def describe_count(count: int, signature: str) -> str:
     (['1 digest mismatch', '2 digest mismatches'], '2 Exceptions in Learner.sync')
     >>> describe_count(2, "DataTree: this is odd")
     '2 occurrences of "DataTree: this is odd"'
+    >>> describe_count(2, "-failover-abort master N")
+    '2 occurrences of "-failover-abort master N"'
     """
     noun = _NOUN.match(signature)
-    if noun is None or ":" in signature:
+    if noun is None or ":" in signature or not _WORDS.fullmatch(noun[0]):
         return f'{plural(count, "occurrence")} of "{signature}"'
     ending = "es" if noun[0].endswith(("s", "x", "ch", "sh")) else "s"
     return plural(count, signature, f"{noun[0]}{ending}{signature[noun.end() :]}")

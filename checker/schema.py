@@ -107,6 +107,8 @@ class RunOp(msgspec.Struct, dict=True):
     """The patterns or the log layout that the reports come from, for messages."""
     leader_reads: bool = False
     """Whether followers may refuse a `read-all`.  A server that does needs no final read."""
+    standing_leader: bool = True
+    """False if the system elects a leader only when it has a job for one, so that time without one means nothing."""
     vocabulary: Vocabulary | None = None
     """None stands for ZooKeeper's, and in histories before version 0.3 also for Raft's.  Use `words`."""
     schema: int = SCHEMA

@@ -74,7 +74,7 @@ class FaultCost(msgspec.Struct, frozen=True):
     """What one fault cost.  A time that was not measured is None."""
 
     fault: str
-    outcome: Outcome | Literal["left out"]
+    outcome: Outcome | Literal["left out", "not measured"]
     without_leader_ms: float | None = None
     without_writes_ms: float | None = None
     why: str = ""
@@ -103,6 +103,8 @@ class PreparedRun(NamedTuple):
     schedule: Schedule
     left_out: Mapping[str, str]
     """Faults that make no sense here, or that the plan does not allow, and why."""
+    standing_leader: bool = True
+    """Without one, the faults still test the promises, but what they cost is not measured."""
 
 
 def prepare(plan: Plan, *, cold_start: bool) -> PreparedRun:
@@ -126,8 +128,10 @@ def prepare(plan: Plan, *, cold_start: bool) -> PreparedRun:
         raise UsageError("\n".join(["none of the faults is possible here", *reasons]))
     settle_s = run["bounds"]["convergence_s"] + plan.time.start_s  # servers that were killed have to start first
     nemesis = msgspec.structs.replace(plan.nemesis, kinds=(), triggers=0.0, settle_s=settle_s)
+    if not profile.standing_leader:  # its servers would never settle
+        nemesis = msgspec.structs.replace(nemesis, settle_s=None)
     prepared = plan.replace(nemesis=nemesis, workload=workload(len(names)))
-    return PreparedRun(prepared, profile.title or profile.name, schedule, left_out | refused)
+    return PreparedRun(prepared, profile.title or profile.name, schedule, left_out | refused, profile.standing_leader)
 
 
 def _schedule(faults: Iterable[Fault], servers: int, for_s: float, past_bounds_s: float) -> Schedule:
@@ -159,7 +163,9 @@ def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run
     """The result of the preflight, from its run."""
     by_fault = {round_.fault: round_ for round_ in rounds}
     costs = [_cost(name, by_fault.get(name), prepared.left_out.get(name, "")) for name in FAULTS]
-    doubtful = [cost for cost in costs if cost.outcome not in ("led", "left out")]
+    if not prepared.standing_leader:
+        costs = [_unmeasured(cost) for cost in costs]
+    doubtful = [cost for cost in costs if cost.outcome not in ("led", "left out", "not measured")]
     valid: Valid = "unknown" if verdict.valid is True and doubtful else verdict.valid
     promises = [_held(result, verdict.words) for result in verdict.results if result.name not in MEASURED_ONLY]
     untested = [promise.promise for promise in promises if promise.held == "not tested"]
@@ -204,6 +210,13 @@ def _cost(name: str, round_: Round | None, left_out: str) -> FaultCost:
         # A leader came.  The bound is for servers that run, and these had to start first.
         return FaultCost(name, "led", round_.without_leader_ms, round_.without_writes_ms)
     return FaultCost(name, round_.outcome, round_.without_leader_ms, round_.without_writes_ms)
+
+
+def _unmeasured(cost: FaultCost) -> FaultCost:
+    """The cost of a fault to a system without a standing leader.  A fault that may not have happened stays in doubt."""
+    if cost.why or cost.outcome == "not verified":
+        return cost
+    return FaultCost(cost.fault, "not measured", why="not measured: the system has no standing leader")
 
 
 # ---- the table -------------------------------------------------------------------------------------------------------

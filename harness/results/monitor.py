@@ -149,7 +149,7 @@ class ClusterMonitor:
                 epoch = "" if value.get("epoch") is None else f" {self.epoch_word} {value['epoch']}"
                 self._progress.log(f"{host} leads{epoch}")
         elif _leads(before) and not _leads(value) and group is None:
-            self._progress.log(f"{host} stopped leading: {value.get('reason') or value.get('role')}")
+            self._progress.log(f"{host} {_describe_fall(value)}")
 
     def view(self, broken: Iterable[str] = ()) -> ClusterView:
         """What the nemesis may know now; `broken` are the servers that stay broken until full recovery."""
@@ -297,6 +297,13 @@ class ClusterMonitor:
         else:
             leader = "a leader that it does not name" if state.get("leader") is None else f"server {state['leader']}"
         return "leads" if state["role"] == "LEADING" else f"follows {leader}"
+
+
+def _describe_fall(state: dict[str, Any]) -> str:
+    """What the first state after a leadership says about its end."""
+    if state.get("role") == "LEADING":
+        return "no longer shows whether it leads"
+    return f"stopped leading: {state['reason']}" if state.get("reason") else "stopped leading"
 
 
 def _follow_one(states: Sequence[dict[str, Any]]) -> bool:

@@ -78,6 +78,7 @@ def run_value(
         **({} if profile.words == ZAB else {"vocabulary": _vocabulary(profile)}),
         **({"read_mode": profile.read_mode} if profile.read_mode and system.clients() and not simulated else {}),
         **({"leader_reads": True} if profile.leader_reads else {}),
+        **({} if profile.standing_leader else {"standing_leader": False}),
         "unjudged": [promise for promise in reported if promise not in OPT_IN],
         **({"claimed": claimed} if claimed else {}),
         "why": {claim.promise: claim.formula for bound, claim in bounded.items() if bound not in overrides} | reported,

@@ -474,6 +474,8 @@ class Profile:
         read_mode: What it calls the way in which clients read, such as "serializable".  Reports show it.
         leader_reads: Whether followers may refuse `read_all` with `OperationFailed`.  The final reads of the other
             servers are then enough for `durability`.
+        standing_leader: False if it elects a leader only for one job, as Redis Sentinel does for a failover.  Time
+            without a leader is then not measured, unless `claims` bounds it.
     """
 
     name: str
@@ -504,6 +506,7 @@ class Profile:
     group_word: str = "group"
     read_mode: str = ""
     leader_reads: bool = False
+    standing_leader: bool = True
 
     @property
     def words(self) -> Vocabulary:

@@ -458,6 +458,22 @@ def test_the_first_line_says_what_broke_although_it_is_not_claimed(tmp_path: Pat
     assert verdict.summary.startswith("Valid only in part: unique-leader and convergence broke")
 
 
+@pytest.mark.parametrize(
+    ("standing_leader", "unjudged", "start"),
+    [
+        (False, ["convergence"], "Valid:"),
+        (True, ["convergence"], "Valid only in part: convergence broke"),
+        (False, [], "Invalid"),
+    ],
+)
+def test_an_outage_means_nothing_only_without_a_standing_leader_and_without_a_claim(
+    standing_leader: bool, unjudged: list[str], start: str, tmp_path: Path
+) -> None:
+    verdict = judged(outage(60, unjudged=unjudged, standing_leader=standing_leader), tmp_path)
+    assert verdict.summary.startswith(start)
+    assert ("time without a leader" in verdict.summary) == (start != "Valid:")
+
+
 def test_the_page_lists_every_code_with_its_promise_and_severity() -> None:
     rows = (Path(__file__).parents[2] / "docs" / "history.md").read_text().splitlines()
     for code, (promise, severity, _) in CODES.items():

@@ -51,6 +51,8 @@ def faults() -> Mapping[str, Fault]:
 
 def check_faults(plan: Plan, names: Sequence[str]) -> None:
     """Refuse faults that do not exist, make no sense for the system, or exceed the limits.  Raises UsageError."""
+    if not (profile := system_of(plan).profile()).standing_leader:
+        raise UsageError(f"{profile.name} has no standing leader, so there is no time without one to measure")
     for name in names:
         if name not in faults():
             raise UsageError(f"there is no {name!r}{did_you_mean(name, faults())}", where="--faults")

@@ -80,6 +80,9 @@ def _unmet_needs(file: SystemFile) -> Iterator[Problem]:
     for promise in ("durability", "linearizable-reads"):
         if promise in file.claims and file.clients is None:
             yield Problem("claims", promise, "needs [clients], to write and read values")
+    for promise in BOUNDED:
+        if promise in file.claims and not file.standing_leader:
+            yield Problem("claims", promise, "needs a standing leader, and the file says standing_leader = false")
     if "stepping-down" in file.claims and not file.sources("no_leader", "steps_down"):
         yield Problem("claims", "stepping-down", "needs a pattern steps_down or no_leader, to show a leader giving up")
 

@@ -157,6 +157,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """Seconds until the servers notice that their leader is gone."""
     boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_BOUND_S
     """Maximum seconds from a server's start until it is up."""
+    standing_leader: bool = True
+    """False if the system elects a leader only for one job, such as a failover."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
     """The value of each setting: its default, unless the run sets it."""
     programs: dict[str, Any] = msgspec.field(default_factory=dict)

@@ -143,6 +143,7 @@ class TomlSystem:
             run_s=max(RUN_S, round(3 * (recovery_s + file.detect_s))),  # room for a storm and two recovery phases
             read_mode=file.clients.read_mode if file.clients else "",
             leader_reads=file.clients is not None,
+            standing_leader=file.standing_leader,
             reports_from=f"{'the command under [poll] and ' if self.polls else ''}the patterns under [patterns]",
         )
 

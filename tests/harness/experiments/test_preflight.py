@@ -81,6 +81,13 @@ def test_a_fault_that_showed_nothing_makes_the_answer_unknown(outcome: Outcome) 
     assert result.summary.startswith("Unknown: kill the leader: ")
 
 
+@pytest.mark.parametrize(("outcome", "valid"), [("no leader", True), ("not verified", "unknown")])
+def test_without_a_standing_leader_a_fault_only_has_to_happen(outcome: Outcome, valid: object) -> None:
+    prepared = prepare(PLAN.replace(system="redis-sentinel"), cold_start=True)
+    assert prepared.plan.nemesis.settle_s is None
+    assert answer(prepared, verdict("good-run"), rounds(outcome)).valid == valid
+
+
 def test_the_time_that_all_servers_take_to_start_is_held_against_nobody() -> None:
     started = Round("no leader", "", 1.0, 13_000.0, 13_000.0, fault=COLD_START)
     result = answer(prepare(PLAN, cold_start=True), verdict("good-run"), [*rounds()[:-1], started])
