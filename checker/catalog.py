@@ -26,9 +26,6 @@ LIVENESS = ("convergence", "stepping-down")
 MEASURED_ONLY = ("partial-connectivity",)
 """Measured and never judged."""
 
-NEED_STANDING_LEADER = LIVENESS + MEASURED_ONLY
-"""Meaningless for a system that elects a leader only for one job, as Redis Sentinel does for a failover."""
-
 OPT_IN = ("linearizable-reads",)
 """Judged only for a system that claims them.  Every other promise is judged unless the system disclaims it."""
 

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import group_results, inconclusive, summary
-from onethrone.checker.catalog import NEED_STANDING_LEADER
+from onethrone.checker.catalog import LIVENESS
 from onethrone.checker.cross_check import SuspectedViolation, cross_check
 from onethrone.checker.damage import Damage, damage_of, worst_first
 from onethrone.checker.dispatch import Dispatcher
@@ -188,7 +188,7 @@ def _finish_promises(
             result.judged = result.judged and result.name not in run.unjudged
             inconclusive.withdraw(result, group.cluster.voters, gaps, late, hindered)
             inconclusive.withdraw_after_lost_sync(result, facts)
-            if not (run.standing_leader or result.judged) and result.name in NEED_STANDING_LEADER:
+            if not (run.standing_leader or result.judged) and result.name in LIVENESS:
                 results[result.name] = Result(result.name, True, judged=False)
     return by_group, [*reasons, *hindered.values()]
 

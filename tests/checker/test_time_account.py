@@ -324,7 +324,7 @@ def isolated(cut_s: float, leads_s: float | None, **run: Any) -> Story:
 @pytest.mark.parametrize(("leads_s", "status"), [(None, "not tested"), (0.5, "valid")])
 def test_a_promise_that_was_not_tested_did_not_hold(leads_s: float | None, status: str, tmp_path: Path) -> None:
     verdict = judged(isolated(1, leads_s), tmp_path, epoch=3)
-    assert (verdict.valid, verdict.results[8].name, verdict.results[8].status) == (True, "stepping-down", status)
+    assert (verdict.valid, verdict.results[9].name, verdict.results[9].status) == (True, "stepping-down", status)
     assert ("Not tested: stepping-down." in verdict.summary) is (leads_s is None)
 
 
@@ -353,7 +353,7 @@ def test_our_own_shutdown_neither_tests_nor_accuses_a_leader(leads_s: float, tmp
         story.stopped(host, at=3)
     story.state("n3", at=3 + leads_s)
     story.end(at=20)
-    assert story.check(tmp_path).results[8].status == "not tested"
+    assert story.check(tmp_path).results[9].status == "not tested"
 
 
 def test_a_heal_that_fails_does_not_start_the_leaders_clock_again(tmp_path: Path) -> None:
