@@ -212,6 +212,7 @@ host-packages:
 test-packages:
 	@tools/require chromium:chromium \
 		javac:default-jdk-headless /usr/share/java/zookeeper.jar:zookeeper etcd:etcd-server nats-server:nats-server \
-		redis-server:redis-server redis-sentinel:redis-sentinel /usr/lib/rabbitmq:rabbitmq-server \
+		curl:curl ovsdb-tool:openvswitch-common redis-server:redis-server redis-sentinel:redis-sentinel \
+		/usr/lib/rabbitmq:rabbitmq-server \
 		pypy3:pypy3 sudo:sudo zsh:zsh fish:fish \
 		podman:podman crun:crun runc:runc mmdebstrap:mmdebstrap nc:netcat-openbsd

@@ -104,10 +104,12 @@ class LongestTimes(msgspec.Struct, frozen=True):
     def sentence(self) -> str:
         """The times as a sentence or two; empty if nothing was measured."""
         wait = f"; longest wait until all healthy servers followed one: {self.wait_s} s"
-        text = f"Longest time without a leader: {self.leaderless_s} s{'' if self.wait_s is None else wait}."
+        sentences = []
+        if self.leaderless_s or self.wait_s is not None:
+            sentences += [f"Longest time without a leader: {self.leaderless_s} s{'' if self.wait_s is None else wait}."]
         if self.without_write_s is not None:
-            text += f" Longest time without an acknowledged write: {self.without_write_s} s."
-        return text if self != LongestTimes() else ""
+            sentences += [f"Longest time without an acknowledged write: {self.without_write_s} s."]
+        return " ".join(sentences)
 
 
 def _longer(one_s: float | None, other_s: float | None) -> float | None:

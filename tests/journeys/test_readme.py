@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 import shlex
-import shutil
 import signal
 import subprocess
 import urllib.request
@@ -30,6 +29,7 @@ FAST_SERVER = "--set tick_ms=200 --set max_notification_interval_ms=500 --time-l
 SHORTER = {
     r"run --hosts \S+ --bug": FAST_SERVER,
     r"run .*pysyncobj": "--set connection_retry_s=1 --set leader_fallback_s=3",
+    r"run .*thing.toml": "--time-limit 50",
     r"simulate .*--seeds": "--seeds 0:2 --no-explain",
     r"explore": "--until 1s",
     r"shrink": "--runs 20 --no-explain",
@@ -42,13 +42,13 @@ SHORTER = {
 
 MARKERS = {
     r"lab:": pytest.mark.lab,
-    r"zookeeper|etcd|nats|redis": pytest.mark.system,
+    r"zookeeper|etcd|nats|ovsdb|mongodb": pytest.mark.system,
     r"pysyncobj": pytest.mark.pypi,
-    r"containers:|bisect|failover|preflight": pytest.mark.long_journey,  # minutes, however short they are made
+    r"containers:|bisect|failover|preflight|mongodb": pytest.mark.long_journey,  # minutes, however short they are made
 }
 """What a recipe needs, by a pattern in its lines."""
 
-FAILING = re.compile(r"--bug|pysyncobj@0.3.14")
+FAILING = re.compile(r"--bug|pysyncobj@0.3.14|w=1")
 """Lines that have to find a broken promise."""
 
 
@@ -99,7 +99,6 @@ def case(recipe: list[str]) -> object:
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("recipe", [case(recipe) for recipe in RECIPES])
 def test_a_recipe_works_line_after_line(recipe: list[str], tmp_path: Path) -> None:
-    shutil.copytree(ROOT / "examples", tmp_path / "examples")
     studied: dict[str, Path] = {}
     for line in recipe:
         for link in re.findall(r"results/\S*latest", line):

@@ -47,7 +47,7 @@ def main() -> None:
             print("ok", *select(server, "==", int(argument[0])), flush=True)
         else:
             # A write returns once this server has applied it, and with it every earlier write.
-            transact(server, {"op": "insert", "row": {"value": 0}})
+            transact(server, {"op": "insert", "row": {"value": -1}})
             print("ok", *select(server, ">", 0), flush=True)
 
 

@@ -54,10 +54,11 @@ def assert_not_accused(verdict: Verdict, run: Path) -> None:
     assert 2 * sum(writes) >= len(writes)
 
 
-def test_consul_replaces_a_leader_that_is_cut_off(tmp_path: Path) -> None:
+@pytest.mark.parametrize("system", ["ovsdb", "consul"])
+def test_a_leader_that_is_cut_off_is_replaced(system: str, tmp_path: Path) -> None:
     schedule = tmp_path / "schedule.json"
     schedule.write_text(ISOLATE_LEADER)
-    verdict = judge(tmp_path, f"run --system consul --schedule {schedule}")
+    verdict = judge(tmp_path, f"run --system {system} --schedule {schedule}")
     assert_not_accused(verdict, tmp_path / "latest")
     states = [op.value for op in read(tmp_path / "latest") if op.f == "state"]
     assert len({state["epoch"] for state in states if state["established"]} - {None}) >= 2
