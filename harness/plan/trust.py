@@ -50,6 +50,7 @@ _DATA = {
     "hosts.systems.*": _INSTALLED,
     "systems.*": _INSTALLED,
     "system.version": _RELEASE,
+    "system.reads": "linearizable|serializable|local|sync",
     "hosts.make": _PROVISIONED,
     "hosts.ensembles": rf"{_PROVISIONED}|{_HOST}(?:, ?{_HOST})+",
     "hosts.names": _HOST,

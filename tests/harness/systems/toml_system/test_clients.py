@@ -15,7 +15,7 @@ import pytest
 
 from onethrone.harness.systems.toml_system.clients import CommandClients, parse_values
 from onethrone.harness.workloads.interface import ClientNotStarted, OperationFailed, OutcomeUnknown, RegisterClient
-from tests.harness.systems.toml_system.test_commands_on_host import Server, running
+from tests.harness.systems.toml_system.on_host import Server, running
 from tests.support.addresses import network
 from tests.support.pythons import PYTHONS
 
