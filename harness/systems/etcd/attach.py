@@ -73,7 +73,7 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
     _check_members(members)
     options = {host: _options(server, members[host].command) for host, server in servers.items()}
     for host, server in servers.items():
-        _check_log(server, options[host]("log-level"))
+        _check_log(server, members[host].version, options[host])
     settings = RunningSettings(
         heartbeat_ms=_common_number(options, "heartbeat-interval", EtcdSettings().heartbeat_ms),
         election_ms=_common_number(options, "election-timeout", EtcdSettings().election_ms),
@@ -164,14 +164,16 @@ def _common_number(options: Mapping[str, Callable[[str], str]], name: str, defau
     return int(text)
 
 
-def _check_log(server: RunningServer, level: str) -> None:
+def _check_log(server: RunningServer, version: str, option: Callable[[str], str]) -> None:
     """The first states come from `VARIABLES`, so a useless log would otherwise go unnoticed until after a fault."""
-    if level not in ("", "info", "debug"):
+    if (level := option("log-level")) not in ("", "info", "debug"):
         raise UsageError(
             f"{server.host}: etcd's log-level is {level[:20]!r}, at which it does not log elections",
             where=WHERE,
             remedy="Set it to info.",
         )
+    if server.log[0] == "journalctl" and version.startswith("3.4.") and option("logger") != "zap":
+        return  # there, only the lines about elections have a layout, and the last election may be long ago
     lines = server.backlog()
     if (sample := sample_line(lines)) and not any(map(is_log_line, lines)):
         raise UnreadableLog({server.host: sample}, remedy="Name the file that etcd logs to in [attach] log.")
