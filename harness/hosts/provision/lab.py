@@ -98,12 +98,14 @@ class Lab:
         ephemeral: bool = True,
         scheme: str = "lab",
         image: str = "",
+        programs: Path | None = None,
     ) -> Lab:
         """Make `hosts` hosts, n1 to nN, keeping their files below `directory` (by default a new one in /var/tmp).
 
-        `image` is the folder that containers and virtual machines are made of.  An ephemeral lab ends with this
-        process.  UsageError: the directory is taken, or this machine cannot make namespaces; the error says what is
-        missing.  HarnessError: it should have worked, and did not.
+        `image` is the folder that containers and virtual machines are made of.  `programs` is the cache of programs,
+        which all hosts but virtual machines then see.  An ephemeral lab ends with this process.  UsageError: the
+        directory is taken, or this machine cannot make namespaces; the error says what is missing.  HarnessError: it
+        should have worked, and did not.
         """
         if not 1 <= hosts <= HOSTS_MAX:
             raise UsageError(f"a lab of {hosts} hosts", remedy=f"Ask for 1 to {HOSTS_MAX}.")
@@ -128,7 +130,7 @@ class Lab:
             try:
                 with process.stdin, process.stdout, working("starting the hosts", at_most_s=ready_s + 10):
                     _read_message(process.stdout, "watching", stderr, path, UP_DEADLINE_S)
-                    lab_files.write_files(path, _addresses(hosts), scheme)
+                    lab_files.write_files(path, _addresses(hosts), scheme, programs)
                     process.stdin.write(b"go\n")
                     process.stdin.flush()
                     pids = _in_order(_read_message(process.stdout, "hosts", stderr, path, ready_s + 10))
@@ -269,7 +271,14 @@ class LabProvisioner:
 
     def up(self, spec: HostSpec, directory: Path | None = None, *, persistent: bool = False) -> Hosts:
         """Make a lab; see `Lab.up` for the errors."""
-        lab = Lab.up(len(spec.names), directory, ephemeral=not persistent, scheme=self.scheme, image=self.image(spec))
+        lab = Lab.up(
+            len(spec.names),
+            directory,
+            ephemeral=not persistent,
+            scheme=self.scheme,
+            image=self.image(spec),
+            programs=_program_cache(),
+        )
         self._labs[lab.directory] = lab
         return _hosts(lab)
 
@@ -305,6 +314,19 @@ class LabProvisioner:
 
 
 PROVISIONER = LabProvisioner()
+
+
+def _program_cache() -> Path | None:
+    """The cache of programs, unless there can be none, or its disk forbids running them."""
+    from onethrone.harness.common import user_dirs  # a `Lab` itself needs only the standard library
+
+    try:
+        cache = user_dirs.programs().absolute()
+        cache.parent.mkdir(0o700, parents=True, exist_ok=True)
+        cache.mkdir(exist_ok=True)
+        return None if os.statvfs(cache).f_flag & os.ST_NOEXEC else cache
+    except (OSError, UsageError):
+        return None
 
 
 def _hosts(lab: Lab) -> Hosts:

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import shutil
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.common import user_dirs
+from onethrone.harness import HarnessError
 from onethrone.harness.hosts.provision import lab_host
 from onethrone.harness.hosts.provision.linux import PATH
 
@@ -65,7 +63,7 @@ _PROXY_ARGUMENTS = {
 virtual machines only.  A container's own sshd listens, so a login has the rights of the container, and no others."""
 
 
-def write_files(path: Path, hosts: Mapping[str, str], scheme: str) -> None:
+def write_files(path: Path, hosts: Mapping[str, str], scheme: str, programs: Path | None = None) -> None:
     """Everything but the OpenSSH config, which needs the hosts' processes.  `hosts`: address by name.
 
     Hosts that are made of an image have most of their files from there.
@@ -87,18 +85,8 @@ def write_files(path: Path, hosts: Mapping[str, str], scheme: str) -> None:
         if scheme == "lab":
             _write_folders(host_dir)
             _write_users(host_dir / "etc", name)
-        if scheme != "vms":
-            _link_programs(host_dir)
-
-
-def _link_programs(host_dir: Path) -> None:
-    """Let the host see the cache of programs.  Without a cache, or on a disk that forbids running them, it does not."""
-    with contextlib.suppress(OSError, UsageError):
-        cache = user_dirs.programs()
-        cache.parent.mkdir(0o700, parents=True, exist_ok=True)
-        cache.mkdir(exist_ok=True)
-        if not os.statvfs(cache).f_flag & os.ST_NOEXEC:
-            (host_dir / lab_host.PROGRAMS).symlink_to(cache.absolute())
+        if programs is not None:
+            (host_dir / lab_host.PROGRAMS).symlink_to(programs)
 
 
 def _write_folders(host_dir: Path) -> None:

@@ -119,7 +119,8 @@ def test_a_system_whose_program_is_missing_is_refused_before_the_night(tmp_path:
     toy = tmp_path / "toy.toml"
     toy.write_text(USURPER.read_text().replace("exec python3", "exec no-such-program"))
     refused = onethrone("campaign", "--system", toy, "--hosts", "lab:3", "--results", tmp_path / "results", code=254)
-    assert "toy cannot run on lab:3: n1, n2, n3: no-such-program is not installed" in refused.stderr
+    assert "toy cannot run on lab:3: n1, n2, n3: a program or library that the server needs" in refused.stderr
+    assert "no-such-program: not found" in refused.stderr
     assert not list(tmp_path.glob("results/**/campaign.jsonl"))
 
 

@@ -33,7 +33,7 @@ FOREIGN_ELF = b"\x7fELF\x02\x01".ljust(18, b"\0") + (b"\xb7\0" if platform.machi
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    """It sees the cache that there was when it was made, so it needs uploads like hosts elsewhere."""
+    """It does not see the cache, so it needs uploads like hosts elsewhere."""
     with Lab.up(2) as lab:
         yield lab
 
