@@ -9,9 +9,7 @@ import sys
 import time
 
 from pymongo import MongoClient, WriteConcern
-from pymongo.collection import Collection
 from pymongo.errors import PyMongoError
-from pymongo.read_concern import ReadConcern
 
 
 def connect(member: str) -> MongoClient:
@@ -22,40 +20,43 @@ def connect(member: str) -> MongoClient:
 server = connect("127.0.0.1")
 
 
-def catch_up() -> None:
+def write(value: int, w: str) -> str:
+    if not server.admin.command("hello")["isWritablePrimary"]:
+        return "fail not the primary"  # certain, because the write was never sent
+    concern = WriteConcern(int(w) if w.isdigit() else w)
+    server.test.get_collection("values", write_concern=concern).insert_one({"_id": value})
+    return "ok"
+
+
+def read(value: int, read_concern: str) -> str:
+    """Only a server that believes it is the primary answers.  `find_one` would let a secondary answer, too."""
+    options = {"readConcern": {"level": read_concern}, "$readPreference": {"mode": "primary"}}
+    response = server.test.command({"find": "values", "filter": {"_id": value}, **options}, check=False)
+    if not response["ok"]:
+        return f"fail {response['codeName']}"
+    return f"ok {value}" if response["cursor"]["firstBatch"] else "ok"
+
+
+def read_all() -> str:
     """Write a marker on the primary, and wait until this server has it, and so every earlier write."""
     with connect(server.admin.command("hello").get("primary", "127.0.0.1")) as primary:
         marker = primary.test.get_collection("markers", write_concern=WriteConcern("majority")).insert_one({})
     while not server.test.markers.find_one(marker.inserted_id):
         time.sleep(0.05)
-
-
-def answer(values: Collection, operation: str, value: str = "") -> list[object]:
-    if operation == "read_all":
-        catch_up()
-        return ["ok", *(document["_id"] for document in server.test.values.find())]
-    if not server.admin.command("hello")["isWritablePrimary"]:
-        return ["fail", "not the primary"]  # certain, because the request was never sent
-    if operation == "write":
-        values.insert_one({"_id": int(value)})
-        return ["ok"]
-    return ["ok", value] if values.find_one({"_id": int(value)}) else ["ok"]
+    return " ".join(["ok", *(str(document["_id"]) for document in server.test.values.find())])
 
 
 def serve(w: str, read_concern: str) -> None:
-    values = server.test.values.with_options(
-        write_concern=WriteConcern(int(w) if w.isdigit() else w), read_concern=ReadConcern(read_concern)
-    )
-    for line in sys.stdin:
+    for operation, *value in map(str.split, sys.stdin):
         try:
-            print(*answer(values, *line.split()), flush=True)
+            if operation == "write":
+                print(write(int(*value), w), flush=True)
+            else:
+                print(read(int(*value), read_concern) if value else read_all(), flush=True)
         except PyMongoError as error:
             # A write that was sent may have reached the next primary, whatever the error says.
-            print(
-                "info" if line.startswith("write") else "fail",
-                *str(error).partition(", full error")[0].split(),
-                flush=True,
-            )
+            outcome = "info" if operation == "write" else "fail"
+            print(outcome, *str(error).partition(", full error")[0].split(), flush=True)
 
 
 def initiate(timeout_s: str, *members: str) -> None:
