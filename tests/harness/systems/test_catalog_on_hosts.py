@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.pypi, pytest.mark
 SYSTEMS = sorted(file.stem for file in CATALOG.glob("*.toml"))
 OLDEST = ["mongodb@5.0.3", "nomad@1.3.14"]
 ISOLATE_LEADER = """
-{"schema": 3, "seed": 1, "servers": 3, "calm_s": 1, "majority_at_s": 2, "everyone_at_s": 30, "duration_s": 60,
+{"schema": 3, "seed": 1, "servers": 3, "calm_s": 1, "majority_at_s": 2, "everyone_at_s": 3, "duration_s": 4,
  "until": "converged",
  "faults": [{"id": "f1", "kind": "partition", "shape": "isolate", "at_s": 1, "targets": "leader"}]}
 """
