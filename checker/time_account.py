@@ -61,6 +61,8 @@ class WaitingStretch:
         """The servers that were down in it with no verified fault."""
         self.in_doubt = ""
         """What else is unknown about a part of it, for a message."""
+        self.code = "in-doubt"
+        """The code of the reason that `in_doubt` gives."""
 
     def reason_if_unexplained(self, cluster: ClusterState, bound_ns: int, subject: str) -> Reason | None:
         """Decides whether the stretch counts as within the bound (docs/history.md, "Explaining long stretches").
@@ -97,7 +99,7 @@ class WaitingStretch:
                 self.crashed,
             )
         if self.in_doubt:
-            return "in-doubt", self.in_doubt, hosts
+            return self.code, self.in_doubt, hosts
         if starved:
             return "starved", f"{', '.join(starved)} ran short of CPU time then", starved
         if self.pending:

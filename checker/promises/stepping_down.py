@@ -8,7 +8,7 @@ direction is enough: a follower that receives no pings leaves, and a leader that
 The clock runs only while the leader is healthy: a paused leader cannot step down, and one with a slow clock is entitled
 to be late.  It restarts when the leader resumes, since the leader first has to read its backlog.  Excuses and
 cross-checks work as they do for `convergence`.  The promise is tested by a loss that lasts until the leader steps down,
-or until the bound.
+or until the bound.  A leader whose state is only `assumed` is not accused, but it is in doubt for as long.
 
 The bound is the run's `bounds.stepping_down_s`.  In a history that does not state it (version 0.1) it is
 
@@ -97,7 +97,9 @@ class SteppingDown:
         self._ended: dict[str, QuorumLoss] = {}
         """The last loss of each leader that is over."""
         self._in_doubt: dict[str, WaitingStretch] = {}
-        """Leaders without a quorum that an unverified fault may impair."""
+        """Leaders without a quorum that an unverified fault may impair, or whose state is only assumed."""
+        self._source = cluster.run.reports_from or "how its log is parsed"
+        self._may_assume = cluster.run.complete_reports is False
         self._long_in_doubt: list[WaitingStretch] = []
 
     def feed(self, op: Op) -> None:
@@ -105,7 +107,7 @@ class SteppingDown:
         cluster = self.cluster
         if self.too_long:
             self._shorten_losses(op)
-        if self.open_losses or self._in_doubt:
+        if self.open_losses or self._in_doubt or (self._may_assume and cluster.any_assumed(cluster.followers)):
             self._update_losses(op)
             return
         for host in cluster.leading:
@@ -126,9 +128,17 @@ class SteppingDown:
             if host not in self.open_losses:
                 self.open_losses[host] = self._resumed(op, host) or QuorumLoss(cluster, host, op)
                 self.losses += not self.open_losses[host].failed_steps
-        if self._in_doubt or len(quorumless) < len(alone):
+        assumed = [] if shutting_down or not self._may_assume else self._assumed_alone()
+        if self._in_doubt or assumed or len(quorumless) < len(alone):
             impaired = cluster.effects.hosts_in(cluster.effects.unhealthy(cluster.fault_state.verified))
-            self._time_doubts([host for host in alone if host not in quorumless and host not in impaired], cluster.now)
+            unhealthy = [host for host in alone if host not in quorumless]
+            self._time_doubts([host for host in (*unhealthy, *assumed) if host not in impaired], cluster.now)
+
+    def _assumed_alone(self) -> list[str]:
+        """The leaders without a quorum that have stopped showing their state."""
+        cluster = self.cluster
+        unsure = [host for host in cluster.followers if host not in cluster.leading and cluster.any_assumed([host])]
+        return [host for host in unsure if not cluster.may_have_quorum(host)]
 
     def _end(self, loss: QuorumLoss, op: Op) -> None:
         cluster, host = self.cluster, loss.host
@@ -153,11 +163,15 @@ class SteppingDown:
     def _time_doubts(self, hosts: list[str], now: int) -> None:
         for host in [host for host in self._in_doubt if host not in hosts]:
             stretch = self._in_doubt.pop(host)
-            stretch.until, stretch.in_doubt = now, "a fault that was not verified may have kept it from stepping down"
+            stretch.until = now
             if now - stretch.since > self.bound_ns and len(self._long_in_doubt) < SPANS_MAX:
                 self._long_in_doubt.append(stretch)
         for host in hosts:
-            self._in_doubt.setdefault(host, WaitingStretch(frozenset([host]), now))
+            stretch = self._in_doubt.setdefault(host, WaitingStretch(frozenset([host]), now))
+            if host in self.cluster.leading:
+                stretch.in_doubt = "a fault that was not verified may have kept it from stepping down"
+            else:
+                stretch.in_doubt, stretch.code = f"its state was not shown; check {self._source}", "not-reported"
 
     def _judge(self, loss: QuorumLoss, until: int, ops: list[int], now: int) -> None:
         loss.until, loss.until_ops, loss.stretch.until = min(until, loss.until), ops, now

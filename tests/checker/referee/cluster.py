@@ -393,6 +393,13 @@ class Snapshot:
             return set()
         return {host for host in self.situation.without_quorum if self.is_established(host)}
 
+    def assumed_without_quorum(self) -> set[str]:
+        """The leaders without a quorum whose state is only assumed."""
+        if self.phase == "end" and self.crashed.intersection(self.situation.ensemble.voters):
+            return set()
+        states = {host: self.states[host] or {} for host in self.situation.without_quorum}
+        return {host for host, state in states.items() if state.get("assumed") and may_be_established(state)}
+
 
 def is_established(state: Value) -> bool:
     return state["role"] == "LEADING" and state.get("established") is True

@@ -373,7 +373,9 @@ def stepping_down(case: Case) -> str:
     ran_out: list[float] = []
     stretches = []
     tested = contradicted = False
-    for leader in set().union(*alone):
+    incomplete = case.value.get("complete_reports") is False
+    assumed = [snapshot.assumed_without_quorum() if incomplete else set() for snapshot in case.snapshots]
+    for leader in set().union(*alone, *assumed):
         hosts = frozenset({leader})
         after = [(leader in leaders, snapshot) for leaders, snapshot in zip(alone, case.snapshots, strict=True)]
         healthy = [hosts if lost and leader in snapshot.situation.healthy else None for lost, snapshot in after]
@@ -388,8 +390,9 @@ def stepping_down(case: Case) -> str:
             failed = [by_greatest_time(case, *places) for places in span.failed_positions]
             stretches.append(Stretch(hosts, by_greatest_time(case, span.first, span.over), failed))
         in_doubt = [
-            lost and leader not in snapshot.situation.healthy and not impairs(snapshot.faults.verified, leader)
-            for lost, snapshot in after
+            ((lost and leader not in snapshot.situation.healthy) or leader in unsure)
+            and not impairs(snapshot.faults.verified, leader)
+            for (lost, snapshot), unsure in zip(after, assumed, strict=True)
         ]
         stretches += [Stretch(hosts, by_greatest_time(case, n, over), []) for n, over in spans(in_doubt) if in_doubt[n]]
     unknown = contradicted or not all(explains(case, stretch, bound) for stretch in stretches)

@@ -368,8 +368,8 @@ def lines_of(events: Iterable[Event], way: str) -> Iterable[tuple[float, str]]:
                 fields |= {"role": "follows", "leader": leader, "term": int(term)}
             case ["leads", term]:
                 fields |= {"role": "leads", "term": int(term)}
-            case ["candidate"]:
-                fields["role"] = "candidate"
+            case ["candidate" | "confused" as role]:
+                fields["role"] = role
         if text and way != "poll" and not text.startswith("["):
             yield at, text
 
@@ -416,6 +416,13 @@ def codes(judged: Verdict) -> set[str]:
 def test_the_verdict_is_true_in_each_way(tmp_path: Path, way: str, events: list[Event], expected: set[str]) -> None:
     judged = verdict(tmp_path, way, *events)
     assert (codes(judged), judged.valid) == (expected, not expected)
+
+
+@pytest.mark.parametrize("way", ["poll", "both"])
+def test_a_leader_whose_status_shows_nothing_while_it_is_cut_off_is_not_acquitted(tmp_path: Path, way: str) -> None:
+    confused = (2.5, "n3", "[confused]")
+    assert codes(verdict(tmp_path, way, *FAILOVER, confused)) == {"not-reported"}
+    assert verdict(tmp_path, way, *FAILOVER, confused, (3.5, "n3", "candidate")).valid is True
 
 
 def test_a_log_that_drops_lines_accuses_nobody_beside_a_poll(tmp_path: Path) -> None:
