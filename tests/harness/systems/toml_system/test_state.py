@@ -21,7 +21,7 @@ from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.names import ServerNames
 from onethrone.harness.systems.toml_system.patterns import PatternSet, problems
 from tests.checker.story import Story, cut
-from tests.harness.systems.toml_system.test_toml_system import NODES, answer, load_system, parse, refused
+from tests.support.toml_systems import NODES, answer, load_system, parse, refused
 
 LOG = r"""
 [patterns]
@@ -421,7 +421,7 @@ def test_the_verdict_is_true_in_each_way(tmp_path: Path, way: str, events: list[
 @pytest.mark.parametrize("way", ["poll", "both"])
 def test_a_leader_whose_status_shows_nothing_while_it_is_cut_off_is_not_acquitted(tmp_path: Path, way: str) -> None:
     confused = (2.5, "n3", "[confused]")
-    assert codes(verdict(tmp_path, way, *FAILOVER, confused)) == {"not-reported"}
+    assert codes(verdict(tmp_path, way, *FAILOVER, confused)) == {"not-reported", "not-tested"}
     assert verdict(tmp_path, way, *FAILOVER, confused, (3.5, "n3", "candidate")).valid is True
 
 

@@ -8,29 +8,23 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness import UsageError
 from onethrone.harness.cli import system_option
 from onethrone.harness.plan import toml_document
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.run_op import run_value
-from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import (
     Ensemble,
     LogParser,
-    Node,
     ProcessStarted,
     ReportedError,
-    ServerReport,
     StateReport,
-    System,
     UnreadableLine,
 )
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.patterns import PatternSet
 from onethrone.harness.systems.toml_system.schema import read
-
-NODES = {f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run/7") for sid in (1, 2, 3)}
+from tests.support.toml_systems import NODES, answer, load_system, parse, refused
 
 THING = r"""
 start = "thingd --me {id} --peers {peers} --friends {others} --join {first} ${HOME}"
@@ -58,23 +52,6 @@ leads = '''
 follows = '"leader": "(?P<leader>\w+)", "term": (?P<epoch>\d+)'
 no_leader = '"role": "candidate"'
 """
-
-
-def load_system(folder: Path, text: str) -> System:
-    """The system that this text describes."""
-    path = folder / f"thing{time.monotonic_ns()}.toml"
-    path.write_text(text)
-    return registry.create(str(path), None, Ensemble(NODES))
-
-
-def refused(folder: Path, text: str) -> list[str]:
-    with pytest.raises(UsageError) as caught:
-        load_system(folder, text)
-    return [line.partition(".toml:")[2] for line in str(caught.value).splitlines()]
-
-
-def parse(log: LogParser, *lines: str) -> list[ServerReport]:
-    return [report for line in lines for report in log.parse(line)]
 
 
 def states(log: LogParser, *lines: str) -> list[tuple[str, str | None, int | None, bool | None]]:
@@ -170,10 +147,6 @@ def test_no_pattern_takes_longer_than_its_text_allows() -> None:
 
 
 # ---- answers ---------------------------------------------------------------------------------------------------------
-
-
-def answer(text: str | None, at_s: float = 1.0, took_s: float = 0.25) -> str:
-    return PREFIX + json.dumps({"answer": text, "at_s": at_s, "took_s": took_s})
 
 
 def test_the_state_of_a_server_that_does_not_answer_is_marked_as_assumed(tmp_path: Path) -> None:

@@ -1,0 +1,37 @@
+"""Loads a TOML system from a text, and feeds lines to its parser."""
+
+from __future__ import annotations
+
+import json
+import time
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness import UsageError
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.interface import Ensemble, LogParser, Node, ServerReport, System
+from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
+
+NODES = {f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run/7") for sid in (1, 2, 3)}
+
+
+def load_system(folder: Path, text: str) -> System:
+    """The system that this text describes."""
+    path = folder / f"thing{time.monotonic_ns()}.toml"
+    path.write_text(text)
+    return registry.create(str(path), None, Ensemble(NODES))
+
+
+def refused(folder: Path, text: str) -> list[str]:
+    with pytest.raises(UsageError) as caught:
+        load_system(folder, text)
+    return [line.partition(".toml:")[2] for line in str(caught.value).splitlines()]
+
+
+def parse(log: LogParser, *lines: str) -> list[ServerReport]:
+    return [report for line in lines for report in log.parse(line)]
+
+
+def answer(text: str | None, at_s: float = 1.0, took_s: float = 0.25) -> str:
+    return PREFIX + json.dumps({"answer": text, "at_s": at_s, "took_s": took_s})
