@@ -22,6 +22,7 @@ import onethrone.checker.promises.stepping_down
 import onethrone.checker.promises.stored
 import onethrone.checker.promises.unique_leader
 import onethrone.checker.promises.votes
+import onethrone.checker.read_log
 from onethrone.checker import catalog
 from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.group_results import combine
@@ -277,6 +278,7 @@ RULES: dict[str, tuple[Any, str, Any]] = {
     ),
     "bad-value-once-read-lost": (onethrone.checker.promises.durability.Durability, "_read", nothing),
     "bad-value-from-nowhere": (onethrone.checker.promises.durability.Durability, "_phantom", nothing),
+    "bad-stale-read-from-a-deposed-leader": (onethrone.checker.read_log.ReadLog, "_add_stale", nothing),
     "bad-leader-behind-its-quorum": (onethrone.checker.promises.leader_history, "_pair", nothing),
     "bad-votes-of-no-quorum": (onethrone.checker.promises.evidence.Evidence, "_too_few", nothing),
     "bad-newleader-acks-of-no-quorum": (onethrone.checker.promises.evidence.Evidence, "_too_few", nothing),

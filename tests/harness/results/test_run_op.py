@@ -49,6 +49,28 @@ def test_the_bounds_that_a_run_states_are_those_of_histories_that_state_none(
         assert stepping_down.bound_ns(stated) == stepping_down.bound_ns(silent)
 
 
+@pytest.mark.parametrize(
+    ("system", "by_host", "claimed"),
+    [
+        ("etcd", {}, ["linearizable-reads"]),
+        ("onethrone", {}, None),
+        ("zookeeper", {}, None),
+        ("zookeeper", {"n2": "onethrone"}, None),
+    ],
+)
+def test_linearizable_reads_are_claimed_only_by_a_system_that_says_so(
+    system: str, by_host: dict[str, str], claimed: list[str] | None
+) -> None:
+    value = run_value("x", 0, mixed.create(system, by_host, None, THREE), THREE)
+    assert value.get("claimed") == claimed
+    assert "linearizable-reads" not in value["unjudged"], "older checkers refuse a name that they do not know"
+
+
+def test_a_mixed_ensemble_claims_linearizable_reads_only_if_all_its_systems_do() -> None:
+    claim = PromiseClaim("linearizable-reads")
+    assert [mixed._weakest([[claim], other])[0].kind for other in ([claim], [])] == ["always", "reported"]
+
+
 def test_a_bound_of_the_plan_takes_the_place_of_the_systems_and_of_its_formula() -> None:
     value = run_value("x", 0, Onethrone(ZooKeeperSettings(), THREE), THREE, {"convergence_s": 6.0})
     assert value["bounds"] == {"convergence_s": 6.0, "stepping_down_s": 4.0, "boot_s": 15.0, "detection_s": 1.0}
