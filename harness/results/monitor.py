@@ -138,6 +138,8 @@ class ClusterMonitor:
         group = value.get("group")
         states = self._states.setdefault(host, {})
         before = states.get(group, {})
+        if _leads(before) and value.get("assumed") and value.get("role") == "LEADING":
+            value = value | {"established": True}  # one poll has failed: it is still the one to aim at
         states[group] = value
         if value.get("role") == "LEADING" and before.get("role") != "LEADING":
             self._elected = host
@@ -248,6 +250,7 @@ class ClusterMonitor:
                 states = {member: present.get(member, {}).get(group, {}) for member in members}
                 leader = max(filter(_leads, states.values()), key=lambda state: state.get("epoch") or 0, default=None)
                 absent |= {member for member, state in states.items() if not (leader and _serves(state, leader))}
+                absent |= {member for member, state in states.items() if state.get("assumed")}
             return absent
 
     def all_running(self, servers: Iterable[str]) -> bool:

@@ -114,3 +114,14 @@ def test_servers_have_ended_when_none_runs_any_more(tmp_path: Path) -> None:
         result.append((monitor.all_exited(["n1", "n2"]), monitor.all_running(["n1", "n2"])))
     assert result == [(False, False), (False, False), (True, False), (False, False), (False, True)]
     record.close()
+
+
+def test_a_leader_whose_poll_failed_is_still_the_target_but_is_not_known_to_serve(tmp_path: Path) -> None:
+    record = Recorder(tmp_path / "history.jsonl")
+    monitor = ClusterMonitor(record, ["n1"], [], Progress(quiet=True))
+    leader = {"role": "LEADING", "leader": 1, "epoch": 4, "established": True}
+    monitor.report("n1", "started", {}, controller_ns=0)
+    for state, absent in ((leader, set()), (leader | {"established": None, "assumed": True}, {"n1"})):
+        monitor.report("n1", "state", state, controller_ns=0)
+        assert (monitor.view().leader, monitor.absent()) == ("n1", absent)
+    record.close()
