@@ -57,6 +57,10 @@ class _Poll(msgspec.Struct):
     answer: str | None
 
 
+class _Stored(msgspec.Struct):
+    stored: str
+
+
 def has_patterns(parser: LogParser) -> bool:
     return isinstance(parser, PatternLogParser)
 
@@ -73,6 +77,13 @@ def split_line(line: str) -> tuple[str, str | None]:
     with contextlib.suppress(*JSON_ERRORS):
         return output, msgspec.json.decode(own_line, type=_Poll).answer or ""
     return output, None
+
+
+def stored_output(line: str) -> str | None:
+    """What the command of `[stored]` printed, if a line of `server.log` has that."""
+    with contextlib.suppress(*JSON_ERRORS):
+        return msgspec.json.decode(line.partition(PREFIX)[2], type=_Stored).stored
+    return None
 
 
 def election_fields(answer: str) -> str:
@@ -115,7 +126,7 @@ def last_matches(parser: LogParser) -> list[Match]:
 
 def pattern_uses(parser: LogParser) -> Iterator[PatternUse]:
     """Every pattern, in the order of the file."""
-    for table in (parser.log, parser.poll) if isinstance(parser, PatternLogParser) else ():
+    for table in (parser.log, parser.poll, parser.stored) if isinstance(parser, PatternLogParser) else ():
         for key, pattern in table.patterns:
             yield PatternUse(table.name, key, " ... then ".join(pattern.text.strip().splitlines()), pattern.matches)
 

@@ -25,8 +25,8 @@ def create(path: Path | None, source: str | None = None) -> list[Path]:
         UsageError: One of the files exists or cannot be written.  None is left behind then.
     """
     if source is not None and not registry.in_catalog(source):
-        names = ", ".join(filter(registry.in_catalog, registry.names()))
-        raise UsageError(f"the catalog has no {source!r}; it has {names}", where="--from")
+        known = ", ".join(name for name in registry.names() if registry.in_catalog(name))
+        raise UsageError(f"the catalog has no {source!r}; it has {known}", where="--from")
     path = path or Path(f"{source or DEFAULT_NAME}{notation.FILE}")
     if path.suffix != notation.FILE or not schema.NAME.fullmatch(path.stem):
         message = f"needs up to 31 letters, digits, '_' and '-', and then {notation.FILE}"

@@ -134,7 +134,7 @@ def _failed_start(
 
 
 def _result(log_check: LogCheck, findings: list[Finding]) -> SystemCheck:
-    servers = {host: ServerSummary(log_check.names[host], log_check.explain(host)) for host in log_check.logs}
+    servers = {host: ServerSummary(log_check.names[host], log_check.explained_lines(host)) for host in log_check.logs}
     failed = any(finding.level == "problem" for finding in findings)
     return SystemCheck(servers=servers, findings=findings, exit_code=exit_codes.UNKNOWN if failed else exit_codes.VALID)
 

@@ -19,9 +19,11 @@ from onethrone.harness import describe_unexpected
 from onethrone.harness.experiments.system_check.findings import QUOTE_MAX, Finding, Level, shorten
 from onethrone.harness.systems import explain
 from onethrone.harness.systems.interface import (
+    GrantedEpoch,
     ReportedError,
     ServerReport,
     StateReport,
+    StoredState,
     SupportsUnwrap,
     System,
     UnreadableLine,
@@ -52,6 +54,7 @@ _HINTS = {
 """By key of a pattern, parts of words that suggest the line that it is looking for."""
 
 
+_Error = ReportedError | UnreadableLine
 Logs = Mapping[str, Callable[[], Iterable[str]]]
 """By host, a function that reads the lines of its log from the beginning."""
 
@@ -87,9 +90,8 @@ class ServerLog:
         self.lines: list[ParsedLine] = []
         self.last_lines: deque[str] = deque(maxlen=LAST_LINES)
         self.last_poll: str | None = None
-        self.samples: dict[str, str] = {}
-        """One line of each form, by its text without numbers and ids."""
-        self.poll_samples: dict[str, str] = {}
+        self.samples: dict[str, dict[str, str]] = {"patterns": {}, "poll": {}, "stored": {}}
+        """For the patterns of each table, one text of each form, by that text without numbers and ids."""
         self.events: Counter[str] = Counter()
         self._event_lines = events_of(system, host)
         self._event_progress = dict.fromkeys(self._event_lines, 0)
@@ -108,15 +110,16 @@ class ServerLog:
         except Exception as error:  # noqa: BLE001 - a plug-in's parser, which a run would treat in the same way
             reports = [UnreadableLine(line, f"the parser failed: {describe_unexpected(error)}")]
         output, poll = self._split(line)
-        self._sample(output, poll)
+        stored = explain.stored_output(line)
+        self._sample(output, poll, stored)
         self._match_events(line)
-        reports = [report for report in reports if isinstance(report, StateReport | ReportedError | UnreadableLine)]
+        reports = [report for report in reports if isinstance(report, StateReport | StoredState | _Error)]
         matches = explain.last_matches(self.parser)
         repeats = poll is not None and matches == self._poll_matches
         self._poll_matches = self._poll_matches if poll is None else matches
         if (reports or (matches and not repeats)) and len(self.lines) < KEPT_MAX:
             text = output if poll is None else f"poll: {poll}"
-            text = text or next((report.line for report in reports if not isinstance(report, StateReport)), line)
+            text = text or stored or next((report.line for report in reports if isinstance(report, _Error)), line)
             self.lines.append(ParsedLine(self.count, text[:LINE_MAX], matches, reports))
 
     def _split(self, line: str) -> tuple[str, str | None]:
@@ -125,13 +128,13 @@ class ServerLog:
             return output, explain.election_fields(poll) or poll if poll and len(poll) > QUOTE_MAX else poll
         return (self.parser.unwrap(line) if isinstance(self.parser, SupportsUnwrap) else line), None
 
-    def _sample(self, output: str, poll: str | None) -> None:
+    def _sample(self, output: str, poll: str | None, stored: str | None) -> None:
         if output.strip():
             self.last_lines.append(output[:LINE_MAX])
         if poll is not None:
             self.last_poll = poll
-        for text, samples in ((output, self.samples), (poll or "", self.poll_samples)):
-            if text.strip() and len(samples) < SAMPLES_MAX:
+        for text, samples in zip((output, poll, stored), self.samples.values(), strict=True):
+            if text and text.strip() and len(samples) < SAMPLES_MAX:
                 samples.setdefault(_VARIABLE.sub("", text[:LINE_MAX]), text[:LINE_MAX])
 
     def _match_events(self, line: str) -> None:
@@ -163,7 +166,7 @@ class LogCheck:
 
     # ---- line by line ------------------------------------------------------------------------------------------------
 
-    def explain(self, host: str) -> list[ExplainedLine]:
+    def explained_lines(self, host: str) -> list[ExplainedLine]:
         """Every line of a server's log in which the parser found something."""
         return [
             ExplainedLine(
@@ -181,8 +184,11 @@ class LogCheck:
             return f"error: {report.signature}"
         if isinstance(report, UnreadableLine):
             return f"cannot be read: {report.why}"
-        assert isinstance(report, StateReport)
         word = self._profile.epoch_word
+        if isinstance(report, StoredState):
+            epoch = f"no {word}" if report.accepted_epoch is None else f"{word} {report.accepted_epoch}"
+            return f"had {epoch} on its disk{self._describe_vote(report.granted)}"
+        assert isinstance(report, StateReport)
         epoch = f"an unknown {word}" if report.epoch is None else f"{word} {report.epoch}"
         if report.role == "LEADING":
             meaning = {True: "leads", None: "may still lead", False: "is about to lead"}[report.established]
@@ -191,9 +197,13 @@ class LogCheck:
             meaning = "has no leader" if report.epoch is None else f"has no leader in {epoch}"
         else:
             meaning = f"follows {self._name(report.leader, 'an unknown leader')} in {epoch}"
-        if vote := report.granted:
-            meaning += f", voted for {self._name(vote.leader, 'nobody')} in {word} {vote.epoch}"
+        meaning += self._describe_vote(report.granted)
         return meaning if report.group is None else f"{report.group}: {meaning}"
+
+    def _describe_vote(self, vote: GrantedEpoch | None) -> str:
+        if vote is None:
+            return ""
+        return f", voted for {self._name(vote.leader, 'nobody')} in {self._profile.epoch_word} {vote.epoch}"
 
     def _name(self, name: str | None, default: str) -> str:
         return default if name is None else self._hosts.get(name, repr(name))
@@ -281,13 +291,13 @@ class LogCheck:
         for of_each_server in zip(*uses, strict=True):
             use, count = of_each_server[0], sum(use.matches for use in of_each_server)
             subject = f"[{use.table}] {use.key}"
-            if use.table == "patterns" and not any(log.samples for log in self.logs.values()) and not count:
+            if use.table == "patterns" and not any(log.samples["patterns"] for log in self.logs.values()) and not count:
                 continue  # there was nothing to match
             if count:
                 yield Finding("Patterns", "ok", "matched", subject, f"matched {plural(count, 'time')}: {use.text}")
                 continue
             words = _WORD.findall(_SYNTAX.sub(" ", use.text).lower())
-            quotes = self._near_misses(words, _HINTS.get(use.key, ()), NEAR_MISSES, polls=use.table == "poll")
+            quotes = self._near_misses(words, _HINTS.get(use.key, ()), NEAR_MISSES, table=use.table)
             quotes = () if use.key == "error" else quotes
             yield Finding("Patterns", "note", "never-matched", subject, f"never matched: {use.text}", quotes=quotes)
 
@@ -328,21 +338,21 @@ class LogCheck:
                 yield Finding("Events", "note", "event-never-seen", name, "never seen", quotes=quotes)
 
     def _near_misses(
-        self, words: Sequence[str], hints: Sequence[str], count: int, *, polls: bool = False
+        self, words: Sequence[str], hints: Sequence[str], count: int, *, table: str = "patterns"
     ) -> tuple[str, ...]:
         """The lines that contain the most of these words, and then of these hints; of equal ones the shortest."""
-        samples = {
-            form: text
-            for log in self.logs.values()
-            for form, text in (log.poll_samples if polls else log.samples).items()
-        }
+        samples = {form: text for log in self.logs.values() for form, text in log.samples[table].items()}
 
         def score(text: str) -> tuple[int, int]:
             lower = text.lower()
             return sum(word in lower for word in set(words)), sum(hint in lower for hint in hints)
 
         scores = {text: score(text) for text in samples.values()}
-        close = [text for text, (hits, hinted) in scores.items() if polls or hinted or 2 * hits > len(set(words))]
+        close = [
+            text
+            for text, (hits, hinted) in scores.items()
+            if table != "patterns" or hinted or 2 * hits > len(set(words))
+        ]
         return tuple(sorted(close, key=lambda text: (scores[text], -len(text)), reverse=True)[:count])
 
 

@@ -142,6 +142,13 @@ def test_a_long_answer_is_shown_by_its_fields_about_the_election() -> None:
     assert 'raft.role: "leader", raft.term: 5' in check(POLLED, options=["--poll=status"]).expect(2).stdout
 
 
+def test_what_a_server_left_on_its_disk_is_shown_and_so_is_a_pattern_that_misses_it() -> None:
+    text = THING + "[stored]\ncommand = \"cat state\"\nepoch = 'term=(?P<epoch>\\d+)'\n"
+    assert "had epoch 4 on its disk" in check(text, 'onethrone> {"stored": "term=4"}').stdout
+    missed = found(check(text, 'onethrone> {"stored": "Term: 4"}', options=["--json"]), "never-matched")
+    assert [(finding["subject"], finding["quotes"]) for finding in missed] == [("[stored] epoch", ["Term: 4"])]
+
+
 def test_a_server_that_never_gets_ready_is_not_blamed_on_the_patterns() -> None:
     result = check(THING, 'onethrone> {"started": 7, "held": true}\nI lead term 1\n', options=["--json"]).expect(2)
     assert [finding["code"] for finding in result.json["findings"] if finding["level"] == "problem"] == ["never-ready"]
@@ -193,8 +200,10 @@ WORKING = {
     ],
 )
 def test_each_operation_of_a_client_is_checked(changes: dict[str, Any], problems: list[str]) -> None:
-    steps = (WORKING | changes).values()
-    ops = [Op(0, 0, 1, kind, f, value, server="n1") for f, outcome, value in steps for kind in ("invoke", outcome)]
+    steps: Iterable[Any] = (WORKING | changes).values()
+    ops: list[Op] = []
+    for f, outcome, value in steps:
+        ops += [Op(0, 0, 1, "invoke", f, value, server="n1"), Op(0, 0, 1, outcome, f, value, server="n1")]
     assert problems_of(trial.check_clients(ops, ["n1"])) == problems
 
 
@@ -259,7 +268,7 @@ def test_the_template_is_valid_with_and_without_its_comments_and_never_overwrite
     assert "durability (always)" in onethrone("system", "check", path).expect(0).stdout
 
 
-@pytest.mark.parametrize("name", list(filter(registry.in_catalog, registry.names())))
+@pytest.mark.parametrize("name", [name for name in registry.names() if registry.in_catalog(name)])
 def test_a_copy_from_the_catalog_is_complete(name: str) -> None:
     Path("folder").mkdir()
     onethrone("system", "init", "folder/mine.toml", "--from", name).expect(0)
