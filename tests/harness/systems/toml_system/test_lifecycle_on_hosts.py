@@ -1,0 +1,74 @@
+"""The steps around a TOML system's servers, in runs on hosts."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.history import read
+from onethrone.checker.verdict import check
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
+from tests.support.lab_runs import faults, latest_run, onethrone
+
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
+
+SYSTEM = r"""
+detect_s = 0.5
+data_dir = "db"
+init = "{init}"
+step_down = "echo resigned"
+start = '''
+until test -s init.out; do sleep 0.05; done
+test -s db/epoch || cp init.out db/epoch
+test {host} = n3 && echo 6 > db/epoch
+echo "leader is n1 in epoch $(cat init.out)"; exec sleep 600'''
+
+[settings]
+init = "echo 7"
+
+[patterns]
+follows = 'leader is (?P<leader>\w+) in epoch (?P<epoch>\d+)'
+leads = 'leader is {id} in epoch (?P<epoch>\d+)'
+
+[stored]
+command = "cat db/epoch"
+epoch = '(?P<epoch>\d+)'
+
+[claims]
+stored = "always"
+"""
+"""The servers learn their epoch from `init`, and n3 stores another one."""
+FAULTS = (
+    Fault("f1", "step-down", 0.2, 0.1, "leader"),
+    Fault("f2", "disk-full", 0.2, 0.1, "leader"),
+    Fault("f3", "kill", 0.6, 0.2, "followers"),
+)
+
+
+def run(folder: Path, plan: str, *options: str) -> tuple[int, str]:
+    (folder / "toy.toml").write_text(SYSTEM)
+    (folder / "plan.toml").write_text(f'system = "toy.toml"\nhosts.make = "lab:3"\n{plan}')
+    result = onethrone("run", "--plan", folder / "plan.toml", "--results", folder / "results", *options)
+    return result.returncode, result.stdout + result.stderr
+
+
+def test_an_initialized_cluster_steps_down_fills_its_disk_and_has_its_disks_compared(tmp_path: Path) -> None:
+    Schedule(1, 3, 4.0, 0.1, 1.0, 2.0, FAULTS).save(tmp_path / "faults.json")
+    code, output = run(tmp_path, 'nemesis.schedule = "faults.json"')
+    assert code == 1, output
+    folder = latest_run(tmp_path / "results")
+    assert sorted(op.f for op in faults(folder, "ok")) == ["disk-full", "kill", "step-down"]
+    stored = {op.process: op.value["accepted_epoch"] for op in read(folder) if op.f == "stored"}
+    assert stored == {"n2": 7, "n3": 6}
+    assert "n3 reported epoch 7" in check(folder).summary
+
+
+def test_an_init_that_fails_ends_the_run_before_the_first_fault_and_accuses_nobody(tmp_path: Path) -> None:
+    code, output = run(tmp_path, "time.start_s = 5", "--set", "init=echo no quorum; false")
+    assert code == 255, output
+    assert "n1: `init` did not succeed within 5 s (exit code 1): no quorum" in output
+    folder = latest_run(tmp_path / "results")
+    assert not [op for op in read(folder) if op.process == "nemesis"]
+    assert check(folder).valid == "unknown"
