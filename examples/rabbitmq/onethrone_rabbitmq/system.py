@@ -99,7 +99,7 @@ class RabbitMQ:
                 ),
             ),
             detect_s=tick_s,
-            boot_s=BOOT_S,
+            typical_boot_s=BOOT_S,
             boot_bound_s=6 * BOOT_S,  # it reports no queue before it has reached a peer, which it tries every 30 s
             reports_from="RabbitMQ's debug log, whose wording may differ in this release",
             epoch_word="term",
