@@ -50,6 +50,7 @@ def load_class(path: Path) -> type[System]:
     """Build the plug-in class for a TOML system.  Its docstring is the file's first comment.  Raises UsageError."""
     document = read_document(path)
     file = parse(document, path)
+    description = _first_comment(path) or file.title
     fields = [(name, type(default), default) for name, default in file.settings.items()]
     settings_type = msgspec.defstruct(
         "Settings", fields, frozen=True, forbid_unknown_fields=True, namespace={"SYSTEM": file.name}
@@ -58,7 +59,7 @@ def load_class(path: Path) -> type[System]:
     """Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program."""
 
     class FromFile(TomlSystem):
-        __doc__ = _first_comment(path) or file.title
+        __doc__ = description
         Settings = settings_type
 
         def __init__(self, settings: msgspec.Struct, ensemble: Ensemble) -> None:
@@ -81,7 +82,7 @@ def load_class(path: Path) -> type[System]:
             )
 
     class WithReleases(FromFile):
-        __doc__ = FromFile.__doc__
+        __doc__ = description
 
         def releases(self) -> tuple[str, ...]:
             """Implements `Versioned`."""
