@@ -98,7 +98,7 @@ loaded: $(TOOLS) ## `make test-all` beside four busy loops per core (about an ho
 journeys: $(TOOLS) host-packages test-packages ## Every journey, with those that need hosts for minutes (1 hour)
 	$(PYTEST) tests/journeys
 
-attach: $(TOOLS) host-packages test-packages ## Faults on ZooKeeper ensembles that systemd and podman run (12 minutes)
+attach: $(TOOLS) host-packages test-packages ## Faults on clusters that somebody else runs: ZooKeeper, NATS, ovsdb (15 minutes)
 	$(PYTEST) -m attach
 
 test-catalog: $(TOOLS) host-packages test-packages ## Each system of the catalog, and settings that must fail (1 hour)

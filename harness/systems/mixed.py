@@ -45,6 +45,7 @@ from onethrone.harness.systems.interface import (
     SupportsPrepare,
     SupportsStepDown,
     SupportsStoredState,
+    SupportsValidation,
     System,
     events_of,
     programs_of,
@@ -81,6 +82,8 @@ def _create_one(text: str, settings: msgspec.Struct | None, ensemble: Ensemble) 
     settings = registry.convert_settings(settings, name)
     if version:
         settings = registry.with_version(settings, name, version)
+        for problem in settings.problems() if isinstance(settings, SupportsValidation) else ():
+            raise UsageError(problem, where=text)
     system = registry.create(name, settings, ensemble)
     if ensemble.bug and ensemble.bug not in system.profile().bugs:
         return registry.create(name, settings, dataclasses.replace(ensemble, bug=""))

@@ -1,4 +1,4 @@
-"""Runs that attach to real etcd and NATS clusters, which their owners have started in their own ways."""
+"""Runs that attach to real etcd, NATS and ovsdb clusters, which their owners have started in their own ways."""
 
 from __future__ import annotations
 
@@ -121,3 +121,24 @@ def test_nats_is_refused_without_its_debug_log_and_then_judged_by_its_streams(la
     )
     assert not [op for op in ops if op.f == "unreadable"]
     assert [op for op in ops if op.f == "status"]
+
+
+@pytest.mark.attach
+def test_ovsdb_of_the_catalog_is_attached_by_its_settings_although_its_log_names_nobody(
+    lab: Lab, tmp_path: Path
+) -> None:
+    schema = b'{"name": "theirs", "version": "1.0.0", "tables": {"t": {"columns": {"c": {"type": "integer"}}}}}'
+    server = f"env OVS_RUNDIR={HOME} ovsdb-server db --unixctl={HOME}/ctl --no-chdir -vsyslog:off"
+    for host, address in ADDRESSES.items():
+        create = f"create-cluster db schema tcp:{address}:6643"
+        join = f"join-cluster db theirs tcp:{address}:6643 tcp:{ADDRESSES['n1']}:6643"
+        script = f"[ -e db ] || ovsdb-tool {create if host == 'n1' else join}; exec {server}"
+        start(lab, host, "sh server", {"schema": schema, "server": script.encode()})
+    status = f"ovs-appctl -t {HOME}/ctl cluster/status theirs || true"
+    for host in HOSTS:
+        wait_for(lambda host=host: "Status: cluster member" in on_host(lab, host, status), f"{host} has joined", 60)
+        on_host(lab, host, f": > {HOME}/log")
+    result = judged(lab, tmp_path, f"ovsdb/port=6643/user=root/database=theirs/control={HOME}/ctl")
+    states = [op.value for op in read(Path(result["run"])) if op.f == "state"]
+    assert len({state["epoch"] for state in states if state["established"]}) >= 2
+    assert {state["sid"] for state in states if state["role"] == "FOLLOWING" and state["leader"]} == {1, 2, 3}

@@ -123,6 +123,8 @@ def test_each_host_runs_its_own_release_of_etcd() -> None:
         Program("etcd", debian="etcd-server"),
     ]
     assert ensemble.profile().systems["n3"] == "etcd 3.4.16"
+    with pytest.raises(UsageError, match="has no JSON log"):
+        mixed.create("etcd", {"n3": "etcd@3.3.15"}, None, THREE)
 
 
 def test_servers_that_are_already_running_take_no_flags() -> None:
