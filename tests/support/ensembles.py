@@ -22,7 +22,7 @@ from onethrone.harness import HarnessError
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.etcd.system import EtcdSettings
+from onethrone.harness.systems.etcd.settings import EtcdSettings
 from onethrone.harness.systems.interface import (
     Command,
     Ensemble,

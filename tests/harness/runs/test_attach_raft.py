@@ -135,8 +135,8 @@ def test_ovsdb_of_the_catalog_is_attached_by_its_settings_although_its_log_names
         script = f"[ -e db ] || ovsdb-tool {create if host == 'n1' else join}; exec {server}"
         start(lab, host, "sh server", {"schema": schema, "server": script.encode()})
     status = f"ovs-appctl -t {HOME}/ctl cluster/status theirs || true"
+    wait_for(lambda: all("cluster member" in on_host(lab, host, status) for host in HOSTS), "all have joined", 60)
     for host in HOSTS:
-        wait_for(lambda host=host: "Status: cluster member" in on_host(lab, host, status), f"{host} has joined", 60)
         on_host(lab, host, f": > {HOME}/log")
     result = judged(lab, tmp_path, f"ovsdb/port=6643/user=root/database=theirs/control={HOME}/ctl")
     states = [op.value for op in read(Path(result["run"])) if op.f == "state"]

@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from onethrone.harness.systems.etcd.system import EtcdSettings
+from onethrone.harness.systems.etcd.settings import EtcdSettings
 from onethrone.harness.systems.interface import SupportsStepDown
 from onethrone.harness.workloads.etcd import EtcdClients, EtcdRegisters
 from onethrone.harness.workloads.interface import OutcomeUnknown

@@ -25,7 +25,7 @@ def server(
     progress = {member: {"match": 4} for member in IDS.values() if IDS[host] == lead}
     variables = {"cmdline": argv, "raft.status": {"id": IDS[host], "term": 7, "lead": lead, "progress": progress}}
     responses = {"/debug/vars": json.dumps(variables), "/metrics": f"etcd_server_is_learner {learner:d}\n"}
-    fields = {
+    fields: dict[str, Any] = {
         "argv": argv,
         "listens": frozenset({2380, 4001}),
         "read": lambda path: b'{"name": "n1", "election-timeout": 3000}',

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from onethrone.harness.systems.etcd.log import EtcdLog
-from onethrone.harness.systems.etcd.system import Etcd, EtcdSettings
+from onethrone.harness.systems.etcd.settings import EtcdSettings
+from onethrone.harness.systems.etcd.system import Etcd
 from onethrone.harness.systems.interface import (
     Ensemble,
     Node,

@@ -16,7 +16,8 @@ from pathlib import Path
 from onethrone.checker.history.op import Op, encode
 from onethrone.checker.verdict import check
 from onethrone.harness.results.run_op import run_value
-from onethrone.harness.systems.etcd.system import Etcd, EtcdSettings
+from onethrone.harness.systems.etcd.settings import EtcdSettings
+from onethrone.harness.systems.etcd.system import Etcd
 from onethrone.harness.systems.interface import Ensemble, HostTime, Node, StateReport
 
 RECORDED = Path(__file__).with_name("etcd_polls")

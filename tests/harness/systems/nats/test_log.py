@@ -32,7 +32,8 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.nats import release, tap
 from onethrone.harness.systems.nats.log import NatsLog
-from onethrone.harness.systems.nats.system import Nats, NatsSettings, host_modules
+from onethrone.harness.systems.nats.settings import NatsSettings
+from onethrone.harness.systems.nats.system import Nats, host_modules
 from onethrone.harness.systems.nats.vote_files import VoteFiles
 
 N1, N2, N3 = "fjFyEjc1", "44jzkV9D", "BXScrY9i"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from onethrone.harness import UsageError
@@ -57,7 +59,7 @@ def test_everything_comes_from_the_servers_own_configuration() -> None:
 
 
 def test_a_leader_reports_its_epoch_and_a_silent_server_reports_nothing() -> None:
-    expected = configured(ensemble()).states
+    expected: dict[str, Any] = dict(configured(ensemble()).states)
     assert {host: (item.role, item.epoch) for host, item in expected.items()} == {
         "a": ("OBSERVING", None),
         "b": ("LEADING", 5),
