@@ -103,7 +103,7 @@ def test_every_wrong_key_of_a_plan_is_named_with_the_nearest_right_one(tmp_path:
         ("[hosts]\nmake = 'lab:3'\n[system.onethrone]\nclient_port = 70000", "client_port: above 0, at most 65535"),
         ("[hosts]\nmake = 'lab:3'\n[bounds]\nconvergence_s = -1", "convergence_s: from 0"),
         ("seed = -1\n[hosts]\nmake = 'lab:3'", "seed: from 0"),
-        ("system = 'consul'\n[hosts]\nmake = 'lab:3'", "there is no 'consul'"),
+        ("system = 'chubby'\n[hosts]\nmake = 'lab:3'", "there is no 'chubby'"),
         (
             "[hosts]\nmake = 'lab:3'\n[ensemble]\nbug = 'half-quorums'",
             "there is no 'half-quorums' (did you mean half-quorum?)",

@@ -54,7 +54,7 @@ def assert_not_accused(verdict: Verdict, run: Path) -> None:
     assert 2 * sum(writes) >= len(writes)
 
 
-@pytest.mark.parametrize("system", ["ovsdb", "consul"])
+@pytest.mark.parametrize("system", ["ovsdb", "consul/raft_multiplier=1"])
 def test_a_leader_that_is_cut_off_is_replaced(system: str, tmp_path: Path) -> None:
     schedule = tmp_path / "schedule.json"
     schedule.write_text(ISOLATE_LEADER)

@@ -28,7 +28,7 @@ from onethrone.harness.systems.zookeeper.system import ZooKeeper
 from tests.support.paths import ROOT
 from tests.toys.claimant import Claimant
 
-THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)})
+THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}") for sid in (1, 2, 3)})
 
 
 def test_a_system_is_found_by_its_name_or_by_its_class() -> None:
@@ -50,7 +50,7 @@ def test_every_system_that_is_named_answers_before_there_are_hosts() -> None:
 @pytest.mark.parametrize(
     ("name", "message"),
     [
-        ("zookeper", "there is no 'zookeper' (there are: etcd, "),
+        ("zookeper", "there is no 'zookeper' (there are: consul, etcd, "),
         ("tests.toys.nowhere:Claimant", "cannot be imported"),
         ("tests.toys.claimant:Nobody", "tests.toys.claimant has no class 'Nobody'"),
         ("tests.toys.claimant:SERVER", "is not a system"),
