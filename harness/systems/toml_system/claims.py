@@ -7,18 +7,15 @@ provide what the checker needs to judge it.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
-from onethrone.harness.common import durations, toml
+from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.systems.interface import PromiseClaim
 from onethrone.harness.systems.toml_system import patterns
-
-if TYPE_CHECKING:
-    from onethrone.harness.systems.toml_system.schema import SystemFile
+from onethrone.harness.systems.toml_system.tables import SystemFile
 
 BOUNDED = ("convergence", "stepping-down")
 """Promises that are claimed with a bound."""
@@ -55,7 +52,7 @@ def problems(file: SystemFile) -> Iterator[Problem]:
             yield Problem("claims", promise, why)
         elif promise not in CLAIMABLE:
             yield Problem("claims", promise, f"there is no such promise{toml.did_you_mean(promise, CLAIMABLE)}")
-        elif promise in BOUNDED and not 0 < (seconds(claim) or 0) <= 86_400:
+        elif promise in BOUNDED and not 0 < (file.bound_s(promise) or 0) <= 86_400:
             yield Problem("claims", promise, f'needs the longest time that it may take, as in "10s", not {claim!r}')
         elif promise not in BOUNDED and claim != "always":
             yield Problem("claims", promise, f'needs "always", not {claim!r}')
@@ -85,10 +82,3 @@ def _unmet_needs(file: SystemFile) -> Iterator[Problem]:
             yield Problem("claims", promise, "needs a standing leader, and the file says standing_leader = false")
     if "stepping-down" in file.claims and not file.sources("no_leader", "steps_down"):
         yield Problem("claims", "stepping-down", "needs a pattern steps_down or no_leader, to show a leader giving up")
-
-
-def seconds(claim: Any) -> float | None:
-    """The bound in a claim, or None if it is no length of time."""
-    if isinstance(claim, str):
-        return durations.seconds(claim)
-    return float(claim) if isinstance(claim, int | float) and not isinstance(claim, bool) else None

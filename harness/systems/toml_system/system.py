@@ -31,14 +31,8 @@ from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser
 from onethrone.harness.systems.toml_system.names import ServerNames
 from onethrone.harness.systems.toml_system.patterns import PatternSet
 from onethrone.harness.systems.toml_system.placeholders import fill
-from onethrone.harness.systems.toml_system.schema import (
-    SERVER_COMMANDS,
-    Patterns,
-    StoredTable,
-    SystemFile,
-    parse,
-    read_document,
-)
+from onethrone.harness.systems.toml_system.schema import parse, read_document
+from onethrone.harness.systems.toml_system.tables import SERVER_COMMANDS, Patterns, StoredTable, SystemFile
 
 PROGRAM, COMMANDS = "commands_on_host.py", "commands.json"
 STEPS_PROGRAM = "steps_on_host.py"

@@ -1,0 +1,180 @@
+"""The format of a TOML system.  docs/system-files.md describes every key.
+
+id = "{host}"                                 # how the servers refer to each other
+start = "thingd --me {id} --peers {peers}"    # runs for as long as the server does
+
+[peers]
+format = "{id}={address}:7000"
+separator = ","
+
+[patterns]                                    # match the output of `start`, or of the command under [poll]
+leads = 'became leader of term (?P<epoch>\\d+)'
+follows = '(?P<leader>\\w+) leads term (?P<epoch>\\d+)'
+no_leader = 'election begins'
+
+[claims]
+unique-leader = "always"
+convergence = "10s"
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, ClassVar
+
+import msgspec
+from msgspec import Meta
+
+from onethrone.checker.vocabulary import Word
+from onethrone.harness.common import durations
+from onethrone.harness.systems.interface import BOOT_BOUND_S, Port
+from onethrone.harness.systems.toml_system import patterns
+
+Texts = tuple[str, ...]
+Patterns = tuple[Any, ...]
+"""Alternatives.  Once the file is valid, each is a `patterns.Source`."""
+
+SERVER_COMMANDS = ("start", "ready", "init", "join", "after_start", "step_down")
+"""The keys of the top level that are shell commands."""
+
+
+class PeersTable(msgspec.Struct, frozen=True):
+    """How `{peers}` and `{others}` are written: the format of one server, and the text between two."""
+
+    RENAMED: ClassVar = {"each": "format", "between": "separator"}
+
+    format: str = "{address}"
+    separator: str = ","
+
+
+class PatternsTable(msgspec.Struct, frozen=True):
+    """Patterns for the lines of a log.  Several for one key are alternatives."""
+
+    RENAMED: ClassVar = {"looks": "no_leader", "complains": "error"}
+
+    leads: Patterns = ()
+    follows: Patterns = ()
+    no_leader: Patterns = ()
+    steps_down: Patterns = ()
+    epoch: Patterns = ()
+    votes: Patterns = ()
+    alias: Patterns = ()
+    error: Patterns = ()
+
+    def by_key(self) -> dict[str, Patterns]:
+        """The keys that have patterns."""
+        return {key: getattr(self, key) for key in patterns.FIELDS if getattr(self, key)}
+
+
+class PollTable(PatternsTable, frozen=True):
+    """A command that prints a server's state and is run repeatedly, and the patterns for its answers."""
+
+    command: str = ""
+    every_s: Annotated[float, Meta(ge=0.05, le=60)] = 0.5
+
+
+class StoredTable(msgspec.Struct, frozen=True):
+    """A command that prints the epoch and the vote on the disk of a stopped server, and the patterns for its output."""
+
+    command: str = ""
+    epoch: Patterns = ()
+    votes: Patterns = ()
+
+    def by_key(self) -> dict[str, Patterns]:
+        """The keys that have patterns."""
+        return {key: getattr(self, key) for key in ("epoch", "votes") if getattr(self, key)}
+
+
+class ClientsTable(msgspec.Struct, frozen=True):
+    """The clients' commands, which run on the host of the server that they query.  `{value}` is an integer."""
+
+    command: str = ""
+    """A long-lived process that answers a line for each request.  It replaces `write`, `read` and `read_all`."""
+    read_mode: str = ""
+    """What the system calls the way in which the clients read, for the report."""
+    write: str = ""
+    read: str = ""
+    read_all: str = ""
+    not_written: tuple[int, ...] = ()
+    """Exit codes that mean the server refused, and did nothing.  Other failures have an unknown outcome."""
+    port: Port = 7099
+    """A free port on each host's loopback address, through which the controller requests these commands."""
+
+
+class SystemFile(msgspec.Struct, frozen=True):
+    """The whole file."""
+
+    RENAMED: ClassVar = {"says": "patterns", "ask": "poll"}
+
+    start: str = ""
+    ready: str = ""
+    """A server counts as started once this command succeeds.  Without it, once it first reports its state."""
+    init: str = ""
+    """Runs once, on server 1, before there is a leader.  Every server gets its output as the file `init.out`."""
+    join: str = ""
+    """Runs once on each other server in turn, after `init`."""
+    after_start: str = ""
+    """Runs on a server after each of its starts, and after `init`.  The server is not up until it has succeeded."""
+    step_down: str = ""
+    """Asks this host's server to give up the lead."""
+    data_dir: str = ""
+    """The folder that disk faults hit, relative to the working directory."""
+    log_files: Texts = ()
+    """Files that the server logs to, whose lines count as its output."""
+    name: str = ""
+    """Defaults to the name of the file."""
+    title: str = ""
+    """The name that reports show, before the version."""
+    id: str = "{host}"
+    aliases: Texts = ()
+    """More names by which servers refer to this one."""
+    epoch_word: Word = "epoch"
+    leader_word: Word = "leader"
+    follower_word: Word = "follower"
+    user: str = "nobody"
+    """The user that runs all commands."""
+    ports: tuple[Port, ...] = ()
+    """TCP ports on which the servers reach each other."""
+    detect_s: Annotated[float, Meta(gt=0, le=3600)] = 5.0
+    """Seconds until the servers notice that their leader is gone."""
+    boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_BOUND_S
+    """Maximum seconds from a server's start until it is up."""
+    standing_leader: bool = True
+    """False if the system elects a leader only for one job, such as a failover."""
+    settings: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The value of each setting: its default, unless the run sets it."""
+    programs: dict[str, Any] = msgspec.field(default_factory=dict)
+    """Each `Program` that the commands need on the hosts, by name."""
+    files: dict[str, Any] = msgspec.field(default_factory=dict)
+    """Each file to create in the working directory before a server first starts: its text, or the `Path` to copy."""
+    peers: PeersTable = PeersTable()
+    poll: PollTable = PollTable()
+    patterns: PatternsTable = PatternsTable()
+    events: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The `EventLines` of each event that can trigger a fault, by name."""
+    stored: StoredTable = StoredTable()
+    clients: ClientsTable | None = None
+    claims: dict[str, Any] = msgspec.field(default_factory=dict)
+
+    @property
+    def poll_patterns(self) -> dict[str, Patterns]:
+        """The patterns for answers.  A `[poll]` without any takes those of `[patterns]`, but for `error`."""
+        if own := self.poll.by_key():
+            return own
+        return {key: found for key, found in self.patterns.by_key().items() if self.poll.command and key != "error"}
+
+    @property
+    def log_patterns(self) -> dict[str, Patterns]:
+        """The patterns for the server's own lines."""
+        taken = () if self.poll.by_key() else self.poll_patterns
+        return {key: found for key, found in self.patterns.by_key().items() if key not in taken}
+
+    def sources(self, *keys: str) -> list[Any]:
+        """The patterns of these keys, from both tables."""
+        return [source for table in (self.patterns, self.poll) for key in keys for source in getattr(table, key)]
+
+    def bound_s(self, promise: str) -> float | None:
+        """The claimed bound of a promise in seconds, or None if it is not claimed with one."""
+        claim = self.claims.get(promise)
+        if isinstance(claim, str):
+            return durations.seconds(claim)
+        return float(claim) if isinstance(claim, int | float) and not isinstance(claim, bool) else None
