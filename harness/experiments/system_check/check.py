@@ -152,10 +152,12 @@ class _Run(msgspec.Struct):
 
 
 def nodes_of_run(folder: Path) -> dict[str, Node]:
-    """The servers of a run, with their addresses.  Raises UsageError, or HistoryError."""
-    first = next(iter(history.read(folder)), None)
+    """The servers of a run, with their addresses.  Raises UsageError."""
     try:
+        first = next(iter(history.read(folder)), None)
         ensemble = msgspec.convert(first and first.value, _Run).ensemble
+    except history.HistoryError as error:
+        raise UsageError(str(error)) from None
     except msgspec.ValidationError:
         raise UsageError("its history does not begin with the op `run`", where=str(folder)) from None
     return {host: Node(host, server.sid, server.address or "") for host, server in ensemble.items()}

@@ -23,12 +23,12 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.failover.rounds import Round
 from onethrone.harness.experiments.system_check.findings import Finding, Level
-from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
+from onethrone.harness.plan.schema import NemesisPlan, Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.run import RunOutcome, execute
-from onethrone.harness.runs.run_schedule import run_op_value, usable_capabilities
+from onethrone.harness.runs.run_schedule import draw, run_op_value, usable_capabilities
 from onethrone.harness.systems.interface import Profile, SupportsStoredState, System
 from onethrone.nemesis import storm
-from onethrone.nemesis.faults import CONVERGED, Fault
+from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 
@@ -43,12 +43,19 @@ MARGIN = 2.0
 
 def run_trial(plan: Plan, results: Path, progress: Progress) -> RunOutcome:
     """Run the plan's system through the faults.  Raises UsageError as `execute` does."""
+    check_default_run(plan)
     time = msgspec.structs.replace(plan.time, start_s=start_limit_s(plan), collect_s=COLLECT_S)
     with tempfile.TemporaryDirectory(prefix="onethrone-") as folder:
         file = Path(folder, "schedule.json")
         schedule_for(system_of(plan), host_names(plan)).save(file)
         nemesis = msgspec.structs.replace(plan.nemesis, schedule=str(file))
         return execute(plan.replace(time=time, nemesis=nemesis), results, progress, refuse_logs=False)
+
+
+def check_default_run(plan: Plan) -> None:
+    """Raises UsageError if `onethrone run` could not draw a schedule for this system."""
+    plan = plan.replace(nemesis=NemesisPlan())
+    draw(plan, system_of(plan), {kind.needs for kind in KINDS.values()})
 
 
 def start_limit_s(plan: Plan) -> float:
@@ -340,15 +347,11 @@ def _check_claim(result: Result, *, explicit: bool) -> Finding:
 
 
 def _check_unclaimed(result: Result, lacks: str) -> Finding:
-    if lacks or result.valid is not True:
-        why = (
-            f"it {lacks}"
-            if lacks
-            else result.violations[0].message
-            if result.violations
-            else "; ".join(result.reasons[:1])
-        )
-        return Finding("Promises", "note", "not-claimed", result.name, f"not claimed; {why}")
+    obstacles = [f"it {lacks}"] if lacks else [*(violation.message for violation in result.violations), *result.reasons]
+    if stale := result.stats.get("stale"):  # without the claim, stale reads are only counted
+        obstacles.append(f"this run had {plural(stale, 'stale read')}")
+    if obstacles:
+        return Finding("Promises", "note", "not-claimed", result.name, f"not claimed; {obstacles[0]}")
     took_s = _measured_s(result)
     claim = "always" if took_s is None else f"{max(5, math.ceil(2 * MARGIN * took_s))}s"
     remedy = f'If your system promises it, add {result.name} = "{claim}" to [claims].'

@@ -67,7 +67,7 @@ def exit_code(command: str) -> object:
         (BISECT, ("bisect/bisect.json", "{", '{"a":' + DEEP), "nested too deep"),
         (BISECT, ("bisect/bisect.json", '"asked":1', '"asked":0'), "damaged"),
         (BISECT, ("bisect/bisect.json", "0.3.11", "a;b"), "damaged"),
-        (SYSTEM, ("thing.toml", "no_leader = '", "no_leader = '{address}*"), "placeholders"),
+        (SYSTEM, ("thing.toml", "no_leader = '", "no_leader = '[a-{address}]"), "placeholders"),
     ],
 )
 def test_a_damaged_file_is_refused(
@@ -114,6 +114,7 @@ def test_a_wrong_option_is_refused(command: str, capsys: pytest.CaptureFixture[s
 
 
 def test_failover_accepts_a_system_that_a_file_describes() -> None:
+    Path("thing.toml").write_text(Path("thing.toml").read_text().replace("standing_leader = false", ""))
     assert exit_code("failover --system thing.toml") == STARTED
 
 
