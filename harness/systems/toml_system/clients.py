@@ -25,7 +25,7 @@ from onethrone.harness.workloads.interface import ClientError, ClientNotStarted,
 
 _NUMBER = re.compile(r"[0-9]{1,18}")
 _WORD = re.compile(r"""[^\s,;"'\[\]]+""")
-_KEY = re.compile(r"[^0-9]*([0-9]{1,18})")
+_KEY = re.compile(r"(?!-[0-9])[^0-9]*([0-9]{1,18})")
 """A value, or a key that ends with it, such as `k7`."""
 _ERROR = re.compile(r"""\W{0,9}(err|errors?|fail|failed|fatal)\b(?!"?: ?(null|false|0|""|\[\]))""", re.IGNORECASE)
 """How the output of a program begins that reports an error and still exits with 0, as curl and redis-cli do."""

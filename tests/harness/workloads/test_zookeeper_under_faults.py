@@ -23,7 +23,7 @@ def started(servers: Servers, history: Writer, deadline_s: float) -> Workload:
     began = time.monotonic_ns()
     return Workload(
         servers.hosts,
-        ZooKeeperClients(SETTINGS.client_port),
+        ZooKeeperClients(SETTINGS.client_port, sync=True),
         servers.connect_to,
         history,
         lambda: time.monotonic_ns() - began,
@@ -78,6 +78,7 @@ def test_no_acknowledged_write_is_missing_after_faults_and_every_operation_ends_
     assert all(op.server in zookeeper.hosts for op in clients)
     acknowledged = {op.value for op in clients if (op.f, op.type) == ("create", "ok")}
     assert len(acknowledged) >= 20
+    assert any(op.value[1] in acknowledged for op in clients if (op.f, op.type) == ("read", "ok"))
     finals = [op for op in clients if (op.f, op.type) == ("read-all", "ok")]
     assert {op.server for op in finals} == set(zookeeper.hosts)
     for final in finals:

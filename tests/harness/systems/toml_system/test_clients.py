@@ -173,6 +173,7 @@ def test_a_command_that_exits_with_0_is_not_believed_when_it_prints_an_error() -
         ("1\n2\nTotal: 2\n", None),
         ("v1.2.3\n1\n", None),
         ('1) "7"\n', None),
+        ("-1\n2\n", None),
         ("1" * 19, None),
     ],
 )
