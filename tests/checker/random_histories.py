@@ -172,9 +172,10 @@ def with_readers(ops: list[Value], hosts: list[str], rng: random.Random) -> list
         end = rng.randrange(begin, min(begin + 4, len(ops)))
         time = ops[rng.choice((write, begin - 1))]["time"] + rng.choice((-1, 0, 0, 1, 1000))
         read = {"time": time, "process": rng.randrange(10, 13), "f": "read", "server": rng.choice(hosts)}
-        question, answer = [key, None], [key, None if rng.random() < staleness else key]
+        question: object = [key, None]
+        answer: object = [key, None if rng.random() < staleness else key]
         if rng.random() < 0.1:
-            read["f"], question, answer = "read-all", None, rng.choice(([], [[0, key]]))  # type: ignore[assignment]
+            read["f"], question, answer = "read-all", None, [[0, key]][: rng.randrange(2)]
         outcome = rng.choice((*["ok"] * 6, "fail", "info"))
         ops.insert(end, read | {"type": outcome, "value": answer, "time": max(time, ops[end - 1]["time"])})
         if rng.random() < 0.95:
