@@ -9,12 +9,18 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import HostError
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.hosts import STATE_DIRECTORY, leftovers
 from onethrone.harness.hosts.check import HostReport, check_hosts
 from onethrone.harness.hosts.privileges import SUDO, SharedFolder
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.runs import programs
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.interface import Ensemble
 from tests.support import sudoers
 from tests.support.lab_runs import onethrone
+from tests.support.programs import write_toy
 from tests.support.sudoers import NOISY, RULE, USER, add_user
 
 pytestmark = [pytest.mark.lab, pytest.mark.sudo]
@@ -49,6 +55,22 @@ def left_on(lab: Lab, host: str) -> dict[str, str]:
             for check_name, how in checks.items()
         }
     return {check_name: text for check_name, text in outputs.items() if text}
+
+
+def test_a_user_with_sudo_can_upload_programs_for_an_unprivileged_user(
+    lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    system = registry.create(str(write_toy(tmp_path, {"1.1": "#!/bin/sh\necho it runs"})), None, Ensemble({}))
+    with Remote("n3", lab.ssh_config) as remote:
+        try:
+            with programs.installed({"n3": remote}, {"n3": SUDO}, system, STATE_DIRECTORY, Progress()) as hosts:
+                as_nobody = ["sudo", "-n", "setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
+                path = f"PATH={hosts['n3'].environment['PATH']}"
+                assert remote.run([*as_nobody, "env", path, "thingd"]).text == "it runs"
+        finally:
+            leftovers.clean(remote, STATE_DIRECTORY)
+    assert left_on(lab, "n3") == {}
 
 
 def test_hosts_where_the_check_says_fine_to_a_user_with_sudo_can_be_used(lab: Lab) -> None:
