@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import time
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -16,6 +16,9 @@ from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.workloads.interface import SocketLike
 
 RESPONSE_BYTES_MAX = 8 << 20
+
+Term = Annotated[int, msgspec.Meta(ge=0, lt=2**62)]
+"""The type of a term in a response.  A history could not hold any other number."""
 
 _OK = re.compile(r"HTTP/1\.[01] 200 .*?\r?\n\r?\n", re.DOTALL)
 

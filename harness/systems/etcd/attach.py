@@ -31,7 +31,7 @@ class RaftStatus(msgspec.Struct, frozen=True):
     """A server's Raft state at one instant.  Ids are in hex, and `lead` is "0" without a leader."""
 
     id: str
-    term: int
+    term: queries.Term
     lead: str
     progress: dict[str, msgspec.Raw] = {}
     """A leader has an entry for each member."""

@@ -58,7 +58,7 @@ class RaftNode(msgspec.Struct):
 
     id: str
     size: int
-    term: int
+    term: queries.Term
     leader: str = ""
 
     def report(self, group: str) -> StateReport:
