@@ -81,7 +81,7 @@ class Servers:
             for path, content in self.systems[host].lifecycle().files(host).items():
                 file = self.directories[host] / path
                 file.parent.mkdir(parents=True, exist_ok=True)
-                file.write_bytes(content)
+                file.write_bytes(content + b"4lw.commands.whitelist=*\n" if path == "zoo.cfg" else content)  # for mntr
 
     def start(self, *hosts: str) -> None:
         """Start these servers, or all of them; does not wait for anything."""
