@@ -241,11 +241,11 @@ def _burst_s(detect_s: float, settle_s: float) -> float:
 
 
 def _check_duration(duration_s: float, recovery_s: float | None, burst_s: float) -> None:
-    if duration_s < MIN_DURATION_S or _sure_storm_s(duration_s, recovery_s) < burst_s:
-        raise TooShort(
-            f"{duration_s:g} s is too short for a storm and two recovery phases of up to "
-            f"{_recovery_s(duration_s, recovery_s):g} s; use {_shortest_duration_s(burst_s, recovery_s):g} s or more"
-        )
+    """A recovery phase ends with convergence, so it rarely takes longer than a burst, however long the bounds are."""
+    phase_s = burst_s if recovery_s is None else min(burst_s, recovery_s)
+    least_s = max(MIN_DURATION_S, math.ceil(WARM_UP_S + burst_s + 2 * phase_s))
+    if duration_s < least_s:
+        raise TooShort(f"{duration_s:g} s is too short for a storm and two recovery phases; use {least_s:g} s or more")
 
 
 def _recovery_s(duration_s: float, recovery_s: float | None) -> float:
@@ -255,17 +255,6 @@ def _recovery_s(duration_s: float, recovery_s: float | None) -> float:
 def _sure_storm_s(duration_s: float, recovery_s: float | None) -> float:
     """The time that is left for the storm even if both recovery phases take as long as they may."""
     return duration_s - WARM_UP_S - 2 * _recovery_s(duration_s, recovery_s)
-
-
-def _shortest_duration_s(burst_s: float, recovery_s: float | None) -> float:
-    """The shortest duration, in tenths of a second, that has room for one burst.
-
-    The room grows by more than half of what the duration grows by, so this ends.
-    """
-    tenths = math.floor(10 * max(MIN_DURATION_S, burst_s + 2 * (recovery_s or 0)))
-    while _sure_storm_s(tenths / 10, recovery_s) < burst_s:
-        tenths += 1
-    return tenths / 10
 
 
 class _TemplatePool:

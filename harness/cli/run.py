@@ -61,7 +61,7 @@ from onethrone.nemesis.schedule import SEED_MAX
     "--time-limit",
     metavar="60s",
     type=Duration(),
-    help="How long to inject faults and recover, such as 90s or 10m: at least 31 s with the default settings. "
+    help="How long to inject faults and recover, such as 90s or 10m: at least 20 s with the default settings. "
     "Default: 60 s, or longer for a system with slow elections (NATS: 300 s).",
 )
 @click.option("--seed", type=click.IntRange(0, SEED_MAX), help="Draw the schedule from this seed. Default: a new one.")

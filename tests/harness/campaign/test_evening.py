@@ -146,7 +146,7 @@ def test_a_canary_that_is_missed_keeps_no_target_from_its_first_run(tmp_path: Pa
         ("--system etcd --hosts lab3", "--hosts lab3: that is 1 host"),
         ("--system thing.toml", "there is no such system file"),
         ("--system etcd --for 6mins", "onethrone: --for '6mins': give a length of time"),
-        ("--system nats --time-limit 60", "--time-limit, for target nats: 60 s is too short"),
+        ("--system nats --time-limit 30", "--time-limit, for target nats: 30 s is too short"),
         ("--init --system nats --for 1m", "would get no run"),
     ],
 )

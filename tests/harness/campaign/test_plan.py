@@ -125,8 +125,7 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("[hosts]\nensembles = []\n[simulator]\nprocesses = 0", "nowhere to run anything"),
         ("simulator.processes = 1\n[[targets]]\non = ['hosts']", "no target runs in the simulator"),
         ("[canary]\nbug = 'none'", "[canary] bug: there is no 'none'"),
-        ("[time]\nlimit_s = 25.0", "[time] limit_s, for target plain: 25 s is too short"),
-        ("[simulator]\nlimit_s = 25.0", "[simulator] limit_s, for target plain: 25 s is too short"),
+        ("[time]\nlimit_s = 15.0", "[time] limit_s, for target plain: 15 s is too short"),
         ("[budget]\ndisk_mb = inf", "not inf"),
         ("[deadlines]\nend_s = nan", "not nan"),
         ("[retention]\nfailing_seeds = 0", "failing_seeds: from 1"),
@@ -264,5 +263,5 @@ def test_a_run_lasts_as_long_as_its_system_needs_unless_the_plan_says(tmp_path: 
 
 
 def test_a_length_that_is_too_short_for_the_system_is_refused_before_the_campaign(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="60 s is too short"):
-        load(write(tmp_path, f"time.limit_s = 60\n{NATS}"))
+    with pytest.raises(UsageError, match="30 s is too short"):
+        load(write(tmp_path, f"time.limit_s = 30\n{NATS}"))

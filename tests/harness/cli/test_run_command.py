@@ -38,14 +38,14 @@ def no_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
     [
         (("--name", ""), "--name: it is empty"),
         (
-            ("--time-limit", "20"),
-            "--time-limit (in a plan, [time] limit_s): 20 s is too short for a storm and two recovery phases",
+            ("--time-limit", "15"),
+            "--time-limit (in a plan, [time] limit_s): 15 s is too short for a storm and two recovery phases",
         ),
         (
             ("--schedule", "{tmp}/broken.json"),
             "broken.json: this is not JSON, so not a schedule, at line 1, column 2\n",
         ),
-        (("--system", "nats", "--time-limit", "60"), "60 s is too short"),
+        (("--system", "nats", "--time-limit", "30"), "30 s is too short"),
         (("--hosts", "lab:2"), "onethrone: an election needs at least 3 participants"),
         (("--plan", "{tmp}/plan.toml"), "nowhere.json: No such file"),
     ],

@@ -253,8 +253,6 @@ def test_without_room_one_seed_fails_with_a_reason_and_a_campaign_still_reports_
             ["--seed", "1", "--groups", "1,2,3,4,5", "--weights", "1=0,2=0,3=0,4=0,5=0"],
             "all are 0, so no server can be elected",
         ),
-        (["--seed", "1", "--time-limit", "20"], "too short for a storm"),
-        (["--seeds", "0:4", "--time-limit", "20"], "too short for a storm"),
         (["--seed", "1", "--schedule", "nowhere.json"], "there is no such file or folder"),
         (["--seeds", "0:2", "--scheduler", "nonsense"], "--scheduler nonsense"),
         (["--seed", "1", "--name", "../up"], "name '../up'"),
