@@ -60,6 +60,8 @@ def serve(w: str, read_concern: str) -> None:
 
 
 def initiate(timeout_s: str, *members: str) -> None:
+    for member in members:
+        connect(member).admin.command("ping")  # waits until it listens
     if "setName" not in server.admin.command("hello"):
         config = {
             "_id": "rs",

@@ -11,6 +11,7 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.systems.registry import CATALOG
+from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.pypi, pytest.mark.timeout(1300)]
 
@@ -81,8 +82,8 @@ def test_preflight_does_not_accuse(system: str, tmp_path: Path) -> None:
     ("system", "setting", "promise"),
     [
         ("mongodb", "w=1", "durability"),
-        ("mongodb", "read_concern=local", "linearizable-reads"),
-        ("consul", "reads=stale", "linearizable-reads"),
+        ("mongodb", "read_concern=local", "durability"),  # it reads writes that are then rolled back
+        ("consul/raft_multiplier=1", "reads=stale", "linearizable-reads"),
         ("etcd", "reads=serializable", "linearizable-reads"),
     ],
 )
@@ -90,3 +91,12 @@ def test_a_weaker_setting_breaks_a_promise(system: str, setting: str, promise: s
     broken = judge(tmp_path, f"preflight --system {system} --set {setting}").broken
     assert promise in broken
     assert set(broken) <= {"durability", "linearizable-reads"}
+
+
+@pytest.mark.catalog
+@pytest.mark.parametrize(("read_concern", "is_stale"), [("local", True), ("linearizable", False)])
+def test_a_deposed_primary_of_mongodb_serves_local_reads(read_concern: str, is_stale: bool, tmp_path: Path) -> None:
+    schedule = ROOT / "examples/deposed-leaders.json"
+    verdict = judge(tmp_path, f"run --system mongodb --set read_concern={read_concern} --schedule {schedule}")
+    assert ("linearizable-reads" in verdict.broken) is is_stale
+    assert is_stale or not verdict.broken
