@@ -43,6 +43,8 @@ _PROVISIONED = r"(?:lab|containers|vms):\d+"
 _RELEASE = r"\d[\w.]*"
 _WORD = re.compile(r"\w[\w.]*", re.ASCII)
 """A setting that is plain data for a system of the catalog, whose files never use a setting as a command."""
+_NEVER_WORDS = ("version", "flags", "config")
+"""A release has a rule of its own, and even one word of the others may name something for the server to load."""
 _INSTALLED = r"(?!.*\.toml)(?:[\w.@,= -]|/\w+=(?:[\d.]+|true|false)(?=[/,]|\Z))++"
 """Systems by name and release, with numbers as settings: no file, and no MODULE:CLASS."""
 _DATA = {
@@ -240,9 +242,11 @@ def _strings(table: dict[str, Any]) -> Iterator[UnsafeValue]:
 
 
 def _is_catalog_word(system: str, name: str, setting: Any) -> bool:
-    """Whether a setting is a single word for a system of the catalog.  A release has a rule of its own."""
+    """Whether a setting is a harmless single word for a system of the catalog."""
+    if name in _NEVER_WORDS or (name == "user" and setting != "nobody"):
+        return False
     is_word = isinstance(setting, str) and _WORD.fullmatch(setting) is not None
-    return is_word and name != "version" and registry.in_catalog(system.partition("@")[0]) and "," not in system
+    return is_word and registry.in_catalog(system.partition("@")[0]) and "," not in system
 
 
 def _is_data(text: UnsafeValue) -> bool:

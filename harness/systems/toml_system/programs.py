@@ -6,6 +6,7 @@ copy of the file in a run's folder gets a note of that folder instead: `thing.fi
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import os
 import re
@@ -72,10 +73,10 @@ def _problems(program: Program) -> Iterator[str]:
 
 def _origin(system_file: Path) -> Path:
     """The folder that uploads are relative to.  On another machine, that is the folder of the copy."""
-    try:
-        folder = os.fsdecode(files.read(sources.folder_of(system_file) / ORIGIN, _PATH_BYTES_MAX))
-    except OSError:
-        folder = ""
+    folder = ""
+    with contextlib.suppress(OSError):
+        if sources.has_copies(system_file):
+            folder = os.fsdecode(files.read(sources.folder_of(system_file) / ORIGIN, _PATH_BYTES_MAX))
     return Path(folder if os.path.isdir(folder) else system_file.parent).absolute()
 
 

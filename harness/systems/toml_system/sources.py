@@ -1,7 +1,8 @@
 """The table `[files]` of a TOML system, and how the files that it names with `from` travel with its runs.
 
 A run's folder gets a copy of `thing.toml`, and beside it a folder `thing.files` with a copy of each such file.  That
-folder is searched first, so the TOML file needs no change, wherever its files came from.
+folder is searched first, so the TOML file needs no change, wherever its files came from.  It is ignored if it is itself
+a run: otherwise a pack named `thing.files.zip` could replace the files of your own `thing.toml`.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 from urllib.parse import quote
 
-from onethrone.harness.common import files, toml
+from onethrone.harness.common import files, provenance, toml
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.systems.toml_system import placeholders
 
@@ -66,10 +67,16 @@ def folder_of(system_file: Path) -> Path:
     return system_file.parent / f"{system_file.stem}{SUFFIX}"
 
 
+def has_copies(system_file: Path) -> bool:
+    """Whether `folder_of` it exists, and is not somebody's run of that name."""
+    folder = folder_of(system_file)
+    return os.path.isdir(folder) and not provenance.is_run(folder)
+
+
 def find(system_file: Path, source: str) -> Path:
     """The absolute path of the file that `from = source` names.  It may not exist."""
     copied = _copy_path(system_file, source)
-    return (copied if os.path.isfile(copied) else system_file.parent / source).absolute()
+    return (copied if has_copies(system_file) and os.path.isfile(copied) else system_file.parent / source).absolute()
 
 
 def copy(sources: Iterable[str], system_file: Path, target: Path) -> None:
