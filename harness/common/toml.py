@@ -301,7 +301,7 @@ def _describe_type(hint: Any) -> str:
     if get_origin(hint) is tuple:
         return f"a list of {_describe_elements(get_args(hint)[0])}"
     if get_origin(hint) is dict:
-        return f"a table of {_describe_elements(get_args(hint)[1])}"
+        return "a table" if get_args(hint)[1] is Any else f"a table of {_describe_elements(get_args(hint)[1])}"
     if get_origin(hint) is Literal:
         return " or ".join(map(repr, get_args(hint)))
     return "a table" if _is_table(hint) else _SINGULAR.get(hint, f"a value of the type {_type_name(hint)}")

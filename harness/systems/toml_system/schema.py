@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 import shutil
 from collections.abc import Iterator, Mapping
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Annotated, Any
 
 import msgspec
@@ -114,14 +114,41 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
         yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {system.name!r}")
     if "start" not in document:
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
+    elif isinstance(document["start"], str) and not system.start.strip():
+        yield Problem("", "start", "is empty; it needs the command that runs a server")
+    if not re.search(r"(?<!\$)\{(host|sid|index|address)\}", system.id):
+        yield Problem("", "id", "needs {host}, {sid}, {index} or {address}, or all servers would have the same one")
+    if system.clients is not None and system.clients.port in system.ports:
+        yield Problem("", "ports", f"{system.clients.port} is also the port of [clients]; choose another one there")
+    yield from _null_characters(system)
+    yield from _file_clashes(system)
     if system.join and not system.init:
         yield Problem("", "join", 'needs init, which runs first; if server 1 has nothing to do, write init = "true"')
     if system.data_dir and not (system.data_dir == "." or sources.is_below(system.data_dir)):
         yield Problem("", "data_dir", f'needs a folder below the working directory, or ".", not {system.data_dir!r}')
 
 
+def _null_characters(system: SystemFile) -> Iterator[Problem]:
+    """No command, user or path on a host can contain one."""
+    for name, table in {"": system, "poll": system.poll, "stored": system.stored, "clients": system.clients}.items():
+        for key, value in msgspec.structs.asdict(table).items() if table else ():
+            texts = value if isinstance(value, tuple) else (value,)
+            if key not in patterns.FIELDS and any(isinstance(text, str) and "\0" in text for text in texts):
+                yield Problem(name, key, "cannot contain a null character")
+
+
+def _file_clashes(system: SystemFile) -> Iterator[Problem]:
+    data_dir = PurePosixPath(system.data_dir)
+    folders = {data_dir, *(folder for name in (*system.files, data_dir) for folder in PurePosixPath(name).parents)}
+    for name in system.files:
+        if name.endswith(("/", "/.")) or PurePosixPath(name) in folders:
+            yield Problem("", "files", f"{name!r} cannot be both a file and a folder")
+
+
 def _client_problems(clients: ClientsTable) -> Iterator[Problem]:
     yield from out_of_range(clients, "clients")
+    if not all(0 < code < 256 for code in clients.not_written):
+        yield Problem("clients", "not_written", "needs exit codes from 1 to 255; 0 means that the command worked")
     for key in ("write", "read", "read_all"):
         if not clients.command and not getattr(clients, key):
             yield Problem("clients", key, "is missing; leave out [clients], or give write, read and read_all")

@@ -12,7 +12,7 @@ import msgspec
 
 from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
+from onethrone.harness.common import files, toml
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import (
     RUN_S,
@@ -49,8 +49,8 @@ def load_class(path: Path) -> type[System]:
     settings_type = msgspec.defstruct(
         "Settings", fields, frozen=True, forbid_unknown_fields=True, namespace={"SYSTEM": file.name}
     )
+    # Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program.
     already_running = msgspec.defstruct("AlreadyRunning", [], bases=(settings_type,))
-    """Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program."""
 
     class FromFile(TomlSystem):
         __doc__ = description
@@ -58,7 +58,7 @@ def load_class(path: Path) -> type[System]:
 
         def __init__(self, settings: msgspec.Struct, ensemble: Ensemble) -> None:
             values = self._settings = msgspec.structs.asdict(settings)
-            configured = file if values == file.settings else parse(document, path, values)
+            configured = _with_settings(file, document, path, values)
             super().__init__(configured, ensemble, attached=isinstance(settings, already_running))
 
         def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
@@ -84,6 +84,16 @@ def load_class(path: Path) -> type[System]:
             return releases_of(program) if program else ()
 
     return WithReleases if programs.versioned(document, path, file.settings) else FromFile
+
+
+def _with_settings(file: SystemFile, document: toml.Document, path: Path, values: Mapping[str, Any]) -> SystemFile:
+    """The file, which is valid with its defaults, with these settings.  Raises UsageError."""
+    changed = [f"{name} = {value!r}" for name, value in values.items() if value != file.settings[name]]
+    try:
+        return parse(document, path, values) if changed else file
+    except UsageError as error:
+        remedy = f"The file is valid with its defaults, so check what you set: {', '.join(changed)}."
+        raise UsageError(error.message, where=error.where, remedy=remedy) from None
 
 
 def _first_comment(path: Path) -> str:

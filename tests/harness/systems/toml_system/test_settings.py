@@ -83,7 +83,12 @@ def test_set_changes_commands_numbers_and_the_profile(thing: Path) -> None:
 
 @pytest.mark.parametrize(
     ("change", "message"),
-    [("flag=x", r"did you mean flags\?"), ("port=high", "needs a whole number"), ("port=70000", "ports: .* 65535")],
+    [
+        ("flag=x", r"did you mean flags\?"),
+        ("port=high", "needs a whole number"),
+        ("port=70000", "ports: .* 65535"),
+        ("election_ms=0", "detect_s: .*\n.* you set: election_ms = 0"),
+    ],
 )
 def test_a_wrong_setting_is_refused(thing: Path, change: str, message: str) -> None:
     with pytest.raises(UsageError, match=message):
@@ -102,11 +107,25 @@ def test_a_wrong_setting_is_refused(thing: Path, change: str, message: str) -> N
         ("settings.tick_ms = 'fast'", "needs a whole number"),
         ("files.a = { from = 'nowhere' }", "nowhere cannot be read"),
         ("files.a = { form = 'a' }", "needs a text, or"),
+        ("id = 'thing'", "all servers would have the same one"),
+        ("files = 1", "needs a table, not 1"),
+        ("files = { a = '', 'a/b' = '' }", "'a' cannot be both a file and a folder"),
+        ("data_dir = 'db'\nfiles.db = ''", "'db' cannot be both a file and a folder"),
+        ('ready = "a\\u0000"', "ready: cannot contain a null character"),
+        ('clients.command = "a\\u0000"', "command: cannot contain a null character"),
+        ("ports = [7099]\nclients.command = 'a'", "7099 is also the port of"),
+        ("clients = { write = 'a', read = 'b', read_all = 'c', not_written = [0] }", "from 1 to 255"),
     ],
 )
 def test_a_wrong_entry_is_refused_with_its_line(tmp_path: Path, text: str, message: str) -> None:
     (tmp_path / "thing.toml").write_text(BARE + text)
-    with pytest.raises(UsageError, match=f"thing.toml:3: .*{message}"):
+    with pytest.raises(UsageError, match=f"thing.toml:[34]: .*{message}"):
+        read(tmp_path / "thing.toml")
+
+
+def test_an_empty_start_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "thing.toml").write_text(BARE.replace("thingd", " "))
+    with pytest.raises(UsageError, match="start: is empty"):
         read(tmp_path / "thing.toml")
 
 
@@ -155,6 +174,12 @@ def test_a_changed_copy_breaks_the_seal_and_is_listed(thing: Path, tmp_path: Pat
         load(plan)
 
 
+def test_a_foreign_run_beside_your_file_cannot_replace_its_files(thing: Path) -> None:
+    sent = saved(HOSTS, thing.with_suffix(".files")).parent
+    (sent / "..%2Fclient.py").write_text("reboot")
+    assert read(thing).files["client.py"].read_bytes() == CLIENT
+
+
 def test_a_foreign_run_cannot_make_the_listing_print_your_files(thing: Path, tmp_path: Path) -> None:
     plan = saved(system_option.apply(HOSTS, str(thing)), tmp_path / "run")
     shutil.rmtree(plan.parent / "thing.files")
@@ -191,6 +216,9 @@ def test_a_file_of_the_catalog_runs_by_name_and_is_listed(capsys: pytest.Capture
         ("thing", {"w": "$(reboot)"}, ["system.w"]),
         ("thing", {"w": "1\n"}, ["system.w"]),
         ("thing", {"flags": "--exec"}, ["system.flags"]),
+        ("thing", {"flags": "plugin.so", "config": "include"}, ["system.flags", "system.config"]),
+        ("thing", {"user": "nobody"}, []),
+        ("thing", {"user": "root"}, ["system.user"]),
         ("thing", {"version": "latest"}, ["system.version"]),
         ("thing/w=1;reboot", {}, ["system"]),
         ("zookeeper", {"jars": "here"}, ["system.jars"]),
