@@ -35,16 +35,6 @@ class Checked(msgspec.Struct):
     problems: dict[str, tuple[str, str]]
 
 
-class _Probed(msgspec.Struct):
-    machine: str
-    python: str
-    glibc: str
-
-    def __post_init__(self) -> None:
-        if not self.machine.replace("_", "").isalnum() or not (self.python + self.glibc).replace(".", "").isdecimal():
-            raise ValueError("it names no architecture or no versions")
-
-
 class ProgramStore:
     """The folder `programs` beside the folders of runs.  Every method raises HostError."""
 
@@ -54,8 +44,7 @@ class ProgramStore:
         self.path = self._folder.path
 
     def platform(self) -> Platform:
-        probed = self._request("probe", _Probed)
-        return Platform(probed.machine, probed.python, probed.glibc)
+        return self._request("probe", Platform)
 
     def missing(self, trees: Sequence[str]) -> list[str]:
         """Those of the trees that the host neither has nor sees."""

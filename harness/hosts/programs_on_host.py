@@ -35,12 +35,12 @@ _ALSO_RUNS = {"x86_64": "i386", "aarch64": "arm"}
 _OTHER_SYSTEMS = {b"\xcf\xfa\xed\xfe": "macOS", b"\xca\xfe\xba\xbe": "macOS", b"MZ\x90\x00": "Windows"}
 
 
-def probe(store: str) -> dict[str, Any]:
-    """What this host can run."""
+def probe(store: str) -> tuple[str, str, str]:
+    """What this host can run: its architecture, and the versions of its Python and its glibc."""
     glibc = ""
     with contextlib.suppress(ValueError, OSError):
         glibc = (os.confstr("CS_GNU_LIBC_VERSION") or "").rpartition(" ")[2]
-    return {"machine": os.uname().machine, "python": "%d.%d" % sys.version_info[:2], "glibc": glibc}
+    return os.uname().machine, "%d.%d" % sys.version_info[:2], glibc
 
 
 def missing(store: str, shared: str, trees: list[str]) -> list[str]:

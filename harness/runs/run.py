@@ -516,7 +516,7 @@ class _Phases:
             why = f"{who} ended before there was a leader"
             remedy = f"Look at the servers' logs in {self.folder.path}."
             if line := self.deployment.exit_reason(exited[0]):
-                remedy += f" That of {exited[0]} says: {line}"
+                remedy += f" The log of {exited[0]} says: {line}"
         self.refuse_unrunnable()
         unreadable = self.unreadable_logs()
         # The servers hold the ports that are to be tried.

@@ -26,7 +26,7 @@ import tarfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 import msgspec
 
@@ -45,11 +45,14 @@ class UnavailableProgram(UsageError):
 
 
 class Platform(NamedTuple):
-    """What a host can run: its `uname -m`, the version of its python3 such as "3.11", and that of its glibc or ""."""
+    """What a host can run: its `uname -m`, the version of its python3 such as "3.11", and that of its glibc or "".
 
-    machine: str
-    python: str
-    glibc: str
+    The host reports these, and they become arguments of pip, so msgspec checks their form.
+    """
+
+    machine: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9_]{1,20}\Z")]
+    python: Annotated[str, msgspec.Meta(pattern=r"^3\.[0-9]{1,2}\Z")]
+    glibc: Annotated[str, msgspec.Meta(pattern=r"^(2\.[0-9]{1,2}(\.[0-9]{1,4})?)?\Z")]
 
 
 class Contents(NamedTuple):

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from onethrone.harness.systems import conda, pypi, uploads
-from onethrone.harness.systems.interface import Program as Program  # noqa: PLC0414 - part of this module's interface
+from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.program_cache import Platform, Tree, UnavailableProgram, cached
 
 SOURCES = ("conda", "pypi", "upload", "debian")

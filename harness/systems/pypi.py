@@ -11,6 +11,9 @@ The rules:
     other version is trusted on first use, and its hash should be recorded in the run (`Profile.settings`).
 2.  Only the controller fetches.  Hosts get the files over SSH and need no network.
 3.  Archives are cached in `$XDG_CACHE_HOME/onethrone/releases` (by default below `~/.cache`), each whole or not at all.
+
+`fetch_release` is for a plug-in that unpacks an archive itself.  `install` builds a tree for `program_cache`, which has
+its own rules: it pins no hash.
 """
 
 from __future__ import annotations
@@ -161,7 +164,7 @@ def _platform_tags(glibc: str) -> list[str]:
     """The kinds of wheel that a host can run, the best first (PEP 600 and PEP 656)."""
     if not glibc:
         return ["musllinux_1_2", "musllinux_1_1"]
-    minor = min(int(glibc.split(".")[:2][-1] or 0), 99)
+    minor = int(glibc.split(".")[1])
     return [*(f"manylinux_2_{number}" for number in range(minor, 4, -1)), "manylinux2014", "linux"]
 
 

@@ -22,6 +22,7 @@ from onethrone.harness.experiments.system_check.findings import Finding, format_
 from onethrone.harness.experiments.system_check.logs import ExplainedLine, LogCheck, Logs
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
 from onethrone.harness.results import log_index
+from onethrone.harness.runs import programs
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.systems import explain
 from onethrone.harness.systems.interface import Node, System
@@ -121,8 +122,8 @@ def _failed_start(
     exits = {str(op.process): op.value.get("code") for op in ops if op.f == "stopped" and not op.value.get("asked")}
     timed_out = not exits and any(op.f == "stopped" and op.time > start_s * 1e9 for op in ops)
     remedy = "If the servers only need more time, raise boot_s." if timed_out else ""
-    if {126, 127} & {*exits.values()}:
-        remedy = "A program cannot be run. Lab hosts hide /home, /root, /tmp and /var/tmp: upload it with [programs]."
+    if any(code in programs.UNRUNNABLE_CODES for code in exits.values()):
+        remedy = f"A program cannot be run. {programs.HIDDEN} Upload it with [programs]."
     yield Finding("Start", "problem", "no-start", "the cluster", outcome.failure.partition("\n")[0], remedy)
     counts = dict.fromkeys(exits, sys.maxsize)
     if timed_out:  # later lines are about the shutdown
@@ -130,7 +131,7 @@ def _failed_start(
         for batch in log_index.read(outcome.folder.path):
             if batch.until <= start_s * 1e9 and batch.host in counts:
                 counts[batch.host] += batch.count
-    yield from log_check.last_words(counts)
+    yield from log_check.log_endings(counts)
 
 
 def _result(log_check: LogCheck, findings: list[Finding]) -> SystemCheck:

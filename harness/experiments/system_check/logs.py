@@ -150,7 +150,7 @@ class LogCheck:
     Args:
         system: The system, with the addresses that its servers had.
         hosts: The whole ensemble.
-        logs: Those that there are.
+        logs: The logs that are available, by host.
     """
 
     def __init__(self, system: System, hosts: Sequence[str], logs: Logs) -> None:
@@ -225,8 +225,8 @@ class LogCheck:
         yield from self._check_inferred_epochs()
         yield from self._check_events()
 
-    def last_words(self, counts: Mapping[str, int]) -> Iterator[Finding]:
-        """How the logs of these hosts end, each after its given number of lines.  Those alike are shown once."""
+    def log_endings(self, counts: Mapping[str, int]) -> Iterator[Finding]:
+        """How the logs of these hosts end, each after its given number of lines.  Similar ones are shown once."""
         alike: dict[str, list[ServerLog]] = {}
         for host in (host for host in self._readers if host in counts):
             log = ServerLog(self._system, host, itertools.islice(self._readers[host](), counts[host]))
@@ -240,19 +240,19 @@ class LogCheck:
                 yield Finding("Start", "note", "last-poll", subject, message, quotes=_wrapped(log.last_poll))
 
     def _check_names(self) -> Iterator[Finding]:
-        strangers: dict[str, tuple[str, ParsedLine]] = {}
+        unknown: dict[str, tuple[str, ParsedLine]] = {}
         for log in self.logs.values():
             for line in log.lines:
                 for name in (name for report in line.reports for name in _names_in(report)):
                     if name not in self._hosts:
-                        strangers.setdefault(name, (log.host, line))
+                        unknown.setdefault(name, (log.host, line))
                 for name in explain.unknown_names(log.parser, log.host, line.matches):
-                    strangers.setdefault(name, (log.host, line))
+                    unknown.setdefault(name, (log.host, line))
         level: Level = "problem" if self._complete else "note"
         remedy = "Add it to `aliases`, or capture it with an `alias` pattern." if self._from_file else ""
         if not self._complete:
             remedy = "If the name depends on an address, give --addresses. If another log reveals it, add that --log."
-        for name, (host, line) in list(strangers.items())[:LAST_LINES]:
+        for name, (host, line) in list(unknown.items())[:LAST_LINES]:
             message = f"{host} uses it in line {line.number}, but no server has this name"
             yield Finding("Names", level, "unknown-name", repr(name), message, remedy, (line.text,))
         for name in dict.fromkeys(name for names in self.names.values() for name in names):

@@ -27,12 +27,13 @@ from onethrone.harness.systems.interface import (
     EventLines,
     Node,
     Profile,
+    Program,
     PromiseClaim,
     ServerPort,
     StateReport,
     run_length_s,
 )
-from onethrone.harness.systems.programs import Program, releases_of
+from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.workloads.etcd import EtcdClients
 from onethrone.harness.workloads.interface import Connect
 

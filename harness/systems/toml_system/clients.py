@@ -47,7 +47,7 @@ class Response(msgspec.Struct, frozen=True):
 
 
 class CommandClients:
-    """Implements `Clients`.  With `driver`, the file has a `command` that speaks lines."""
+    """Implements `Clients`.  With `driver`, the file has a `command` that answers requests line by line."""
 
     def __init__(self, port: int, not_written: Collection[int] = (), *, driver: bool = False) -> None:
         self._port = port

@@ -22,7 +22,7 @@ The rules:
     deadline even if this program has died.
 3.  Killing this program's process group kills the server.  No process of the group outlives the server, and neither
     does a daemon that `start` leaves behind.
-4.  A server is killed if it prints more than LOG_MAX bytes.
+4.  A server is killed if its log exceeds LOG_MAX bytes.  The answers to polls count, too.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ POLL_DEADLINE_S = 5.0
 READY_PAUSE_S = 0.1
 READY_AGAIN_S = 0.5
 TICKS_S = (0.25, 1, 2, 4, 8, 16)
-"""Seconds from the start to each tick.  The controller looks at a log only when it grows."""
+"""Seconds from the start to each tick.  Ticks make a quiet log grow, so that its parser looks up unknown names again."""
 LINGER_S = 2.0
 """Seconds that the rest of the group has to exit after the server."""
 PR_SET_CHILD_SUBREAPER = 36
@@ -66,6 +66,8 @@ CLIENTS_PROGRAM, CLIENTS_LOG = "clients_on_host.py", "clients.log"
 
 
 class Commands:
+    """The contents of `commands.json`, and the means to run its commands as the configured user."""
+
     def __init__(self, config_path: str) -> None:
         self.config_path = os.path.abspath(config_path)
         with open(config_path, encoding="utf-8") as file:
@@ -99,10 +101,10 @@ class Commands:
         for part in name.split("/"):
             path = os.path.join(path, part)
             os.makedirs(path, exist_ok=True)
-            self.give(path)
+            self.chown(path)
         return path
 
-    def give(self, file: str | int) -> None:
+    def chown(self, file: str | int) -> None:
         """Make the configured user the owner of a path or a descriptor."""
         if self.credentials:
             os.chown(file, self.credentials["user"], self.credentials["group"])
@@ -115,7 +117,7 @@ class Commands:
             file.write(content)
             file.flush()
             os.fchmod(descriptor, 0o700)
-            self.give(descriptor)
+            self.chown(descriptor)
             os.rename(partial, path)
             os.fsync(descriptor)
 
@@ -305,7 +307,7 @@ def supervise(server: subprocess.Popen[bytes]) -> None:
 def start(commands: Commands) -> subprocess.Popen[bytes]:
     """Start the server, and the threads that run beside it."""
     config = commands.config
-    commands.give(1)  # a server may open /dev/stdout again
+    commands.chown(1)  # a server may open /dev/stdout again
     held = bool(commands.awaits_init() or config.get("after_start") or config.get("ready"))
     if not config.get("attached"):
         log_event(started=os.getpid(), held=held)  # first, or the server's first lines would belong to its predecessor

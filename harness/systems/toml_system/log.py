@@ -52,7 +52,7 @@ _BAD_EPOCH = "its epoch is not a whole number"
 
 
 class _OwnLine(TypedDict, total=False):
-    """A line of `commands_on_host`."""
+    """A line of `commands_on_host`.  `gone` comes from the injector, when an attached server has exited."""
 
     started: object
     stored: str
@@ -103,7 +103,7 @@ class PatternLogParser:
         self.poll = poll
         self.stored = stored
         self.updates: list[Update] = []
-        """What the latest line said, whether that was news or not."""
+        """The updates in the latest line, even if they changed nothing."""
         self._held = has_ready
         """Whether this process counts as started only at the event `ready`."""
         self._judges_votes = judges_votes
@@ -176,7 +176,7 @@ class PatternLogParser:
             return
         if update.role is not None or update.highest_epoch >= 0:
             self.log.interrupt(update.highest_epoch if update.role is None else None)
-        yield from self._note(update, text)
+        yield from self._apply_alias_and_error(update, text)
         self._state.apply_line(update)
         yield from self._changes(WHEN_READ)
 
@@ -186,7 +186,7 @@ class PatternLogParser:
             yield from self._answer(event["answer"], event["at_s"], event["took_s"])
             return
         if "started" in event or "gone" in event:
-            yield from self._leftovers()
+            yield from self._flush()
             self._reset()
             self._held = event.get("held", self._held)
         elif "stored" in event:
@@ -211,7 +211,7 @@ class PatternLogParser:
         except ValueError:
             yield UnreadableLine((text or "")[:LINE_MAX], _BAD_EPOCH)
             return
-        yield from self._note(update, text or "")
+        yield from self._apply_alias_and_error(update, text or "")
         self._state.apply_answer(update)
         yield from self._changes(HostTime(error_ns=round(took_s * 1e9)))
         if not self._state.assumed:
@@ -227,7 +227,7 @@ class PatternLogParser:
                 (text or "")[:LINE_MAX], f"for {SILENT_S:g} s no poll showed the server's state: {reason}"
             )
 
-    def _note(self, update: Update, text: str) -> Iterator[ReportedError]:
+    def _apply_alias_and_error(self, update: Update, text: str) -> Iterator[ReportedError]:
         """Handle the parts of an update that are not about the state."""
         if update.keys:
             self.updates.append(update)
@@ -266,8 +266,8 @@ class PatternLogParser:
             yield ProcessStarted(report.at)
             yield report
 
-    def _leftovers(self) -> Iterator[ServerReport]:
-        """What a process that has ended still owes us.  Its last line may be cut off, so it can only be an error."""
+    def _flush(self) -> Iterator[ServerReport]:
+        """The pending reports of a process that has ended.  Its last line may be cut off, so only `error` is tried."""
         if self._partial and (error := self.log.match_line(self._partial).get("error")):
             yield from self._errors.report(WHEN_READ, signature_of(error["message"]), self._partial)
         for vote in self._state.take_votes(all_named=True):

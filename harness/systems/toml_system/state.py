@@ -101,7 +101,7 @@ class Update:
 
     @property
     def highest_epoch(self) -> int:
-        """Of its epoch and its vote; -1 if it has neither."""
+        """The higher of its epoch and the epoch of its vote; -1 if it has neither."""
         return max(-1 if self.epoch is None else self.epoch, -1 if self.vote is None else self.vote.epoch)
 
 
@@ -147,9 +147,9 @@ class ServerState:
         self._fresh = fresh
         self._state: StateReport | None = None
         self.assumed = False
-        """Rule 7."""
+        """Whether the polls have stopped showing a role, so that the state is only assumed (rule 7)."""
         self._polled = False
-        """Whether the latest word on the role came from a poll."""
+        """Whether the role was last set by a poll."""
         self._epoch = -1
         """The epoch that the process is in."""
         self._log_epoch = -1
@@ -163,10 +163,11 @@ class ServerState:
         self._answer = Update()
         """The previous answer that showed anything."""
         self._log_is_newer = False
-        self._stranger: Update | None = None
+        """Whether the log has changed the state since that answer."""
+        self._unresolved: Update | None = None
         """The update that set the state, if we do not know the leader that it names."""
         self._last_votes: dict[bool, GrantedEpoch] = {}
-        """By `from_poll`."""
+        """The latest vote in the polls (key True), and in the log (key False)."""
         self._votes: deque[GrantedEpoch] = deque(maxlen=VOTES_MAX)
         """The votes that are not reported yet."""
 
@@ -234,7 +235,7 @@ class ServerState:
             self._set(_LOOKING)
 
     def _enter_epoch(self, update: Update) -> None:
-        """Rule 1.  But a leader that has named no epoch may be naming its own now."""
+        """Clear the leader (rule 1), unless this is a leader without an epoch, which may be naming its own now."""
         state = self._state
         if state is None or state.role == "LOOKING":
             return
@@ -277,10 +278,10 @@ class ServerState:
             if same and (leader is not None or update.epoch is not None):
                 return
         self._set(StateReport(_NOW, "FOLLOWING", leader, update.epoch))
-        self._stranger = update if update.leader is not None and self._resolve(update.leader) is None else None
+        self._unresolved = update if update.leader is not None and self._resolve(update.leader) is None else None
 
     def _set(self, state: StateReport) -> None:
-        before, self._state, self._stranger = self._state, state, None
+        before, self._state, self._unresolved = self._state, state, None
         if before is not None and before.role == "LEADING" and before.epoch is not None:
             self._spent_epoch = max(self._spent_epoch, before.epoch)
         if state.role == "FOLLOWING" and state.leader is not None:
@@ -315,7 +316,7 @@ class ServerState:
 
     def review_leader(self) -> None:
         """Look up the leader's name again, if it was unknown."""
-        update = self._stranger
+        update = self._unresolved
         if update is not None and self._resolve(update.leader or "") is not None:
             self._apply(update, -1, confirmed=not update.from_poll)
 
@@ -340,13 +341,13 @@ def stored_state(patterns: PatternSet, text: str, resolve: Resolve) -> StoredSta
     The text is matched line by line, and as a whole if it is a JSON document of several lines or no line matches.
     """
     patterns.reset()
-    found: dict[str, Captures] = {}
+    by_line: dict[str, Captures] = {}
     for line in text.splitlines():
-        found |= patterns.match_line(line)
+        by_line |= patterns.match_line(line)
     whole = patterns.match_answer(text)
-    found = found | whole if len(Text(text).documents) == 1 and text.lstrip().startswith("{") else whole | found
+    is_document = len(Text(text).documents) == 1 and text.lstrip().startswith("{")
     with contextlib.suppress(ValueError):
-        update = Update.of(found, resolve)
+        update = Update.of(by_line | whole if is_document else whole | by_line, resolve)
         vote = update.vote
         candidate = None if vote is None else resolve(vote.leader or "")
         granted = None if vote is None or candidate is None else GrantedEpoch(vote.epoch, candidate)

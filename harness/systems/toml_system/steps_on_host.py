@@ -55,7 +55,7 @@ def attempt(commands: Commands, key: str, deadline: float) -> Attempt:
     argv = ["timeout", "-s", "KILL", f"{max(0.0, deadline - time.monotonic()) + 1:.3f}", "sh", "-c"]
     with tempfile.TemporaryFile(dir=commands.base) as stdout, tempfile.TemporaryFile(dir=commands.base) as stderr:
         for file in (stdout, stderr):
-            commands.give(file.fileno())  # a command may open /dev/stderr again
+            commands.chown(file.fileno())  # a command may open /dev/stderr again
         process = commands.spawn([*argv, commands.config[key]], stdout=stdout, stderr=stderr, start_new_session=True)
         while process.poll() is None and time.monotonic() < deadline and commands.server_runs():
             with contextlib.suppress(subprocess.TimeoutExpired):

@@ -157,16 +157,16 @@ class SystemFile(msgspec.Struct, frozen=True):
 
     @property
     def poll_patterns(self) -> dict[str, Patterns]:
-        """The patterns for answers.  A `[poll]` without any takes those of `[patterns]`, but for `error`."""
+        """The patterns for answers.  A `[poll]` without any takes those of `[patterns]`, except `error`."""
         if own := self.poll.by_key():
             return own
-        return {key: found for key, found in self.patterns.by_key().items() if self.poll.command and key != "error"}
+        return {key: sources for key, sources in self.patterns.by_key().items() if self.poll.command and key != "error"}
 
     @property
     def log_patterns(self) -> dict[str, Patterns]:
         """The patterns for the server's own lines."""
         taken = () if self.poll.by_key() else self.poll_patterns
-        return {key: found for key, found in self.patterns.by_key().items() if key not in taken}
+        return {key: sources for key, sources in self.patterns.by_key().items() if key not in taken}
 
     def sources(self, *keys: str) -> list[Any]:
         """The patterns of these keys, from both tables."""

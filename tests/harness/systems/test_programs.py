@@ -9,12 +9,14 @@ import subprocess
 import threading
 from pathlib import Path
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 
 from onethrone.harness import UsageError
 from onethrone.harness.cli.system import system as system_command
 from onethrone.harness.common import signals, user_dirs
+from onethrone.harness.hosts import programs_on_host
 from onethrone.harness.plan import trust
 from onethrone.harness.systems import conda, program_cache, registry
 from onethrone.harness.systems.interface import Ensemble, Node, Program, Versioned, programs_of
@@ -255,3 +257,10 @@ def test_beside_an_attached_server_only_the_programs_of_other_commands_are_neede
     declared = {name: Program(name, conda=name) for name in ("mongod", "nomad", "pymongo")}
     used = programs.used_by(declared, "mongod --config nomad.conf & nomad agent", ["nomad status", "cat mongod.log"])
     assert list(used) == ["nomad", "pymongo"]
+
+
+@pytest.mark.parametrize("answer", [["x86_64", "", "2"], ["x86_64", "3.9", "2." + "9" * 5000], ["-x", "3.9", ""]])
+def test_a_host_cannot_report_just_any_platform(answer: list[str]) -> None:
+    assert msgspec.convert(programs_on_host.probe(""), Platform).machine == os.uname().machine
+    with pytest.raises(msgspec.ValidationError):
+        msgspec.convert(answer, Platform)
