@@ -51,7 +51,7 @@ POLL_DEADLINE_S = 5.0
 READY_PAUSE_S = 0.1
 READY_AGAIN_S = 0.5
 TICKS_S = (0.25, 1, 2, 4, 8, 16)
-"""Seconds from the start to each tick.  Ticks make a quiet log grow, so that its parser looks up unknown names again."""
+"""Seconds from the start to each tick.  Ticks make a quiet log grow, so that its parser retries unknown names."""
 LINGER_S = 2.0
 """Seconds that the rest of the group has to exit after the server."""
 PR_SET_CHILD_SUBREAPER = 36
@@ -299,7 +299,7 @@ def supervise(server: subprocess.Popen[bytes]) -> None:
         with contextlib.suppress(subprocess.TimeoutExpired):
             server.wait(LOG_PERIOD_S)
         if os.fstat(1).st_size > LOG_MAX:
-            log_event(ended=f"the server printed more than {LOG_MAX >> 20} MB")
+            log_event(ended=f"the server's log, including the answers to polls, is over {LOG_MAX >> 20} MB")
             server.kill()
             server.wait()
 
