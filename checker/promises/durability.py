@@ -22,8 +22,8 @@ The controller runs all clients, so their ops have one clock, and the order of t
 It is unknown when fewer than a tenth of the writes were acknowledged, or when a voter has no final read.  A voter that
 refused its last one (`fail`) needs none if the run says that only leaders may serve them (`leader_reads`).
 
-Where lines are missing from the
-history, a value that nobody tried to create is no violation but a reason for `unknown`: its create may be in them.
+Where lines are missing from the history, a value that nobody tried to create is no violation but a reason for
+`unknown`: its create may be in them.
 
 It also measures the longest time without an acknowledged write, which no promise judges.  The clock starts when a write
 is sent or a request goes wrong, and stops at the next acknowledgement; it restarts at once if another write is under
