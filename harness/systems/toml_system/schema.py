@@ -138,8 +138,8 @@ def _null_characters(system: SystemFile) -> Iterator[Problem]:
 
 
 def _file_clashes(system: SystemFile) -> Iterator[Problem]:
-    data_dir = PurePosixPath(system.data_dir)
-    folders = {data_dir, *(folder for name in (*system.files, data_dir) for folder in PurePosixPath(name).parents)}
+    folders = {folder for name in (*system.files, system.data_dir) for folder in PurePosixPath(name).parents}
+    folders.add(PurePosixPath(system.data_dir))
     for name in system.files:
         if name.endswith(("/", "/.")) or PurePosixPath(name) in folders:
             yield Problem("", "files", f"{name!r} cannot be both a file and a folder")
