@@ -1,6 +1,6 @@
 """The client of mongodb.toml.  It runs on a server's host, and talks to that server.
 
-python3 client.py serve W READ_CONCERN          answer "write 7", "read 7" and "read_all", line by line
+python3 client.py serve W CONCERN PREFERENCE    answer "write 7", "read 7" and "read_all", line by line
 python3 client.py initiate TIMEOUT_S MEMBER...  create the replica set
 python3 client.py step_down                     ask this server to stop being the primary
 """
@@ -28,9 +28,9 @@ def write(value: int, w: str) -> str:
     return "ok"
 
 
-def read(value: int, read_concern: str) -> str:
-    """Only a server that believes it is the primary answers.  `find_one` would let a secondary answer, too."""
-    options = {"readConcern": {"level": read_concern}, "$readPreference": {"mode": "primary"}}
+def read(value: int, concern: str, preference: str) -> str:
+    """This sends the command itself, because `find_one` ignores the preference `primary` on a direct connection."""
+    options = {"readConcern": {"level": concern}, "$readPreference": {"mode": preference}}
     response = server.test.command({"find": "values", "filter": {"_id": value}, **options}, check=False)
     if not response["ok"]:
         return f"fail {response['codeName']}"
@@ -46,13 +46,13 @@ def read_all() -> str:
     return " ".join(["ok", *(str(document["_id"]) for document in server.test.values.find())])
 
 
-def serve(w: str, read_concern: str) -> None:
+def serve(w: str, read_concern: str, read_preference: str) -> None:
     for operation, *value in map(str.split, sys.stdin):
         try:
             if operation == "write":
                 print(write(int(*value), w), flush=True)
             else:
-                print(read(int(*value), read_concern) if value else read_all(), flush=True)
+                print(read(int(*value), read_concern, read_preference) if value else read_all(), flush=True)
         except PyMongoError as error:
             # A write that was sent may have reached the next primary, whatever the error says.
             outcome = "info" if operation == "write" else "fail"

@@ -82,7 +82,7 @@ def test_preflight_does_not_accuse(system: str, tmp_path: Path) -> None:
     ("system", "setting", "promise"),
     [
         ("mongodb", "w=1", "durability"),
-        ("mongodb", "read_concern=local", "durability"),  # it reads writes that are then rolled back
+        ("mongodb", "read_concern=local", "linearizable-reads"),
         ("consul/raft_multiplier=1", "reads=stale", "linearizable-reads"),
         ("etcd", "reads=serializable", "linearizable-reads"),
     ],
@@ -97,6 +97,7 @@ def test_a_weaker_setting_breaks_a_promise(system: str, setting: str, promise: s
 @pytest.mark.parametrize(("read_concern", "is_stale"), [("local", True), ("linearizable", False)])
 def test_a_deposed_primary_of_mongodb_serves_local_reads(read_concern: str, is_stale: bool, tmp_path: Path) -> None:
     schedule = ROOT / "examples/deposed-leaders.json"
-    verdict = judge(tmp_path, f"run --system mongodb --set read_concern={read_concern} --schedule {schedule}")
+    settings = f"--set read_concern={read_concern} --set read_preference=primary"
+    verdict = judge(tmp_path, f"run --system mongodb {settings} --schedule {schedule}")
     assert ("linearizable-reads" in verdict.broken) is is_stale
     assert is_stale or not verdict.broken
