@@ -118,6 +118,8 @@ def departure_line(group: Group, host: str, time: int) -> StoryLine | None:
     if after.role == "down":
         return down_line(group, after)
     leader, hit = group.leader_of(before), group.cause_of(departure)
+    if after.role == "LEADING" and leader is None and not hit:
+        return None  # a server that reports no candidacy seems to go straight from following to leading
     named = "" if leader is None or (hit and subjects(hit.fault) == [leader]) else f", {leader}"
     event = "stops leading" if leader == host else f"loses its {group.words.leader}{named}"
     later = f" {duration(after.time - hit.since)} later" if hit and after.time - hit.since >= LATER_NS else ""
