@@ -107,6 +107,16 @@ class Transition(msgspec.Struct, gc=False):
     candidate_epoch: int | None = None
     """The epoch in which it asks for votes."""
     deposed_by: HigherEpoch | None = None
+    epoch_inferred: bool = False
+
+    @property
+    def own_epoch(self) -> int | None:
+        """The epoch that the server itself is in: as it reports it, or else as its leadership or its vote shows."""
+        if self.accepted_epoch is not None:
+            return self.accepted_epoch
+        if self.established and not self.epoch_inferred:
+            return self.epoch
+        return None if self.granted is None else self.granted.epoch
 
     @property
     def is_report(self) -> bool:
@@ -510,6 +520,7 @@ def _reported(host: str, op: Op, fields: dict[str, Any]) -> Transition:
         evidence=msgspec.json.encode(evidence).decode() if evidence else "",
         candidate_epoch=_candidate_epoch(state, fields.get("candidate_epoch")),
         deposed_by=_higher_epoch(fields.get("deposed_by")),
+        epoch_inferred=bool(state.epoch_inferred),
     )
 
 

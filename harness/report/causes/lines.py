@@ -154,7 +154,7 @@ def _setback_line(group: Group, setbacks: Sequence[Setback]) -> StoryLine:
         ends = {f" (the log ends at zxid {setback.after.last_zxid or 0:#x})" for setback in setbacks}
         loss = f"{its} latest writes{ends.pop() if len(ends) == 1 else ''}"
     elif what == "epoch":
-        drops = {f" ({other.after.accepted_epoch}, down from {other.before.accepted_epoch})" for other in setbacks}
+        drops = {f" ({other.after.own_epoch}, down from {other.before.own_epoch})" for other in setbacks}
         loss = f"{its} {epoch}{drops.pop() if len(drops) == 1 else ''}"
     else:
         loss = describe_vote(group, before.granted, its) if len(hosts) == 1 else "their votes"

@@ -362,7 +362,13 @@ def _departures(states: Sequence[Transition]) -> Iterator[Departure]:
 
 
 def _setbacks(states: Sequence[Transition]) -> Iterator[Setback]:
-    """A log may get shorter while its server runs, since a leader may truncate it."""
+    """A log may get shorter while its server runs, since a leader may truncate it.
+
+    Of a server that never reports its epoch, leaderships and votes show it.  They may be reported out of order, so
+    they too count only across a restart.
+    """
+    has_epochs = any(state.accepted_epoch is not None for state in states)
+    only_at_restart = ("log",) if has_epochs else ("log", "epoch")
     last: dict[str, tuple[Transition, int | Granted]] = {}
     down: Transition | None = None
     for state in states:
@@ -370,14 +376,14 @@ def _setbacks(states: Sequence[Transition]) -> Iterator[Setback]:
         # A zxid whose counter is 0 only marks the start of an epoch, and is in no log.
         zxid = None if state.last_zxid and not state.last_zxid & 0xFFFFFFFF else state.last_zxid
         values: dict[Literal["epoch", "vote", "log"], int | Granted | None]
-        values = {"epoch": state.accepted_epoch, "vote": state.granted, "log": zxid}
+        values = {"epoch": state.accepted_epoch if has_epochs else state.own_epoch, "vote": state.granted, "log": zxid}
         for what, value in values.items():
             if value is None:
                 continue
             before, old = last.get(what, (state, value))
             last[what] = state, value
             restart = down if down is not None and before.time <= down.time and before.op < state.op else None
-            if value != old and _is_less(value, old) and (restart or what != "log"):
+            if value != old and _is_less(value, old) and (restart or what not in only_at_restart):
                 yield Setback(what, before, state, restart)
 
 

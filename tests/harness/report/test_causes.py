@@ -165,6 +165,37 @@ def test_a_restart_that_has_ended_is_named_and_faults_in_force_are_not(tmp_path:
     assert (story.why, story.faults) == ("n2 forgot its epoch when it restarted.", ["f3"])
 
 
+@pytest.mark.parametrize(
+    ("inferred", "why"),
+    [(False, "n1 forgot its epoch when it restarted"), (True, "no server reported that it had forgotten")],
+)
+def test_a_server_that_reports_only_its_leaderships_forgot_its_epoch_when_it_first_led_an_earlier_one(
+    inferred: bool, why: str, tmp_path: Path
+) -> None:
+    history = histories.Story(3)
+    history.entries = [entry for entry in history.entries if entry[-1].f != "state"]  # they report epochs
+
+    def lead(host: str, epoch: int, at: float, **fields: object) -> None:
+        state = {"sid": history.sid(host), "role": "LEADING", "leader": history.sid(host), "established": True}
+        history.add(host, "info", "state", state | {"epoch": epoch} | fields, at=at)
+
+    def kill(fault: str, at: float) -> None:
+        history.fault(fault, "kill", [{"down": ["n1"]}], begin=at, end=at + 0.5, hosts=["n1"])
+        history.stopped("n1", at=at + 0.01)
+        history.add("n1", "info", "started", {}, at=at + 0.6)
+
+    lead("n3", 2, at=0.5)
+    lead("n1", 3, at=1)
+    kill("f1", at=2)
+    lead("n1", 1, at=3, epoch_inferred=inferred)
+    kill("f2", at=14)
+    history.add("n1", "info", "state", {"sid": 1, "role": "LOOKING", "granted": {"epoch": 3, "to": 2}}, at=15)
+    lead("n2", 2, at=16)
+    story = story_in(history, tmp_path, "unique-leader")
+    assert why in story.why
+    assert inferred or story.faults == ["f1"]
+
+
 def test_no_fault_is_implicated_if_none_concerned_the_server(tmp_path: Path) -> None:
     history = led()
     restart(history, "f1", "n1", at=2)
