@@ -74,13 +74,18 @@ class SystemCheck(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def _varied(lines: Sequence[ExplainedLine], count: int) -> list[ExplainedLine]:
-    """At most `count` lines, in their order: changes of state first, and one of each kind before any second one."""
+    """At most `count` lines, in their order: changes of state first, and one of each kind before any second one.
+
+    Of the lines that change nothing, only the first for each pattern is among them.
+    """
     kinds: dict[str, int] = {}
     ranks = []
     for line in lines:
-        kind = "".join(char for char in line.meaning if not char.isdigit())
+        about = line.meaning if line.reported else " ".join(line.matches)
+        kind = "".join(char for char in about if not char.isdigit())
         kinds[kind] = kinds.get(kind, 0) + 1
-        ranks.append((not line.reported, kinds[kind], line.number))
+        if line.reported or kinds[kind] == 1:
+            ranks.append((not line.reported, kinds[kind], line.number))
     chosen = {number for *_, number in sorted(ranks)[:count]}
     return [line for line in lines if line.number in chosen]
 

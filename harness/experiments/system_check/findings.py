@@ -35,8 +35,8 @@ class Finding(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def shorten(text: str) -> str:
-    """The text on one line, without its middle if it is long."""
-    line = " ".join(text.split())
+    """The text on one line, without its middle if it is long.  Its spaces stay, since patterns are copied from it."""
+    line = " ".join(part.strip() for part in text.strip().splitlines())
     return line if len(line) <= QUOTE_MAX else f"{line[: QUOTE_MAX // 3]} ... {line[-2 * QUOTE_MAX // 3 :]}"
 
 

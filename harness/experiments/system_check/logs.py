@@ -191,7 +191,7 @@ class LogCheck:
         assert isinstance(report, StateReport)
         epoch = f"an unknown {word}" if report.epoch is None else f"{word} {report.epoch}"
         if report.role == "LEADING":
-            meaning = {True: "leads", None: "may still lead", False: "is about to lead"}[report.established]
+            meaning = {True: "leads", None: "may lead", False: "is about to lead"}[report.established]
             meaning = f"{meaning} {epoch}"
         elif report.role == "LOOKING":
             meaning = "has no leader" if report.epoch is None else f"has no leader in {epoch}"

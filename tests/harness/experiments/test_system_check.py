@@ -73,6 +73,17 @@ def test_each_line_shows_its_meaning_and_the_values_that_it_set() -> None:
     ]
 
 
+def test_a_quoted_line_keeps_its_spaces_so_that_a_pattern_copied_from_it_matches() -> None:
+    assert "| server.loop.run  leader\n" in check(THING, "server.loop.run  leader\n").stdout
+    assert "| a  b: I lead term 8\n" in check(THING, "a  b: I lead term 8\n").stdout
+
+
+def test_of_the_lines_that_change_nothing_one_is_shown_for_each_pattern() -> None:
+    log = "".join(f"I lead term 8, {word}\n" for word in ("first", "second", "third")) + "my id is x\n"
+    shown = check(THING, log).stdout.partition("\nPatterns")[0]
+    assert [word in shown for word in ("first", "second", "third", "my id is x")] == [True, True, False, True]
+
+
 def test_addresses_can_be_given() -> None:
     log = "192.168.0.9 leads term 7\n"
     assert found(check(THING, log, options=["--json"]), "unknown-name")
