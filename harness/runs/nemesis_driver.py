@@ -59,6 +59,8 @@ LOG = logging.getLogger("onethrone.nemesis")
 STEPS_AT_ONCE = 6
 STEP_DEADLINE_S = 20.0
 """For a step on all of its hosts; a graceful stop that takes longer becomes a kill on the host before that."""
+LONG_WAIT = 3
+"""From this multiple of `detect_s` on, the progress lines name a wait between two rounds."""
 POLL_S = 0.05
 """Seconds between two checks of whether servers have rejoined, or the cluster has converged."""
 REPORT_LAG_S = 0.15
@@ -192,9 +194,13 @@ class NemesisDriver:
                 return time.monotonic() - due
         with self._lock:
             self._scheduler.on_waited(entry, outcome)
+        waited_s = max(0.0, time.monotonic() - due)
         if outcome == BOUND and not entry.holds:
             self._progress.log("the cluster has not converged in time; going on")
-        return max(0.0, time.monotonic() - due)
+        elif entry.begins_round and waited_s > LONG_WAIT * self._detect_s:
+            advice = ", so fewer faults fit; --time-limit makes room" if self._schedule.limit_s else ""
+            self._progress.log(f"the next fault waited {waited_s:.0f} s for the cluster to converge{advice}")
+        return waited_s
 
     def _await_servers(self) -> float:
         """Waits until the servers are back that the next fault needs; returns how long that took, in seconds."""

@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -126,6 +127,31 @@ def test_with_settle_s_a_fault_waits_until_every_server_follows_one_leader(tmp_p
     record.close()
     first = next(op for op in read(tmp_path / "history.jsonl") if op.process == "nemesis")
     assert first.time - began >= 0.3e9
+
+
+@pytest.mark.parametrize(("detect_s", "is_named"), [(0.01, True), (60, False)])
+def test_a_wait_that_is_much_longer_than_an_election_is_named(
+    detect_s: float, is_named: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    class SlowCluster:
+        outcomes = iter(["", "", "", "converged"])
+
+        def outcome(self) -> str:
+            return next(self.outcomes)
+
+        def catch_up(self) -> None:
+            pass
+
+    pause = Fault("f1", "pause", 0.0, 0.01, "all", after="converged")
+    schedule = Schedule(1, 3, duration_s=0.1, calm_s=0.0, majority_at_s=0.1, everyone_at_s=0.1, faults=(pause,))
+    record, progress = Recorder(tmp_path / "history.jsonl"), Progress()
+    monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
+    watch: Any = SlowCluster()
+    NemesisDriver(
+        schedule, lambda o, _: yes(o), addresses, record, monitor, progress, watch=watch, detect_s=detect_s
+    ).run()
+    record.close()
+    assert ("for the cluster to converge" in capsys.readouterr().err) is is_named
 
 
 def test_the_observer_knows_while_a_fault_is_in_force(tmp_path: Path) -> None:
