@@ -29,7 +29,10 @@ def claim_of(file: SystemFile, promise: str) -> PromiseClaim:
     """What the file claims about a promise, as a profile states it."""
     bound_s = UNCLAIMED_ROUNDS * file.detect_s
     if promise not in file.claims:
-        return PromiseClaim(promise, "reported", bound_s, why=f"{file.name} does not claim it")
+        why = (
+            f"{file.name} does not claim it" if promise in CLAIMABLE else "a system file cannot provide the data for it"
+        )
+        return PromiseClaim(promise, "reported", bound_s, why=why)
     if promise not in BOUNDED:
         return PromiseClaim(promise)
     bound_s, formula = file.bound_s(promise) or bound_s, "as its file claims"

@@ -52,6 +52,7 @@ def test_a_dry_run_lists_the_faults_and_the_promises_of_a_system_file(capsys: Ca
     assert {"clock", "step-down"} <= thing["left_out"].keys() - thing["fault_sets"]["all"]
     assert thing["judged"] == ["unique-leader"]
     assert thing["unjudged"]["durability"] == "thing does not claim it"
+    assert thing["unjudged"]["epochs"] == "a system file cannot provide the data for it"
 
 
 @pytest.mark.parametrize(
