@@ -257,10 +257,6 @@ class ClusterMonitor:
         """Whether all of these have said that they started, and run."""
         return self._up.issuperset(servers)
 
-    def has_exited(self, server: str) -> bool:
-        """Whether a process of this server has ever ended.  The first lines of a brief one may arrive after that."""
-        return server in self._exits
-
     def all_exited(self, servers: Iterable[str]) -> bool:
         """Whether all of these have ended.  Before the first fault nobody starts them again."""
         with self._lock:

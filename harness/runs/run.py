@@ -496,15 +496,14 @@ class _Phases:
         monitor, names = self.monitor, self.names
         reached = monitor.wait(lambda _: condition(monitor, names) or bool(self.exited()), self.plan.time.start_s)
         if self.exited():  # the others may be about to exit for the same reason
-            monitor.wait(lambda _: len(self.exited()) == len(names), EXIT_GRACE_S)
+            monitor.wait(lambda _: monitor.all_exited(names), EXIT_GRACE_S)
         if self.exited() or not reached:
             self.fail_without_leader()
 
     def exited(self) -> list[str]:
         """The servers that are gone before the first fault.  An attached one may be restarted by its own service."""
-        if self.plan.attach.enabled:
-            return list(self.names) if self.monitor.all_exited(self.names) else []
-        return [name for name in self.names if self.monitor.has_exited(name)]
+        exited = [name for name in self.names if self.monitor.all_exited([name])]
+        return exited if len(exited) == len(self.names) or not self.plan.attach.enabled else []
 
     def fail_without_leader(self) -> NoReturn:
         """No first leader came: finds out whether the servers can be blamed, and ends the run."""
@@ -555,7 +554,11 @@ class _Phases:
     def unreadable_logs(self) -> dict[str, str]:
         """A sample line by host, of each server whose log has given no state although nothing else went wrong."""
         profile = self.system.profile()
-        if profile.complete_reports or self.deployment.intake.errors or any(map(self.monitor.has_exited, self.names)):
+        if (
+            profile.complete_reports
+            or self.deployment.intake.errors
+            or any(self.monitor.all_exited([name]) for name in self.names)
+        ):
             return {}
         silent = self.monitor.silent(self.names)
         if profile.groups_prepared and not self.monitor.all_running(self.names):  # there is no group to report on yet

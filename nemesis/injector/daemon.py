@@ -436,6 +436,8 @@ class Daemon:
 
     def notify(self, event: str, **fields: Any) -> None:
         """Send the controller an event."""
+        if event == "stopped":  # or the lines of a brief process would pass for those of its successor
+            self._read_tails_once()
         fields.setdefault("host_time", time.monotonic_ns())
         self.events.append({"event": event, "seq": self.event_seq, **fields})
         self.event_seq += 1

@@ -170,7 +170,6 @@ class ServerProcess:
             how="signal" if code < 0 else "exit",
             code=abs(code),
             asked=requested or None,
-            host_time=time.monotonic_ns(),
         )
         self.report_disk()
 

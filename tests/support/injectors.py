@@ -39,6 +39,8 @@ class InjectorReports:
     def __init__(self) -> None:
         self.lines: dict[str, list[Line]] = {}
         self.events: dict[str, list[dict[str, Any]]] = {}
+        self.lines_before: dict[int | None, int] = {}
+        """By the number of an event, how many lines had arrived before it."""
         self._lock = threading.Lock()
 
     def on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
@@ -47,6 +49,7 @@ class InjectorReports:
 
     def on_event(self, host: str, event: dict[str, Any]) -> None:
         with self._lock:
+            self.lines_before[event.get("seq")] = len(self.lines.get(host, ()))
             self.events.setdefault(host, []).append(event)
 
     def named(self, host: str, name: str) -> list[dict[str, Any]]:

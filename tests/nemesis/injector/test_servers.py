@@ -87,6 +87,19 @@ def test_a_killed_server_is_gone_and_is_started_again_when_the_fault_is_over(one
     assert one.state("n1", again) in RUNNING
 
 
+def test_the_lines_of_a_brief_process_arrive_before_its_end(one: Ensemble) -> None:
+    """Otherwise they would pass for those of its successor, and a dead server would look alive."""
+    log = f"{DIRECTORY}/brief"
+    one.injectors["n1"].tail("brief", log, deadline_s=DEADLINE_S)
+    for life in range(5):
+        server = {"argv": ["sh", "-c", f"read _ < {log}.go; echo life {life}"], "stdout": log}
+        one.sh("n1", f"rm -f {log}.go; mkfifo {log}.go")
+        pid = one.ask("n1", "start", server=server)["pid"]
+        one.sh("n1", f"echo > {log}.go")
+        end = stopped(one, pid)
+        assert one.seen.lines_before[end["seq"]] == len(one.seen.lines["n1"]) == life + 1
+
+
 def test_what_a_server_left_on_its_disk_is_read_after_its_end_and_before_its_next_start(one: Ensemble) -> None:
     state_file = f"{DIRECTORY}/kept/of a group/lives"
     writes = f"""
