@@ -20,7 +20,8 @@ committed entry survives every change of leader.  Clients create values, each a 
 The controller runs all clients, so their ops have one clock, and the order of the file is their order.
 
 It is unknown when fewer than a tenth of the writes were acknowledged, or when a voter has no final read.  A voter that
-refused its last one (`fail`) needs none if the run says that only leaders may serve them (`leader_reads`).
+refused its last one (`fail`) needs none if the run says that only leaders may serve them (`leader_reads`), and
+exactly one server did.
 
 Where lines are missing from the history, a value that nobody tried to create is no violation but a reason for
 `unknown`: its create may be in them.
@@ -472,7 +473,7 @@ class Durability:
     def _final_read_reasons(self) -> Iterator[Reason]:
         unread = [host for host in self.cluster.voters if host not in self.final_reads]
         failed = [self.failed_final_reads[host] for host in unread if host in self.failed_final_reads]
-        if self.final_reads and self.cluster.run.leader_reads:
+        if len(self.final_reads) == 1 and self.cluster.run.leader_reads:
             refused = [op.server for op in failed if op.type == "fail"]
             unread = [host for host in unread if host not in refused]
         errors = [f"; on {op.server}: {op.error}" for op in failed if op.error and op.server in unread]

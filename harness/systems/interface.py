@@ -472,8 +472,8 @@ class Profile:
         looking_word: Its name for the state without a leader, to follow "is".  Default: "looking for a leader".
         group_word: What it calls a group that has a leader of its own, such as "stream".
         read_mode: What it calls the way in which clients read, such as "serializable".  Reports show it.
-        leader_reads: Whether followers may refuse `read_all` with `OperationFailed`.  The final reads of the other
-            servers are then enough for `durability`.
+        leader_reads: Whether followers may refuse `read_all` with `OperationFailed`.  If they all do, the
+            leader's final read is enough for `durability`.
         standing_leader: False if it elects a leader only for one job, as Redis Sentinel does for a failover.  Time
             without a leader is then not measured, unless `claims` bounds it.
     """

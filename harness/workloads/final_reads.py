@@ -9,8 +9,10 @@ The model.  `durability` takes a committed value that a final read lacks for los
     counts once it has lacked the same values for SETTLE_S.
 3.  Without the marker, the list counts after PATIENCE_S, if it has a later value than one that it lacks, or if not even
     the leader has that value.  A server that is merely behind has no final read, so the verdict is unknown.
+4.  An empty list counts only if `read` works.  A pipeline may print nothing and succeed although its request failed.
 
 Where only the leader serves reads, the others refuse (`fail`).  They are not asked again after the leader's final read.
+If two servers answer, the system is not of that kind, and a refusal is an error like any other.
 """
 
 from __future__ import annotations
@@ -91,7 +93,7 @@ class FinalReads:
             time.sleep(min(RETRY_PAUSE_S, self._patience_s / 10))
 
     def _is_excused(self, host: str) -> bool:
-        return self._leader_reads and host in self._refusing and len(self._problems) < len(self._hosts)
+        return self._leader_reads and host in self._refusing and len(self._problems) == len(self._hosts) - 1
 
     def _attempt(self, host: str, deadline_s: float) -> None:
         try:
@@ -128,8 +130,11 @@ class FinalReads:
             gap = self._gaps[caller.host] = _Gap(missing, time.monotonic())
         first, age_s = min(missing), time.monotonic() - gap.since
         lacks = f"read_all lacks {plural(len(missing), 'committed value')} (the first is {first})"
-        if first not in self._listed and self._can_read(caller, first):
+        is_found = first not in self._listed and self._can_read(caller, first)
+        if is_found:
             raise OutcomeUnknown(f"{lacks}, but read finds that one; read_all has to list every value")
+        if is_found is None and not values:
+            raise OutcomeUnknown("read_all lists nothing, and read fails")
         if self._marker in values and age_s >= min(SETTLE_S, self._patience_s):
             return
         leader_answered = self._leader not in self._problems or self._leader in self._gaps
@@ -137,10 +142,13 @@ class FinalReads:
         if age_s < self._patience_s or not (is_gone or max(values, default=0) > first):
             raise OutcomeUnknown(f"{lacks}; the server may not have caught up")
 
-    def _can_read(self, caller: Caller, value: int) -> bool:
-        with contextlib.suppress(ClientError):
+    def _can_read(self, caller: Caller, value: int) -> bool | None:
+        """Whether `read` has found the value; None if it fails."""
+        try:
             if value not in self._found and caller.client.read(value) == value:
                 self._found.add(value)
+        except ClientError:
+            return None
         return value in self._found
 
     def _write_marker(self, deadline: float) -> int | None:

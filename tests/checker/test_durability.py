@@ -120,3 +120,16 @@ def test_followers_may_refuse_a_final_read_only_if_the_run_says_so(
     story.end(at=5.0)
     reasons = [reason.message for reason in story.check(tmp_path).unknown if reason.code == "no-final-read"]
     assert reasons == ([] if is_enough else ["durability: no final read of n2, n3; on n2: not the leader"])
+
+
+def test_where_two_servers_list_their_values_the_third_has_to(tmp_path: Path) -> None:
+    story = Story(3, leader_reads=True)
+    story.create(1, at=1.0)
+    story.phase("end", at=3.0)
+    story.read_all("n1", [[1, 1]], at=3.5)
+    story.read_all("n2", [[1, 1]], at=4.0)
+    story.add(9, "invoke", "read-all", at=4.1, server="n3")
+    story.add(9, "fail", "read-all", at=4.2, server="n3", error="corrupt snapshot")
+    story.end(at=5.0)
+    reasons = [reason.message for reason in story.check(tmp_path).unknown if reason.code == "no-final-read"]
+    assert reasons == ["durability: no final read of n3; on n3: corrupt snapshot"]

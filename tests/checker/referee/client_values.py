@@ -59,7 +59,7 @@ def durability(case: Case) -> str:
             read_at_the_end.add(op["server"])
             showing += [op] if then - returned else []
     invoked_creates = [op for op in case.ops if is_client(op) and (op["f"], op["type"]) == ("create", "invoke")]
-    may_refuse = read_at_the_end and fields_of(case.ops[0]).get("leader_reads")
+    may_refuse = len(read_at_the_end) == 1 and fields_of(case.ops[0]).get("leader_reads")
     refusing = {server for server, outcome in last_errors.items() if may_refuse and outcome == "fail"}
     everybody = set(case.ensemble.voters) <= read_at_the_end | refusing
     enough = acknowledged and 10 * len(acknowledged) >= len(invoked_creates)

@@ -96,3 +96,25 @@ def test_followers_may_refuse_only_if_the_system_says_so(run: Run) -> None:
     assert run.finish(0.3) == {"n2": "not the leader", "n3": "not the leader"}
     run.replicas.leader = ""
     assert list(run.finish(0.3, leader_reads=True)) == [*HOSTS]
+
+
+def test_a_refusal_is_an_error_if_a_follower_has_answered(run: Run) -> None:
+    def listing(host: str) -> set[int]:
+        if host == "n3":
+            raise OperationFailed("corrupt snapshot")
+        return run.replicas.copies[host]
+
+    run.replicas.listing = listing
+    assert run.finish(0.3, leader_reads=True) == {"n3": "corrupt snapshot"}
+
+
+def test_an_empty_list_proves_nothing_while_no_other_request_works(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As with `curl ... | jq`, which prints nothing and exits with 0 when the server is out of reach."""
+
+    def refuse(session: Session, value: int) -> None:
+        raise OperationFailed("no leader")
+
+    monkeypatch.setattr(Session, "read", refuse)
+    run.replicas.leader, run.replicas.listing = "", lambda host: set()
+    assert list(run.finish(0.3)) == [*HOSTS]
+    assert run.final_reads() == {}
