@@ -280,6 +280,12 @@ def _measured_s(result: Result) -> float | None:
 
 def _check_failover(round_: Round, detect_s: float) -> Finding:
     subject = "failover after a kill" if round_.fault == KILL else "failover after a partition"
+    if (round_.fault, round_.outcome) == (KILL, "no leader"):
+        remedy = (
+            "Were the other servers voters yet? Many systems add a server as a learner, and promote it later. Make "
+            "`join` fail until then. If they were, raise the bound of `convergence`, or `detect_s` if you claim none."
+        )
+        return Finding("Times", "note", "no-failover", subject, "the others elected no leader in time", remedy)
     if round_.without_leader_ms is None:
         why = {
             "starved": "a host was short of CPU time",

@@ -12,10 +12,11 @@ import pytest
 from onethrone.checker.history import Op
 from onethrone.checker.results import Reason, Result
 from onethrone.checker.verdict import Verdict
+from onethrone.harness.experiments.failover.rounds import Round
 from onethrone.harness.experiments.system_check import trial
 from onethrone.harness.experiments.system_check.findings import Finding
 from onethrone.harness.systems import explain, registry
-from onethrone.harness.systems.interface import Ensemble, Node, System
+from onethrone.harness.systems.interface import Ensemble, Node, Profile, System
 from onethrone.nemesis import schedule as schedules
 from tests.journeys.command import CommandResult, onethrone
 
@@ -250,6 +251,20 @@ def test_each_promise_is_judged_or_says_why_not() -> None:
     assert [one.code for one in findings] == ["held", "not-claimed", "not-claimed", "could-claim", "cannot-judge"]
     assert "needs [clients]" in findings[2].message
     assert 'convergence = "10s"' in findings[3].remedy
+
+
+@pytest.mark.parametrize(
+    ("fault", "outcome", "code"),
+    [
+        (trial.KILL, "no leader", "no-failover"),
+        (trial.KILL, "led", "detect-too-short"),
+        (trial.CUT, "no leader", "detect-too-short"),
+    ],
+)
+def test_a_first_failover_that_fails_points_to_learners(fault: str, outcome: Any, code: str) -> None:
+    rounds, verdict = [Round(outcome, "run", 2.0, 20_000, fault=fault)], Verdict(True, "", [], [], [], {}, {})
+    (finding,) = trial.check_times([], rounds, verdict, Profile("thing", (), detect_s=1))
+    assert (finding.code, "learner" in finding.remedy) == (code, code == "no-failover")
 
 
 @pytest.mark.lab
