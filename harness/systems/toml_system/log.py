@@ -7,12 +7,14 @@ to parse a timestamp.
 
 The rules:
 
-1.  A server counts as started (the `started` op) once `ready` succeeds, or once it first reports its state.
+1.  A server counts as started (the `started` op) once `ready` succeeds, or once it first reports its state.  After a
+    restart it also does once it leads, whatever `ready` says: its followers would otherwise seem to have no leader.
 2.  A poll that fails or matches no pattern proves nothing.  After SILENT_S seconds in which the state is only assumed,
     the poll counts as unreadable, which makes the verdict unknown.
 3.  If no pattern could show a server that does not lead, a new process counts as one.  That state is marked `implied`.
 4.  If votes are judged, a vote for a name that stays unknown is unreadable.
 5.  Our own line may land in the middle of the server's.  The two parts are matched together.
+6.  Once a server has named a leader that we know, an unknown name may well mean "nobody".  That state is `assumed`.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ from onethrone.harness.systems.interface import (
     UnreadableLine,
 )
 from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, signature_of
-from onethrone.harness.systems.toml_system.commands_on_host import PREFIX, TICKS_S
+from onethrone.harness.systems.toml_system.commands_on_host import POLL_DEADLINE_S, PREFIX, TICKS_S
 from onethrone.harness.systems.toml_system.names import ServerNames
 from onethrone.harness.systems.toml_system.patterns import PatternSet
 from onethrone.harness.systems.toml_system.state import ROLE_KEYS, ServerState, Update, Visibility, stored_state
@@ -117,6 +119,10 @@ class PatternLogParser:
         )
         self._initial = None if self._has("follows", "no_leader") else _IMPLIED
         self._errors = ErrorLimiter()
+        self._processes = int(started)
+        """How many there have been.  `init` is over before the second."""
+        self._knows_leaders = False
+        """Whether the server has ever named a leader that we know."""
         self._reset(started=started)
 
     def _has(self, *keys: str) -> bool:
@@ -130,8 +136,10 @@ class PatternLogParser:
         self._partial = ""
         self._last: StateReport | None = None
         """The server's latest report, without its time and its vote."""
-        self._silent_since_s: float | None = None
-        """On the host's clock.  None unless the state is assumed."""
+        self._answered_s = 0.0
+        """When the previous answer came, on the host's clock."""
+        self._silent_s: float | None = None
+        """For how long the state has been assumed, or None."""
         self._all_named = not self._has("alias")
         """Whether we have stopped waiting for the other servers to report their names."""
         self.log.reset()
@@ -188,6 +196,7 @@ class PatternLogParser:
         if "started" in event or "gone" in event:
             yield from self._flush()
             self._reset()
+            self._processes += 1
             self._held = event.get("held", self._held)
         elif "stored" in event:
             yield stored_state(self.stored, event["stored"], self._resolve)
@@ -196,9 +205,7 @@ class PatternLogParser:
             output = " ".join(event["output"].split())
             yield from self._errors.report(WHEN_READ, signature, f"{signature}, exit code {event['code']}: {output}")
         elif "ready" in event and not self._started:  # for an attached server it is repeated
-            self._started = True
-            yield ProcessStarted(WHEN_READ)
-            yield from self._pending
+            yield from self._start(WHEN_READ)
         elif "ended" in event:
             yield ReportedError(WHEN_READ, event["ended"], event["ended"])
         self._all_named |= event.get("tick_s", 0) >= TICKS_S[-1]
@@ -214,12 +221,13 @@ class PatternLogParser:
         yield from self._apply_alias_and_error(update, text or "")
         self._state.apply_answer(update)
         yield from self._changes(HostTime(error_ns=round(took_s * 1e9)))
+        waited_s = min(at_s - self._answered_s, POLL_DEADLINE_S)  # a pause of the server stops its polls too
+        self._answered_s = at_s
         if not self._state.assumed:
             return
-        if self._silent_since_s is None:
-            self._silent_since_s = at_s
-        elif at_s - self._silent_since_s > SILENT_S:
-            self._silent_since_s = at_s
+        self._silent_s = 0.0 if self._silent_s is None else self._silent_s + waited_s
+        if self._silent_s > SILENT_S:
+            self._silent_s = 0.0
             reason = "no pattern matches"
             if text is None:
                 reason = "the command timed out, printed too much, or could not start"
@@ -240,10 +248,11 @@ class PatternLogParser:
         """Report each new vote, and the state if it has changed."""
         self._state.review_leader()
         if not self._state.assumed:
-            self._silent_since_s = None
+            self._silent_s = None
         report = self._state.report or self._initial
         if report is None:
             return
+        report = self._doubt_stranger(report)
         for vote in self._state.take_votes(all_named=self._all_named):
             if isinstance(vote, str):
                 yield from self._unknown_candidate(vote)
@@ -254,17 +263,28 @@ class PatternLogParser:
             self._last = report
             yield from self._report(replace(report, at=at))
 
+    def _doubt_stranger(self, report: StateReport) -> StateReport:
+        """Rule 6."""
+        if report.role != "FOLLOWING" or report.leader is None:
+            return report
+        is_known = self._resolve(report.leader) is not None
+        self._knows_leaders |= is_known
+        return report if is_known or not self._knows_leaders else replace(report, extra={"assumed": True})
+
     def _report(self, report: StateReport) -> Iterator[ServerReport]:
         if self.stored.has("epoch") and report.epoch is not None:  # what the disk will be compared with
             report = replace(report, extra={**report.extra, "accepted_epoch": report.epoch})
         if self._started:
             yield report
-        elif self._held:
-            self._pending = [*self._pending[1 - PENDING_MAX :], report]
-        else:
-            self._started = True
-            yield ProcessStarted(report.at)
-            yield report
+            return
+        self._pending = [*self._pending[1 - PENDING_MAX :], report]
+        if not self._held or (self._processes > 1 and report.role == "LEADING"):
+            yield from self._start(report.at)
+
+    def _start(self, at: HostTime) -> Iterator[ServerReport]:
+        self._started = True
+        yield ProcessStarted(at)
+        yield from self._pending
 
     def _flush(self) -> Iterator[ServerReport]:
         """The pending reports of a process that has ended.  Its last line may be cut off, so only `error` is tried."""

@@ -339,11 +339,17 @@ def stored_state(patterns: PatternSet, text: str, resolve: Resolve) -> StoredSta
     """The epoch and the vote in what a server left on its disk.  The last match of each counts.
 
     The text is matched line by line, and as a whole if it is a JSON document of several lines or no line matches.
+    A last line without its end may be a torn write, so it cannot lower an epoch.
     """
     patterns.reset()
+    *lines, rest = text.split("\n")
     by_line: dict[str, Captures] = {}
-    for line in text.splitlines():
-        by_line |= patterns.match_line(line)
+    for line in lines:
+        by_line |= patterns.match_line(line.removesuffix("\r"))
+    for key, captures in (patterns.match_line(rest) if rest else {}).items():
+        with contextlib.suppress(ValueError):
+            if (_epoch(captures) or 0) >= (_epoch(by_line.get(key, {})) or 0):
+                by_line[key] = captures
     whole = patterns.match_answer(text)
     is_document = len(Text(text).documents) == 1 and text.lstrip().startswith("{")
     with contextlib.suppress(ValueError):

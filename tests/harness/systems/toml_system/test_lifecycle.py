@@ -132,7 +132,7 @@ def test_init_is_retried_and_its_output_reaches_every_server(create: Create, pyt
     servers.wait_for(StateReport)
     servers.kill()
     servers.start()
-    servers.wait_for(ProcessStarted, 2)
+    until(lambda: servers.log().count('{"ready": true}') == 2, PATIENT_S, "it is ready again", 0.01)
     assert (servers.root / "n1/data/unsealed").read_text() == "key-of-3\n" * 2
     assert (servers.root / "n1/data/tries").read_text() == "tried\n" * 2
 

@@ -15,7 +15,15 @@ from onethrone.checker.reported_errors import ReportedErrors
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.results.run_op import run_value
-from onethrone.harness.systems.interface import Ensemble, LogParser, ReportedError, StateReport, System, UnreadableLine
+from onethrone.harness.systems.interface import (
+    Ensemble,
+    LogParser,
+    ReportedError,
+    StateReport,
+    StoredState,
+    System,
+    UnreadableLine,
+)
 from onethrone.harness.systems.log_parsing import signature_of
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.names import ServerNames
@@ -202,6 +210,33 @@ def test_a_log_that_lags_forgets_no_vote(tmp_path: Path) -> None:
     assert told(parser, voted, voted, "votes n3 5") == ["LOOKING", "LOOKING (n1 6)"]
 
 
+def test_a_pause_is_no_time_in_which_polls_failed(tmp_path: Path) -> None:
+    parser = system(tmp_path, POLL).log_parser("n2")
+    reports = parse(parser, LEADS_5, answer(None, 2), answer(None, 62, took_s=59.9), answer(None, 63))
+    assert not any(isinstance(report, UnreadableLine) for report in reports)
+    assert isinstance(parse(parser, answer(None, 68, took_s=5))[-1], UnreadableLine)
+
+
+# ---- restarts --------------------------------------------------------------------------------------------------------
+
+
+def test_a_restarted_server_that_leads_is_up_whatever_ready_says(tmp_path: Path) -> None:
+    """Otherwise its followers would be accused of having no leader.  But `init` may still run at the first start."""
+    parser = system(tmp_path, 'ready = "false"', LOG).log_parser("n2")
+    assert told(parser, STARTED, "leads 1") == []
+    assert told(parser, PREFIX + '{"ready": true}', STARTED, "candidate") == ["LEADING 1"]
+    assert told(parser, "leads 2") == ["LOOKING", "LEADING 2"]
+    assert parse(parser, PREFIX + '{"ready": true}') == []
+
+
+@pytest.mark.parametrize(
+    ("disk", "epoch"), [("term 11\nterm 1", 11), ("term 11\nterm 12", 12), ("term 11\nterm 1\n", 1), ("term 1", 1)]
+)
+def test_a_record_that_is_cut_off_lowers_no_stored_epoch(tmp_path: Path, disk: str, epoch: int) -> None:
+    parser = system(tmp_path, LOG, "[stored]\ncommand = 'cat wal'\nepoch = 'term (?P<epoch>[0-9]+)'").log_parser("n2")
+    assert parse(parser, PREFIX + json.dumps({"stored": disk})) == [StoredState(accepted_epoch=epoch)]
+
+
 # ---- JSON ------------------------------------------------------------------------------------------------------------
 
 
@@ -326,7 +361,7 @@ def test_a_name_may_be_used_before_its_server_has_reported_it(tmp_path: Path) ->
     assert told(n2, "votes 5f3a 4", "follows 5f3a in 4", "votes n3 4", TICK) == ["LOOKING", "FOLLOWING 5f3a 4"]
     parse(n1, f"I am {UUID}", STARTED)
     assert told(n2, TICK) == ["FOLLOWING n1 4 (n1 4)", "FOLLOWING n1 4 (n3 4)"]
-    assert told(n2, "follows beef in 5", "I am beef") == ["FOLLOWING beef 5", "LEADING 5"]
+    assert told(n2, "follows beef in 5", "I am beef") == ["FOLLOWING beef 5 assumed", "LEADING 5"]
 
 
 @pytest.mark.parametrize("ending", [STARTED, PREFIX + '{"tick_s": 16}'])
@@ -423,6 +458,14 @@ def test_a_leader_whose_status_shows_nothing_while_it_is_cut_off_is_not_acquitte
     confused = (2.5, "n3", "[confused]")
     assert codes(verdict(tmp_path, way, *FAILOVER, confused)) == {"not-reported", "not-tested"}
     assert verdict(tmp_path, way, *FAILOVER, confused, (3.5, "n3", "candidate")).valid is True
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_a_follower_that_ends_up_with_an_unknown_leader_has_not_recovered(tmp_path: Path, way: str) -> None:
+    lost = (3.2, "n1", "follows none in 2")
+    assert verdict(tmp_path, way, *FAILOVER, STEPS_DOWN, lost).valid is True
+    stuck = [event for event in FAILOVER if event != (3.4, "n1", "follows n2 in 2")]
+    assert codes(verdict(tmp_path, way, *stuck, STEPS_DOWN, lost)) == {"no-recovery"}
 
 
 def test_a_log_that_drops_lines_accuses_nobody_beside_a_poll(tmp_path: Path) -> None:
