@@ -134,6 +134,8 @@ class Dispatcher:
         self.unknown_f: Counter[str] = Counter()
         self.unreadable: Counter[str] = Counter()
         """Host -> how many of its lines could not be used."""
+        self.why_unreadable: dict[str, str] = {}
+        """Host -> what was wrong with the first of these lines; "" if the op does not say."""
         self.reported_errors = ReportedErrors()
         self.backoff_notes = BackoffNotes()
 
@@ -220,6 +222,8 @@ class Dispatcher:
         self.unknown_f[op.f] += 1
         if op.f == "unreadable":
             self.unreadable[str(op.process)] += 1
+            why = op.value.get("why") if isinstance(op.value, dict) else None
+            self.why_unreadable.setdefault(str(op.process), why if isinstance(why, str) else "")
         if op.f == "complaint":
             self.reported_errors.add(op)
 

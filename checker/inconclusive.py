@@ -29,6 +29,7 @@ Missing data must not cause a false accusation, so some violations are *withdraw
 
 from __future__ import annotations
 
+import textwrap
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
@@ -49,6 +50,9 @@ NO_FAULT = "no fault was verified"
 
 NEEDS_COMPLETE_REPORTS = ("convergence", "stepping-down", "evidence")
 """Promises whose violations rest on the absence of a report."""
+
+WHY_CHARS = 200
+"""Maximum number of characters that a verdict spends on why a line could not be used."""
 
 
 NEEDS_HOST_ORDER = ("epochs", "unique-leader", "votes", "stored")
@@ -129,8 +133,18 @@ def hindered_hosts(run: RunOp, end: End | None) -> dict[str, Reason]:
     return {host: Reason("hindered", why, (host,)) for host, why in stated.items() if host in run.ensemble}
 
 
+def _describe_unreadable(host: str, count: int, why: str) -> str:
+    why = textwrap.shorten(why, WHY_CHARS, placeholder="...")
+    return f"{plural(count, 'line')} of {host} could not be used" + (f" ({why})" if why else "")
+
+
 def missing_events(
-    run: RunOp, end: End | None, lines: int, late: Mapping[int, Process], unreadable: Mapping[str, int]
+    run: RunOp,
+    end: End | None,
+    lines: int,
+    late: Mapping[int, Process],
+    unreadable: Mapping[str, int],
+    why_unreadable: Mapping[str, str],
 ) -> tuple[dict[str, Reason], list[Reason]]:
     """Finds out what is missing from a history.
 
@@ -140,11 +154,12 @@ def missing_events(
         lines: The number of missing lines.
         late: The ops that could not be sorted, as index -> process.
         unreadable: Host -> the number of its lines that could not be parsed.
+        why_unreadable: Host -> what was wrong with the first of them.
 
     Returns:
         A reason for each host whose events may be incomplete, and the reasons for the verdict.
     """
-    gaps = {host: f"{plural(count, 'line')} of {host} could not be used" for host, count in unreadable.items()}
+    gaps = {host: _describe_unreadable(host, count, why_unreadable[host]) for host, count in unreadable.items()}
     reasons = []
     if end is None:
         reasons.append(

@@ -179,7 +179,9 @@ def _finish_promises(
 ) -> tuple[dict[str | None, dict[str, Result]], list[Reason]]:
     """Returns the results by group and promise, less the violations that are in doubt, and the reasons for doubt."""
     facts, late = dispatcher.facts, dispatcher.order.late
-    gaps, reasons = inconclusive.missing_events(run, facts.end, lines_missing, late, dispatcher.unreadable)
+    gaps, reasons = inconclusive.missing_events(
+        run, facts.end, lines_missing, late, dispatcher.unreadable, dispatcher.why_unreadable
+    )
     hindered = inconclusive.hindered_hosts(run, facts.end)
     by_group: dict[str | None, dict[str, Result]] = {}
     for name, group in dispatcher.by_group.items():

@@ -15,7 +15,17 @@ def test_a_line_that_could_not_be_used_makes_the_verdict_unknown_though_the_coun
     story.add("n2", "info", "unreadable", {"line": "{", "why": "it is cut"}, at=2.0)
     verdict = story.check(tmp_path)
     assert (verdict.valid, list(verdict.broken)) == ("unknown", [])
-    assert "1 line of n2 could not be used" in verdict.reasons
+    assert "1 line of n2 could not be used (it is cut)" in verdict.reasons
+
+
+@pytest.mark.parametrize(
+    ("value", "why"), [({"why": "x\n" * 500}, f" ({'x ' * 98}x...)"), ({"why": 7}, ""), (None, "")], ids=range(3)
+)
+def test_the_verdict_gives_the_first_reason_in_one_short_line(value: object, why: str, tmp_path: Path) -> None:
+    story = good()
+    story.add("n2", "info", "unreadable", value, at=2.0)
+    story.add("n2", "info", "unreadable", {"line": "{", "why": "it is cut"}, at=2.1)
+    assert f"2 lines of n2 could not be used{why}" in story.check(tmp_path).reasons
 
 
 @pytest.mark.parametrize("unreadable", [False, True])

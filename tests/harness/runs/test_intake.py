@@ -182,7 +182,7 @@ def test_a_line_that_cannot_be_used_is_an_op_the_next_lines_are_recorded_and_the
     assert [op.process for op in hosts.ops("state")] == ["n1", "n2"]
     assert hosts.ops("end")[0].value["streams"]["n2"] == {"sent": 2, "received": 1}
     assert verdict.valid == "unknown"
-    assert "1 line of n2 could not be used" in verdict.reasons
+    assert any(reason.startswith("1 line of n2 could not be used (") for reason in verdict.reasons)
 
 
 @pytest.mark.parametrize("what", HOSTILE)
