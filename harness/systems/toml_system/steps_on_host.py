@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -25,14 +26,22 @@ import time
 from typing import IO, TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING or __package__:
-    from onethrone.harness.systems.toml_system.commands_on_host import INIT_OUTPUT, OUTPUT_MAX, QUOTED_MAX, Commands
+    from onethrone.harness.systems.toml_system.commands_on_host import (
+        INIT_OUTPUT,
+        OUTPUT_MAX,
+        PREFIX,
+        QUOTED_MAX,
+        Commands,
+    )
 else:
-    from commands_on_host import INIT_OUTPUT, OUTPUT_MAX, QUOTED_MAX, Commands
+    from commands_on_host import INIT_OUTPUT, OUTPUT_MAX, PREFIX, QUOTED_MAX, Commands
 
 RETRY_S = 0.25
 """Seconds between two attempts."""
 CHECK_S = 0.05
 """Seconds between checks that the server still runs."""
+TAIL_BYTES = 1 << 20
+"""How much of a file is searched for the last words of a command."""
 NOT_RUN = (126, 127)
 """The shell's exit codes for a command that it cannot find or execute."""
 
@@ -70,9 +79,10 @@ def attempt(commands: Commands, key: str, deadline: float) -> Attempt:
 
 
 def ending(file: IO[bytes]) -> str:
-    """The last characters of a file, in one line."""
-    file.seek(max(0, file.seek(0, os.SEEK_END) - QUOTED_MAX))
-    return " ".join(file.read(QUOTED_MAX).decode("utf-8", "replace").split())
+    """The last characters of a file, in one line, and without our own lines, such as the answers to polls."""
+    file.seek(max(0, file.seek(0, os.SEEK_END) - TAIL_BYTES))
+    text = re.sub(f"{PREFIX}.*\n?", "", file.read(TAIL_BYTES).decode("utf-8", "replace"))
+    return " ".join(text[-QUOTED_MAX:].split())
 
 
 def check_server(commands: Commands) -> None:

@@ -172,7 +172,7 @@ def test_a_server_that_exits_ends_the_initialization_with_its_last_words(create:
     servers.start().wait(PATIENT_S)
     error = servers.step("n1", 0)[1]
     assert error.startswith("the server exited before the cluster was initialized")
-    assert "unknown flag" in error
+    assert error.strip().endswith("its log ends with: unknown flag"), "without the lines that Onethrone adds"
 
 
 def test_a_server_whose_after_start_fails_is_not_up_and_says_why(create: Create) -> None:
