@@ -8,6 +8,7 @@ import click
 
 from onethrone.harness.cli.options import RunPath
 from onethrone.harness.results import packed_run
+from onethrone.harness.runs import programs
 
 
 @click.command()
@@ -27,3 +28,5 @@ def pack(run: Path, out: Path | None) -> None:
     Every command that takes a run also takes this file, and unpacks it next to itself.
     """
     click.echo(packed_run.pack(run, out))
+    for path in dict.fromkeys(record.origin for record in programs.recorded(run) if record.source == "upload"):
+        click.echo(f"onethrone: the pack does not include {path}; send that separately", err=True)

@@ -246,13 +246,17 @@ def provenance(hosts: Mapping[str, HostPrograms]) -> list[ProgramRecord]:
     return [msgspec.structs.replace(record, hosts=tuple(names)) for record, names in hosts_of.items()]
 
 
+def recorded(run: Path) -> list[ProgramRecord]:
+    """The programs in a run's history; none if the folder has no readable history."""
+    try:
+        return msgspec.convert(next(iter(history.read(run))).value["programs"], list[ProgramRecord])
+    except (history.HistoryError, StopIteration, LookupError, TypeError, msgspec.ValidationError):
+        return []
+
+
 def compared(records: Sequence[ProgramRecord], original_run: Path) -> list[ProgramRecord]:
     """Set `original_sha256` in each record whose version had another hash in that run, if the folder is a run."""
-    try:
-        value = next(iter(history.read(original_run))).value
-        originals = msgspec.convert(value["programs"], list[ProgramRecord])
-    except (history.HistoryError, StopIteration, LookupError, TypeError, msgspec.ValidationError):
-        return list(records)
+    originals = recorded(original_run)
 
     def original_sha256(record: ProgramRecord) -> str:
         hashes = [old.sha256 for old in originals if (old.name, old.version) == (record.name, record.version)]

@@ -25,9 +25,10 @@ IGNORED = (".git", ".venv", "__pycache__", "results")
 def require(source: Path) -> None:
     """Raise UnavailableProgram unless the source is a file or a folder."""
     if not (os.path.isfile(source) or os.path.isdir(source)):
-        raise UnavailableProgram(
-            f"there is no file or folder {source} to upload", remedy="Build it, or correct the path."
-        )
+        remedy = "Build it, or correct the path."
+        if provenance.in_run(source):
+            remedy = "A run does not include its uploads. Ask its sender for the build, or build it, and put it there."
+        raise UnavailableProgram(f"there is no file or folder {source} to upload", remedy=remedy)
 
 
 def sha256(source: Path) -> str:

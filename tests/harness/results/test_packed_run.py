@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import stat
@@ -68,6 +69,18 @@ def test_a_command_takes_the_file_in_place_of_the_folder(
     assert "unpacked into 20261221T073620Z-nightly" in capsys.readouterr().err
     assert onethrone("check", "20261221T073620Z-nightly.zip") == 1, "and again, from the folder that is there"
     assert capsys.readouterr().err == ""
+
+
+def test_pack_names_the_uploads_that_stay_behind(run: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    first, *others = (run / "history.jsonl").read_text().splitlines()
+    op = json.loads(first)
+    op["value"]["programs"] = [
+        {"name": name, "source": source, "origin": f"/build/{name}", "version": "", "sha256": "0" * 64}
+        for name, source in (("thingd", "upload"), ("jq", "conda"))
+    ]
+    (run / "history.jsonl").write_text("\n".join([json.dumps(op), *others]))
+    assert onethrone("pack", run, "--out", tmp_path / "a.zip") == 0
+    assert capsys.readouterr().err == "onethrone: the pack does not include /build/thingd; send that separately\n"
 
 
 def test_a_folder_that_is_something_else_is_never_touched(

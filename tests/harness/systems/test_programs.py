@@ -133,6 +133,16 @@ def test_only_files_and_folders_are_uploaded(path: str) -> None:
         fetched(Program("thingd", upload=path), HOST)
 
 
+def test_a_colleague_learns_that_a_run_comes_without_its_uploads(tmp_path: Path) -> None:
+    program = Program("thingd", upload=str(tmp_path / "build/thingd"))
+    with pytest.raises(UnavailableProgram, match="Build it, or correct the path"):
+        fetched(program, HOST)
+    for name in ("history.jsonl", "plan.toml"):
+        (tmp_path / name).touch()
+    with pytest.raises(UnavailableProgram, match="Ask its sender for the build"):
+        fetched(program, HOST)
+
+
 # ---- registries ------------------------------------------------------------------------------------------------------
 
 
