@@ -79,6 +79,19 @@ def split_line(line: str) -> tuple[str, str | None]:
     return output, None
 
 
+def is_unanswered_poll(line: str) -> bool:
+    """Whether a line of `server.log` says that a poll was too slow, or printed too much."""
+    with contextlib.suppress(*JSON_ERRORS):
+        return msgspec.json.decode(line.partition(PREFIX)[2], type=_Poll).answer is None
+    return False
+
+
+def describe_own_line(line: str) -> str:
+    """A line of `server.log` in plain words if it says that the server is ready; any other line as it is."""
+    is_ready = line == PREFIX + json.dumps({"ready": True})
+    return "(the server is ready, so its earlier lines count from here on)" if is_ready else line
+
+
 def stored_output(line: str) -> str | None:
     """What the command of `[stored]` printed, if a line of `server.log` has that."""
     with contextlib.suppress(*JSON_ERRORS):

@@ -90,6 +90,7 @@ class ServerLog:
         self.lines: list[ParsedLine] = []
         self.last_lines: deque[str] = deque(maxlen=LAST_LINES)
         self.last_poll: str | None = None
+        self.unanswered_polls = 0
         self.samples: dict[str, dict[str, str]] = {"patterns": {}, "poll": {}, "stored": {}}
         """For the patterns of each table, one text of each form, by that text without numbers and ids."""
         self.events: Counter[str] = Counter()
@@ -113,13 +114,15 @@ class ServerLog:
         stored = explain.stored_output(line)
         self._sample(output, poll, stored)
         self._match_events(line)
+        self.unanswered_polls += explain.is_unanswered_poll(line)
         reports = [report for report in reports if isinstance(report, StateReport | StoredState | _Error)]
         matches = explain.last_matches(self.parser)
         repeats = poll is not None and matches == self._poll_matches
         self._poll_matches = self._poll_matches if poll is None else matches
         if (reports or (matches and not repeats)) and len(self.lines) < KEPT_MAX:
             text = output if poll is None else f"poll: {poll}"
-            text = text or stored or next((report.line for report in reports if isinstance(report, _Error)), line)
+            errors = (report.line for report in reports if isinstance(report, _Error))
+            text = text or stored or next(errors, explain.describe_own_line(line))
             self.lines.append(ParsedLine(self.count, text[:LINE_MAX], matches, reports))
 
     def _split(self, line: str) -> tuple[str, str | None]:
@@ -221,6 +224,7 @@ class LogCheck:
         yield from self._check_names()
         yield from self._check_states()
         yield from self._check_patterns()
+        yield from self._check_polls()
         yield from self._check_epochs()
         yield from self._check_inferred_epochs()
         yield from self._check_events()
@@ -300,6 +304,13 @@ class LogCheck:
             quotes = self._near_misses(words, _HINTS.get(use.key, ()), NEAR_MISSES, table=use.table)
             quotes = () if use.key == "error" else quotes
             yield Finding("Patterns", "note", "never-matched", subject, f"never matched: {use.text}", quotes=quotes)
+
+    def _check_polls(self) -> Iterator[Finding]:
+        if hosts := [host for host, log in self.logs.items() if log.unanswered_polls]:
+            count = sum(log.unanswered_polls for log in self.logs.values())
+            message = f"{plural(count, 'poll')} on {join_names(hosts)} timed out or printed too much"
+            remedy = "If a running server does that for long, the run is unknown. Poll a status that needs no leader."
+            yield Finding("Patterns", "note", "poll-unanswered", "[poll] command", message, remedy)
 
     def _check_epochs(self) -> Iterator[Finding]:
         """A follower's leader must have reported that epoch itself, or `unique-leader` is blind to it."""

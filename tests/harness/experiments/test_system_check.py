@@ -166,6 +166,17 @@ def test_a_server_that_never_gets_ready_is_not_blamed_on_the_patterns() -> None:
     assert [finding["code"] for finding in result.json["findings"] if finding["level"] == "problem"] == ["never-ready"]
 
 
+def test_lines_that_count_only_once_the_server_is_ready_are_explained() -> None:
+    log = 'onethrone> {"started": 7, "held": true}\nI lead term 1\nonethrone> {"ready": true}\n'
+    assert "line 3: leads epoch 1\n    | (the server is ready, so its earlier lines" in check(THING, log).stdout
+
+
+@pytest.mark.parametrize(("answer", "notes"), [("null", 1), ('""', 0)])
+def test_a_poll_that_hangs_is_noted(answer: str, notes: int) -> None:
+    log = f'onethrone> {{"answer": {answer}, "at_s": 40778.514, "took_s": 5.004}}\n'
+    assert len(found(check(POLLED, log, options=["--json"]), "poll-unanswered")) == notes
+
+
 @pytest.mark.parametrize("options", [["--hosts=lab:3"], ["--addresses=a,b"], ["--set=w=1"], ["--log=none"]])
 def test_wrong_options_are_refused(options: list[str]) -> None:
     check(THING, "", options=options).expect(254)
