@@ -27,6 +27,7 @@ from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.systems import explain
 from onethrone.harness.systems.interface import Node, System
 
+LOG_BYTES_MAX = 1 << 30
 LINE_BYTES_MAX = 1 << 20
 """A longer line is parsed in pieces."""
 SHOWN_OF_ONE, SHOWN_OF_SEVERAL = 50, 10
@@ -186,6 +187,8 @@ def read_lines(path: Path, below: Path | None = None) -> Iterator[str]:
     """The lines of a file, which must not lead out of the folder `below`.  Raises UsageError when it is iterated."""
     try:
         with files.open_below(below, str(path.relative_to(below))) if below else open_file(path, -1) as file:
+            if os.fstat(file.fileno()).st_size > LOG_BYTES_MAX:
+                raise UsageError(f"{path}: is larger than 1 GB", remedy="Give a part of it that has an election.")
             while line := file.readline(LINE_BYTES_MAX):
                 yield line.decode(errors="replace").removesuffix("\n")
     except OSError as error:

@@ -59,7 +59,7 @@ def test_the_catalog_holds_safety_and_liveness_and_an_origin_for_each() -> None:
     assert len(planted) >= 30
     assert all(bug.origin and bug.description.endswith(".") for bug in planted)
     promises = {bug.promise for bug in planted}
-    assert promises == {*catalog.SAFETY, *catalog.LIVENESS}
+    assert promises == {*catalog.SAFETY, *catalog.LIVENESS} - {*catalog.OPT_IN}  # our server claims none of those
 
 
 def test_the_page_of_bugs_is_what_the_code_makes() -> None:
