@@ -243,7 +243,7 @@ def _check_run(run: RunOp) -> None:
         for name in names:
             if name not in catalog.PROMISE_NAMES:
                 raise InvalidValue(f"{key}: {name!r} is not a promise; they are {', '.join(catalog.PROMISE_NAMES)}")
-    run.unjudged += [name for name in catalog.OPT_IN if name not in (*run.claimed, *run.unjudged)]
+    run.unjudged += [name for name in catalog.OPT_IN if name not in run.claimed and name not in run.unjudged]
     for group, members in (run.groups or {}).items():
         _check_members(group, members, run)
     _check_ensemble(run)
