@@ -45,12 +45,14 @@ class InvalidValue(Exception):
 
 
 class ServerEntry(msgspec.Struct):
-    """One server of the ensemble.  Participants vote, and ZooKeeper's observers do not."""
+    """One server of the ensemble.  Participants vote.  ZooKeeper's observers and the candidates for a lease do not."""
 
     sid: int
-    role: Literal["participant", "observer"] = "participant"
+    role: Literal["participant", "observer", "candidate"] = "participant"
     system: str = ""
     """The server's system, in an ensemble that mixes several."""
+    uses: list[str] | None = None
+    """For a candidate, the servers of the store whose addresses it has.  None means all."""
 
 
 class QuorumRule(msgspec.Struct):
@@ -79,6 +81,26 @@ class Bounds(msgspec.Struct):
     """From a server's start to its first report."""
     detection_s: Bound | None = None
     """The shortest silence that can trip the system's failure detector."""
+
+
+class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The lease for which a run's candidates compete (docs/history.md, "Leases").  The participants are its store."""
+
+    store: str
+    """The name of the store's system, or "none" if the candidates only talk to each other."""
+    duration_s: Bound
+    takeover_s: Bound
+    """The bound of the promise `takeover`."""
+    grace_s: Bound
+    """How long a candidate may still act after a pause that cost it the lease."""
+    tolerance_s: Bound = 0.0
+    """The longest overlap that is no violation."""
+    strict: bool = False
+    """Whether an overlap is a violation even if no lease could have prevented it."""
+    assumed: bool = False
+    """Whether `duration_s` is a default, because the user did not state it."""
+    probed: bool = False
+    """Whether acts come from a probe.  What a probe sees may outlive the candidate's process."""
 
 
 class RunOp(msgspec.Struct, dict=True):
@@ -111,6 +133,8 @@ class RunOp(msgspec.Struct, dict=True):
     """False if the system elects a leader only when it has a job for one, so that time without one means nothing."""
     vocabulary: Vocabulary | None = None
     """None stands for ZooKeeper's, and in histories before version 0.3 also for Raft's.  Use `words`."""
+    lease: LeaseTerms | None = None
+    """None unless candidates compete for a lease.  It has nothing to do with `lease_s`, which is about faults."""
     schema: int = SCHEMA
 
     @property
@@ -134,6 +158,11 @@ class RunOp(msgspec.Struct, dict=True):
     def voters(self) -> list[str]:
         """The hosts of the participants, in the order of their sids."""
         return sorted((h for h, s in self.ensemble.items() if s.role == "participant"), key=self.sid)
+
+    @property
+    def candidates(self) -> list[str]:
+        """The hosts that compete for the lease, in the order of their sids."""
+        return sorted((h for h, s in self.ensemble.items() if s.role == "candidate"), key=self.sid)
 
     @cached_property
     def effects(self) -> Effects:
@@ -269,6 +298,37 @@ class StatusAnswer(msgspec.Struct):
     leader: int | None = None
     epoch: Count | None = None
     group: str | None = None
+
+
+Duration = Annotated[int, msgspec.Meta(ge=0, le=BOUND_MAX_S * 10**9)]
+"""Nanoseconds."""
+
+
+class Act(msgspec.Struct, gc=False):
+    """The value of `act`: a candidate did the leader's work once, at most `window_ns` before the op's time.
+
+    The op's `time_error` widens that window on both sides.
+    """
+
+    window_ns: Duration = 0
+    token: int | None = None
+    """Its fencing token."""
+    folded: Count = 0
+    """How many acts came between the host's previous `act` op and this one.  All three have the same token."""
+    gap_ns: Duration = 0
+    """If acts were folded, the longest window of any of them.  So it acted at least once in any time twice as long."""
+
+
+class Lead(msgspec.Struct, gc=False):
+    """The value of `lead`: a candidate begins a new tenure."""
+
+    token: int | None = None
+
+
+class Want(msgspec.Struct, gc=False):
+    """The value of `want`: a candidate begins to compete, at most `window_ns` before the op's time."""
+
+    window_ns: Duration = 0
 
 
 class Started(msgspec.Struct):

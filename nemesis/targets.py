@@ -38,6 +38,9 @@ class ClusterView(msgspec.Struct, frozen=True):
     that last until full recovery, `protected` may never be hit, `down` do not run.  `by_age` are all servers, first
     the one that was started or stopped the longest ago.  `reporter` reported the event that the fault waited for.
     `absent` are not known to serve under an established leader; only limits use them (`nemesis.limits`).
+
+    Where `candidates` compete for a lease, the other servers are its store, and `leader` is the store's.  `acting` are
+    the candidates that act now, first the one that began last.
     """
 
     servers: tuple[str, ...]
@@ -51,10 +54,14 @@ class ClusterView(msgspec.Struct, frozen=True):
     by_age: tuple[str, ...] = ()
     reporter: str | None = None
     absent: frozenset[str] = frozenset()
+    candidates: tuple[str, ...] = ()
+    acting: tuple[str, ...] = ()
 
     @property
     def voters(self) -> tuple[str, ...]:
-        return tuple(server for server in self.servers if server not in self.observers)
+        return tuple(
+            server for server in self.servers if server not in self.observers and server not in self.candidates
+        )
 
     @property
     def majority(self) -> int:

@@ -63,7 +63,7 @@ def run_value(
         "ensemble": {
             host: {
                 "sid": node.sid,
-                "role": "observer" if host in ensemble.observers else "participant",
+                **_role(host, ensemble, profile),
                 "address": node.address or None,
                 **({"system": profile.systems[host]} if host in profile.systems else {}),
             }
@@ -79,10 +79,17 @@ def run_value(
         **({"read_mode": profile.read_mode} if profile.read_mode and system.clients() and not simulated else {}),
         **({"leader_reads": True} if profile.leader_reads else {}),
         **({} if profile.standing_leader else {"standing_leader": False}),
+        **({"lease": msgspec.to_builtins(profile.lease)} if profile.lease else {}),
         "unjudged": [promise for promise in reported if promise not in OPT_IN],
         **({"claimed": claimed} if claimed else {}),
         "why": {claim.promise: claim.formula for bound, claim in bounded.items() if bound not in overrides} | reported,
     }
+
+
+def _role(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, Any]:
+    if host in profile.candidates:
+        return {"role": "candidate", "uses": list(profile.candidates[host])}
+    return {"role": "observer" if host in ensemble.observers else "participant"}
 
 
 def _vocabulary(profile: Profile) -> dict[str, str]:

@@ -36,6 +36,7 @@ from typing import Annotated, Any, Literal, Protocol, runtime_checkable
 
 import msgspec
 
+from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
 from onethrone.harness.workloads.interface import Clients, Connect
@@ -332,8 +333,30 @@ class GroupCreated:
     label: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class CandidateReport:
+    """What a candidate for a lease did.  It becomes an op `act`, `lead` or `want` (docs/history.md, "Leases").
+
+    Attributes:
+        at: The latest time at which it may have happened.
+        f: `act` if it did the leader's work, `lead` if it began a tenure, or `want` if it began to compete.
+        fields: The op's value, such as `window_ns` and `token`.
+    """
+
+    at: HostTime
+    f: Literal["act", "lead", "want"]
+    fields: Mapping[str, Any] = field(default_factory=dict)
+
+
 ServerReport = (
-    StateReport | ProcessStarted | ProcessStopped | ReportedError | UnreadableLine | GroupCreated | StoredState
+    StateReport
+    | ProcessStarted
+    | ProcessStopped
+    | ReportedError
+    | UnreadableLine
+    | GroupCreated
+    | StoredState
+    | CandidateReport
 )
 """Anything that a `LogParser` can find in a log.  A `StoredState` must come after one process and before the next."""
 
@@ -476,6 +499,8 @@ class Profile:
             leader's final read is enough for `durability`.
         standing_leader: False if it elects a leader only for one job, as Redis Sentinel does for a failover.  Time
             without a leader is then not measured, unless `claims` bounds it.
+        lease: The lease for which `candidates` compete.  None if the servers elect a leader among themselves.
+        candidates: By the host of each candidate, the hosts of the store whose addresses it has.
     """
 
     name: str
@@ -507,6 +532,8 @@ class Profile:
     read_mode: str = ""
     leader_reads: bool = False
     standing_leader: bool = True
+    lease: LeaseTerms | None = None
+    candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
     @property
     def words(self) -> Vocabulary:
@@ -529,6 +556,7 @@ class Command:
         env: Variables to add to the host's environment.
         clck: The address and port at which the server answers the four-letter word `clck` with its own clocks.  Only
             Onethrone's server does.  With None, clock faults are verified without it.
+        restart_s: Seconds after which it is started again when it exits by itself.  With None it stays down.
     """
 
     argv: tuple[str, ...]
@@ -536,6 +564,7 @@ class Command:
     output: str
     env: dict[str, str] = field(default_factory=dict)
     clck: tuple[str, int] | None = None
+    restart_s: float | None = None
 
 
 class Lifecycle(Protocol):
