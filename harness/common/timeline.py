@@ -16,6 +16,7 @@ The rules:
 3.  In a run with many groups, a server has a state in each group.  Starting and going down concern all of them.
 4.  Feed the ops in the order of time if you can, or else as they arrive.  The time of a server never goes back.
 5.  An op whose value does not have the checker's type changes nothing.  No op is modified.
+6.  A candidate for a lease has no transitions but its starts and stops.  Its acts are in `harness.common.tenures`.
 
     >>> timeline = Timeline()
     >>> leading = {"role": "LEADING", "epoch": 4, "established": True}
@@ -42,11 +43,14 @@ import msgspec
 
 from onethrone.checker.history import Op, OpType, ordered
 from onethrone.checker.schema import (
+    Act,
     End,
     FaultOp,
     Granted,
     GroupLabel,
     GroupOp,
+    Lead,
+    LeaseTerms,
     Phase,
     Role,
     RunOp,
@@ -55,6 +59,7 @@ from onethrone.checker.schema import (
     Stopped,
 )
 from onethrone.checker.vocabulary import ZAB, Vocabulary
+from onethrone.harness.common.tenures import Tenure, Tenures
 
 VERSIONS_MAX = 4
 _VERSION = re.compile(r"\w[\w.+~-]{0,39}")
@@ -236,6 +241,12 @@ class LeadershipEnd(NamedTuple):
     transition: Transition
 
 
+class Acted(NamedTuple):
+    """A candidate did the leader's work.  The tenure is up to date."""
+
+    tenure: Tenure
+
+
 class FaultStep(NamedTuple):
     """A step of a fault was requested (`invoke`) or answered.  The fault is up to date."""
 
@@ -258,7 +269,7 @@ class PhaseStart(NamedTuple):
         return PHASE_NAMES.get(self.phase, self.phase)
 
 
-Event = Transition | LeadershipStart | LeadershipEnd | FaultStep | PhaseStart
+Event = Transition | LeadershipStart | LeadershipEnd | Acted | FaultStep | PhaseStart
 """What an op changed."""
 
 
@@ -281,6 +292,8 @@ class Timeline:
         self.transitions: dict[str, list[Transition]] = {}
         """By host, in the order of the ensemble; each list in the order of time."""
         self.leaderships: list[Leadership] = []
+        self.tenures = Tenures(LeaseTerms("none", 0, 0, 0))
+        """Those of the candidates for a lease; the leaderships are then the store's."""
         self.faults: dict[str, InjectedFault] = {}
         self.phases: list[PhaseStart] = []
         self.now = 0
@@ -312,6 +325,16 @@ class Timeline:
     def version(self) -> str:
         """The release under test, from the run's settings or else from its servers; empty if neither names one."""
         return self._stated_version or "/".join(sorted(self._logged_versions))
+
+    @property
+    def lease(self) -> LeaseTerms | None:
+        """The lease for which candidates compete; None if the servers elect a leader among themselves."""
+        return self.run.lease if self.run else None
+
+    @property
+    def candidates(self) -> list[str]:
+        """The hosts that compete for the lease."""
+        return self.run.candidates if self.run else []
 
     @property
     def voters(self) -> list[str]:
@@ -376,6 +399,7 @@ class Timeline:
             self.run = _typed(fields, RunOp)
             self._stated_version = _version(fields["settings"])
             self.members |= self.run.groups or {}
+            self.tenures = Tenures(self.run.lease) if self.run.lease else self.tenures
             self.transitions = {host: [] for host in self.run.ensemble} | self.transitions
         elif op.f == "group":
             group = _typed(fields, GroupOp)
@@ -399,13 +423,26 @@ class Timeline:
         if op.f == "state":
             evidence = fields.get("evidence")
             return self._enter(_reported(host, op, fields), evidence if isinstance(evidence, dict) else {})
+        if op.f in ("act", "lead", "want"):
+            return self._feed_candidate(host, op, fields)
         if op.f == "started":
+            self.tenures.restart(host)
             return self._enter(Transition(host, op.time, op.index, "starting", "started", op.time_error or 0), {})
         if op.f == "stopped":
             stopped = _typed(fields, Stopped)
             reason = " ".join(str(part) for part in ("stopped", stopped.how, stopped.code) if part is not None)
             return self._enter(Transition(host, op.time, op.index, "down", reason, op.time_error or 0), {})
         return []
+
+    def _feed_candidate(self, host: str, op: Op, fields: dict[str, Any]) -> list[Event]:
+        if self.lease is None or host not in self.transitions:
+            return []
+        if op.f != "act":
+            self.tenures.announce(host, _typed(fields, Lead).token)
+            return []
+        tenure = self.tenures.act(host, op, _typed(fields, Act), fields.get("last") is True)
+        self._forget()
+        return [Acted(tenure)]
 
     def _enter(self, transition: Transition, evidence: dict[str, Any]) -> list[Event]:
         host, previous = transition.host, self._latest.get(transition.host)
@@ -415,6 +452,8 @@ class Timeline:
             # The conversion from a host's clock jitters within its error.
             transition.time = max(transition.time, previous.time)
         self._latest[host] = transition
+        if transition.role == "down":
+            self.tenures.stop(host)
         if self.group is None:
             self.group = transition.group
         if transition.group in (None, self.group):
@@ -455,6 +494,7 @@ class Timeline:
             older = bisect_right(transitions, oldest, key=lambda transition: transition.time) - 1
             del transitions[: max(0, older, len(transitions) - WINDOW_TRANSITIONS_MAX)]
         self.leaderships = [span for span in self.leaderships if self.until(span) >= oldest]
+        self.tenures.forget(oldest)
         self.faults = {name: fault for name, fault in self.faults.items() if self.until(fault) >= oldest}
 
     # ---- faults --------------------------------------------------------------------------------------------------
