@@ -1,0 +1,192 @@
+"""Random faults for a simulated election through a lease: what each does to the world, and the ops that describe it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from tests.checker.lease_world import SECOND, Event, Host, Steps, Value, World
+
+KINDS = ("cut", "cut", "cut", "refuse", "one-way", "degrade", "pause", "pause", "kill", "stop", "clock", "wipe", "odd")
+TARGETS = ("acting", "acting", "acting", "waiting", "store", "store-leader")
+LENGTHS = (4, 12, 20, 28, 38, 40, 42, 60, 60, 80, 120, 120, 200)
+"""In steps, of which a lease has 40."""
+
+
+@dataclass
+class Fault:
+    f: str
+    effects: list[Value]
+    apply: Callable[[], None] = lambda: None
+    undo: Callable[[], None] = lambda: None
+    fields: Value = field(default_factory=dict)
+
+
+class Nemesis:
+    """`doubt` is the chance that a step is not verified, fails, or has an unknown outcome."""
+
+    def __init__(self, world: World, doubt: float = 0.0) -> None:
+        self.world, self.rng, self.doubt = world, world.rng, doubt
+        self.count = 0
+
+    def target(self, name: str) -> list[Host]:
+        world = self.world
+        acting = [host for host in world.candidates if host.tenure]
+        hosts = {
+            "waiting": [host for host in world.candidates if host not in acting][: self.rng.choice((1, 1, 3))],
+            "store": world.stores,
+            "store-leader": [world.store_leader] if world.store_leader else [],
+        }
+        return hosts.get(name) or acting[:1] or [self.rng.choice(world.candidates)]
+
+    def inject(self, kind: str, target: str, length: int) -> Steps:
+        """One fault, from the `invoke` of its start to the completion of its stop."""
+        world, hosts = self.world, self.target("store" if kind == "wipe" else target)
+        fault = self.make(kind, hosts)
+        self.count += 1
+        value = {"fault": f"f{self.count}", "hosts": [host.name for host in hosts], **fault.fields}
+        start, stop = value | {"step": "start", "effects": fault.effects}, value | {"step": "stop"}
+        outcome = self.rng.choice(("unverified", "info", "fail")) if self.rng.random() < self.doubt else "ok"
+        happens = outcome != "fail" and (outcome != "info" or self.rng.random() < 0.5)
+        evidence: Value = {host.name: {"rules": 1} for host in hosts}
+        world.report("nemesis", fault.f, start, "invoke")
+        yield world.steps(self.rng.randrange(2))
+        fault.apply() if happens else None
+        yield world.steps(1)
+        shown = {"evidence": evidence} if outcome == "ok" else {}
+        world.report("nemesis", fault.f, start | shown, "ok" if outcome == "unverified" else outcome)
+        if outcome == "fail":
+            return
+        yield world.steps(length)
+        if happens and self.rng.random() < self.doubt:
+            happens = False
+            for host in world.hosts.values():
+                world.report(host.name, "healed", {"faults": [value["fault"]]})
+            fault.undo()
+            yield world.steps(self.rng.choice(LENGTHS))
+        world.report("nemesis", fault.f, stop, "invoke")
+        yield world.steps(1)
+        fault.undo() if happens else None
+        backoff = self.back_off(hosts) if kind == "cut" else {}
+        yield world.steps(self.rng.randrange(2))
+        world.report("nemesis", fault.f, stop | {"evidence": evidence | backoff}, "ok")
+
+    def back_off(self, hosts: list[Host]) -> Value:
+        """Keeps hosts silent for a while after a cut, and returns the evidence of it."""
+        world = self.world
+        if self.rng.random() < 0.7:
+            return {}
+        silent_ns = self.rng.choice((10, 40, 100)) * world.setup.step_ns
+        silent = [host for host in hosts if host in world.candidates] or world.candidates
+        for host in silent:
+            host.silent_until = max(host.silent_until, world.now + silent_ns)
+        return {host.name: {"rules": 0, "silent_ms": {"10.0.0.1:2181": silent_ns // 10**6}} for host in silent}
+
+    def make(self, kind: str, hosts: list[Host]) -> Fault:
+        if kind in ("cut", "refuse", "one-way", "degrade"):
+            return self.network(kind, hosts)
+        if kind in ("kill", "stop", "wipe"):
+            return self.kill(kind, hosts)
+        if kind == "pause":
+            return self.pause(hosts)
+        return self.clock(hosts) if kind == "clock" else self.odd(hosts)
+
+    def network(self, kind: str, hosts: list[Host]) -> Fault:
+        world = self.world
+        others = [host for host in world.hosts.values() if host not in hosts]
+        if world.stores and self.rng.random() < 0.3:
+            others = [host for host in others if host in world.stores][: self.rng.choice((1, 3, 3))] or others
+        inward = [(a.name, b.name) for a in hosts for b in others]
+        outward = [(b, a) for a, b in inward]
+        links = self.rng.choice((inward, outward)) if kind == "one-way" else inward + outward
+        active = world.lossy if kind == "degrade" else world.drops
+
+        def undo() -> None:
+            for link in links:
+                active.remove(link)
+
+        effect = {"degraded" if kind == "degrade" else "drops": {a: [y for x, y in links if x == a] for a, _ in links}}
+        f = {"degrade": "loss", "refuse": "refuse"}.get(kind, "partition")
+        return Fault(f, [effect], lambda: active.extend(links), undo)
+
+    def kill(self, kind: str, hosts: list[Host]) -> Fault:
+        """`stop` lets a leader release its lease, and `wipe` makes the store forget it."""
+        world = self.world
+        wipes = kind == "wipe" and bool(world.stores)
+
+        def apply() -> None:
+            for host in hosts:
+                if kind == "stop" and world.is_awake(host) and host.tenure:
+                    released = host.tenure == world.holder and world.reaches_store(host)
+                    world.expiry, host.tenure = (world.now if released else world.expiry), 0
+                world.upset |= {host.name} if world.setup.outlives else set()
+                host.kills += 1
+                world.stop(host, "signal")
+            if wipes:
+                world.holder = world.expiry = 0
+                world.token = self.rng.choice((0, world.token))
+                world.upset |= set(world.hosts)
+
+        def undo() -> None:
+            for host in hosts:
+                host.kills -= 1
+                world.start(host)
+
+        return Fault("kill", [{"down": [host.name for host in hosts]}], apply, undo, {"forgets": True} if wipes else {})
+
+    def pause(self, hosts: list[Host]) -> Fault:
+        def apply() -> None:
+            for host in hosts:
+                host.pauses += 1
+                self.world.upset.add(host.name)
+
+        def undo() -> None:
+            for host in hosts:
+                host.pauses -= 1
+                self.world.resume(host)
+
+        return Fault("pause", [{"paused": [host.name for host in hosts]}], apply, undo)
+
+    def clock(self, hosts: list[Host]) -> Fault:
+        """The clock runs slowly, or only its time of day jumps, which does nothing."""
+        effects = [{"clock": [host.name for host in hosts]}]
+        if self.rng.random() < 0.2:
+            return Fault("clock", effects, fields={"runs_ordinarily": True})
+
+        def slow_by(change: int) -> None:
+            for host in hosts:
+                host.slow_clocks += change
+                self.world.upset.add(host.name)
+
+        return Fault("clock", effects, lambda: slow_by(1), lambda: slow_by(-1))
+
+    def odd(self, hosts: list[Host]) -> Fault:
+        """A slow disk, which does nothing here, or a pause under a name that the checkers do not know."""
+        names = [host.name for host in hosts]
+        if self.rng.random() < 0.5:
+            return Fault("disk", [{"disk": names}])
+        pause = self.pause(hosts)
+        self.world.upset |= set(self.world.hosts)
+        return Fault("plug-in", [{"hexed": names}], pause.apply, pause.undo)
+
+    def starve(self, host: Host, stalls: list[tuple[int, int]]) -> Steps:
+        """Each stall is how many steps the host first runs, and how many it then stands still.
+
+        As the injector does, this reports one period until the host has run for a second.
+        """
+        world, longest, began = self.world, 0, 0
+        for runs, stands in [*stalls, (0, 0)]:
+            running = world.steps(runs) if stands else SECOND
+            if longest and running >= SECOND:
+                yield SECOND
+                world.report(host.name, "recovered", {"longest_ns": longest, "lasted_ns": world.now - began})
+                longest, running = 0, running - SECOND
+            yield running
+            if stands:
+                delay = world.steps(stands)
+                if not longest:
+                    began = world.now
+                    world.events.append(Event(world.now, host.name, "starved", {"late_ns": delay}))
+                longest, host.stalled_until = max(longest, delay), world.now + delay
+                world.upset |= {host.name} if stands > 10 else set()
+                yield delay

@@ -1,0 +1,227 @@
+"""Random histories of an election through a lease, each with the true story behind it.
+
+run = LeaseRun(17)              # the same one each time
+run.history()                   # as a controller would record it: with clock errors, and folded or not
+run.longest_plain_overlap_ns()  # what truly happened
+random_lease_history(17)        # the history, perhaps damaged: for two judges to disagree about
+"""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+
+from tests.checker.lease_faults import KINDS, LENGTHS, TARGETS, Nemesis
+from tests.checker.lease_world import BUGS, SECOND, Event, Setup, Steps, Value, World
+from tests.checker.random_histories import RandomHistory, mutate
+
+LINES = ("act", "lead", "want")
+
+
+def random_setup(rng: random.Random) -> Setup:
+    stores, probed = rng.choice((0, 1, 1, 1, 3, 3)), rng.random() < 0.25
+    return Setup(
+        stores=stores,
+        candidates=rng.choice((2, 2, 3, 3, 4)),
+        lease_ns=rng.choice((2, 2, 2, 4, 4, 16)) * SECOND,
+        pace=rng.choice((4, 6, 8, 8, 12)),
+        bug=rng.choice(BUGS) if rng.random() < 0.6 else None,
+        probed=probed,
+        tokens=bool(stores) and rng.random() < 0.6,
+        leads=not probed and rng.random() < 0.5,
+        wants=not probed and rng.random() < 0.5,
+        exits=rng.random() < 0.3,
+        outlives=probed and rng.random() < 0.7,
+        one_store_each=stores == 3 and rng.random() < 0.3,
+        on_grid=rng.random() < 0.8,
+    )
+
+
+class LeaseRun:
+    """A simulated run.  Keywords replace parts of the drawn `Setup`."""
+
+    def __init__(self, seed: int, **fixed: object) -> None:
+        self.seed = seed
+        rng = self.rng = random.Random(f"{seed} lease")
+        self.setup = replace(random_setup(rng), **fixed)  # type: ignore[arg-type]
+        self.world = World(self.setup, rng)
+        self.nemesis = Nemesis(self.world, doubt=rng.choice((0, 0, 0, 0.3)))
+        self.error_steps = rng.choice((0, 0, 0, 1, 1, 2, 10))
+        self.folds = rng.random() < 0.6
+        self.terms = self.draw_terms()
+        self.claimed = ["lease-expiry"] if self.setup.stores and rng.random() < 0.7 else []
+        self.play()
+
+    def draw_terms(self) -> Value:
+        rng, setup = self.rng, self.setup
+        step_s = setup.step_ns / SECOND
+        return {
+            "store": "zookeeper" if setup.stores else "none",
+            "duration_s": 40 * step_s,
+            "takeover_s": round(rng.choice((*[70 + 2 * setup.pace + 1 / step_s] * 4, 20, 30, 40)) * step_s, 3),
+            "grace_s": round(rng.choice((40, 40, 40, 0, 10, 20)) * step_s, 3),
+            "tolerance_s": round(rng.choice((0, 0, 0, rng.randrange(30))) * step_s, 3),
+            "strict": rng.random() < 0.2,
+            "assumed": rng.random() < 0.15,
+            "probed": setup.probed,
+        }
+
+    # What happens
+
+    def play(self) -> None:
+        world, rng = self.world, self.rng
+        self.phase("calm")
+        for host in world.hosts.values():
+            world.start(host)
+        for host in world.candidates if self.setup.probed else ():
+            world.spawn(world.probe(host))
+        world.run(world.steps(30 if world.stores else 70))
+        self.phase("storm")
+        end = self.storm()
+        for host in rng.sample(list(world.hosts.values()), rng.choice((0, 0, 0, 1, 2))):
+            world.spawn(self.nemesis.starve(host, self.draw_stalls(end)))
+        world.run(world.now + world.steps(end))
+        self.phase("everyone")
+        world.run(world.now + world.steps(rng.choice((40, 90, 140))))
+        self.phase("end")
+        for host in reversed(world.hosts.values()) if rng.random() < 0.7 else ():
+            world.stop(host, "signal")
+
+    def phase(self, name: str) -> None:
+        self.world.report("controller", "phase", {"phase": name})
+
+    def storm(self) -> int:
+        """Plans faults, some of them at once.  Returns the number of steps until all are over."""
+        begin = end = 0
+        for _ in range(self.rng.choice((1, 1, 2, 2, 3, 4))):
+            length = self.rng.choice(LENGTHS)
+            begin = self.rng.choice((begin + self.rng.randrange(30), end + self.rng.randrange(60)))
+            self.world.spawn(self.later(begin, self.rng.choice(KINDS), self.rng.choice(TARGETS), length))
+            end = max(end, begin + length + 5)
+        return end
+
+    def later(self, wait: int, kind: str, target: str, length: int) -> Steps:
+        yield self.world.steps(wait)
+        yield from self.nemesis.inject(kind, target, length)
+
+    def draw_stalls(self, end: int) -> list[tuple[int, int]]:
+        """A few stalls of any length, or short ones all the time."""
+        rng = self.rng
+        if rng.random() < 0.5:
+            return [(rng.randrange(1, end), rng.choice((3, 8, *LENGTHS[:8]))) for _ in range(rng.choice((1, 2)))]
+        runs, stands = rng.choice((3, 8, 15, 30)), rng.choice((3, 4, 6))
+        return [(runs, stands)] * (end // (runs + stands) + 1)
+
+    # What is true
+
+    def longest_plain_overlap_ns(self) -> int:
+        """The longest time in which two tenures acted side by side, and nothing but the older one was to blame."""
+        spans: dict[tuple[str, int], list[int]] = {}
+        for act in self.world.acts:
+            spans.setdefault((act.host, act.tenure), []).append(act.time)
+        return max(
+            (
+                min(old[-1], new[-1]) - new[0]
+                for (host, _), old in spans.items()
+                for (other, _), new in spans.items()
+                if host != other and old[0] < new[0] and not {host, other} & self.world.upset and self.setup.stores
+            ),
+            default=0,
+        )
+
+    # What the controller learns
+
+    def history(self, *, folded: bool | None = None) -> RandomHistory:
+        ops = self.recorded(folded=self.folds if folded is None else folded)
+        return RandomHistory(tuple({"index": index, **op} for index, op in enumerate(ops)))
+
+    def recorded(self, *, folded: bool) -> list[Value]:
+        """The ops in the order in which they arrive.  Folding changes neither the time nor the error of any."""
+        rng = random.Random(f"{self.seed} clocks")
+        arrivals = [(event.time, self.dated(event, rng)) for event in self.world.events]
+        if folded:
+            arrivals = fold(arrivals, self.setup.lease_ns)
+        lag = {host: rng.choice((0, 0, 1, 8)) * self.setup.step_ns for host in self.world.hosts}
+        ops = [op for _, op in sorted(arrivals, key=lambda pair: pair[0] + lag.get(pair[1]["process"], 0))]
+        streams = {host: {"sent": 9, "received": 9} for host in self.world.hosts}
+        controller = {"process": "controller", "type": "info"}
+        return [
+            {"time": 0, **controller, "f": "run", "value": self.run_op()},
+            *ops,
+            {"time": self.world.now, **controller, "f": "end", "value": {"streams": streams}},
+        ]
+
+    def run_op(self) -> Value:
+        world = self.world
+        ensemble: Value = {host: {"sid": int(host[1:])} for host in world.hosts}
+        for host in world.candidates:
+            ensemble[host.name]["role"] = "candidate"
+            if self.setup.one_store_each:
+                ensemble[host.name]["uses"] = [store.name for store in world.uses(host)]
+        bounds = {"convergence_s": 30, "stepping_down_s": 30}
+        return {"ensemble": ensemble, "settings": {}, "bounds": bounds, "lease": self.terms, "claimed": self.claimed}
+
+    def dated(self, event: Event, rng: random.Random) -> Value:
+        op = {"time": event.time, "process": event.process, "type": event.type, "f": event.f, "value": event.value}
+        if event.process in self.world.hosts:
+            error = rng.choice((self.error_steps, self.error_steps, self.error_steps // 2)) * self.setup.step_ns
+            op |= {"time": max(0, event.time + rng.choice((-error, 0, error))), "time_error": error}
+            op |= {} if event.f == "starved" else {"host_time": event.time}
+        return op
+
+
+Arrivals = list[tuple[int, Value]]
+
+
+def fold(arrivals: Arrivals, lease_ns: int) -> Arrivals:
+    return arrivals
+
+
+def random_lease_history(seed: int) -> RandomHistory:
+    """A run's history, in which lines may be lost, times may be off by 1 ns or by much, and the end may be missing."""
+    run = LeaseRun(seed)
+    rng = random.Random(f"{seed} damage")
+    ops = run.recorded(folded=run.folds)
+    if rng.random() < 0.3:
+        ops = [ops[0], *({**op, "time": max(0, op["time"] + rng.choice((-1, 0, 0, 1)))} for op in ops[1:])]
+    if rng.random() < 0.25:
+        for _ in range(rng.choice((1, 2, 5))):
+            rng.choice((mutate, mutate_line))(ops, rng)
+    if rng.random() < 0.1:
+        unjudged = rng.choice(("mutual-exclusion", "takeover", "fencing-tokens"))
+        ops[0] = {**ops[0], "value": ops[0]["value"] | {"unjudged": [unjudged]}}
+    return with_losses(ops, list(run.world.hosts), rng)
+
+
+def mutate_line(ops: list[Value], rng: random.Random) -> None:
+    """Changes or removes one line of a candidate, or one report of a start, a stop or a stall."""
+    rare = [n for n, op in enumerate(ops) if op["f"] in ("lead", "want", "started", "stopped", "starved", "recovered")]
+    position = rng.choice(rng.choice((rare, [n for n, op in enumerate(ops) if op["f"] in LINES] or rare)))
+    op = ops[position]
+    value = dict(op["value"])
+    way = rng.choice(("remove", "field", "token"))
+    if way == "remove":
+        del ops[position]
+        return
+    if way == "field" and value:
+        del value[rng.choice(sorted(value))]
+    elif op["f"] in ("act", "lead"):
+        value["token"] = rng.randrange(4)
+    ops[position] = {**op, "value": value}
+
+
+def with_losses(ops: list[Value], hosts: list[str], rng: random.Random) -> RandomHistory:
+    loss = rng.choice((*[None] * 24, "events", "events", "unreadable", "lines", "end", "early", "hindered"))
+    host, end = rng.choice(hosts), ops[-1]["value"]
+    if loss == "events":
+        ops = [op for op in ops if op["process"] != host or rng.random() < 0.9]
+        end["streams"][host]["received"] -= 1
+    elif loss == "unreadable":
+        value = {"line": "AC", "why": "it is cut"}
+        ops.insert(-1, {"time": ops[-2]["time"], "process": host, "type": "info", "f": "unreadable", "value": value})
+    elif loss == "end":
+        ops = ops[: rng.choice((-1, rng.randrange(len(ops) // 2, len(ops))))]
+    elif loss in ("early", "hindered"):
+        end |= {"complete": False} if loss == "early" else {"hindered": {host: "it could not reach the others"}}
+    indexed = [{"index": index, **op} for index, op in enumerate(ops)]
+    return RandomHistory(tuple(op for op in indexed if loss != "lines" or op["f"] == "run" or rng.random() < 0.95))
