@@ -86,6 +86,8 @@ class Ensemble:
         weights: With hierarchical quorums, the weights that are not 1, by host.
         bug: The name of a planted bug, which tests the harness itself.  Empty for the correct server.
         found_names: The names that servers have given themselves at run time, by host.  Log parsers fill it in.
+        is_store: Whether candidates on other hosts keep a lease in it.  Its servers must then accept clients at
+            `Node.address`, too.
     """
 
     nodes: Mapping[str, Node]
@@ -94,6 +96,7 @@ class Ensemble:
     weights: Mapping[str, int] = field(default_factory=dict)
     bug: str = ""
     found_names: dict[str, Sequence[str]] = field(default_factory=dict, compare=False, repr=False)
+    is_store: bool = False
 
     def sids(self, hosts: Iterable[str]) -> list[int]:
         """Translate host names to server ids.

@@ -76,6 +76,7 @@ class Etcd:
     def __init__(self, settings: EtcdSettings, ensemble: Ensemble) -> None:
         self._settings = settings
         self._nodes = ensemble.nodes
+        self._is_store = ensemble.is_store
         self._members = settings.members if isinstance(settings, attach.RunningSettings) else {}
 
     def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
@@ -183,13 +184,14 @@ class Etcd:
 
     def _options(self, host: str) -> dict[str, object]:
         node, settings = self._nodes[host], self._settings
-        client_url = f"http://{self._client_address(node)}"
+        local_url = f"http://{self._client_address(node)}"
+        client_url = f"http://{node.peer_address}:{settings.client_port}" if self._is_store else local_url
         return {
             "name": host,
             "data-dir": f"{node.directory}/data",
             "listen-peer-urls": self._peer_url(node),
             "initial-advertise-peer-urls": self._peer_url(node),
-            "listen-client-urls": client_url,
+            "listen-client-urls": ",".join(dict.fromkeys((local_url, client_url))),
             "advertise-client-urls": client_url,
             "initial-cluster": ",".join(f"{name}={self._peer_url(other)}" for name, other in self._nodes.items()),
             "initial-cluster-token": TOKEN,

@@ -122,6 +122,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
         yield Problem("", "ports", f"{system.clients.port} is also the port of [clients]; choose another one there")
     yield from _null_characters(system)
     yield from _file_clashes(system)
+    yield from _store_problems(system)
     if system.join and not system.init:
         yield Problem("", "join", 'needs init, which runs first; if server 1 has nothing to do, write init = "true"')
     if system.data_dir and not (system.data_dir == "." or sources.is_below(system.data_dir)):
@@ -143,6 +144,20 @@ def _file_clashes(system: SystemFile) -> Iterator[Problem]:
     for name in system.files:
         if name.endswith(("/", "/.")) or PurePosixPath(name) in folders:
             yield Problem("", "files", f"{name!r} cannot be both a file and a folder")
+
+
+def _store_problems(system: SystemFile) -> Iterator[Problem]:
+    table = system.as_store
+    for name in table.settings.keys() - system.settings.keys():
+        yield Problem("as_store", "settings", f"{name!r} is not in [settings]")
+    for name, value in table.env.items():
+        if not (name.isascii() and name.isidentifier()) or "\0" in value:
+            yield Problem(
+                "as_store", "env", f"{name!r} needs the name of a variable, and a text without null characters"
+            )
+    for name in table.files:
+        if not sources.is_below(name):
+            yield Problem("as_store", "files", f"needs names below the working directory, not {name!r}")
 
 
 def _client_problems(clients: ClientsTable) -> Iterator[Problem]:

@@ -100,6 +100,32 @@ class ClientsTable(msgspec.Struct, frozen=True):
     """A free port on each host's loopback address, through which the controller requests these commands."""
 
 
+class AsStoreTable(msgspec.Struct, frozen=True):
+    """How candidates for a lease use this system as their store.  `harness.systems.lease.stores` has the rules."""
+
+    port: Port | None = None
+    """The port for candidates.  Default: the first of `ports`."""
+    settings: dict[str, Any] = msgspec.field(default_factory=dict)
+    """Settings whose defaults differ in a store, such as the address at which it listens."""
+    env: dict[str, str] = msgspec.field(default_factory=dict)
+    """Variables for each candidate."""
+    files: dict[str, str] = msgspec.field(default_factory=dict)
+    """The text of each file to create in a candidate's working directory."""
+    replicated: bool = True
+    """False if it runs on one server only."""
+    spread: bool = False
+    """True if each candidate gets the address of one server, rather than of all."""
+    lease_s: Annotated[float, Meta(gt=0, le=3600)] = 10.0
+    """The usual duration of a lease."""
+    takeover_leases: Annotated[float, Meta(ge=1, le=100)] = 3.0
+    takeover_margin_s: Annotated[float, Meta(ge=0, le=3600)] = 10.0
+    """The default bound of `takeover` is `takeover_leases` leases and this margin."""
+    expires: bool = True
+    """False if the lock of a holder that is cut off never expires.  `takeover` is then judged only if it is claimed."""
+    volatile: bool = False
+    """True if it forgets its locks when a server restarts."""
+
+
 class SystemFile(msgspec.Struct, frozen=True):
     """The whole file."""
 
@@ -153,6 +179,7 @@ class SystemFile(msgspec.Struct, frozen=True):
     """The `EventLines` of each event that can trigger a fault, by name."""
     stored: StoredTable = StoredTable()
     clients: ClientsTable | None = None
+    as_store: AsStoreTable = msgspec.field(default_factory=AsStoreTable)
     claims: dict[str, Any] = msgspec.field(default_factory=dict)
 
     @property

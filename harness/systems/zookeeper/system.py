@@ -50,6 +50,10 @@ _JVM = (
     "-Duser.timezone=UTC",
     "-Dzookeeper.jmx.log4j.disable=true",
 )
+_AS_STORE = {
+    "standaloneEnabled": "false",  # a single server then elects itself, and logs as any leader does
+    "maxSessionTimeout": "3600000",  # by default, the server silently shortens a session to 20 ticks
+}
 _COLLECTOR = re.compile(r"-XX:\+Use\w+GC\b")
 
 _ACCEPTED = (("Learner] - i UNKNOWN17 ",), ("] - Peer state changed: ", " - synchronization"))
@@ -155,6 +159,7 @@ class ZooKeeper:
             "admin.enableServer": "false",
             "preAllocSize": "1024",  # KiB; by default each log file takes 64 MiB at once
             "maxClientCnxns": "0",
+            **(_AS_STORE if self._ensemble.is_store else {}),
         }
         config = f"{self._options['config']}\n".encode() if "config" in self._options else b""
         return {

@@ -1,0 +1,199 @@
+"""The stores in which candidates keep a lease.  docs/leases.md lists them.
+
+The model.  A store is an ordinary system, with a description of how candidates use it: `AsStoreTable`.  A TOML system
+has that in its table `[as_store]`, and `_PLUG_INS` has it for the systems that are written in Python.  Every key has a
+default, so any system can be a store.  The files in `store_files` describe systems that we run only as stores.
+
+The rules:
+
+1.  A store is named like any system: NAME, NAME@VERSION, NAME/KEY=VALUE or FILE.toml.  "none" has no servers.
+2.  A candidate uses all servers.  With `spread` it uses one, and the candidates take turns.
+3.  Variables and files for candidates may contain these placeholders: `{endpoints}` and `{urls}` list the servers that
+    the candidate uses, `{endpoint}` and `{address}` name the first of them, and `{directory}` is the candidate's
+    working directory.
+4.  The default bound of `takeover` is generous, because it must not accuse a correct candidate.  One lease passes until
+    the lock expires.  The others are for a client's exponential back-off after an outage, and the margin is for a
+    candidate that restarts on a busy host.
+
+>>> from onethrone.harness.systems.interface import Ensemble, Node
+>>> store = create("etcd", Ensemble({"n1": Node("n1", 1, "10.0.0.1")}))
+>>> store.environment(Node("n2", 2), 0)
+{'ONETHRONE_STORE': '10.0.0.1:2379', 'ETCDCTL_ENDPOINTS': 'http://10.0.0.1:2379'}
+>>> store.takeover_s(4)
+(22.0, '3 leases + 10 s')
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from onethrone.harness import UsageError
+from onethrone.harness.common import toml
+from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.interface import Ensemble, Node, ServerPort, SupportsValidation, System
+from onethrone.harness.systems.toml_system import schema
+from onethrone.harness.systems.toml_system.commands_on_host import WORKING_DIRECTORY
+from onethrone.harness.systems.toml_system.placeholders import fill
+from onethrone.harness.systems.toml_system.tables import AsStoreTable
+
+NONE = "none"
+FILES = Path(__file__).with_name("store_files")
+
+_PLUG_INS = {
+    # The shortest session is two ticks.  The limits are long enough for a JVM on a busy host.
+    "zookeeper": AsStoreTable(
+        settings={"tick_ms": 500, "init_limit": 10, "sync_limit": 4, "max_notification_interval_ms": 1000}
+    ),
+    # The shortest lease is 2 s.  This is the newest release on conda-forge, so the hosts need nothing.
+    "etcd": AsStoreTable(settings={"version": "3.4.16", "pre_vote": True}, env={"ETCDCTL_ENDPOINTS": "{urls}"}),
+}
+_DESCRIPTIONS = {
+    "zookeeper": "Apache ZooKeeper, as installed on the hosts (Debian: zookeeper).",
+    "etcd": "etcd from conda-forge.",
+}
+_WITHOUT_STORE = AsStoreTable(lease_s=4.0, takeover_leases=2.0)
+"""VRRP takes over after four advertisements, which are a second apart."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Store:
+    """A store for one ensemble.  Candidates are numbered from 0, in the order of their hosts.
+
+    Attributes:
+        name: The name of its system, or "none".
+        system: The system that its servers run.  None without a store.
+        table: How candidates use it.  `port` is None only if the system names no port at all.
+        nodes: Its servers.
+    """
+
+    name: str
+    system: System | None
+    table: AsStoreTable
+    nodes: Sequence[Node] = ()
+
+    @property
+    def default_lease_s(self) -> float:
+        """The duration to assume if the user states none."""
+        return self.table.lease_s
+
+    @property
+    def ports(self) -> tuple[ServerPort, ...]:
+        """The ports of its servers.  Other hosts must be able to reach the one for candidates."""
+        port = self.table.port
+        others = [own for own in (self.system.profile().ports if self.system else ()) if own.number != port]
+        return (*others, ServerPort(port)) if port else tuple(others)
+
+    def takeover_s(self, lease_s: float) -> tuple[float, str]:
+        """The default bound of `takeover`, and its formula."""
+        leases, margin_s = self.table.takeover_leases, self.table.takeover_margin_s
+        return leases * lease_s + margin_s, f"{leases:g} leases + {margin_s:g} s"
+
+    def uses(self, index: int) -> list[str]:
+        """The hosts of the servers whose addresses a candidate gets."""
+        return [node.host for node in self._used(index)]
+
+    def environment(self, candidate: Node, index: int) -> dict[str, str]:
+        """`ONETHRONE_STORE`, and the variables that the store's own clients expect."""
+        return self._filled({"ONETHRONE_STORE": "{endpoints}", **self.table.env}, candidate, index)
+
+    def files(self, candidate: Node, index: int) -> dict[str, str]:
+        """The text of each file that a candidate needs, by its path in the candidate's working directory."""
+        return self._filled(self.table.files, candidate, index)
+
+    def _used(self, index: int) -> Sequence[Node]:
+        return [self.nodes[index % len(self.nodes)]] if self.table.spread and self.nodes else self.nodes
+
+    def _filled(self, texts: Mapping[str, str], candidate: Node, index: int) -> dict[str, str]:
+        used, port = self._used(index), self.table.port
+        endpoints = [f"{node.peer_address}:{port}" if port else node.address for node in used]
+        values = {
+            "endpoints": ",".join(endpoints),
+            "urls": ",".join(f"http://{endpoint}" for endpoint in endpoints),
+            "address": used[0].address if used else "",
+            "endpoint": endpoints[0] if used else "",
+            "directory": f"{candidate.directory}/{WORKING_DIRECTORY}",
+        }
+        return {name: fill(text, values) for name, text in texts.items()}
+
+
+def names() -> tuple[str, ...]:
+    """The built-in stores.  Any other system can be a store, too."""
+    return (*sorted({*_PLUG_INS, *_own_files()}), NONE)
+
+
+def describe(name: str) -> str:
+    """One line about a built-in store."""
+    if name == NONE:
+        return "No store: the candidates talk to each other, as in VRRP."
+    return _DESCRIPTIONS.get(name) or registry.load(_system_name(name)).__doc__ or name
+
+
+def _own_files() -> dict[str, Path]:
+    return {file.stem: file for file in FILES.glob(f"*{notation.FILE}")}
+
+
+def create(text: str, ensemble: Ensemble) -> Store:
+    """The store that `text` names, on the servers of `ensemble`.  A relative path starts at the working directory.
+
+    Raises UsageError.
+    """
+    if text == NONE:
+        return Store(NONE, None, _WITHOUT_STORE)
+    spec = notation.parse(text)
+    name = _system_name(spec.name)
+    file = registry.file_of(name)
+    table = schema.read(file).as_store if file else _PLUG_INS.get(name, AsStoreTable())
+    if len(ensemble.nodes) > 1 and not table.replicated:
+        raise UsageError(
+            f"the store {spec.name} runs on one server only, not on {len(ensemble.nodes)}",
+            remedy="Leave out `stores` and --stores.",
+        )
+    settings = _settings(name, spec, table.settings)
+    system = registry.create(name, settings, dataclasses.replace(ensemble, is_store=True))
+    if system.profile().many_leaders:
+        raise UsageError(
+            f"{spec.name} cannot be a store, because it has many leaders",
+            remedy="Describe it in a system file, with the leader of the one group that holds the lease.",
+        )
+    if file:  # the table may depend on the settings
+        described = schema.read(file, msgspec.structs.asdict(settings))
+        table, ports = described.as_store, described.ports
+    else:
+        ports = tuple(port.number for port in sorted(system.profile().ports, key=lambda port: port.peers))
+    table = msgspec.structs.replace(table, port=table.port or next(iter(ports), None))
+    return Store(system.profile().name, system, table, tuple(ensemble.nodes.values()))
+
+
+def _system_name(store: str) -> str:
+    """What the registry calls a store's system.  Raises UsageError."""
+    if file := _own_files().get(store):
+        return str(file)
+    if store in registry.names() or store.endswith(notation.FILE) or ":" in store:
+        return store
+    raise UsageError(
+        f"there is no store {store!r}{toml.did_you_mean(store, [*names(), *registry.names()])}",
+        remedy=f"Choose one of {', '.join(names())}; or name any system, such as consul or ./thing.toml.",
+    )
+
+
+def _settings(name: str, spec: notation.SystemSpec, defaults: Mapping[str, Any]) -> msgspec.Struct:
+    """The settings of a store's system: the user's, and else those for stores.  Raises UsageError."""
+    kind: type[msgspec.Struct] = registry.load(name).Settings
+    chosen = notation.settings_table(spec.settings, toml.string_keys(kind))
+    if "program" in chosen:  # a release would take precedence over the user's build
+        defaults = {key: value for key, value in defaults.items() if key != "version"}
+    problems: list[toml.Problem] = []
+    settings = toml.decode({**defaults, **chosen}, kind, problems)
+    if spec.version:
+        settings = registry.with_version(settings, spec.name, spec.version)
+    messages = [str(problem) for problem in problems or toml.out_of_range(settings)]
+    if not messages and isinstance(settings, SupportsValidation):
+        messages = list(settings.problems())
+    if messages:
+        raise UsageError("\n".join(messages), where=f"the store {spec}")
+    return settings
