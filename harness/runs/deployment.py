@@ -27,14 +27,14 @@ from onethrone.checker.schema import RunOp
 from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, describe_unexpected
 from onethrone.harness.common import signals
 from onethrone.harness.hosts import data_folder, leftovers, reboots
-from onethrone.harness.hosts.injector_client import ARCHIVE, Answer
+from onethrone.harness.hosts.injector_client import ARCHIVE, Answer, Line
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, UNREACHABLE
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import Cluster
-from onethrone.harness.runs.intake import EVENTS, Intake
+from onethrone.harness.runs.intake import EVENTS, PULSES, Intake
 from onethrone.harness.runs.power_faults import PowerFaults
 from onethrone.harness.runs.status_poller import StatusPoller
 from onethrone.harness.systems.interface import (
@@ -43,6 +43,7 @@ from onethrone.harness.systems.interface import (
     SupportsInspection,
     SupportsLiveStoredState,
     SupportsPrepare,
+    SupportsPulses,
     SupportsStepDown,
     SupportsStoredState,
     SupportsUnwrap,
@@ -105,7 +106,7 @@ class Deployment:
             f"{directory}/injector",
             lease_s=plan.nemesis.lease_s,
             privilege=cluster.privilege,
-            on_lines=lambda host, _, lines: self.intake.on_lines(host, lines),
+            on_lines=self._on_lines,
             on_event=self._on_event,
         )
         self.intake = Intake(system, run, directory, self._injectors, monitor)
@@ -213,6 +214,8 @@ class Deployment:
     def _stream_logs(self) -> None:
         for host, injector in self._injectors.items():
             injector.tail(EVENTS, self._log_path(host))
+            if isinstance(parser := self.intake.parsers[host], SupportsPulses):
+                injector.tail(PULSES, f"{self._directory}/{parser.pulses_path}")
 
     def _log_path(self, host: str) -> str:
         return f"{self._directory}/{self.intake.parsers[host].path}"
@@ -284,6 +287,10 @@ class Deployment:
         if isinstance(self._lifecycle, SupportsStoredState):
             server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in self._lifecycle.state_files(host)]
             server["watch"] = isinstance(self._lifecycle, SupportsLiveStoredState)
+        if command.restart_s is not None:
+            server["restart_s"] = command.restart_s
+        if command.reader:
+            server["reader"] = list(command.reader)
         if command.clck is not None:
             server["clck"] = list(command.clck)
         if isinstance(self._lifecycle, SupportsStepDown):
@@ -326,9 +333,18 @@ class Deployment:
         """The host has power again: wait for it to boot, and restart its injector and server.  Raises HostError."""
         path = self._log_path(host)
         offsets = {EVENTS: reboots.await_boot(self._cluster.remotes[host], self._folders[host], path, log_tails)}
+        if isinstance(parser := self.intake.parsers[host], SupportsPulses):
+            self._folders[host].run(f'rm -f "$1"/{shlex.quote(parser.pulses_path)}')
+            offsets[PULSES] = (0, 0)
         self._upload_files(host)
         self._injectors.restart(host, offsets)
         self._injectors[host].request("start", reboots.DEADLINE_S, server=self._server_spec(host), booted=True).expect()
+
+    def _on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
+        if stream == PULSES:
+            self._monitor.saw_act(host)
+        else:
+            self.intake.on_lines(host, lines)
 
     def _on_event(self, host: str, event: dict[str, Any]) -> None:
         self.intake.on_event(host, event)

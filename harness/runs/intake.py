@@ -20,19 +20,21 @@ import contextlib
 import logging
 import threading
 import time
+from collections import deque
 from collections.abc import Mapping
 from typing import Any
 
 from onethrone.checker.history.op import JSON_ERRORS, TIME_MAX, Op, decode, encode
 from onethrone.checker.parsing import parse_value
 from onethrone.checker.schema import LABEL_MAX, InvalidValue, RunOp
-from onethrone.harness import HostError, describe_unexpected
+from onethrone.harness import HostError, UsageError, describe_unexpected
 from onethrone.harness.hosts.host_clock import TimeUnknown
 from onethrone.harness.hosts.injector_client import STALLED, Injector, Line
 from onethrone.harness.results.log_index import Batch
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import LEVELS_MAX, nests_too_deep
 from onethrone.harness.systems.interface import (
+    CandidateReport,
     GroupCreated,
     HostTime,
     ProcessStarted,
@@ -51,6 +53,8 @@ LOG = logging.getLogger(__name__)
 
 EVENTS = "events"
 """The name of the stream that carries a server's log."""
+PULSES = "pulses"
+"""The name of the stream that shows that a candidate still acts (`SupportsPulses`)."""
 
 UNREADABLE_MAX = 1000
 """Maximum number of a host's unreadable lines that go into the history; all of them are counted."""
@@ -60,12 +64,15 @@ RECENT_REPORTS_MAX = 2000
 """Number of a host's last reports among which a late one is sorted in."""
 MOVED_NS_MAX = 1_000_000_000
 """Maximum distance by which a report is moved.  More is not jitter: one of the host's times is wrong."""
+BEFORE_STOP_NS = 1000
+"""How long before `stopped` a line is dated that was read after it."""
 
 _EVENT_ERRORS = {
     "lost": "it is lost: {reason}",
     "missed": "the controller lost {count} of its injector's events",
     "healed": "its injector received nothing from the controller for a lease, and undid every fault",
     **dict.fromkeys(("flap-failed", "strobe-failed", "drift-failed"), "{fault}: {error}"),
+    "reader-failed": "the program that reads its server's output ended with code {code}; see the server's log",
     "tail-failed": "its {stream} cannot be read: {error}",
 }
 """The events after which a run no longer follows its plan, with their messages."""
@@ -93,6 +100,8 @@ class Intake:
         """Hosts whose clock, or whose server's clock, has been wrong.  Their lines are dated by when they appeared."""
         self.errors: list[str] = []
         """What makes the run incomplete, such as a lost host or a fault that a host could not keep up."""
+        self.refusal: UsageError | None = None
+        """The first sign that no run of this program can be judged, such as buffered output."""
         self._adding_group = threading.Lock()
         self._unreadable = dict.fromkeys(injectors, 0)
         self._new_ops: dict[str, list[int | None]] = {host: [] for host in injectors}
@@ -166,7 +175,12 @@ class Intake:
         A new group is recorded at once, since the reports that follow name it.
         """
         if isinstance(report, UnreadableLine):
+            if report.remedy and self.refusal is None:
+                self.refusal = UsageError(report.why, where=host, remedy=report.remedy)
+                self._monitor.log(f"{host}: {report.why}")
             return report.why
+        if isinstance(report, CandidateReport):
+            return self._candidate_op(host, report)
         if isinstance(report, GroupCreated):
             return self.record_group(report)
         if isinstance(report, ProcessStarted | StoredState):
@@ -179,6 +193,16 @@ class Intake:
         if isinstance(report, StateReport):
             return "state", report.value(self.sids[host], self.sid_by_identity), report.at
         return ("started" if isinstance(report, ProcessStarted) else "stopped"), dict(report.extra), report.at
+
+    def _candidate_op(self, host: str, report: CandidateReport) -> tuple[str, dict[str, Any], HostTime]:
+        """A line may be read after its process has stopped.  Its op still comes before the op `stopped`."""
+        value, late_ns = dict(report.fields), 0
+        if report.process_ns is not None and report.at.host_ns is not None:
+            shift_ns = self._injectors[host].boot_clock.shift_ns
+            late_ns = self._order[host].time_past_stop(report.process_ns + shift_ns, report.at.host_ns + shift_ns)
+        if "window_ns" in value:
+            value["window_ns"] = max(0, value["window_ns"] - late_ns)
+        return report.f, value, report.at.later(-late_ns)
 
     def record_group(self, report: GroupCreated) -> str:
         """Record the op `group`, if the group is new.  Returns why it cannot be recorded."""
@@ -314,6 +338,7 @@ class ReportOrder:
     def __init__(self) -> None:
         self._last_line_ns = -TIME_MAX
         self._stopped_ns: int | None = None
+        self._stops: deque[int] = deque(maxlen=RECENT_REPORTS_MAX)
         self._disk_read_ns = 0
         self._recent: list[tuple[int, int]] = []
         """The host's time and ours of the last reports, sorted by both."""
@@ -360,6 +385,12 @@ class ReportOrder:
     def on_stop(self, host_ns: int) -> None:
         """The process was gone then; what it wrote may still come."""
         self._stopped_ns = host_ns
+        self._stops.append(host_ns)
+
+    def time_past_stop(self, started_ns: int, host_ns: int) -> int:
+        """How far a time must move back to precede the stop of the process that began at `started_ns`."""
+        index = bisect.bisect(self._stops, started_ns)
+        return max(0, host_ns - (self._stops[index] - BEFORE_STOP_NS)) if index < len(self._stops) else 0
 
     def on_start(self) -> None:
         """The next line is the first one of another process."""

@@ -295,10 +295,12 @@ class UnreadableLine:
     Attributes:
         line: The line.  Truncate it if it may be long.
         why: Why it could not be parsed.
+        remedy: What the user should do, if the line shows that no run of this program can be judged.
     """
 
     line: str
     why: str
+    remedy: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -344,11 +346,13 @@ class CandidateReport:
         at: The latest time at which it may have happened.
         f: `act` if it did the leader's work, `lead` if it began a tenure, or `want` if it began to compete.
         fields: The op's value, such as `window_ns` and `token`.
+        process_ns: If it happened before a process exited, the `host_ns` at which that process started.
     """
 
     at: HostTime
     f: Literal["act", "lead", "want"]
     fields: Mapping[str, Any] = field(default_factory=dict)
+    process_ns: int | None = None
 
 
 ServerReport = (
@@ -395,6 +399,15 @@ class SupportsUnwrap(Protocol):
         Returns:
             The text in which the parser searches for a state, or "" if the line has none.
         """
+
+
+@runtime_checkable
+class SupportsPulses(Protocol):
+    """The `LogParser` of a candidate for a lease.  Its log has only some of its acts."""
+
+    @property
+    def pulses_path(self) -> str:
+        """A file that grows by a line several times a second while it acts, relative to `Node.directory`."""
 
 
 # ---- what a system promises ------------------------------------------------------------------------------------------
@@ -560,6 +573,8 @@ class Command:
         clck: The address and port at which the server answers the four-letter word `clck` with its own clocks.  Only
             Onethrone's server does.  With None, clock faults are verified without it.
         restart_s: Seconds after which it is started again when it exits by itself.  With None it stays down.
+        reader: A program that reads the server's output from a terminal, and writes to `output` in its place.  No
+            fault reaches it, and it lasts as long as the run.
     """
 
     argv: tuple[str, ...]
@@ -568,6 +583,7 @@ class Command:
     env: dict[str, str] = field(default_factory=dict)
     clck: tuple[str, int] | None = None
     restart_s: float | None = None
+    reader: tuple[str, ...] = ()
 
 
 class Lifecycle(Protocol):

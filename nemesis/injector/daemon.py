@@ -53,6 +53,8 @@ DISK_PERIOD_S = 0.5
 """Seconds between two scans for new folders with watched files."""
 STARVATION_PERIOD_S = 0.1
 """Seconds between two checks of whether the host is starved."""
+RESTART_PERIOD_S = 0.1
+"""Seconds between two checks for servers that are due to be restarted."""
 HEAL_AGAIN_S = 1.0
 """Seconds until faults that could not be undone are undone once more."""
 AHEAD_MAX_NS = 1_000_000_000
@@ -122,6 +124,7 @@ class Daemon:
         self.later(TAIL_PERIOD_S, self._read_tails)
         self.later(STARVATION_PERIOD_S, self._watch_starvation)
         self.later(DISK_PERIOD_S, self._watch_disks)
+        self.later(RESTART_PERIOD_S, self._restart_servers)
         try:
             while self.running:
                 self._run_once()
@@ -184,6 +187,12 @@ class Daemon:
     def _watch_disks(self) -> None:
         self.later(DISK_PERIOD_S, self._watch_disks)
         self.host.state_files.scan()
+
+    def _restart_servers(self) -> None:
+        self.later(RESTART_PERIOD_S, self._restart_servers)
+        for server in self.host.servers.values():
+            if server.should_run and server.restart_at is not None and server.restart_at <= time.monotonic():
+                self._drive(self.operations.restart(server), lambda verified: None)
 
     def _report_starvation(self) -> None:
         for event, fields in self.starvation.pop_events():

@@ -4,7 +4,7 @@ The model.  A request with a `fault` starts one, and an action applies it (`neme
 everything that the fault holds here, and verifies that.  Whatever a second fault holds too stays held.
 
     start       {"server": {"argv", "cwd", "env", "stdout", "stderr", "clock", "stop_s", "clck",
-                "step_down", "disk", "watch"}}
+                "step_down", "disk", "watch", "restart_s", "reader"}}
                 or none: as before
                 with {"booted": true}, what a power cut left of its "disk" is reported first
     attach      {"server": {"find", "start", "hold", "program", "what", "log"}}
@@ -129,6 +129,15 @@ class Operations:
         self.host.update_watchdog()
         self.host.volume.mount()
         return {"free_bytes": self.host.volume.free_bytes()}
+
+    def restart(self, server: ServerProcess) -> Operation:
+        """Start a server again that exited by itself.  If that fails, it is tried again later."""
+        try:
+            return (yield from self.host.bring_up(server))
+        except (Refused, OSError):
+            if server.proc is None:
+                server.plan_restart()
+            raise
 
     def end_servers(self, gracefully: bool) -> Operation:
         """Stop every server permanently."""

@@ -12,6 +12,10 @@ The rules:
 4.  After each end, and before any other start, the files are read in which the server persists epochs and votes
     (`disk`).  If the definition says `watch`, they are read while the server runs, too
     (`nemesis.injector.state_files`).
+5.  With `restart_s`, a server that exits by itself is started again, unless a fault or a `stop` comes first.  In a
+    crash loop the delay doubles, up to RESTART_MAX_S.
+6.  With `reader`, the server writes to a terminal (`nemesis.injector.terminal`).  ONETHRONE_STARTED_NS then tells it
+    when it was started, because its own clock may be skewed.
 """
 
 from __future__ import annotations
@@ -27,12 +31,16 @@ from typing import Any, Callable
 from onethrone.nemesis.injector import faketime, linux, state_files
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.terminal import Terminal
 
 Operation = Generator[float, None, dict[str, Any]]
 """An operation in progress: yields seconds to wait, returns what was verified."""
 
 DEFAULT_STOP_S = 10.0
 """Seconds between SIGTERM and SIGKILL."""
+BRIEF_LIFE_S, BRIEF_LIVES = 5.0, 20
+"""A crash loop is this many lives in a row, each shorter than this."""
+RESTART_MAX_S = 15.0
 
 
 class ServerProcess:
@@ -53,6 +61,11 @@ class ServerProcess:
         self.starts = 0
         self._requested_stop = ""
         self._last_code: int | None = None
+        self._terminal: Terminal | None = None
+        self._started_at = 0.0
+        self._brief_lives = 0
+        self.restart_at: float | None = None
+        """When to start it again, on the monotonic clock."""
         mode = definition.get("clock")
         self.clock = faketime.FakeClock(os.path.join(folder, "clock-" + self.name), mode) if mode else None
 
@@ -61,6 +74,7 @@ class ServerProcess:
     def start(self) -> Operation:
         """Raises Refused when the process does not come up."""
         self.should_run = True
+        self.restart_at = None
         if self.proc is not None:
             return {"pid": self.proc.pid, "already": True}
         if self.down:
@@ -79,13 +93,13 @@ class ServerProcess:
             self.clock.started(start)
         if self.paused:
             yield from self._stop_threads(proc)
-        if not linux.alive(proc):
+        if not linux.alive(proc) and not self._restarts:
             raise Refused("%s ended as soon as it was started: see its standard error" % self.name)
         return {"pid": proc.pid, "paused": bool(self.paused)}
 
     def kill(self, how: str) -> Operation:
         """SIGKILL, or SIGTERM and after `stop_s` SIGKILL; returns when the process is gone and reaped."""
-        proc = self.proc
+        proc, self.restart_at = self.proc, None
         if proc is None:
             return {"pid": None, "already": True}
         self._requested_stop = how
@@ -137,19 +151,37 @@ class ServerProcess:
     def end(self, how: str) -> Operation:
         """Stop the server permanently.  This is not a fault."""
         self.should_run = False
-        return (yield from self.kill(how))
+        try:
+            verified = yield from self.kill(how)
+        except Refused:
+            yield from self._close_terminal()
+            raise
+        yield from self._close_terminal()
+        return verified
 
     def release(self) -> bool:
         """Dispose of the server at once, because the injector exits.  Returns False if that failed."""
         if self.proc is not None:
             self._signal(self.proc, signal.SIGCONT)
             linux.kill(self.proc)
+        for wait_s in self._close_terminal():
+            time.sleep(wait_s)
         return True
+
+    def _close_terminal(self) -> Generator[float, None, None]:
+        terminal, self._terminal = self._terminal, None
+        if terminal is not None:
+            yield from terminal.close()
 
     # ---- the process -----------------------------------------------------------------------------------------------
 
     def reap(self) -> None:
         """Notice that the process has ended; called whenever a child may have."""
+        if self._terminal is not None and self._terminal.exit_code() is not None:
+            self._notify("reader-failed", server=self.name, code=self._terminal.exit_code())
+            self.should_run = False
+            for _ in self._close_terminal():
+                pass
         process = self._process
         if process is None or os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
             return
@@ -172,6 +204,19 @@ class ServerProcess:
             asked=requested or None,
         )
         self.report_disk()
+        if self._restarts and not requested:
+            self.plan_restart()
+
+    @property
+    def _restarts(self) -> bool:
+        return self.definition.get("restart_s") is not None
+
+    def plan_restart(self) -> None:
+        """The server has exited by itself, or could not be started."""
+        now, delay_s = time.monotonic(), self.definition["restart_s"]
+        self._brief_lives = self._brief_lives + 1 if now - self._started_at < BRIEF_LIFE_S else 0
+        backoff_s = delay_s * 2 ** min(max(0, self._brief_lives - BRIEF_LIVES), 20)
+        self.restart_at = now + max(delay_s, min(backoff_s, RESTART_MAX_S))
 
     def report_disk(self) -> None:
         """Report the files of `disk`, while no process runs."""
@@ -220,7 +265,7 @@ class ServerProcess:
             if time.monotonic() > until:
                 raise Refused("process %d is not stopped after SIGSTOP" % proc.pid)
             yield 0.001
-        if not linux.alive(proc):
+        if not linux.alive(proc) and not self._restarts:  # else the fault holds its successor
             raise Refused("process %d ended before it could be paused" % proc.pid)
 
     def _spawn(self) -> None:
@@ -229,18 +274,22 @@ class ServerProcess:
         for name in ("LD_PRELOAD", "SSH_CONNECTION", "SSH_CLIENT", "SSH_TTY"):
             environment.pop(name, None)
         environment.update(definition.get("env", {}))
-        if self.clock is not None:
-            self.clock.reset()
-            environment.update(self.clock.environment())
+        self._started_at = time.monotonic()
         try:
             with open(definition["stdout"], "ab") as stdout, open(definition["stderr"], "ab") as stderr:
+                if definition.get("reader"):
+                    self._terminal = self._terminal or Terminal(definition, environment, stdout)
+                    environment["ONETHRONE_STARTED_NS"] = str(time.monotonic_ns())
+                if self.clock is not None:
+                    self.clock.reset()
+                    environment.update(self.clock.environment())
                 self._process = subprocess.Popen(
                     definition["argv"],
                     cwd=definition.get("cwd") or None,
                     env=environment,
                     stdin=subprocess.DEVNULL,
-                    stdout=stdout,
-                    stderr=stderr,
+                    stdout=self._terminal.descriptor if self._terminal else stdout,
+                    stderr=self._terminal.descriptor if self._terminal else stderr,
                     start_new_session=True,
                 )
         except OSError as error:
@@ -269,6 +318,11 @@ def check_definition(definition: object) -> dict[str, Any]:
     disk = checked.setdefault("disk", [])
     if not isinstance(disk, list) or not all(isinstance(pattern, str) for pattern in disk):
         raise Refused("server: disk: has to be a list of paths")
+    reader, restart_s = checked.get("reader", []), checked.get("restart_s")
+    if not isinstance(reader, list) or not all(isinstance(word, str) for word in reader):
+        raise Refused("server: reader: has to be a list of strings")
+    if restart_s is not None and not (isinstance(restart_s, (int, float)) and 0 < restart_s <= 3600):
+        raise Refused("server: restart_s: %r is not a number above 0, and at most 3600" % (restart_s,))
     if checked.get("clock") not in (None, "monotonic", "wall"):
         raise Refused("server: clock: %r is none of monotonic, wall, null" % (checked["clock"],))
     return checked

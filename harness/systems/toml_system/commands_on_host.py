@@ -139,16 +139,21 @@ class Commands:
         """Whether the cluster has yet to be initialized."""
         return bool(self.config.get("init")) and not os.path.exists(self._initialized_file)
 
+    def environment(self) -> dict[str, str]:
+        return {**os.environ, "HOME": self.folder, **self.config.get("env", {})}
+
     def spawn(self, argv: list[str], **options: Any) -> subprocess.Popen[bytes]:
-        environment = {**os.environ, "HOME": self.folder}
+        environment = self.environment()
         options.setdefault("stdin", subprocess.DEVNULL)
         return subprocess.Popen(argv, cwd=self.folder, env=environment, umask=0o022, **self.credentials, **options)
 
-    def output(self, command: str, deadline_s: float) -> tuple[int, str | None]:
+    def output(
+        self, command: str, deadline_s: float, stderr: IO[bytes] | int = subprocess.STDOUT
+    ) -> tuple[int, str | None]:
         """Run a short command.  Returns its exit code and its output, which is None if it is incomplete."""
         argv = ["timeout", "-s", "KILL", f"{max(0.1, deadline_s):.3f}", "sh", "-c", command]
         try:
-            process = self.spawn(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True)
+            process = self.spawn(argv, stdout=subprocess.PIPE, stderr=stderr, start_new_session=True)
         except OSError:  # out of processes or memory, for example: the polling thread must survive
             return 127, None
         assert process.stdout is not None
@@ -266,17 +271,22 @@ def become_subreaper() -> None:
         ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 
-def other_processes() -> list[int]:
-    """The other processes in our group, and our children."""
-    pids = []
+def living_processes() -> list[tuple[int, int, int]]:
+    """The pid, the parent and the group of each other process."""
+    processes = []
     for name in os.listdir("/proc"):
         if name.isdigit() and int(name) != os.getpid():
             with contextlib.suppress(OSError, ValueError):
                 with open(f"/proc/{name}/stat", encoding="utf-8", errors="replace") as file:
                     state, parent, group = file.read().rpartition(")")[2].split()[:3]
-                if state != "Z" and (int(group) == os.getpgrp() or int(parent) == os.getpid()):
-                    pids.append(int(name))
-    return pids
+                if state != "Z":
+                    processes.append((int(name), int(parent), int(group)))
+    return processes
+
+
+def other_processes() -> list[int]:
+    """The other processes in our group, and our children."""
+    return [pid for pid, parent, group in living_processes() if group == os.getpgrp() or parent == os.getpid()]
 
 
 def signal_others(signum: int) -> None:

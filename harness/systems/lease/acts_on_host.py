@@ -1,0 +1,281 @@
+"""Reads a candidate's lines on its host: dates its acts, and folds them.  Standard library only, Python 3.9.
+
+The model.  A line appeared between the last time that its file was seen empty and the time that it was read.  A reader
+that stalls only widens that window.  All times are nanoseconds on the host's true monotonic clock.
+
+    lines  ->  Contract  ->  Dater  ->  Folder  ->  records in the log  ->  `acts.CandidateLogParser`
+
+The rules:
+
+1.  An act lies between the earliest time of the previous contract line and the latest time of its own.  A candidate may
+    be paused between its check of the lease and its line, so the line's own time proves nothing.
+2.  Acts that arrive in one burst may have waited in a buffer.  Their windows all reach back to before the burst.
+3.  Output is buffered if large bursts come with nothing but silence around them.  That is reported, and from then on
+    every window of that process reaches back to where its output was last steady.
+4.  An act is folded away unless it is among the first three after a change, the last before one, or the first in 30 s.
+    A change is a start, an exit, a `lead`, a `want`, another token, or a silence.
+
+>>> records = []
+>>> folder = Folder(lambda **record: records.append(record), lease_s=4)
+>>> for tenth in range(1, 11):
+...     folder.add(Event("act", (tenth - 1) * SECOND // 10, tenth * SECOND // 10))
+>>> folder.tick(3 * SECOND)
+>>> [(record["until_ns"] / SECOND, record.get("folded", 0)) for record in records]
+[(0.1, 0), (0.2, 0), (0.3, 0), (1.0, 6)]
+"""
+
+from __future__ import annotations
+
+import collections
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any, Callable, NamedTuple
+
+SECOND = 1_000_000_000
+KINDS = ("want", "lead", "act")
+"""In the order in which they happen, if one line is several of them."""
+WORDS = {
+    "want": [r"^\s*WANT\s*$"],
+    "lead": [r"^\s*LEAD(?:\s+(?P<token>\S.*?))?\s*$"],
+    "act": [r"^\s*ACT(?:\s+(?P<token>\S.*?))?\s*$"],
+}
+"""The contract's words, as patterns."""
+MATCHED_MAX = 4096
+"""Maximum number of characters of a line that patterns see."""
+QUOTED_MAX = 300
+"""Maximum number of characters of a line that a record quotes."""
+
+FIRST_ACTS = 3
+"""Number of acts that are recorded after a change."""
+RECORD_EVERY_NS = 30 * SECOND
+PACE_GAPS = 16
+"""Number of recent gaps between acts that show a candidate's pace."""
+PULSE_NS = SECOND // 10
+"""Minimum time between two pulses, which tell the controller that the candidate still acts."""
+
+BURST_GAP_NS = SECOND // 500
+"""Lines that arrive closer together than this are one burst."""
+BURST_MAX_NS = SECOND // 10
+"""A buffer is emptied faster than this.  A longer burst is a fast loop, or a stall of the reader."""
+BURST_ACTS = 4
+"""Minimum number of acts in a burst that looks like a buffer."""
+FIRST_BURST_ACTS = 50
+"""Minimum number of acts in a burst that proves buffering alone, if there has never been a steady act."""
+QUIET_NS = SECOND // 2
+"""The silence after such a burst."""
+
+_ESCAPES = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[ -/]*[0-~])")
+_INTEGER = re.compile(r"-?[0-9]{1,100}|0[xX][0-9a-fA-F]{1,100}")
+
+Emit = Callable[..., None]
+"""Writes a record with these fields."""
+
+
+class Event(NamedTuple):
+    """An act, a `lead` or a `want`, which happened between two times."""
+
+    kind: str
+    since_ns: int
+    until_ns: int
+    token: int | None = None
+    line: str = ""
+
+
+def plain(line: str) -> str:
+    """A line without colors and other escape sequences, and without carriage returns at its ends."""
+    return (_ESCAPES.sub("", line) if "\x1b" in line else line).strip("\r")
+
+
+def is_integer(text: str) -> bool:
+    return _INTEGER.fullmatch(text) is not None
+
+
+def parse_token(text: str | None) -> int | None:
+    """A fencing token, if there is one.  Raises ValueError."""
+    if not text:
+        return None
+    token = int(text, 16 if text[:2] in ("0x", "0X") else 10) if is_integer(text) else None
+    if token is None or not -(1 << 63) <= token < 1 << 64:
+        raise ValueError(f"its token {text[:40]!r} is not an integer of at most 64 bits")
+    return token
+
+
+class Contract:
+    """Finds the events in a line."""
+
+    def __init__(self, patterns: Mapping[str, Sequence[str]]) -> None:
+        self._patterns = [(kind, re.compile(text, re.ASCII)) for kind in KINDS for text in patterns.get(kind, ())]
+
+    def match(self, line: str) -> dict[str, int | None]:
+        """The token of each kind of event in a `plain` line.  Raises ValueError if a token is malformed."""
+        tokens: dict[str, int | None] = {}
+        for kind, pattern in self._patterns:
+            match = None if kind in tokens else pattern.search(line, 0, MATCHED_MAX)
+            if match:
+                tokens[kind] = parse_token(match.groupdict().get("token"))
+        return tokens
+
+
+class Folder:
+    """Records events, and leaves out the acts that say nothing new (rule 4)."""
+
+    def __init__(self, emit: Emit, lease_s: float) -> None:
+        self._emit = emit
+        self._lease_ns = round(lease_s * SECOND)
+        self._gaps: collections.deque[int] = collections.deque([0] * PACE_GAPS, PACE_GAPS)
+        self._last: Event | None = None
+        """The latest act of this process, or of the probe."""
+        self._held: Event | None = None
+        """That act, while it is neither recorded nor folded."""
+        self._to_record = FIRST_ACTS
+        self._recorded_ns = 0
+        self._folded = self._gap_ns = 0
+        self._wants = False
+        """Whether the latest event is a `want`, which a program may repeat at each attempt."""
+
+    def add(self, event: Event) -> None:
+        if event.kind == "act":
+            self._add_act(event)
+        elif not (self._wants and event.kind == "want"):
+            self._change()
+            self._record(event)
+        self._wants = event.kind == "want"
+
+    def tick(self, now_ns: int) -> None:
+        """No act has arrived until now."""
+        if self._held is not None and self._is_silence(now_ns - self._held.until_ns):
+            self._change(last=True)
+
+    def interrupt(self) -> None:
+        """A process has started or exited, or the run ends."""
+        self._change()
+        self._wants = False
+
+    def _add_act(self, act: Event) -> None:
+        last, self._last = self._last, act
+        if last is not None:
+            gap_ns = act.until_ns - last.until_ns
+            if act.token != last.token or self._is_silence(gap_ns):
+                self._change()
+            self._gaps.append(gap_ns)
+        if self._held is not None:
+            self._folded += 1
+            self._gap_ns = max(self._gap_ns, self._held.until_ns - self._held.since_ns)
+        self._held = act
+        if self._to_record or act.until_ns - self._recorded_ns >= RECORD_EVERY_NS:
+            self._to_record = max(0, self._to_record - 1)
+            self._release()
+
+    def _is_silence(self, gap_ns: int) -> bool:
+        """Whether the gap is long for the lease, and for a pace that three recent gaps have shown."""
+        if gap_ns <= min(self._lease_ns // 4, SECOND):
+            return False
+        return gap_ns > min(2 * sorted(self._gaps)[-3], self._lease_ns, RECORD_EVERY_NS)
+
+    def _change(self, **fields: Any) -> None:
+        self._release(**fields)
+        self._to_record = FIRST_ACTS
+
+    def _release(self, **fields: Any) -> None:
+        if self._held is not None:
+            if self._folded:
+                fields.update(folded=self._folded, gap_ns=self._gap_ns)
+            self._record(self._held, **fields)
+            self._recorded_ns = self._held.until_ns
+            self._held, self._folded, self._gap_ns = None, 0, 0
+
+    def _record(self, event: Event, **fields: Any) -> None:
+        if event.token is not None:
+            fields["token"] = event.token
+        quote = {"line": event.line[:QUOTED_MAX]} if event.line and event.kind == "act" else {}
+        self._emit(f=event.kind, **quote, **fields, since_ns=event.since_ns, until_ns=event.until_ns)
+
+
+class Dater:
+    """Turns the times at which lines appeared into the windows of their events (rules 1 to 3).
+
+    Args:
+        folder: Receives the events, a burst at a time.
+        emit: Receives the record that output is buffered.
+        on_act: Called with the time of acts that are not suspected of having been buffered.
+    """
+
+    def __init__(self, folder: Folder, emit: Emit, on_act: Callable[[int], None]) -> None:
+        self._folder = folder
+        self._emit = emit
+        self._on_act = on_act
+        self._burst: list[Event] = []
+        self._floor_ns = 0
+        """No later event happened before this time."""
+        self._suspect: tuple[int, Event] | None = None
+        """The number of acts in the latest burst and its last line, if it was large and nothing has followed it."""
+        self._after_large = False
+        self._large_ns = self._before_large_ns = 0
+        """The earliest times of the latest large burst, and of the one before it."""
+        self._isolated = 0
+        """Number of large bursts in a row that were followed by silence."""
+        self._was_steady = False
+        self._buffered = False
+
+    def start(self, started_ns: int) -> None:
+        """A new process prints from now on."""
+        self.flush()
+        self._floor_ns, self._suspect, self._isolated = started_ns, None, 0
+        self._after_large = self._buffered = False
+
+    def add(self, event: Event) -> None:
+        """The times of the event are those at which its line appeared."""
+        if self._burst and (
+            event.until_ns - self._burst[-1].until_ns > BURST_GAP_NS
+            or event.until_ns - self._burst[0].until_ns > BURST_MAX_NS
+        ):
+            self.flush()
+        if (
+            self._suspect is not None
+        ):  # no silence followed: a loop with several acts in a round, or one that catches up
+            self._mark_steady(self._before_large_ns, event.until_ns)
+            self._suspect, self._isolated = None, 0
+        self._burst.append(event)
+
+    def tick(self, now_ns: int) -> None:
+        """No line has arrived until now."""
+        if self._burst and now_ns - self._burst[-1].until_ns > BURST_GAP_NS:
+            self.flush()
+        if self._suspect is not None and now_ns - self._suspect[1].until_ns > QUIET_NS:
+            (acts, last), self._suspect = self._suspect, None
+            self._isolated += 1
+            if not self._buffered and (self._isolated > 1 or (acts >= FIRST_BURST_ACTS and not self._was_steady)):
+                self._buffered = True
+                self._emit(buffered=acts, line=last.line[:QUOTED_MAX])
+
+    def flush(self) -> None:
+        """Date the lines of the present burst."""
+        burst, self._burst = self._burst, []
+        if not burst:
+            return
+        acts = sum(event.kind == "act" for event in burst)
+        large = acts >= BURST_ACTS and burst[-1].until_ns - burst[0].since_ns < BURST_MAX_NS
+        # A buffer's last line may be cut in two, so what follows a large burst may be as old as the burst.
+        doubted = large or self._buffered or self._after_large
+        for event in burst:
+            self._date(event, alone=acts <= 1 and not doubted)
+        self._after_large = large
+        if large:
+            self._suspect = acts, burst[-1]
+            self._before_large_ns, self._large_ns = self._large_ns, burst[0].since_ns
+        elif acts:
+            self._isolated = 0
+            self._mark_steady(burst[0].since_ns, burst[-1].until_ns)
+
+    def _mark_steady(self, floor_ns: int, acted_ns: int) -> None:
+        if not self._buffered:
+            self._floor_ns = max(self._floor_ns, floor_ns)
+            self._was_steady = True
+            self._on_act(acted_ns)
+
+    def _date(self, event: Event, *, alone: bool) -> None:
+        """A candidate prints `want` and `lead` before what they announce, and `act` after it."""
+        own_ns = max(self._floor_ns, event.since_ns)
+        self._folder.add(event._replace(since_ns=own_ns if alone and event.kind != "act" else self._floor_ns))
+        if alone:
+            self._floor_ns = own_ns

@@ -1,0 +1,104 @@
+"""A candidate for a lease on one host: its files, its command, and the parser of its log.
+
+`candidate_on_host` runs it there.  docs/leases.md, "The contract", says what it has to print.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from onethrone.harness.systems.interface import Command, Node
+from onethrone.harness.systems.lease import acts, acts_on_host, candidate_on_host
+from onethrone.harness.systems.toml_system import commands_on_host
+from onethrone.harness.systems.toml_system.log import LOG
+from onethrone.nemesis.injector.processes import DEFAULT_STOP_S
+
+CONFIGURATION = "commands.json"
+_PROGRAMS = (candidate_on_host, acts_on_host, commands_on_host)
+
+
+@dataclass(frozen=True)
+class CandidateSpec:
+    """What to run as a candidate, with all placeholders filled in.  Commands are for `sh`, and run in `data/`.
+
+    Attributes:
+        start: The command that runs the candidate in the foreground.
+        user: The user that runs all commands, where we are root.
+        env: Variables for all commands.
+        files: The files of the working directory, by path.  They are executable.
+        patterns: The alternatives for `act`, `lead`, `want` and `error`; `acts.pattern_problems` checks one.  Any of
+            the first three keys that is missing keeps the contract's word, unless there is a probe.
+        probe: A command that exits with 0 if this host acts.  It replaces the lines of acts.
+        probe_every_s: Seconds from the start of one probe to the start of the next.
+        lease_s: The duration of the lease.
+        log_files: Files that are read like the candidate's output.
+        probe_deadline_s: Seconds after which a probe is killed.  It then counts as no act.
+        cleanup: A command that runs when the run ends, to remove what a killed candidate left, such as an address.
+        restart_s: Seconds after which a candidate that has exited is started again.
+    """
+
+    start: str
+    user: str = "nobody"
+    env: Mapping[str, str] = field(default_factory=dict)
+    files: Mapping[str, str | bytes] = field(default_factory=dict)
+    patterns: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    probe: str = ""
+    probe_every_s: float = 0.2
+    lease_s: float = 10.0
+    log_files: Sequence[str] = ()
+    probe_deadline_s: float = commands_on_host.POLL_DEADLINE_S
+    cleanup: str = ""
+    restart_s: float = 1.0
+
+
+class Candidate:
+    """The parts of `System` and `Lifecycle` for the host of one candidate."""
+
+    def __init__(self, spec: CandidateSpec, node: Node) -> None:
+        self.spec = spec
+        self._directory = node.directory
+
+    def files(self) -> dict[str, bytes]:
+        spec = self.spec
+        configuration = {
+            **{key: getattr(spec, key) for key in ("start", "user", "lease_s", "cleanup")},
+            **{key: getattr(spec, key) for key in ("probe", "probe_every_s", "probe_deadline_s")},
+            "env": dict(spec.env),
+            "files": {name: _text(content) for name, content in spec.files.items()},
+            "log_files": list(spec.log_files),
+            "patterns": self._host_patterns(),
+            "stop_s": DEFAULT_STOP_S,
+        }
+        programs = [Path(str(module.__file__)) for module in _PROGRAMS]
+        return {path.name: path.read_bytes() for path in programs} | {CONFIGURATION: json.dumps(configuration).encode()}
+
+    def _host_patterns(self) -> dict[str, list[str]]:
+        patterns = {} if self.spec.probe else dict(acts_on_host.WORDS)
+        for kind in ("want", "lead") if self.spec.probe else acts_on_host.KINDS:
+            if self.spec.patterns.get(kind):
+                patterns[kind] = [acts.for_host(pattern.strip("\n")) for pattern in self.spec.patterns[kind]]
+        return patterns
+
+    def command(self) -> Command:
+        directory = self._directory
+        program = ("python3", "-B", f"{directory}/candidate_on_host.py", f"{directory}/{CONFIGURATION}")
+        return Command(
+            (*program, "run"), directory, f"{directory}/{LOG}", restart_s=self.spec.restart_s, reader=(*program, "read")
+        )
+
+    def logs(self) -> tuple[str, ...]:
+        return (LOG,)
+
+    def log_parser(self) -> acts.CandidateLogParser:
+        return acts.CandidateLogParser(self.spec.patterns.get("error", ()), probed=bool(self.spec.probe))
+
+    def unsupported_faults(self) -> Mapping[str, str]:
+        return {"clock": "the clock of a candidate cannot be skewed"}
+
+
+def _text(content: str | bytes) -> str:
+    """Bytes that are not UTF-8 are escaped, so that JSON can carry them."""
+    return content if isinstance(content, str) else content.decode(errors="surrogateescape")

@@ -1,0 +1,494 @@
+"""Runs a candidate for a lease on its host, and records its acts.  Standard library only, Python 3.9.
+
+    python3 candidate_on_host.py commands.json run      the injector's server: one life of the candidate
+    python3 candidate_on_host.py commands.json read     the injector's reader: lasts as long as the run
+
+The model.  Faults signal the server's process group.  The candidate is in that group, and what observes it is not.
+
+    injector
+      reader             owns the terminal and `server.log`, stamps and folds the lines, and runs the probe
+      stand-in           the leader of the group; exits with the candidate's code
+        keeper           in a group of its own; adopts the daemons that the candidate leaves behind
+          sh -c START    in the stand-in's group
+
+The reader copies the candidate's lines to `server.log`, except for acts, and logs its own records after PREFIX:
+
+    {"started": 4711, "at_ns": 100}                                     a new process
+    {"f": "act", "token": 7, "since_ns": 100, "until_ns": 300}          also `lead` and `want` (`acts_on_host`)
+    {"exited": 1}                                                       later lines come from what it left behind
+    {"probe": 1, "output": "..."}                                       the probe's exit code has changed
+    {"unreadable": "why", "line": "..."}, {"buffered": 1024, "line": "..."}, {"error": "..."}
+
+The rules:
+
+1.  A kill or a pause loses no line, and stops no probe.
+2.  No process of the group outlives the candidate.  If SIGTERM ends a wrapper, the others get the time to resign.
+3.  Daemons outside the group go on until the run ends.  The reader then closes the terminal, as its death would, and
+    each keeper ends its daemons.  The reader also ends when the injector dies.
+4.  Above LOG_MAX bytes the log takes only records, and above RECORDS_MAX nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import json
+import os
+import select
+import signal
+import stat
+import sys
+import tempfile
+import threading
+import time
+import traceback
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, Callable, NamedTuple, NoReturn
+
+if TYPE_CHECKING or __package__:
+    from onethrone.harness.systems.lease import acts_on_host as acts
+    from onethrone.harness.systems.toml_system import commands_on_host as common
+else:
+    import acts_on_host as acts
+    import commands_on_host as common
+
+PULSES = "pulses"
+"""A file that grows by an empty line several times a second, while the candidate acts."""
+KEEPERS_LOCK = "keepers.lock"
+MARK = b"\0" + common.PREFIX.encode()
+"""Precedes what the stand-in and the keeper tell the reader.  They use the terminal, which keeps the order."""
+TICK_S = 0.02
+"""Maximum seconds between two reads.  A window may be this much too wide."""
+LINE_MAX = 64 << 10
+"""Maximum number of bytes in a line.  A longer one is split."""
+READS_MAX = 64
+"""Maximum number of reads of one file before the others get their turn."""
+RECORDS_MAX = common.LOG_MAX + (64 << 20)
+UNREADABLE_MAX = 100
+"""Maximum number of malformed lines that are recorded."""
+END_S = 4.0
+"""Maximum seconds that the reader waits for the keepers, and for `cleanup`."""
+ENVIRONMENT = {"TERM": "dumb", "NO_COLOR": "1", "PAGER": "cat"}
+"""Asks programs for plain lines, although they have a terminal."""
+
+
+# ---- processes -------------------------------------------------------------------------------------------------------
+
+
+class Process(NamedTuple):
+    pid: int
+    parent: int
+    group: int
+
+
+def descendants() -> list[Process]:
+    """The living processes that descend from this one."""
+    children: dict[int, list[Process]] = {}
+    for pid, parent, group in common.living_processes():
+        children.setdefault(parent, []).append(Process(pid, parent, group))
+    family = children.pop(os.getpid(), [])
+    for process in family:
+        family += children.pop(process.pid, [])
+    return family
+
+
+def signal_all(processes: list[Process], *signums: int) -> None:
+    for process in processes:
+        for signum in signums:
+            with contextlib.suppress(OSError):
+                os.kill(process.pid, signum)
+
+
+def rounds(seconds: float) -> Iterator[None]:
+    """Repeats a loop for about this long.  It reads no clock, because a fault may have frozen the candidate's."""
+    for _ in range(round(seconds / TICK_S)):
+        yield
+        select.select([], [], [], TICK_S)
+
+
+def kill_all(find: Callable[[], list[Process]]) -> None:
+    """Kill until none is left, since they may fork meanwhile."""
+    for _ in rounds(1):
+        processes = find()
+        if not processes:
+            return
+        signal_all(processes, signal.SIGKILL)
+
+
+def fork(task: Callable[[], object]) -> int:
+    pid = os.fork()
+    if pid == 0:
+        try:
+            task()
+        except BaseException:  # noqa: BLE001 - the child must never return into its parent's code
+            traceback.print_exc()
+        finally:
+            os._exit(127)
+    return pid
+
+
+def tell_reader(**fields: Any) -> None:
+    with contextlib.suppress(OSError):
+        os.write(1, MARK + json.dumps(fields).encode() + b"\n")
+
+
+# ---- one life of the candidate ---------------------------------------------------------------------------------------
+
+
+class Life:
+    """The stand-in, the keeper and the candidate's process before its `exec`.  Each is a fork of the one before."""
+
+    def __init__(self, commands: common.Commands) -> None:
+        self._commands = commands
+        self._group = os.getpgrp()
+        self._from_stand_in, self._to_keeper = os.pipe()
+        self._from_keeper, self._to_stand_in = os.pipe()
+
+    def run(self) -> int:
+        """The stand-in.  It lets the candidate go only from inside the group, so no signal can miss it."""
+        tell_reader(started=os.getpid(), at_ns=int(os.environ.pop("ONETHRONE_STARTED_NS")))
+        keeper = fork(self._keep)
+        os.close(self._to_stand_in)
+        os.setpgid(keeper, keeper)
+        os.kill(keeper, signal.SIGCONT)  # a pause may have caught it on its way out
+        os.write(self._to_keeper, b"1")
+        if os.read(self._from_keeper, 1):
+            os.write(self._to_keeper, b"2")
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+        return (os.read(self._from_keeper, 1) or b"\1")[0]
+
+    def _keep(self) -> NoReturn:
+        os.close(self._to_keeper)
+        if not os.read(self._from_stand_in, 1):
+            os._exit(0)
+        fcntl.flock(open_lock(self._commands), fcntl.LOCK_SH)
+        common.become_subreaper()
+        wakeup, on_signal = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        signal.set_wakeup_fd(on_signal, warn_on_full_buffer=False)
+        signal.signal(signal.SIGCHLD, lambda *_: None)
+        candidate = fork(self._execute)
+        events = select.poll()
+        events.register(wakeup, select.POLLIN)
+        events.register(1, 0)  # only its hangup
+        with contextlib.suppress(ChildProcessError):  # nothing is left to keep
+            while all(descriptor == wakeup for descriptor, _ in events.poll()):
+                os.read(wakeup, 4096)
+                self._reap(candidate)
+            signal_all(descendants(), signal.SIGTERM, signal.SIGCONT)
+            for _ in rounds(common.LINGER_S):
+                self._reap(0)
+            kill_all(descendants)
+            self._reap(0)
+        os._exit(0)
+
+    def _reap(self, candidate: int) -> None:
+        """Raises ChildProcessError when we have no children."""
+        for pid, status in iter(lambda: os.waitpid(-1, os.WNOHANG), (0, 0)):
+            if pid == candidate:
+                code = os.waitstatus_to_exitcode(status)
+                self._on_exit(code if code >= 0 else 128 - code)
+
+    def _on_exit(self, code: int) -> None:
+        def group() -> list[Process]:
+            return [process for process in descendants() if process.group == self._group]
+
+        if code == 128 + signal.SIGTERM:
+            for _ in rounds(self._commands.config["stop_s"]):
+                if not group():
+                    break
+        kill_all(group)
+        tell_reader(exited=code)
+        with contextlib.suppress(OSError):  # a fault has killed the stand-in
+            os.write(self._to_stand_in, bytes([code]))
+
+    def _execute(self) -> None:
+        commands = self._commands
+        signal.set_wakeup_fd(-1)
+        try:
+            os.setpgid(0, self._group)
+            os.write(self._to_stand_in, b"1")
+        except OSError:  # a fault has killed the stand-in
+            return
+        if not os.read(self._from_stand_in, 1):
+            return
+        for signum in (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP):  # Python and the injector ignore these
+            signal.signal(signum, signal.SIG_DFL)
+        os.umask(0o022)
+        os.chdir(commands.folder)
+        if commands.credentials:
+            os.setgroups([])
+            os.setgid(commands.credentials["group"])
+            os.setuid(commands.credentials["user"])
+        # With the trap, the shell waits for its command after SIGTERM, and exits with that command's code.
+        script = f"trap exit TERM; {commands.config['start']}"
+        os.execvpe("sh", ["sh", "-c", script], commands.environment())
+
+
+def open_lock(commands: common.Commands) -> int:
+    """Each keeper holds this lock, so the reader can wait for all of them."""
+    return os.open(os.path.join(commands.base, KEEPERS_LOCK), os.O_RDWR | os.O_CREAT, 0o600)
+
+
+def run(commands: common.Commands) -> int:
+    if not os.path.exists(commands.pid_file):
+        commands.create_files()
+        commands.mark_running()
+    commands.chown(1)  # a candidate may open /dev/stdout again
+    return Life(commands).run()
+
+
+# ---- the reader ------------------------------------------------------------------------------------------------------
+
+
+class Source:
+    """The terminal.  It gives each line with the times between which it appeared."""
+
+    def __init__(self, descriptor: int = -1) -> None:
+        self._descriptor = descriptor
+        self.empty_ns = 0
+        """When it was last seen empty."""
+        self._partial, self._partial_ns = b"", 0
+
+    def lines(self) -> Iterator[tuple[bytes, int, int]]:
+        for _ in range(READS_MAX):
+            before_ns = time.monotonic_ns()
+            data = self._read()
+            if not data:
+                self.empty_ns = before_ns
+                return
+            until_ns = time.monotonic_ns()
+            since_ns = self._partial_ns if self._partial else self.empty_ns
+            *lines, self._partial = (self._partial + data).split(b"\n")
+            if len(self._partial) > LINE_MAX:
+                lines, self._partial = [*lines, self._partial], b""
+            for line in lines:
+                yield line, since_ns, until_ns
+                since_ns = self.empty_ns
+            self._partial_ns = since_ns
+
+    def _read(self) -> bytes:
+        try:
+            return os.read(self._descriptor, LINE_MAX)
+        except OSError:
+            return b""
+
+
+class FileSource(Source):
+    """A log file of the candidate's own.  It may appear late, and be replaced or truncated."""
+
+    def __init__(self, path: str, user: int | None) -> None:
+        super().__init__()
+        self._path = path
+        self._user = user
+        if self._open():
+            os.lseek(self._descriptor, 0, os.SEEK_END)
+
+    def _read(self) -> bytes:
+        return super()._read() or (super()._read() if self._is_replaced() and self._open() else b"")
+
+    def _is_replaced(self) -> bool:
+        try:
+            named, opened = os.stat(self._path), os.fstat(self._descriptor)
+            return not os.path.samestat(named, opened) or opened.st_size < os.lseek(self._descriptor, 0, os.SEEK_CUR)
+        except OSError:
+            return True
+
+    def _open(self) -> bool:
+        """We may be root, so we open only what the candidate's user could read."""
+        try:
+            descriptor = os.open(self._path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
+        except OSError:
+            return False
+        status = os.fstat(descriptor)
+        usable = stat.S_ISREG(status.st_mode) and bool(
+            self._user in (None, 0, status.st_uid) or status.st_mode & stat.S_IROTH
+        )
+        if usable:
+            descriptor, self._descriptor = self._descriptor, descriptor
+        if descriptor >= 0:
+            os.close(descriptor)
+        return usable
+
+
+class Reader:
+    """Turns what the candidate prints, and what its probe finds, into `server.log`."""
+
+    def __init__(self, commands: common.Commands) -> None:
+        config = commands.config
+        self._commands = commands
+        self._contract = acts.Contract(config["patterns"])
+        self._folder = acts.Folder(self._record, config["lease_s"])
+        self._dater = acts.Dater(self._folder, self._record, self._pulse)
+        paths = [os.path.join(commands.folder, name) for name in config["log_files"]]
+        self._sources = [*(FileSource(path, commands.credentials.get("user")) for path in paths), Source(0)]
+        self._pulses = os.open(os.path.join(commands.base, PULSES), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
+        self._pulse_ns = 0
+        self._output: list[bytes] = []
+        self._size = os.fstat(1).st_size
+        self._unreadable = 0
+        self._lock = threading.Lock()
+        """Held by whichever of the main thread and the probe's uses any of the above."""
+        self._started = threading.Event()
+        self._ending = False
+
+    def run(self) -> None:
+        injector = int(os.environ.pop("ONETHRONE_INJECTOR"))
+        signal.signal(signal.SIGTERM, lambda *_: setattr(self, "_ending", True))
+        os.set_blocking(0, False)
+        if self._commands.config["probe"]:
+            threading.Thread(target=self._probe_forever, daemon=True).start()
+        try:
+            while not self._ending and os.getppid() == injector:
+                select.select([0], [], [], TICK_S)
+                with self._lock:
+                    self._read()
+            self._lock.acquire()  # for good: the probe records and starts nothing more
+            self._read()
+            self._dater.flush()
+            self._folder.interrupt()
+            self._write()
+        finally:
+            self._clean_up()
+
+    def _read(self) -> None:
+        for source in self._sources:
+            for line, since_ns, until_ns in source.lines():
+                text, mark, message = line.partition(MARK)
+                if not mark:
+                    self._on_line(line, since_ns, until_ns)
+                    continue
+                if text:  # it has no end, so its token may be cut short
+                    self._copy(text)
+                self._on_message(message)
+        quiet_ns = min(source.empty_ns for source in self._sources)
+        self._dater.tick(quiet_ns)
+        self._folder.tick(quiet_ns)
+        self._write()
+
+    def _on_message(self, text: bytes) -> None:
+        try:
+            message = json.loads(text)
+        except ValueError:
+            return
+        if "exited" in message:
+            for source in self._sources[:-1]:
+                for line in source.lines():
+                    self._on_line(*line)
+        self._dater.flush()
+        self._folder.interrupt()
+        self._record(**message)
+        if "started" in message:
+            self._dater.start(message["at_ns"])
+            self._started.set()
+
+    def _on_line(self, line: bytes, since_ns: int, until_ns: int) -> None:
+        text = acts.plain(line.decode("utf-8", "replace"))
+        try:
+            tokens = self._contract.match(text)
+        except ValueError as error:
+            self._on_unreadable(text, error)
+            return
+        if list(tokens) != ["act"]:
+            self._copy(line)
+        for kind, token in tokens.items():
+            self._dater.add(acts.Event(kind, since_ns, until_ns, token, text))
+
+    def _on_unreadable(self, text: str, error: ValueError) -> None:
+        self._unreadable += 1
+        if self._unreadable <= UNREADABLE_MAX:
+            self._record(unreadable=str(error), line=text[: acts.QUOTED_MAX])
+
+    # ---- the probe ---------------------------------------------------------------------------------------------------
+
+    def _probe_forever(self) -> None:
+        config, last_code = self._commands.config, None
+        self._started.wait()
+        while not self._ending:
+            with tempfile.TemporaryFile(dir=self._commands.base) as errors:
+                since_ns = time.monotonic_ns()
+                code, output = self._commands.output(config["probe"], config["probe_deadline_s"], stderr=errors)
+                with self._lock:
+                    if code != last_code:
+                        said = (output or "") + os.pread(errors.fileno(), common.QUOTED_MAX, 0).decode(errors="replace")
+                        self._record(probe=code, output=said.strip()[: common.QUOTED_MAX])
+                    if code == 0:
+                        self._on_probed_act((output or "").strip(), since_ns)
+                    self._write()
+            last_code = code
+            time.sleep(max(0.01, config["probe_every_s"] - (time.monotonic_ns() - since_ns) / 1e9))
+
+    def _on_probed_act(self, output: str, since_ns: int) -> None:
+        """Output that is not a number is no token: commands print all sorts of things."""
+        try:
+            token = acts.parse_token(output) if acts.is_integer(output) else None
+        except ValueError as error:
+            self._on_unreadable(output, error)
+            return
+        until_ns = time.monotonic_ns()
+        self._folder.add(acts.Event("act", since_ns, until_ns, token))
+        self._pulse(until_ns)
+
+    # ---- output ------------------------------------------------------------------------------------------------------
+
+    def _copy(self, line: bytes) -> None:
+        """Log a line of the candidate, in a form that cannot pass for a record."""
+        if self._size <= common.LOG_MAX:
+            text = line.rstrip(b"\r").decode("utf-8", "replace")
+            self._append(f" {text}" if text.startswith(common.PREFIX) else text)
+            if self._size > common.LOG_MAX:
+                self._record(error=f"the log is over {common.LOG_MAX >> 20} MB, so further output is discarded")
+
+    def _record(self, **fields: Any) -> None:
+        if self._size <= RECORDS_MAX:
+            self._append(common.PREFIX + json.dumps(fields))
+            if self._size > RECORDS_MAX:
+                why = f"the log is over {RECORDS_MAX >> 20} MB, so further acts are not recorded"
+                self._append(common.PREFIX + json.dumps({"unreadable": why}))
+
+    def _append(self, text: str) -> None:
+        self._output.append(f"{text}\n".encode())
+        self._size += len(self._output[-1])
+
+    def _write(self) -> None:
+        data, self._output = b"".join(self._output), []
+        while data:
+            data = data[os.write(1, data) :]
+
+    def _pulse(self, acted_ns: int) -> None:
+        if acted_ns - self._pulse_ns >= acts.PULSE_NS:
+            self._pulse_ns = acted_ns
+            self._write()  # first the acts themselves
+            os.write(self._pulses, b"\n")
+
+    def _clean_up(self) -> None:
+        """Rule 3."""
+        os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+        kill_all(descendants)
+        lock = open_lock(self._commands)
+        for _ in rounds(END_S):
+            with contextlib.suppress(BlockingIOError):
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                break
+        if self._commands.config["cleanup"] and self._started.is_set():
+            code, output = self._commands.output(self._commands.config["cleanup"], END_S)
+            if code != 0:
+                common.log_event(
+                    error=f"`cleanup` failed with exit code {code}: {(output or '')[-common.QUOTED_MAX :]}"
+                )
+
+
+def main(config_path: str, role: str) -> int:
+    try:
+        commands = common.Commands(config_path)
+    except KeyError as error:
+        print(f"error: the candidate runs as a user that this host does not have: {error}", flush=True)
+        return 1
+    commands.config["env"] = {**ENVIRONMENT, **commands.config["env"]}
+    if role == "run":
+        return run(commands)
+    Reader(commands).run()
+    return 0
+
+
+if __name__ == "__main__":
+    os._exit(main(*sys.argv[1:]))  # the probe's thread may be in the middle of a command
