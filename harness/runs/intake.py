@@ -161,7 +161,10 @@ class Intake:
     def _record_line(self, host: str, line: str) -> str:
         """Returns why a part of the line could not be recorded; "" if all of it was."""
         try:
-            ops = [self._to_op(host, report) for report in self.parsers[host].parse(line)]
+            ops = [
+                self._candidate_op(host, report) if isinstance(report, CandidateReport) else self._to_op(host, report)
+                for report in self.parsers[host].parse(line)
+            ]
             shift_ns = self._injectors[host].boot_clock.shift_ns
         except Exception as error:  # noqa: BLE001 - a plug-in's parser: whatever it raises, it did not understand
             system = self._run.ensemble[host].system or self._run.system
@@ -179,8 +182,6 @@ class Intake:
                 self.refusal = UsageError(report.why, where=host, remedy=report.remedy)
                 self._monitor.log(f"{host}: {report.why}")
             return report.why
-        if isinstance(report, CandidateReport):
-            return self._candidate_op(host, report)
         if isinstance(report, GroupCreated):
             return self.record_group(report)
         if isinstance(report, ProcessStarted | StoredState):
