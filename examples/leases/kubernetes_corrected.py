@@ -1,0 +1,66 @@
+"""A replica that uses the election of the Python Kubernetes client safely.
+
+The library's requests have no timeout, so it may never report that the lease is lost.  This replica does not wait for
+that.  It works only while its latest renewal is recent, counted from when the request was sent, and then it exits.
+"""
+
+import functools
+import os
+import time
+import uuid
+
+import urllib3
+from kubernetes import config
+from kubernetes.leaderelection import electionconfig, leaderelection
+from kubernetes.leaderelection.resourcelock.leaselock import LeaseLock
+
+LEASE_S = int(float(os.environ["ONETHRONE_LEASE_S"]))
+RENEW_DEADLINE_S = LEASE_S * 2 // 3
+
+
+class Election(leaderelection.LeaderElection):
+    valid_until = 0.0
+    token = 0
+    """The version of the Lease that we replaced, or 0 if we created it.  Only one update of a version succeeds."""
+
+    def update_lock(self, record: object) -> bool:
+        if not self.valid_until:
+            self.token = int(lock.lease_reference.metadata.resource_version)
+        return super().update_lock(record)
+
+    def try_acquire_or_renew(self) -> bool:
+        sent = time.monotonic()
+        try:
+            renewed = super().try_acquire_or_renew()
+        except urllib3.exceptions.HTTPError as error:  # the library lets it end the election
+            print(f"no answer from the API server: {error}")
+            return False
+        if renewed:
+            self.valid_until = sent + RENEW_DEADLINE_S
+        return renewed
+
+
+def work() -> None:
+    while time.monotonic() < election.valid_until:
+        print("ACT", election.token)
+        time.sleep(0.2)
+    os._exit(1)  # the main thread may hang in a request
+
+
+urllib3.disable_warnings()  # the store has a self-signed certificate
+config.load_kube_config()
+lock = LeaseLock("example", "default", f"{os.environ['ONETHRONE_NAME']}-{uuid.uuid4()}")
+for name in ("read_namespaced_lease", "create_namespaced_lease", "replace_namespaced_lease"):
+    request = getattr(lock.api_instance, name)
+    setattr(lock.api_instance, name, functools.partial(request, _request_timeout=RENEW_DEADLINE_S / 2))
+election = Election(
+    electionconfig.Config(
+        lock,
+        lease_duration=LEASE_S,
+        renew_deadline=RENEW_DEADLINE_S,
+        retry_period=1,
+        onstarted_leading=work,
+        onstopped_leading=None,
+    )
+)
+election.run()
