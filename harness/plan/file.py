@@ -13,7 +13,7 @@ from onethrone.harness.plan import checks, toml_document, trust
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import NO_TRUST, Trust, UnsafeValue
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.toml_system import schema as toml_system
+from onethrone.harness.systems.lease import file as system_file
 
 _VOTERS = ("observers", "groups", "weights")
 
@@ -76,7 +76,7 @@ def save(plan: Plan, path: Path) -> None:
         copy = path.parent / Path(plan.system).name
         settings = plan.system_settings or registry.load(plan.system).Settings()
         if not (copy.exists() and copy.samefile(plan.system)):
-            toml_system.copy(Path(plan.system), copy, msgspec.structs.asdict(settings))
+            system_file.copy(Path(plan.system), copy, msgspec.structs.asdict(settings))
         names = {plan.system: copy.name}  # single hosts may run another release of it
         by_host = {
             host: notation.with_files(text, lambda name: names.get(name, name))

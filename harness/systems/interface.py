@@ -517,6 +517,7 @@ class Profile:
             without a leader is then not measured, unless `claims` bounds it.
         lease: The lease for which `candidates` compete.  None if the servers elect a leader among themselves.
         candidates: By the host of each candidate, the hosts of the store whose addresses it has.
+        first_act_s: Maximum seconds from the start of the candidates to the first act.
     """
 
     name: str
@@ -550,6 +551,7 @@ class Profile:
     standing_leader: bool = True
     lease: LeaseTerms | None = None
     candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    first_act_s: float = 0.0
 
     @property
     def words(self) -> Vocabulary:

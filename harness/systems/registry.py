@@ -18,19 +18,22 @@ import os
 import re
 import sys
 import tomllib
+from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import provenance
+from onethrone.harness.common import provenance, toml
 from onethrone.harness.systems.interface import Ensemble, System, Versioned, reject_old_methods
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
 
 GROUP = "onethrone.systems"
 DEFAULT = "onethrone"
 CATALOG = Path(__file__).with_name("catalog")
+_LEASE = "onethrone.harness.systems.lease.system"
+"""Imported by name, like any plug-in, because it looks up its store here."""
 _PACKAGE = Path(__file__).parents[1]
 _INTERNAL_MODULE = re.compile(r"harness|(onethrone\.)?harness\.(systems|workloads).*")
 _MOVED = "; since 0.3, plug-ins import onethrone.systems and onethrone.errors, and CHANGELOG.md lists the new names"
@@ -65,6 +68,14 @@ def in_catalog(name: str) -> bool:
 def file_of(name: str) -> Path | None:
     """The file of a TOML system, given its path or its name in the catalog.  None for any other system."""
     return Path(name) if name.endswith(FILE) else _catalog().get(name)
+
+
+def is_lease(name: str) -> bool:
+    """Whether this is the path of a TOML system whose candidates compete for a lease.  Nothing is validated."""
+    try:
+        return name.endswith(FILE) and "store" in toml.read(Path(name), noun="system file")
+    except UsageError:
+        return False
 
 
 def clear_cache() -> None:
@@ -110,6 +121,9 @@ _WORKING_DIRECTORY = _WorkingDirectory()
 @cache
 def load(name: str) -> type[System]:
     """Import a plug-in.  Raises UsageError if it does not exist, cannot be imported, or was written for 0.2."""
+    if is_lease(name):
+        loader: Callable[[Path], type[System]] = importlib.import_module(_LEASE).load_class
+        return loader(Path(name))
     if file := file_of(name):
         from onethrone.harness.systems.toml_system.system import load_class  # RE2 is slow to import
 

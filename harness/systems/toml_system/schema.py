@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import re
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path, PurePosixPath
 from typing import Annotated, Any
 
@@ -60,7 +60,7 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
         name=system.name or path.stem,
         files=sources.decode(system.files, path, problems),
         programs=programs.decode(system.programs, path, problems),
-        events=_events(system, problems),
+        events=decode_events(system.events, problems),
     )
     problems += [*_problems(system, document), *_pattern_problems(system, document), *claims.problems(system)]
     toml.refuse(path, problems)
@@ -74,10 +74,10 @@ def _decode(document: dict[str, Any], problems: list[Problem]) -> SystemFile:
     return toml.decode(document, SystemFile, problems)
 
 
-def _events(system: SystemFile, problems: list[Problem]) -> dict[str, EventLines]:
+def decode_events(table: Mapping[str, Any], problems: list[Problem]) -> dict[str, EventLines]:
     """The valid entries of `[events]`: a text, the texts of one line, or of several.  Others add to `problems`."""
     events: dict[str, EventLines] = {}
-    for name, entry in system.events.items():
+    for name, entry in table.items():
         texts = [entry] if isinstance(entry, str) else entry
         several = isinstance(texts, list) and all(isinstance(line, list) for line in texts)
         try:
@@ -120,8 +120,8 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
         yield Problem("", "id", "needs {host}, {sid}, {index} or {address}, or all servers would have the same one")
     if system.clients is not None and system.clients.port in system.ports:
         yield Problem("", "ports", f"{system.clients.port} is also the port of [clients]; choose another one there")
-    yield from _null_characters(system)
-    yield from _file_clashes(system)
+    yield from null_characters({"": system, "poll": system.poll, "stored": system.stored, "clients": system.clients})
+    yield from file_clashes(system.files, system.data_dir)
     yield from _store_problems(system)
     if system.join and not system.init:
         yield Problem("", "join", 'needs init, which runs first; if server 1 has nothing to do, write init = "true"')
@@ -129,19 +129,20 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
         yield Problem("", "data_dir", f'needs a folder below the working directory, or ".", not {system.data_dir!r}')
 
 
-def _null_characters(system: SystemFile) -> Iterator[Problem]:
+def null_characters(tables: Mapping[str, msgspec.Struct | None]) -> Iterator[Problem]:
     """No command, user or path on a host can contain one."""
-    for name, table in {"": system, "poll": system.poll, "stored": system.stored, "clients": system.clients}.items():
+    for name, table in tables.items():
         for key, value in msgspec.structs.asdict(table).items() if table else ():
             texts = value if isinstance(value, tuple) else (value,)
             if key not in patterns.FIELDS and any(isinstance(text, str) and "\0" in text for text in texts):
                 yield Problem(name, key, "cannot contain a null character")
 
 
-def _file_clashes(system: SystemFile) -> Iterator[Problem]:
-    folders = {folder for name in (*system.files, system.data_dir) for folder in PurePosixPath(name).parents}
-    folders.add(PurePosixPath(system.data_dir))
-    for name in system.files:
+def file_clashes(names: Collection[str], data_dir: str = "") -> Iterator[Problem]:
+    """The names of `[files]` that are also those of folders."""
+    folders = {folder for name in (*names, data_dir) for folder in PurePosixPath(name).parents}
+    folders.add(PurePosixPath(data_dir))
+    for name in names:
         if name.endswith(("/", "/.")) or PurePosixPath(name) in folders:
             yield Problem("", "files", f"{name!r} cannot be both a file and a folder")
 

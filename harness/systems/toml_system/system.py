@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path, PurePosixPath
-from typing import Any
+from typing import Any, Protocol, TypeVar
 
 import msgspec
 
 from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.harness import UsageError
-from onethrone.harness.common import files, toml
+from onethrone.harness.common import files
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import (
     RUN_S,
@@ -44,11 +45,8 @@ def load_class(path: Path) -> type[System]:
     """Build the plug-in class for a TOML system.  Its docstring is the file's first comment.  Raises UsageError."""
     document = read_document(path)
     file = parse(document, path)
-    description = _first_comment(path) or file.title
-    fields = [(name, type(default), default) for name, default in file.settings.items()]
-    settings_type = msgspec.defstruct(
-        "Settings", fields, frozen=True, forbid_unknown_fields=True, namespace={"SYSTEM": file.name}
-    )
+    description = first_comment(path) or file.title
+    settings_type = settings_class(file.name, file.settings)
     # Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program.
     already_running = msgspec.defstruct("AlreadyRunning", [], bases=(settings_type,))
 
@@ -58,7 +56,7 @@ def load_class(path: Path) -> type[System]:
 
         def __init__(self, settings: msgspec.Struct, ensemble: Ensemble) -> None:
             values = self._settings = msgspec.structs.asdict(settings)
-            configured = _with_settings(file, document, path, values)
+            configured = with_settings(file, partial(parse, document, path), values)
             super().__init__(configured, ensemble, attached=isinstance(settings, already_running))
 
         def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
@@ -86,17 +84,31 @@ def load_class(path: Path) -> type[System]:
     return WithReleases if programs.versioned(document, path, file.settings) else FromFile
 
 
-def _with_settings(file: SystemFile, document: toml.Document, path: Path, values: Mapping[str, Any]) -> SystemFile:
+def settings_class(system: str, defaults: Mapping[str, Any]) -> type[msgspec.Struct]:
+    """The `Settings` of a file with this name and this table `[settings]`."""
+    fields = [(name, type(default), default) for name, default in defaults.items()]
+    return msgspec.defstruct("Settings", fields, frozen=True, forbid_unknown_fields=True, namespace={"SYSTEM": system})
+
+
+class _HasSettings(Protocol):
+    @property
+    def settings(self) -> Mapping[str, Any]: ...
+
+
+File = TypeVar("File", bound=_HasSettings)
+
+
+def with_settings(file: File, parse_with: Callable[[Mapping[str, Any]], File], values: Mapping[str, Any]) -> File:
     """The file, which is valid with its defaults, with these settings.  Raises UsageError."""
     changed = [f"{name} = {value!r}" for name, value in values.items() if value != file.settings[name]]
     try:
-        return parse(document, path, values) if changed else file
+        return parse_with(values) if changed else file
     except UsageError as error:
         remedy = f"The file is valid with its defaults, so check what you set: {', '.join(changed)}."
         raise UsageError(error.message, where=error.where, remedy=remedy) from None
 
 
-def _first_comment(path: Path) -> str:
+def first_comment(path: Path) -> str:
     """The first line of a file if it is a comment, or else ""."""
     line = files.read(path, files.PLAN_BYTES_MAX).decode(errors="replace").partition("\n")[0]
     return line.lstrip("# ").strip() if line.startswith("#") else ""
@@ -235,7 +247,7 @@ class TomlSystem:
             "stored": fill(file.stored.command, values),
             "every_s": file.poll.every_s,
             "ticks": bool(file.sources("alias")),
-            "files": {name: _content(entry, values) for name, entry in file.files.items()},
+            "files": {name: file_content(entry, values) for name, entry in file.files.items()},
             "clients": file.clients
             and {
                 "address": address,
@@ -310,6 +322,6 @@ class TomlSystem:
         }
 
 
-def _content(entry: str | Path, values: Mapping[str, str]) -> str:
+def file_content(entry: str | Path, values: Mapping[str, str]) -> str:
     """The content of an entry of `[files]`.  Bytes that are not UTF-8 are escaped, so that JSON can carry them."""
     return fill(entry, values) if isinstance(entry, str) else entry.read_bytes().decode(errors="surrogateescape")

@@ -1,0 +1,248 @@
+"""The file of an election through a lease: a TOML system with the key `store`.  docs/leases.md describes every key.
+
+    store = "zookeeper"                    # or etcd@3.5.9/election_ms=500, or ./my-store.toml
+    start = "python3 candidate.py"         # the candidate, which prints ACT while it leads
+
+    [lease]
+    duration_s = 10
+
+The rules:
+
+1.  `[settings]`, `[files]`, `[programs]`, `[events]` and placeholders work as in any TOML system.
+2.  All mistakes are reported together, each with its line.  A key for servers is one: a candidate is no server.
+3.  A store is an installed system or a file, never MODULE:CLASS.  So reading the file runs nobody's code.
+4.  A store's file travels with the copies of this file, as `thing.files/@store/NAME.toml`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Annotated, Any
+
+import msgspec
+from msgspec import Meta
+
+from onethrone.harness import UsageError
+from onethrone.harness.common import durations, toml
+from onethrone.harness.common.toml import Document, Problem, out_of_range
+from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.interface import Port
+from onethrone.harness.systems.lease import stores
+from onethrone.harness.systems.toml_system import patterns, placeholders, programs, schema, sources
+from onethrone.harness.systems.toml_system.tables import Patterns, PeersTable, Texts
+
+NO_STORE = "none"
+CANDIDATES = 3
+"""The number of candidates in a run that names no hosts."""
+CANDIDATES_MIN = 2
+STORE_COPY = "@store"
+"""No copy of a file has this name, since their names are percent-encoded."""
+CLAIMS = {
+    "mutual-exclusion": ("always", "strict", "reported"),
+    "takeover": ("reported",),
+    "fencing-tokens": ("always", "reported"),
+    "lease-expiry": ("always", "reported"),
+}
+"""The words with which each promise may be claimed.  `takeover` also takes a bound."""
+
+_OF_THE_STORE = "is for servers, and this file describes candidates; put it into the store's own file"
+_FOR_SERVERS = {
+    **dict.fromkeys(("ready", "init", "join", "after_start", "step_down", "data_dir", "stored"), _OF_THE_STORE),
+    **dict.fromkeys(("id", "aliases", "epoch_word", "leader_word", "follower_word", "standing_leader"), _OF_THE_STORE),
+    "clients": "is for servers; the candidates are the store's clients",
+    "detect_s": "is for servers; write the length of the lease as [lease] duration_s",
+    "poll": "is for servers; to ask whether a candidate acts, write [probe] command",
+}
+
+Seconds = Annotated[float, Meta(ge=0, le=3600)]
+
+
+class LeaseTable(msgspec.Struct, frozen=True):
+    """The lease, as the candidates are configured.  See `LeaseTerms`."""
+
+    duration_s: Annotated[float, Meta(ge=0.1, le=3600)] | None = None
+    grace_s: Seconds | None = None
+    tolerance_s: Seconds = 0.0
+
+
+class ActPatterns(msgspec.Struct, frozen=True):
+    """Patterns for an existing log, in place of the words ACT, LEAD and WANT.  Several for one key are alternatives."""
+
+    act: Patterns = ()
+    lead: Patterns = ()
+    want: Patterns = ()
+    error: Patterns = ()
+
+    def by_key(self) -> dict[str, Patterns]:
+        """The keys that have patterns."""
+        return {key: sources for key, sources in msgspec.structs.asdict(self).items() if sources}
+
+
+class ProbeTable(msgspec.Struct, frozen=True):
+    """A command that exits with 0 while its host acts, and may print the fencing token."""
+
+    command: str = ""
+    every_s: Annotated[float, Meta(ge=0.05, le=60)] = 0.2
+
+
+class LeaseFile(msgspec.Struct, frozen=True):
+    """The whole file.  The keys without a comment are those of `SystemFile`."""
+
+    store: str = ""
+    """In the notation of `--system`.  Once the file is valid, the path of a file is absolute."""
+    stores: Annotated[int, Meta(ge=0, le=9)] | None = None
+    """How many hosts run the store.  Use `store_count`."""
+    start: str = ""
+    name: str = ""
+    title: str = ""
+    user: str = "nobody"
+    log_files: Texts = ()
+    ports: tuple[Port, ...] = ()
+    """TCP ports on which the candidates reach each other."""
+    boot_s: Annotated[float, Meta(gt=0, le=3600)] | None = None
+    """Maximum seconds from the start of the candidates to the first act."""
+    settings: dict[str, Any] = msgspec.field(default_factory=dict)
+    programs: dict[str, Any] = msgspec.field(default_factory=dict)
+    files: dict[str, Any] = msgspec.field(default_factory=dict)
+    peers: PeersTable = PeersTable()
+    events: dict[str, Any] = msgspec.field(default_factory=dict)
+    lease: LeaseTable = LeaseTable()
+    patterns: ActPatterns = ActPatterns()
+    probe: ProbeTable = ProbeTable()
+    claims: dict[str, Any] = msgspec.field(default_factory=dict)
+
+    @property
+    def store_count(self) -> int:
+        return 0 if self.store == NO_STORE else self.stores or 1
+
+    @property
+    def takeover_s(self) -> float | None:
+        """The claimed bound of `takeover`, or None."""
+        claim = self.claims.get("takeover")
+        if isinstance(claim, str):
+            return durations.seconds(claim)
+        return float(claim) if type(claim) in (int, float) and 0 < claim < 1e9 else None  # type: ignore[arg-type,operator]
+
+
+def parse(document: Document, path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> LeaseFile:
+    """Validate the document of the file `path`, with these settings.  Raises UsageError, with every mistake."""
+    problems = [Problem("", key, why) for key, why in _FOR_SERVERS.items() if key in document]
+    defaults = placeholders.defaults(document.get("settings", {}), problems)
+    document = placeholders.with_settings(document, {**defaults, **(settings or {})})
+    document = {key: value for key, value in document.items() if key not in _FOR_SERVERS}
+    if isinstance(table := document.get("patterns"), dict):
+        document["patterns"] = {key: value if isinstance(value, list) else [value] for key, value in table.items()}
+    file = toml.decode(document, LeaseFile, problems)
+    file = msgspec.structs.replace(
+        file,
+        name=file.name or path.stem,
+        store=notation.with_files(file.store, lambda name: str(_find_store(path, name))),
+        files=sources.decode(file.files, path, problems),
+        programs=programs.decode(file.programs, path, problems),
+        events=schema.decode_events(file.events, problems),
+    )
+    problems += [*_problems(file, document), *_contract_problems(file, document), *_claim_problems(file)]
+    if isinstance(document.get("store"), str) and (problem := store_problem(file.store)):
+        problems.append(Problem("", "store", problem))
+    toml.refuse(path, problems)
+    return file
+
+
+def _problems(file: LeaseFile, document: Document) -> Iterator[Problem]:
+    yield from out_of_range(file)
+    yield from schema.file_clashes(file.files)
+    yield from schema.null_characters({"": file, "probe": file.probe})
+    if not schema.NAME.fullmatch(file.name):
+        yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {file.name!r}")
+    if isinstance(document.get("start", ""), str) and not file.start.strip():
+        yield Problem("", "start", "needs the command that runs a candidate, and ends with it")
+    if file.store == NO_STORE and file.stores:
+        yield Problem("", "stores", f'has no effect with store = "{NO_STORE}"; leave it out')
+    elif file.store != NO_STORE and file.stores in (0, 2):
+        yield Problem("", "stores", f"needs 1, or at least 3 for a store that survives a failure, not {file.stores}")
+
+
+def _contract_problems(file: LeaseFile, document: Document) -> Iterator[Problem]:
+    if isinstance(table := document.get("probe"), dict) and not str(table.get("command", "")).strip():
+        yield Problem("probe", "command", "is missing: the command that exits with 0 while its host acts")
+    if file.probe.command and file.patterns.act:
+        yield Problem("patterns", "act", "has no effect beside [probe], which finds the acts; remove one")
+    for key, alternatives in file.patterns.by_key().items():
+        yield from (Problem("patterns", key, text) for source in alternatives for text in patterns.problems(key, source))
+
+
+def _claim_problems(file: LeaseFile) -> Iterator[Problem]:
+    for promise, claim in file.claims.items():
+        if promise not in CLAIMS:
+            yield Problem("claims", promise, f"candidates make no such promise{toml.did_you_mean(promise, CLAIMS)}")
+        elif claim not in CLAIMS[promise] and not (promise == "takeover" and 0 < (file.takeover_s or 0) <= 86_400):
+            words = ['a bound such as "20s"'] * (promise == "takeover") + [f'"{word}"' for word in CLAIMS[promise]]
+            yield Problem("claims", promise, f"needs {' or '.join(words)}, not {toml.describe_value(claim)}")
+    if file.store == NO_STORE and file.claims.get("lease-expiry") == "always":
+        yield Problem("claims", "lease-expiry", "needs a store, from which a candidate can be cut off")
+
+
+def store_problem(text: str) -> str:
+    """What is wrong with the name of a store, or ""."""
+    name = notation.name_in(text)
+    if notation.is_file(name):
+        if not os.path.isfile(name):
+            return f"there is no file {name}"
+        return f"{name} describes candidates, not a store" if registry.is_lease(name) else ""
+    if name in (*stores.names(), NO_STORE, *registry.names()):
+        return ""
+    known = ", ".join(dict.fromkeys([*stores.names(), NO_STORE]))
+    return f"there is no store {name!r} (there are: {known}; or name any system, or a file such as ./my-store.toml)"
+
+
+# ---- a store that is a file ------------------------------------------------------------------------------------------
+
+
+def _find_store(path: Path, name: str) -> Path:
+    copied = _store_copy(path, name)
+    return (copied if sources.has_copies(path) and os.path.isfile(copied) else path.parent / name).absolute()
+
+
+def _store_copy(path: Path, name: str) -> Path:
+    return sources.folder_of(path) / STORE_COPY / Path(name).name
+
+
+def store_file(
+    document: Document, path: Path, settings: Mapping[str, placeholders.Value] | None = None
+) -> notation.SystemSpec | None:
+    """The store of a document that may be invalid, with an absolute path, if that store is a file."""
+    defaults = placeholders.defaults(document.get("settings"), [])
+    text = placeholders.with_settings(document, {**defaults, **(settings or {})}).get("store")
+    if not isinstance(text, str) or not notation.is_file(notation.name_in(text)):
+        return None
+    store = notation.parse(text)
+    return store._replace(name=str(_find_store(path, store.name)))
+
+
+def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None = None) -> None:
+    """Copy any TOML system, with the files that it names and the file of its store.  Raises OSError."""
+    schema.copy(source, target, settings)
+    if store := store_file(toml.read(source, noun="system file"), source, settings):
+        copied = _store_copy(target, store.name)
+        copied.parent.mkdir(parents=True, exist_ok=True)
+        version = {"version": store.version} if store.version else {}
+        schema.copy(Path(store.name), copied, notation.settings_table(store.settings) | version)
+
+
+def default_hosts(system: str) -> str:
+    """The hosts on which a system runs if none are given, such as "lab:4".  Empty unless it has a store."""
+    try:
+        spec = notation.parse(system)
+        if not registry.is_lease(spec.name):
+            return ""
+        path = Path(spec.name)
+        file = parse(toml.read(path, noun="system file"), path)
+        if spec.settings:
+            given = notation.settings_table(spec.settings).items()
+            fitting = {key: value for key, value in given if type(value) is type(file.settings.get(key))}
+            file = parse(toml.read(path, noun="system file"), path, fitting)
+    except UsageError:  # whoever loads the system says what is wrong
+        return f"lab:{1 + CANDIDATES}" if registry.is_lease(notation.name_in(system)) else ""
+    return f"lab:{file.store_count + CANDIDATES}"
