@@ -26,7 +26,7 @@ from onethrone.harness.campaign.plan_template import TEMPLATE, short_plan
 from onethrone.harness.campaign.totals import Totals, read_totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.webhook import url_of
-from onethrone.harness.cli import system_option
+from onethrone.harness.cli import lease_options, system_option
 from onethrone.harness.cli.compile import suggest_compiling
 from onethrone.harness.cli.options import JSON, MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH_CONFIG, TRUST, Duration
 from onethrone.harness.common import durations, exit_codes
@@ -101,6 +101,7 @@ class _Options:
     multiple=True,
     help="Change a setting of every --system. For one of several, write NAME/KEY=VALUE. May be given several times.",
 )
+@lease_options.as_system("systems")
 @click.option(
     "--for", "length_s", metavar="8h", type=Duration(), help="Run for this long. Default: the plan's length, or 8h."
 )

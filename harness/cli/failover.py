@@ -12,7 +12,7 @@ import click
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.cli import system_option
+from onethrone.harness.cli import lease_options, system_option
 from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
 from onethrone.harness.common import exit_codes
 from onethrone.harness.hosts.provision import registry as provisioners
@@ -50,6 +50,7 @@ _GIVEN = click.core.ParameterSource.COMMANDLINE
     help="Measure these systems, each written as for `run`: etcd,nats@2.12.3,etcd/election_ms=500,./thing.toml.",
     shell_complete=system_option.complete,
 )
+@lease_options.as_system()
 @click.option(
     "--faults",
     metavar="A,B",

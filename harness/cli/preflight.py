@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 import msgspec
 
-from onethrone.harness.cli import system_option
+from onethrone.harness.cli import lease_options, system_option
 from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
 from onethrone.harness.cli.run import source_plan, trust_from_options
 from onethrone.harness.common import exit_codes
@@ -19,6 +19,7 @@ from onethrone.harness.plan.schema import system_of
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs import consent
+from onethrone.harness.systems.lease.file import default_hosts
 
 NAME = "preflight"
 
@@ -45,6 +46,7 @@ NAME = "preflight"
     multiple=True,
     help="Change a setting of the system. May be given several times.",
 )
+@lease_options.as_system()
 @click.option(
     "--cold-start/--no-cold-start",
     default=None,
@@ -82,6 +84,8 @@ def preflight(
     from onethrone.harness.common.progress import Progress
     from onethrone.harness.experiments import preflight as experiment
 
+    if not (hosts or plan_path):
+        hosts = default_hosts(system or "", changes)
     plan, notes = source_plan(plan_path, None, hosts, trust_from_options(trusted, hosts, ssh_config, system))
     hosts_plan = msgspec.structs.replace(
         plan.hosts, ssh_config=str(ssh_config or plan.hosts.ssh_config), ssh=ssh or plan.hosts.ssh

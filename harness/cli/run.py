@@ -12,7 +12,7 @@ import msgspec
 
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
-from onethrone.harness.cli import system_option
+from onethrone.harness.cli import lease_options, system_option
 from onethrone.harness.cli.options import (
     JSON,
     MAX_DOWN,
@@ -39,6 +39,7 @@ from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import run_op
 from onethrone.harness.runs import consent
+from onethrone.harness.systems.lease.file import default_hosts
 from onethrone.nemesis.schedule import SEED_MAX
 
 
@@ -94,6 +95,7 @@ from onethrone.nemesis.schedule import SEED_MAX
     multiple=True,
     help="Change a setting of the system, as in its table [system.NAME] of a plan. May be given several times.",
 )
+@lease_options.as_system()
 @click.option(
     "--bug",
     metavar="NAME|none",
@@ -140,6 +142,7 @@ def run(
     \b
       onethrone run --hosts lab:5 --time-limit 60 --seed 7
       onethrone run -F ssh_config --hosts n1,n2,n3 --yes-i-own-these-hosts
+      onethrone run --store kubernetes --candidate './my-operator'
       onethrone run --plan results/latest/plan.toml
       onethrone run --schedule results/latest
       onethrone run --schedule results/latest --repeat times
@@ -151,6 +154,8 @@ def run(
     from onethrone.harness.runs.run import execute
 
     schedule = folders.resolve(schedule) if schedule is not None else None  # `latest` may move while we read
+    if not (hosts or plan_path or (schedule and (schedule_file(schedule).parent / "plan.toml").is_file())):
+        hosts = default_hosts(system or "", changes)
     trust_options = trust_from_options(trusted, hosts, ssh_config, system)
     foreign = _untrusted(plan_path, schedule, hosts, trust_options) if dry_run else None
     if foreign and any(item.reaches_plug_in for item in foreign.unsafe):

@@ -68,6 +68,7 @@ def problems(plan: Plan) -> list[Problem]:
         result += [
             Problem("ensemble" if key else "", key, message)
             for key, message in voter_problems(names, ensemble.observers, ensemble.groups, ensemble.weights)
+            if key or not registry.is_lease(plan.system)  # which counts its hosts itself
         ]
     result += _attach_problems(plan)
     try:
@@ -119,7 +120,9 @@ def _attach_problems(plan: Plan) -> list[Problem]:
             for key, text in extra_options.recorded(plan.system_settings).items()
             if text != defaults.get(key)
         ]
-        if not issubclass(registry.load(plan.system), SupportsAttach):
+        if registry.is_lease(plan.system):
+            result.append(Problem("attach", "", "leave it out: Onethrone starts a store and its candidates itself"))
+        elif not issubclass(registry.load(plan.system), SupportsAttach):
             result.append(Problem("attach", "", f"{plan.system} cannot be attached; a system in a TOML file can"))
     return result
 

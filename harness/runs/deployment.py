@@ -96,6 +96,7 @@ class Deployment:
         }
         self._monitor = monitor
         self._system = system
+        self._candidates = run.candidates
         self._lifecycle = system.lifecycle()
         self.still_broken: list[str] = []
         """After the block: what could not be undone, in sentences that name the host."""
@@ -203,13 +204,19 @@ class Deployment:
         self._request_all(requests, deadline_s)
 
     def start_servers(self, deadline_s: float) -> None:
-        """Put the servers' files on the hosts and start them, all at once.  Raises HostError."""
+        """Put all files on the hosts, and start the servers at once.  Candidates wait.  Raises HostError."""
         self._on_each_host(self._upload_files)
         self._stream_logs()
-        self._request_all(
-            {host: {"do": "start", "server": self._server_spec(host)} for host in self._injectors}, deadline_s
-        )
+        self._start([host for host in self._injectors if host not in self._candidates], deadline_s)
         self._status_poller.start()
+
+    def start_candidates(self, deadline_s: float) -> None:
+        """Start the candidates for a lease, all at once.  Raises HostError."""
+        self._start(self._candidates, deadline_s)
+
+    def _start(self, hosts: Sequence[str], deadline_s: float) -> None:
+        if hosts:
+            self._request_all({host: {"do": "start", "server": self._server_spec(host)} for host in hosts}, deadline_s)
 
     def _stream_logs(self) -> None:
         for host, injector in self._injectors.items():
@@ -298,9 +305,13 @@ class Deployment:
         return server
 
     def stop_servers(self, deadline_s: float) -> None:
-        """Stop every server gracefully; one that does not exit is killed by its injector."""
+        """Stop every server gracefully; one that does not exit is killed by its injector.  Candidates go first."""
         self._status_poller.stop()
-        for host, answer in self._injectors.request_all("stop", deadline_s, how="stop").items():
+        stop = Request(do="stop", how="stop")
+        answers = self._injectors.send_all(dict.fromkeys(self._candidates, stop), deadline_s) if self._candidates else {}
+        if servers := [host for host in self._injectors if host not in self._candidates]:
+            answers |= self._injectors.send_all(dict.fromkeys(servers, stop), deadline_s)
+        for host, answer in answers.items():
             if not answer.ok:
                 LOG.warning("%s: the server did not stop cleanly: %s", host, answer.error)
 
@@ -353,8 +364,12 @@ class Deployment:
 
     def sample_log_line(self, host: str) -> str:
         """A line that shows what the host's server reports; empty if there is none.  Raises HostError."""
+        return sample_line(self.output(host))
+
+    def output(self, host: str) -> list[str]:
+        """The last lines that the host's program printed itself.  Raises HostError."""
         parser, lines = self.intake.parsers[host], self._last_lines(host)
-        return sample_line(map(parser.unwrap, lines) if isinstance(parser, SupportsUnwrap) else lines)
+        return list(filter(str.strip, map(parser.unwrap, lines) if isinstance(parser, SupportsUnwrap) else lines))
 
     def exec_error(self, host: str) -> str:
         """The last line in a server's log about a program that cannot be run; empty if none is.  Raises HostError."""

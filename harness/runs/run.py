@@ -6,6 +6,7 @@ The order of things:
     hosts up, checked, connected        ->  schedule drawn (or taken) and refused if a host cannot do it
     programs fetched, uploaded, checked ->  refused if a host cannot run one
     history begun with the op `run`     ->  injectors up, servers started, a first leader seen
+    (with a lease: candidates started   ->  a first act seen; the servers above are their store)
     warm-up, storm, recovery phases     ->  the nemesis, while the workload writes and reads
     final reads, servers stopped        ->  everything that hosts reported counted against what arrived
     history closed with the op `end`    ->  logs and journals fetched, hosts left as they were found
@@ -30,6 +31,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import errno
+import functools
 import logging
 import os
 import shlex
@@ -62,7 +64,7 @@ from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs import programs, run_schedule
+from onethrone.harness.runs import candidates, programs, run_schedule
 from onethrone.harness.runs.attach import AttachedDeployment, attach
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
@@ -86,6 +88,7 @@ REFUSALS: dict[type, str] = {
     UnreadableLog: "a log is not understood",
     UnusableClients: "the client does not start",
     programs.UnrunnableCommand: "a server's command cannot be run",
+    candidates.NoAct: "no candidate acted",
 }
 
 EXIT_GRACE_S = 5.0
@@ -151,7 +154,7 @@ def execute(
     Args:
         results: The folder that holds all runs.
         keep: Leave the hosts up, with the run's files on them.
-        refuse_logs: Raise the last three errors below, instead of returning them as a `failure` like any other.
+        refuse_logs: Raise the last four errors below, instead of returning them as a `failure` like any other.
 
     Returns:
         The outcome.  Once the history has begun, a failure of the harness is no exception: the outcome has it in
@@ -162,6 +165,7 @@ def execute(
         UnreadableLog: Nothing in a server's log was understood.  The folder stays, with the logs.
         UnusableClients: The system's client starts on no host.  The folder stays, too.
         UnrunnableCommand: A server's command needs a program that its host lacks.  The folder stays, too.
+        NoAct: No candidate for a lease acted.  The folder stays, too.
     """
     progress.hold_clock()
     fixed_schedule = _check_schedule(plan, progress)
@@ -386,12 +390,19 @@ class _Phases:
     """By host, what kept its server from taking part in an election."""
     not_undone: list[UndoFailure] = dataclasses.field(default_factory=list)
 
+    @functools.cached_property
+    def servers(self) -> list[str]:
+        """The hosts that elect a leader among themselves: all but the candidates for a lease."""
+        competing = self.system.profile().candidates
+        return [name for name in self.names if name not in competing]
+
     def run(self, schedule: Schedule, watch: LiveWatch | None) -> None:
         """The run proper; every host is healed, and its servers are stopped, when this returns or raises."""
         workload = self.create_workload()
         reason = "it was interrupted"
         try:
             self.start_servers(schedule)
+            self.start_candidates()
             if workload:
                 workload.await_clients()
                 workload.start()
@@ -453,13 +464,32 @@ class _Phases:
             self.deployment.mount_data(self.plan.time.start_s, mapped=mapped)
         self.deployment.start_servers(self.plan.time.start_s)
         self.deployment.init(self.plan.time.start_s)
-        self.progress.log("servers are started; waiting for a first leader")
+        if not self.servers:
+            return
+        lease = self.system.profile().lease
+        self.progress.log(
+            f"waiting until {lease.store} serves" if lease else "servers are started; waiting for a first leader"
+        )
         if self.system.profile().groups_prepared:
             self.wait_for(ClusterMonitor.all_running)
         else:
             self.wait_for_leader()
         if self.prepare():
             self.wait_for_leader()
+
+    def start_candidates(self) -> None:
+        """Returns when a candidate for the lease acts, or at once if there is no lease.  Raises NoAct."""
+        profile = self.system.profile()
+        if profile.lease:
+            self.deployment.start_candidates(self.plan.time.start_s)
+            self.progress.log("candidates are started; waiting for a first act")
+            candidates.await_first_act(self.deployment, self.monitor, profile, str(self.folder.path))
+
+    @property
+    def start_s(self) -> float:
+        """How long the servers may take to have a first leader.  A store gets its whole bound: it is not under test."""
+        profile = self.system.profile()
+        return max(self.plan.time.start_s, profile.boot_bound_s if profile.lease else 0.0)
 
     def wait_for_leader(self) -> None:
         """All servers must follow it only if the system claims `convergence`.  Raises HarnessError."""
@@ -468,9 +498,9 @@ class _Phases:
             return
         self.wait_for(lambda monitor, names: monitor.converged(names) or monitor.has_leader(names))
         # A first leader may be alone, until the others have joined it.
-        patience_s = min(JOIN_ROUNDS * self.system.profile().detect_s, self.plan.time.start_s)
-        if not self.monitor.wait(lambda monitor: monitor.converged(self.names), patience_s):
-            self.progress.log(f"beginning without a common leader: {self.monitor.describe(self.names)}")
+        patience_s = min(JOIN_ROUNDS * self.system.profile().detect_s, self.start_s)
+        if not self.monitor.wait(lambda monitor: monitor.converged(self.servers), patience_s):
+            self.progress.log(f"beginning without a common leader: {self.monitor.describe(self.servers)}")
 
     def claims_convergence(self) -> bool:
         claims = self.system.profile().claims
@@ -478,7 +508,7 @@ class _Phases:
 
     def prepare(self) -> bool:
         """Run the system's `prepare` command, if it has one.  Returns whether it has.  Raises HostError."""
-        start_s = self.plan.time.start_s
+        start_s = self.start_s
         try:
             return self.deployment.prepare(start_s)
         except HostError as error:
@@ -493,8 +523,8 @@ class _Phases:
         condition: Callable[[ClusterMonitor, Sequence[str]], bool],
     ) -> None:
         """Raises HarnessError if the condition does not hold for all servers in time, or if one has exited."""
-        monitor, names = self.monitor, self.names
-        reached = monitor.wait(lambda _: condition(monitor, names) or bool(self.exited()), self.plan.time.start_s)
+        monitor, names = self.monitor, self.servers
+        reached = monitor.wait(lambda _: condition(monitor, names) or bool(self.exited()), self.start_s)
         if self.exited():  # the others may be about to exit for the same reason
             monitor.wait(lambda _: monitor.all_exited(names), EXIT_GRACE_S)
         if self.exited() or not reached:
@@ -502,16 +532,16 @@ class _Phases:
 
     def exited(self) -> list[str]:
         """The servers that are gone before the first fault.  An attached one may be restarted by its own service."""
-        exited = [name for name in self.names if self.monitor.all_exited([name])]
-        return exited if len(exited) == len(self.names) or not self.plan.attach.enabled else []
+        exited = [name for name in self.servers if self.monitor.all_exited([name])]
+        return exited if len(exited) == len(self.servers) or not self.plan.attach.enabled else []
 
     def fail_without_leader(self) -> NoReturn:
         """No first leader came: finds out whether the servers can be blamed, and ends the run."""
-        start_s, situation = self.plan.time.start_s, self.monitor.describe(self.names)
+        start_s, situation = self.start_s, self.monitor.describe(self.servers)
         why = f"not every server follows one leader {start_s:g} s after the start"
         remedy = f"Look at the servers' logs in {self.folder.path}; [time] start_s gives them longer."
         if exited := self.exited():
-            who = "every server" if len(exited) == len(self.names) else join_names(exited)
+            who = "every server" if len(exited) == len(self.servers) else join_names(exited)
             why = f"{who} ended before there was a leader"
             remedy = f"Look at the servers' logs in {self.folder.path}."
             if line := self.deployment.exit_reason(exited[0]):
@@ -542,11 +572,13 @@ class _Phases:
                 f"The logs are in {self.folder.path}. If the servers only need more than {start_s:g} s, raise "
                 "[time] start_s.",
             )
-        raise HarnessError(f"{why}: {situation}", remedy=remedy)
+        lease = self.system.profile().lease
+        subject = f"the store {lease.store} did not start: " if lease else ""
+        raise HarnessError(f"{subject}{why}: {situation}", remedy=remedy)
 
     def refuse_unrunnable(self) -> None:
         """Raise UnrunnableCommand if a server has ended because a shell or the loader could not run a program."""
-        hosts = [name for name in self.names if self.monitor.exit_code(name) in programs.UNRUNNABLE_CODES]
+        hosts = [name for name in self.servers if self.monitor.exit_code(name) in programs.UNRUNNABLE_CODES]
         if hosts:
             self.hindered = {name: f"the command of {name} could not be run" for name in hosts}
             raise programs.UnrunnableCommand({name: self.deployment.exec_error(name) for name in hosts})
@@ -557,11 +589,11 @@ class _Phases:
         if (
             profile.complete_reports
             or self.deployment.intake.errors
-            or any(self.monitor.all_exited([name]) for name in self.names)
+            or any(self.monitor.all_exited([name]) for name in self.servers)
         ):
             return {}
-        silent = self.monitor.silent(self.names)
-        if profile.groups_prepared and not self.monitor.all_running(self.names):  # there is no group to report on yet
+        silent = self.monitor.silent(self.servers)
+        if profile.groups_prepared and not self.monitor.all_running(self.servers):  # there is no group to report on yet
             silent = [name for name in silent if not self.monitor.all_running([name])]
         return {name: self.deployment.sample_log_line(name) for name in silent}
 
@@ -593,7 +625,7 @@ class _Phases:
         deadline = time.monotonic() + self.plan.time.collect_s
         if workload:
             self.final_reads(workload, reason)
-        if self.monitor.epochs:
+        if self.monitor.epochs and not self.system.profile().lease:
             self.progress.log(f"{plural(self.monitor.epochs, self.monitor.epoch_word)} had an established leader")
         self.deployment.stop_servers(max(5.0, deadline - time.monotonic()))
         streams = self.deployment.intake.drain(max(5.0, deadline - time.monotonic()))

@@ -518,6 +518,7 @@ class Profile:
         lease: The lease for which `candidates` compete.  None if the servers elect a leader among themselves.
         candidates: By the host of each candidate, the hosts of the store whose addresses it has.
         first_act_s: Maximum seconds from the start of the candidates to the first act.
+        prints_acts: Whether they print the word ACT.  If not, a pattern or a probe finds their acts.
     """
 
     name: str
@@ -552,6 +553,7 @@ class Profile:
     lease: LeaseTerms | None = None
     candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
     first_act_s: float = 0.0
+    prints_acts: bool = True
 
     @property
     def words(self) -> Vocabulary:

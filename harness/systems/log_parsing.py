@@ -128,14 +128,15 @@ def exit_reason(lines: Iterable[str]) -> str:
     >>> exit_reason(["starting", "flag provided but not defined: -x", "Usage:", "  --log-level  error, or warn"])
     'flag provided but not defined: -x'
     """
-    return _printable(next(filter(_COMPLAINT.search, lines), "").strip())
+    return printable(next(filter(_COMPLAINT.search, lines), "").strip())
 
 
-def _printable(line: str) -> str:
+def printable(line: str) -> str:
+    """The beginning of a log's line, without characters that a terminal would obey."""
     return "".join(char if char.isprintable() else " " for char in line[:LENGTH_MAX])
 
 
 def _problem(host: str, line: str) -> str:
     if not line:
         return f"{host}: its server has reported nothing"
-    return f"{host}: what its server reports is not understood, for example: {_printable(line)}"
+    return f"{host}: what its server reports is not understood, for example: {printable(line)}"

@@ -69,6 +69,9 @@ def create(default: str, by_host: Mapping[str, str], settings: msgspec.Struct | 
     does not exist, or if the systems cannot share an ensemble.
     """
     systems = {host: by_host.get(host, default) for host in ensemble.nodes} or {"": default}
+    if len(set(systems.values())) > 1 and any(registry.is_lease(notation.name_in(text)) for text in systems.values()):
+        remedy = "All candidates run the same program, and the file names their store."
+        raise UsageError("an election through a lease cannot be mixed with another system or release", remedy=remedy)
     if any(notation.name_in(system) != default for system in systems.values()):
         settings = settings or registry.load(default).Settings()  # the other systems have defaults of their own
     instances = {system: _create_one(system, settings, ensemble) for system in dict.fromkeys(systems.values())}

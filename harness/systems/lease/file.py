@@ -17,14 +17,14 @@ The rules:
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
+import re
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
 from msgspec import Meta
 
-from onethrone.harness import UsageError
 from onethrone.harness.common import durations, toml
 from onethrone.harness.common.toml import Document, Problem, out_of_range
 from onethrone.harness.systems import notation, registry
@@ -33,7 +33,7 @@ from onethrone.harness.systems.lease import stores
 from onethrone.harness.systems.toml_system import patterns, placeholders, programs, schema, sources
 from onethrone.harness.systems.toml_system.tables import Patterns, PeersTable, Texts
 
-NO_STORE = "none"
+NO_STORE = stores.NONE
 CANDIDATES = 3
 """The number of candidates in a run that names no hosts."""
 CANDIDATES_MIN = 2
@@ -51,6 +51,7 @@ _OF_THE_STORE = "is for servers, and this file describes candidates; put it into
 _FOR_SERVERS = {
     **dict.fromkeys(("ready", "init", "join", "after_start", "step_down", "data_dir", "stored"), _OF_THE_STORE),
     **dict.fromkeys(("id", "aliases", "epoch_word", "leader_word", "follower_word", "standing_leader"), _OF_THE_STORE),
+    "as_store": _OF_THE_STORE,
     "clients": "is for servers; the candidates are the store's clients",
     "detect_s": "is for servers; write the length of the lease as [lease] duration_s",
     "poll": "is for servers; to ask whether a candidate acts, write [probe] command",
@@ -158,10 +159,8 @@ def _problems(file: LeaseFile, document: Document) -> Iterator[Problem]:
         yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {file.name!r}")
     if isinstance(document.get("start", ""), str) and not file.start.strip():
         yield Problem("", "start", "needs the command that runs a candidate, and ends with it")
-    if file.store == NO_STORE and file.stores:
-        yield Problem("", "stores", f'has no effect with store = "{NO_STORE}"; leave it out')
-    elif file.store != NO_STORE and file.stores in (0, 2):
-        yield Problem("", "stores", f"needs 1, or at least 3 for a store that survives a failure, not {file.stores}")
+    if problem := count_problem(file.store, file.stores):
+        yield Problem("", "stores", problem)
 
 
 def _contract_problems(file: LeaseFile, document: Document) -> Iterator[Problem]:
@@ -184,6 +183,13 @@ def _claim_problems(file: LeaseFile) -> Iterator[Problem]:
         yield Problem("claims", "lease-expiry", "needs a store, from which a candidate can be cut off")
 
 
+def count_problem(store: str, count: int | None) -> str:
+    """What is wrong with the number of a store's hosts, or ""."""
+    if store == NO_STORE:
+        return "has no effect without a store; leave it out" if count else ""
+    return f"needs 1, or at least 3 for a store that survives a failure, not {count}" if count in (0, 2) else ""
+
+
 def store_problem(text: str) -> str:
     """What is wrong with the name of a store, or ""."""
     name = notation.name_in(text)
@@ -191,9 +197,9 @@ def store_problem(text: str) -> str:
         if not os.path.isfile(name):
             return f"there is no file {name}"
         return f"{name} describes candidates, not a store" if registry.is_lease(name) else ""
-    if name in (*stores.names(), NO_STORE, *registry.names()):
+    if name in (*stores.names(), *registry.names()):
         return ""
-    known = ", ".join(dict.fromkeys([*stores.names(), NO_STORE]))
+    known = ", ".join(stores.names())
     return f"there is no store {name!r} (there are: {known}; or name any system, or a file such as ./my-store.toml)"
 
 
@@ -231,18 +237,24 @@ def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] 
         schema.copy(Path(store.name), copied, notation.settings_table(store.settings) | version)
 
 
-def default_hosts(system: str) -> str:
-    """The hosts on which a system runs if none are given, such as "lab:4".  Empty unless it has a store."""
-    try:
-        spec = notation.parse(system)
-        if not registry.is_lease(spec.name):
-            return ""
-        path = Path(spec.name)
-        file = parse(toml.read(path, noun="system file"), path)
-        if spec.settings:
-            given = notation.settings_table(spec.settings).items()
-            fitting = {key: value for key, value in given if type(value) is type(file.settings.get(key))}
-            file = parse(toml.read(path, noun="system file"), path, fitting)
-    except UsageError:  # whoever loads the system says what is wrong
-        return f"lab:{1 + CANDIDATES}" if registry.is_lease(notation.name_in(system)) else ""
-    return f"lab:{file.store_count + CANDIDATES}"
+# ---- for the command line --------------------------------------------------------------------------------------------
+
+
+def setting_in(value: object) -> str:
+    """The name of the setting if a value of the file is nothing but its placeholder, or else ""."""
+    match = re.fullmatch(r"\{([a-z][a-z0-9_]*)\}s?", value) if isinstance(value, str) else None
+    return match[1] if match else ""
+
+
+def default_hosts(system: str, changes: Iterable[str] = ()) -> str:
+    """The hosts of a system for which none are given, such as "lab:4".  Empty unless it has a store.
+
+    `changes` are settings, each KEY=VALUE.  Raises UsageError for an invalid file.
+    """
+    if not registry.is_lease(path := notation.file_in(system)):
+        return ""
+    document = toml.read(Path(path), noun="system file")
+    defaults = parse(document, Path(path)).settings
+    given = notation.settings_table([*notation.parse(system).settings, *changes])
+    fitting = {key: value for key, value in given.items() if type(value) is type(defaults.get(key))}
+    return f"lab:{parse(document, Path(path), fitting).store_count + CANDIDATES}"

@@ -1,0 +1,106 @@
+"""The start of a run's candidates: it ends with the first act, or with the reason why none came.
+
+The rules:
+
+1.  The candidates start together, once the store serves.  The run begins when one acts and the others have lined up.
+2.  Nobody is accused before the first act.  Without one, we cannot tell a broken election from a wrong command.
+3.  The wait ends early when it is hopeless: every candidate keeps exiting, or one prints ACT in a way that does not count.
+4.  Candidates that all act at once are not refused.  That is a violation, and the checker reports it.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Mapping, Sequence
+
+from onethrone.checker.plural import plural
+from onethrone.harness import UsageError
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.runs import programs
+from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.systems.interface import Profile
+from onethrone.harness.systems.log_parsing import printable
+
+EXITS_MAX = 3
+"""The wait ends when every candidate has exited this many times."""
+LOOK_EVERY_S = 2.0
+"""Seconds between two looks at the candidates' output."""
+LINE_UP_S = (1.0, 5.0)
+"""The least and the most seconds that the others get after the first act.  In between: as long as the first one took."""
+QUOTED_LINES = 8
+NEAR_MISSES = 3
+"""How many lines that resemble ACT show that the program means to act."""
+
+_NEAR_MISS = re.compile(r"(?<![\w-])ACT(?![a-zA-Z-])|^\W*(?i:act|acting)\W*\d*\W*$")
+_CONTRACT = "A candidate must print the line ACT, or ACT and a fencing token, several times a second while it leads."
+
+
+class NoAct(UsageError):
+    """No candidate acted, so there is nothing to test."""
+
+
+def await_first_act(deployment: Deployment, monitor: ClusterMonitor, profile: Profile, logs: str) -> None:
+    """Wait until a candidate acts, and the others have lined up.  `logs` is the run's folder.  Raises NoAct."""
+    hosts, started = list(profile.candidates), time.monotonic()
+
+    def keep_exiting() -> bool:
+        unrunnable = all(monitor.exit_code(host) in programs.UNRUNNABLE_CODES for host in hosts)
+        return unrunnable or all(len(monitor.exits(host)) >= EXITS_MAX for host in hosts)
+
+    while not monitor.wait(lambda _: monitor.has_acted or keep_exiting(), LOOK_EVERY_S):
+        output = {host: deployment.output(host) for host in hosts}
+        is_late = time.monotonic() - started >= profile.first_act_s
+        if (is_late or (profile.prints_acts and _near_miss(output))) and not monitor.has_acted:
+            raise _silence(output, profile, logs)
+    if not monitor.has_acted:
+        raise _exits({host: deployment.output(host) for host in hosts}, monitor, logs)
+    least_s, most_s = LINE_UP_S
+    monitor.wait(lambda _: False, max(least_s, min(most_s, time.monotonic() - started)))
+
+
+def _near_miss(output: Mapping[str, Sequence[str]]) -> str:
+    """A host that has printed several lines which resemble ACT, or ""."""
+    return next((host for host, lines in output.items() if sum(map(_resembles_act, lines)) >= NEAR_MISSES), "")
+
+
+def _resembles_act(line: str) -> bool:
+    return _NEAR_MISS.search(line) is not None
+
+
+def _exits(output: Mapping[str, Sequence[str]], monitor: ClusterMonitor, logs: str) -> NoAct:
+    host = max(output, key=lambda name: bool(output[name]))
+    end = monitor.exits(host)[-1]
+    how = f"with exit code {end.get('code')}" if end.get("how") == "exit" else "by a signal"
+    remedy = "A candidate must keep running in the foreground, also while it waits for the lease."
+    if end.get("code") in programs.UNRUNNABLE_CODES:
+        problem = f"the candidate's command cannot be run: it ends {how}"
+        remedy = f"{programs.HIDDEN}\n  Send what it needs with --upload, or name it under [programs] in a system file."
+    else:
+        problem = f"no candidate acted: each one ended {EXITS_MAX} times, {host} {how}"
+        if any(re.search("No module named|Cannot find (module|package)", line) for line in output[host]):
+            remedy = "Send what it lacks with --pypi or --upload, or name it under [programs] in a system file."
+    return _error(problem, host, output[host], remedy, logs)
+
+
+def _silence(output: Mapping[str, Sequence[str]], profile: Profile, logs: str) -> NoAct:
+    if profile.prints_acts and (host := _near_miss(output)):
+        remedy = f"{_CONTRACT}\n  Nothing else may be on that line. Or describe your line with [patterns] act in a file."
+        lines = list(filter(_resembles_act, output[host]))[-NEAR_MISSES:]
+        return _error(f"no candidate acted: {host} prints lines that only resemble ACT", host, lines, remedy, logs)
+    host = max(output, key=lambda name: len(output[name]))
+    if profile.lease and profile.lease.probed:
+        remedy = "The probe must exit with 0 on the host that acts."
+    elif profile.prints_acts:
+        remedy = f"{_CONTRACT}\n  It finds the store's address in ONETHRONE_STORE."
+    else:
+        remedy = "[patterns] act must match a line that the leader prints again and again."
+    remedy += " If it only needs more time, set boot_s in a system file."
+    return _error(f"no candidate acted within {profile.first_act_s:g} s", host, output[host], remedy, logs)
+
+
+def _error(problem: str, host: str, lines: Sequence[str], remedy: str, logs: str) -> NoAct:
+    quoted = [f"  | {printable(line)}" for line in lines[-QUOTED_LINES:]]
+    heading = f"The last {plural(len(quoted), 'line')} of {host}:" if quoted else "The candidates printed nothing."
+    remedy = f"{remedy}\n  No fault was injected. The logs are in {logs}."
+    return NoAct("\n".join([problem, heading, *quoted]), remedy=remedy)

@@ -1,0 +1,170 @@
+"""Writes the file that `--store`, `--candidate` and their companions stand for.
+
+Small scripts go under `[files]`, so that a run's folder and its pack carry them.  Builds and folders are uploads, which
+`start` links into the working directory.  The first package of `--pypi` gets the setting `version`, for `bisect`.
+
+>>> from pathlib import Path
+>>> options = CandidateOptions("etcd", "python3 -m patroni", pypi=("patroni==4.1.5",))
+>>> written = document(options, Path("/nowhere"))
+>>> written["start"], written["settings"], written["programs"]
+('exec python3 -m patroni', {'version': '4.1.5'}, {'patroni': {'pypi': 'patroni', 'version': '{version}'}})
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+import os
+import re
+import shlex
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path, PurePosixPath
+from typing import TypeVar
+
+import tomli_w
+
+from onethrone.harness import UsageError
+from onethrone.harness.common.toml import Document
+from onethrone.harness.systems import notation, programs
+from onethrone.harness.systems.interface import Ensemble, Node, Program
+from onethrone.harness.systems.lease import file, stores
+from onethrone.harness.systems.lease.needs import Needs, is_script
+from onethrone.harness.systems.uploads import IGNORED
+
+Result = TypeVar("Result")
+
+SCRIPTS_MAX = 20
+"""Maximum number of scripts in a folder that goes under `[files]`.  A larger one is an upload."""
+_SIMPLE_COMMAND = re.compile(r"(?!(?:exec|cd|while|until|for|if|\.) )[\w./-]+(?: [^;&|\n]*)?")
+
+
+@dataclasses.dataclass(frozen=True)
+class CandidateOptions:
+    """The options that describe an election through a lease.  Empty or None for one that was not given."""
+
+    store: str = ""
+    candidate: str = ""
+    lease_s: float | None = None
+    stores: int | None = None
+    pypi: Sequence[str] = ()
+    uploads: Sequence[str] = ()
+    probe: str = ""
+
+
+def document(options: CandidateOptions, folder: Path) -> Document:
+    """The file for a user whose current directory is `folder`.  Its paths are absolute.  Raises UsageError."""
+    needs = Needs(folder)
+    start = _in_option("--candidate", needs.add_command, options.candidate.strip())
+    probe = _in_option("--probe", needs.add_command, options.probe)
+    for path in options.uploads:
+        _in_option("--upload", needs.add_path, path)
+    scripts, builds = _sorted_out(needs.paths)
+    uploads = {_label(name, number): (name, path) for number, (name, path) in enumerate(builds.items(), 1)}
+    links = [_link(label, name) for label, (name, _) in uploads.items()]
+    packages, version = _packages(options.pypi)
+    keys = {
+        "name": _name(needs.paths, start),
+        "store": checked_store(options, folder),
+        "stores": options.stores,
+        "start": "\n".join([*links, f"exec {start}" if _SIMPLE_COMMAND.fullmatch(start) else start]),
+        "settings": version | ({"lease_s": options.lease_s} if options.lease_s else {}),
+        "lease": options.lease_s and {"duration_s": "{lease_s}"},
+        "probe": probe and {"command": probe},
+        "files": {name: {"from": str(path)} for name, path in scripts.items()},
+        "programs": packages | {label: {"upload": str(path)} for label, (_, path) in uploads.items()},
+    }
+    return {key: value for key, value in keys.items() if value}
+
+
+def checked_store(options: CandidateOptions, folder: Path) -> str:
+    """The store, with the absolute path if it is a file.  Raises UsageError."""
+    store = notation.with_files(options.store, lambda name: os.path.normpath(folder / name))
+    if problem := file.store_problem(store):
+        raise UsageError(problem, where="--store")
+    if problem := file.count_problem(store, options.stores):
+        raise UsageError(problem, where="--stores")
+    stores.create(store, Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in range(1, (options.stores or 1) + 1)}))
+    return store
+
+
+def to_toml(written: Document) -> bytes:
+    """The text of the file.  Raises UsageError."""
+    heading = "# Candidates that compete for a lease. docs/leases.md describes every key.\n"
+    try:
+        return (heading + tomli_w.dumps(written, multiline_strings=True)).encode()
+    except UnicodeEncodeError:
+        raise UsageError("the candidate's command and its paths must be text in UTF-8") from None
+
+
+def _in_option(option: str, add: Callable[[str], Result], text: str) -> Result:
+    try:
+        if "\0" in text:
+            raise UsageError("it cannot contain a null character")
+        return add(text)
+    except UsageError as error:
+        raise UsageError(error.message, where=option, remedy=error.remedy) from None
+
+
+def _sorted_out(paths: Mapping[str, Path]) -> tuple[dict[str, Path], dict[str, Path]]:
+    """The scripts and the uploads, by their paths on the hosts.  What lies in an upload is left out."""
+    scripts, builds = {}, {}
+    for name, path in paths.items():
+        inside = _small_folder(path) if path.is_dir() else [path] * is_script(path)
+        if inside:
+            scripts |= {str(PurePosixPath(name, script.relative_to(path))): script for script in inside}
+        else:
+            builds[name] = path
+
+    def outside_uploads(entries: Mapping[str, Path]) -> dict[str, Path]:
+        above = {name: set(map(str, PurePosixPath(name).parents)) for name in entries}
+        return {name: path for name, path in entries.items() if above[name].isdisjoint(builds)}
+
+    return outside_uploads(scripts), outside_uploads(builds)
+
+
+def _small_folder(folder: Path) -> list[Path]:
+    """The files of a folder if they are a few scripts.  Otherwise none."""
+    found = list(itertools.islice(_files_below(folder), SCRIPTS_MAX + 1))
+    return found if len(found) <= SCRIPTS_MAX and all(not p.is_symlink() and is_script(p) for p in found) else []
+
+
+def _files_below(folder: Path) -> Iterator[Path]:
+    for parent, folders, names in os.walk(folder):
+        folders[:] = sorted(name for name in folders if name not in IGNORED)
+        links = [name for name in folders if os.path.islink(os.path.join(parent, name))]
+        yield from (Path(parent, name) for name in sorted([*names, *links]))
+
+
+def _label(name: str, number: int) -> str:
+    """An upload's key under `[programs]`.  It keeps a plain name, since Node.js looks for `node_modules` by name."""
+    plain = re.sub(r"[^\w.+-]", "_", PurePosixPath(name).name, flags=re.ASCII)[:80]
+    return plain if plain == name and not plain.startswith((".", "-", "+")) else f"upload{number}-{plain}".rstrip("-")
+
+
+def _link(label: str, name: str) -> str:
+    """The shell command that puts an upload at its path in the working directory."""
+    if name == ".":
+        return f"ln -sfn {{programs}}/{label}/* ."
+    folder = os.path.dirname(name)
+    return f"mkdir -p -- {shlex.quote(folder)}; " * bool(folder) + f"ln -sfn -- {{programs}}/{label} {shlex.quote(name)}"
+
+
+def _packages(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], dict[str, str | float]]:
+    """The entries of `[programs]` for `--pypi`, and the setting `version`.  Raises UsageError."""
+    entries: dict[str, dict[str, str]] = {}
+    settings: dict[str, str | float] = {}
+    for requirement in requirements:
+        package, _, version = (part.strip() for part in requirement.partition("=="))
+        name = package.partition("[")[0]
+        if not package or any(programs.problems(Program(name, pypi=package, version=version))):
+            raise UsageError(f"needs NAME or NAME==VERSION, not {requirement!r}", where="--pypi")
+        if not entries:
+            settings["version"], version = version, "{version}"
+        entries[name] = {"pypi": package} | ({"version": version} if version else {})
+    return entries, settings
+
+
+def _name(paths: Mapping[str, Path], start: str) -> str:
+    """The name of the runs: that of the first file that the command names, or else of its program."""
+    first = next(iter(paths.values()), Path(start.split()[0]))
+    return re.sub(r"[^A-Za-z0-9_-]+", "-", first.stem)[:24].strip("-_") or "candidate"

@@ -1,0 +1,177 @@
+"""Finds the files on this machine that a candidate's command needs, so that `--candidate` can send them to the hosts.
+
+The model.  A candidate runs in an empty folder on another host.  We rebuild there the part of the current directory
+that its command uses, so relative paths keep working.  A path outside the current directory is replaced by its name.
+
+The rules:
+
+1.  A word of the command is sent if it names a file, or a folder by a path.  So are the parts of `--config=a.yaml` and
+    `a.jar:lib/*`, and the module after `-m`.  What the hosts have themselves, as below /usr, is not.
+2.  A script brings the files and folders beside it that it mentions, and so on.  Hidden ones stay here: they often hold
+    secrets.  JavaScript also brings `node_modules` and `package.json`.
+3.  A command that only you have, such as ~/go/bin/tool, is sent as well.
+
+>>> needs = Needs(Path("/nowhere"))
+>>> needs.add_command("python3 -c 'print(1)'"), needs.paths
+("python3 -c 'print(1)'", {})
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shlex
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+from onethrone.harness import UsageError
+from onethrone.harness.common import files, provenance
+from onethrone.harness.systems import uploads
+from onethrone.harness.systems.toml_system import sources
+
+PATHS_MAX = 200
+"""Maximum number of files and folders that are found by rule 2."""
+SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+_ON_HOSTS = re.compile(r"/(usr|s?bin|lib\w*|etc|opt|dev|proc|sys|run|var(?!/tmp))(/|\Z)")
+_SEPARATORS = re.compile(r"[=:,;<>|&()]")
+_JAVASCRIPT = (".js", ".mjs", ".cjs", ".ts", ".mts")
+_BESIDE_JAVASCRIPT = ("node_modules", "package.json")
+_BEFORE_A_FOLDER = ("-cp", "-classpath", "--class-path", "-I", "-C", "cd")
+
+
+def is_script(path: Path) -> bool:
+    """Whether it is a text that is small enough for `[files]`."""
+    return bool(_text(path))
+
+
+def _text(path: Path) -> str:
+    with contextlib.suppress(OSError, UnicodeDecodeError):
+        text = files.read(path, sources.BYTES_MAX).decode()
+        return "" if "\0" in text else text or "\n"
+    return ""
+
+
+class Needs:
+    """Collects the paths to send.  `folder` is the directory in which the user would run the commands."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self.paths: dict[str, Path] = {}
+        """Each file or folder on this machine, by its path in the candidate's working directory.  That may be "."."""
+
+    def add_command(self, command: str) -> str:
+        """Add what a shell command needs.  Returns the command for the hosts.  Raises UsageError."""
+        try:
+            words = shlex.split(command)
+        except ValueError as error:
+            raise UsageError(f"{command!r} is not a shell command: {str(error).lower()}") from None
+        program = next((word for word in words if word not in ("exec", "env") and "=" not in word), "")
+        renamed = {program: self._add_program(program)} if program else {}
+        for before, word in zip(["", *words], words, strict=False):
+            if word != program:
+                renamed |= {text: self._add_named(text) for text in self._paths_in(word, before)}
+        for old, new in renamed.items():
+            if new != old:
+                command = re.sub(rf"(?<![\w./~-]){re.escape(old)}(?![\w.-])", new.replace("\\", r"\\"), command)
+        return command
+
+    def add_path(self, text: str) -> None:
+        """Add a file or a folder that the user names.  Raises UsageError."""
+        if not os.path.exists(self._resolve(text)):
+            raise UsageError(f"there is no file or folder {text}")
+        self._add_named(text)
+
+    def _resolve(self, text: str) -> Path:
+        return Path(os.path.normpath(self._folder / os.path.expanduser(text)))
+
+    def _is_local(self, text: str) -> bool:
+        """Whether it names something that exists here, and not on the hosts."""
+        path = self._resolve(text)
+        if text.startswith("/") and (_ON_HOSTS.match(str(path)) or len(path.parts) < 3) and path.parent != self._folder:
+            return False
+        return os.path.isfile(path) or os.path.isdir(path)
+
+    def _add_program(self, word: str) -> str:
+        """Add the command's first word.  Returns what to write in its place."""
+        if not re.fullmatch(r"[\w./~+ -]+", word):  # only the shell can tell
+            return word
+        if "/" not in word:
+            if shutil.which(word, path=SYSTEM_PATH):
+                return word
+            if os.path.isfile(self._folder / word):
+                return f"./{self._add_named(word)}"
+            own = shutil.which(word)
+            return self._add_program(own) if own and self._is_local(own) and not word.startswith("python") else word
+        path = self._resolve(word)
+        if re.fullmatch(r"python[\d.]*", path.name) and os.path.isfile(path.parents[1] / "pyvenv.cfg"):
+            remedy = "Write python3 instead, and name the packages that the candidate imports with --pypi."
+            raise UsageError(f"{word} belongs to a virtual environment, which works only here", remedy=remedy)
+        if not word.startswith("/") and not os.path.isfile(path):
+            raise UsageError(f"there is no file {word}", remedy="Build it, or correct the path.")
+        return self._add_named(word) if self._is_local(word) else word
+
+    def _paths_in(self, word: str, before: str) -> Iterator[str]:
+        if before == "-m":
+            module = word.partition(".")[0]
+            yield from (name for name in (module, f"{module}.py") if module and self._is_local(name))
+            return
+        parts = [word] if self._is_local(word) else [] if "://" in word else re.split(r"\s+", _SEPARATORS.sub(" ", word))
+        for part in parts:
+            text = os.path.dirname(part) if part.endswith(("/*", "/*.jar")) else part
+            is_path = "/" in part or part == "." or before in _BEFORE_A_FOLDER
+            if text and self._is_local(text) and (is_path or os.path.isfile(self._resolve(text))):
+                yield text
+
+    def _add_named(self, text: str) -> str:
+        """Add a path, and what it brings.  Returns what to write in its place."""
+        path = self._resolve(text)
+        is_inside = path.is_relative_to(self._folder)
+        name = str(path.relative_to(self._folder)) if is_inside else path.name
+        if self.paths.get(name, path) != path:
+            raise UsageError(f"{self.paths[name]} and {path} would have the same name on the hosts: rename one")
+        self._add(name, path, self._folder if is_inside else path.parent)
+        is_unchanged = is_inside and not text.startswith(("/", "~", ".."))
+        return text if is_unchanged else f"./{name}"
+
+    def _add(self, name: str, path: Path, root: Path) -> None:
+        pending = [(name, path)]
+        for name, path in pending:
+            if name not in self.paths and len(self.paths) < PATHS_MAX:
+                self.paths[name] = path
+                found = [*_mentioned(path, root), *_for_javascript(path, root)]
+                pending += [(str(other.relative_to(root)), other) for other in found]
+
+
+def _mentioned(script: Path, root: Path) -> Iterator[Path]:
+    """The files and folders that a script names, of those beside it and in the folder `root`."""
+    text = _text(script)
+    for folder in dict.fromkeys([script.parent, root]) if text else ():
+        with contextlib.suppress(OSError):
+            for path in sorted(folder.iterdir()):
+                if not path.name.startswith(".") and path.stem in text and _is_mentioned(path, script.suffix, text):
+                    yield path
+
+
+def _is_mentioned(path: Path, suffix: str, text: str) -> bool:
+    is_folder = path.is_dir()
+    if is_folder and (path.name in uploads.IGNORED or provenance.is_run(path)):
+        return False
+    if not (is_folder or path.is_file()):
+        return False
+    name, stem = re.escape(path.name), re.escape(path.name if is_folder else path.stem)
+    forms = [rf"(?<![\w./-]){name}/\w", rf"\./{name}\b"] if is_folder else []
+    if is_folder or path.suffix in (suffix, ".json" if suffix in _JAVASCRIPT else ".py"):
+        forms += [rf"\b(?:import|from|require\w*|use)\b[ \t(\"'./]+(?:\w+, *)*{stem}\b"]
+    if not is_folder:
+        forms += [rf"(?<![\w.-]){name}(?![\w-])" if path.suffix else rf"[/\"']{name}(?![\w.-])"]
+    return re.search("|".join(forms), text) is not None
+
+
+def _for_javascript(script: Path, root: Path) -> Iterator[Path]:
+    """What Node.js looks for in the folders above a script."""
+    if script.suffix in _JAVASCRIPT:
+        folders = [folder for folder in script.parents if folder.is_relative_to(root)]
+        yield from (folder / name for folder in folders for name in _BESIDE_JAVASCRIPT if (folder / name).exists())

@@ -1,0 +1,303 @@
+"""The plug-in behind an election through a lease: `onethrone run --store etcd --candidate ./my-operator`.
+
+The model.  The first hosts run the store, which is a system of its own.  Each other host runs a candidate.  This system
+passes every question about a host to one of the two, and adds the terms of the lease to the store's profile.
+
+The rules:
+
+1.  Only the candidates' promises are judged.  The store's bounds remain, because they say when the store must serve.
+2.  There are no clients: the candidates are the store's clients.
+3.  The placeholders count candidates, not hosts: `{index}` is 0 for the first, and `{peers}` lists no store.
+4.  The setting `version` selects a release of one of the candidate's programs, so `bisect` can search a library.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from onethrone.checker.plural import plural
+from onethrone.checker.schema import LeaseTerms
+from onethrone.harness import UsageError
+from onethrone.harness.systems.interface import (
+    Command,
+    Ensemble,
+    EventLines,
+    LogParser,
+    Profile,
+    Program,
+    PromiseClaim,
+    ServerPort,
+    StateReport,
+    SupportsDataDir,
+    SupportsInit,
+    SupportsPrepare,
+    SupportsStepDown,
+    System,
+    programs_of,
+    status_of,
+)
+from onethrone.harness.systems.lease import stores
+from onethrone.harness.systems.lease.candidate import Candidate, CandidateSpec
+from onethrone.harness.systems.lease.file import CANDIDATES, CANDIDATES_MIN, CLAIMS, LeaseFile, parse
+from onethrone.harness.systems.programs import releases_of
+from onethrone.harness.systems.toml_system import patterns, programs
+from onethrone.harness.systems.toml_system.claims import BOUNDED
+from onethrone.harness.systems.toml_system.placeholders import fill
+from onethrone.harness.systems.toml_system.schema import read_document
+from onethrone.harness.systems.toml_system.system import file_content, first_comment, settings_class, with_settings
+from onethrone.harness.workloads.interface import Connect
+
+FIRST_ACT_S, FIRST_PROBED_ACT_S = 30.0, 90.0
+"""The defaults of `boot_s`.  What needs a probe is usually a database, which initializes its data first."""
+
+
+def run_length_s(lease_s: float, takeover_s: float) -> float:
+    """The default length of a run, in half minutes: room for a storm of faults that outlast the lease, and recovery."""
+    return max(120.0, 30.0 * math.ceil((18 * lease_s + 2 * takeover_s) / 30))
+
+
+def load_class(path: Path) -> type[System]:
+    """Build the plug-in class for a file with a store.  Its docstring is the first comment.  Raises UsageError."""
+    document = read_document(path)
+    file = parse(document, path)
+    description = first_comment(path) or file.title
+
+    class FromFile(LeaseSystem):
+        __doc__ = description
+        Settings = settings_class(file.name, file.settings)
+
+        def __init__(self, settings: msgspec.Struct, ensemble: Ensemble) -> None:
+            values = msgspec.structs.asdict(settings)
+            super().__init__(with_settings(file, partial(parse, document, path), values), ensemble)
+
+    class WithReleases(FromFile):
+        __doc__ = description
+
+        def releases(self) -> tuple[str, ...]:
+            """Implements `Versioned`."""
+            program = programs.versioned(document, path, self.file.settings)
+            return releases_of(program) if program else ()
+
+    return WithReleases if programs.versioned(document, path, file.settings) else FromFile
+
+
+class LeaseSystem:
+    """Implements `System`, `Lifecycle` and their optional protocols, for a store and its candidates."""
+
+    Settings: Any = None
+
+    def __init__(self, file: LeaseFile, ensemble: Ensemble) -> None:
+        """Raises UsageError if there are too few hosts, or if the store cannot be one."""
+        self.file = file
+        nodes, count = list(ensemble.nodes.values()), file.store_count
+        if 0 < len(nodes) < count + CANDIDATES_MIN:
+            raise UsageError(
+                f"{file.name} needs {plural(count, 'host')} for its store and at least {CANDIDATES_MIN} for "
+                f"candidates, but has {plural(len(nodes), 'host')} in all",
+                remedy=f"Give more hosts, as in --hosts lab:{count + CANDIDATES}.",
+            )
+        of_store = Ensemble({node.host: node for node in nodes[:count]}, found_names=ensemble.found_names)
+        self.store = stores.create(file.store, of_store)
+        if self.store.system and self.store.system.profile().many_leaders:
+            raise UsageError(f"{self.store.name} cannot be a store, because it has many leaders")
+        self._nodes = {node.host: node for node in nodes[count:]}
+        self._lease_s = file.lease.duration_s or self.store.default_lease_s
+        self._candidates = {
+            host: Candidate(self._spec(host, index), node) for index, (host, node) in enumerate(self._nodes.items())
+        }
+
+    # ---- the profile -------------------------------------------------------------------------------------------------
+
+    def profile(self) -> Profile:
+        file, (terms, formula) = self.file, self._terms()
+        store = self.store.system.profile() if self.store.system else Profile("", (), terms.duration_s)
+        return Profile(
+            file.name,
+            (*self._claims(terms, formula), *_store_bounds(store, terms.takeover_s)),
+            detect_s=terms.duration_s,
+            detection_s=store.detection_s or store.detect_s,
+            epoch_word=store.epoch_word,
+            typical_boot_s=store.typical_boot_s,
+            boot_bound_s=store.boot_bound_s,
+            complete_reports=store.complete_reports,
+            reports_from=store.reports_from,
+            standing_leader=store.standing_leader,
+            settings=file.settings,
+            ports=tuple(dict.fromkeys([*self.store.ports, *map(ServerPort, file.ports)])),
+            title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
+            run_s=run_length_s(terms.duration_s, terms.takeover_s),
+            lease=terms,
+            candidates={host: self.store.uses(index) for index, host in enumerate(self._nodes)},
+            prints_acts=not (terms.probed or file.patterns.act),
+            first_act_s=file.boot_s or max(FIRST_PROBED_ACT_S if terms.probed else FIRST_ACT_S, 2 * terms.duration_s),
+        )
+
+    def _terms(self) -> tuple[LeaseTerms, str]:
+        """The lease, and how its bound of `takeover` comes about."""
+        file, lease = self.file, self.file.lease
+        claimed = file.takeover_s
+        takeover_s, formula = (claimed, "as its file claims") if claimed else self.store.takeover_s(self._lease_s)
+        terms = LeaseTerms(
+            self.store.name,
+            self._lease_s,
+            takeover_s,
+            grace_s=self._lease_s if lease.grace_s is None else lease.grace_s,
+            tolerance_s=lease.tolerance_s,
+            strict=file.claims.get("mutual-exclusion") == "strict",
+            assumed=lease.duration_s is None,
+            probed=bool(file.probe.command),
+        )
+        return terms, formula
+
+    def _claims(self, terms: LeaseTerms, formula: str) -> Iterable[PromiseClaim]:
+        claims = self.file.claims
+        for promise in CLAIMS:
+            if claims.get(promise, "reported" if promise == "lease-expiry" else "") == "reported":
+                yield PromiseClaim(promise, "reported", why=f"{self.file.name} does not claim it")
+            elif promise == "takeover" and promise not in claims and not self.store.table.expires:
+                yield PromiseClaim(promise, "reported", why=f"a lock in {self.store.name} does not expire")
+            elif promise == "takeover":
+                yield PromiseClaim(promise, "within", terms.takeover_s, formula)
+            else:
+                yield PromiseClaim(promise)
+
+    # ---- candidates --------------------------------------------------------------------------------------------------
+
+    def _spec(self, host: str, index: int) -> CandidateSpec:
+        file, node, values = self.file, self._nodes[host], self._values(host)
+        environment = {
+            "ONETHRONE_NAME": host,
+            "ONETHRONE_LEASE_S": f"{self._lease_s:g}",
+            "ONETHRONE_PEERS": ",".join(other.address for other in self._nodes.values() if other is not node),
+        }
+        return CandidateSpec(
+            start=fill(file.start, values),
+            user=file.user,
+            env=environment | self.store.environment(node, index),
+            files=self.store.files(node, index)
+            | {name: file_content(entry, values) for name, entry in file.files.items()},
+            patterns={
+                key: tuple(patterns.filled(source, partial(fill, values=values)) for source in sources)
+                for key, sources in file.patterns.by_key().items()
+            },
+            probe=fill(file.probe.command, values),
+            probe_every_s=file.probe.every_s,
+            lease_s=self._lease_s,
+            log_files=tuple(fill(name, values) for name in file.log_files),
+        )
+
+    def _values(self, host: str) -> dict[str, str]:
+        """The values of the placeholders for this candidate."""
+        peers = {name: fill(self.file.peers.format, self._own_values(name)) for name in self._nodes}
+        separator = self.file.peers.separator
+        return self._own_values(host) | {
+            "peers": separator.join(peers.values()),
+            "others": separator.join(peer for name, peer in peers.items() if name != host),
+        }
+
+    def _own_values(self, host: str) -> dict[str, str]:
+        node, index = self._nodes[host], list(self._nodes).index(host)
+        return {
+            "host": host,
+            "id": host,
+            "sid": str(index + 1),
+            "index": str(index),
+            "address": node.address or f"<{host}>",
+            "first": next(iter(self._nodes.values())).address,
+            "programs": f"{node.directory}/programs",
+            "count": str(len(self._nodes)),
+        }
+
+    def candidate_commands(self, host: str) -> dict[str, str]:
+        """The shell commands of a candidate, by their keys."""
+        commands = {"start": self.file.start, "[probe] command": self.file.probe.command}
+        return {key: fill(command, self._values(host)).strip() for key, command in commands.items() if command}
+
+    def events(self) -> Mapping[str, EventLines]:
+        return self.file.events
+
+    def events_on(self, host: str) -> Mapping[str, EventLines]:
+        values = self._values(host) if host in self._nodes else {}
+        return {
+            name: [[fill(text, values) for text in line] for line in lines] for name, lines in self.file.events.items()
+        }
+
+    # ---- the store, or a candidate -----------------------------------------------------------------------------------
+
+    def store_on(self, host: str) -> System | None:
+        """The store's system if the host runs it.  None on a candidate's host."""
+        return None if host in self._candidates else self.store.system
+
+    def _lifecycle_of_store(self, host: str) -> object:
+        store = self.store_on(host)
+        return store and store.lifecycle()
+
+    def identity(self, host: str) -> str:
+        store = self.store_on(host)
+        return store.identity(host) if store else f"candidate {host}"
+
+    def log_parser(self, host: str) -> LogParser:
+        store = self.store_on(host)
+        return store.log_parser(host) if store else self._candidates[host].log_parser()
+
+    def clients(self) -> None:
+        return None
+
+    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterable[StateReport]:
+        return status_of(self.store_on(host), host, connect, deadline_s)
+
+    def unsupported_faults(self, host: str) -> Mapping[str, str]:
+        store = self.store_on(host)
+        return store.unsupported_faults(host) if store else self._candidates[host].unsupported_faults()
+
+    def lifecycle(self) -> LeaseSystem:
+        if self.store.system:
+            self.store.system.lifecycle()  # raises UsageError if its program is not available
+        return self
+
+    def files(self, host: str) -> dict[str, bytes]:
+        store = self.store_on(host)
+        return store.lifecycle().files(host) if store else self._candidates[host].files()
+
+    def command(self, host: str) -> Command:
+        store = self.store_on(host)
+        return store.lifecycle().command(host) if store else self._candidates[host].command()
+
+    def logs(self, host: str) -> tuple[str, ...]:
+        store = self.store_on(host)
+        return store.lifecycle().logs(host) if store else self._candidates[host].logs()
+
+    def programs(self, host: str) -> Sequence[Program]:
+        store, file = self.store_on(host), self.file
+        return programs_of(store, host) if store else programs.needed(file.programs.values(), file.start, file.user)
+
+    def init_commands(self, host: str, within_s: float) -> Sequence[Sequence[str]]:
+        store = self._lifecycle_of_store(host)
+        return store.init_commands(host, within_s) if isinstance(store, SupportsInit) else ()
+
+    def prepare(self, host: str) -> Sequence[str]:
+        store = self._lifecycle_of_store(host)
+        return store.prepare(host) if isinstance(store, SupportsPrepare) else ()
+
+    def data_dir(self, host: str) -> str:
+        store = self._lifecycle_of_store(host)
+        return store.data_dir(host) if isinstance(store, SupportsDataDir) else ""
+
+    def step_down(self, host: str) -> Sequence[str] | None:
+        store = self._lifecycle_of_store(host)
+        return store.step_down(host) if isinstance(store, SupportsStepDown) else None
+
+
+def _store_bounds(store: Profile, default_s: float) -> Iterable[PromiseClaim]:
+    """The store's promises about time.  Every history needs their bounds, but they are not judged here."""
+    claims = {claim.promise: claim for claim in store.claims if claim.bound_s}
+    for promise in BOUNDED:
+        claim = claims.get(promise, PromiseClaim(promise, bound_s=default_s))
+        yield dataclasses.replace(claim, kind="reported", why="the candidates are under test, not their store")
