@@ -54,6 +54,8 @@ class ClusterMonitor:
         self._states: dict[str, dict[str | None, dict[str, Any]]] = {}
         """By server, the last report on each group."""
         self._exits: dict[str, dict[str, Any]] = {}
+        self.stops: Counter[str] = Counter()
+        """How often the process on each host has ended."""
         self._up: set[str] = set()
         self._by_age = dict.fromkeys(self._servers)
         """First the one that was started or stopped the longest ago."""
@@ -86,6 +88,7 @@ class ClusterMonitor:
                 self._by_age[host] = None
             if f == "stopped":
                 self._exits[host] = value if isinstance(value, dict) else {}
+                self.stops[host] += 1
             if self._waiting:
                 self._changed.notify_all()
         return index
@@ -261,6 +264,10 @@ class ClusterMonitor:
         """Whether all of these have ended.  Before the first fault nobody starts them again."""
         with self._lock:
             return all(server in self._exits and server not in self._up for server in servers)
+
+    def last_stop(self, server: str) -> dict[str, Any]:
+        """The value of its latest op `stopped`.  Empty if it has none."""
+        return self._exits.get(server, {})
 
     def exit_code(self, server: str) -> int | None:
         """The code with which a server that is not running has exited; None for any other."""

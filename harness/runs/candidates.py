@@ -33,11 +33,12 @@ NEAR_MISSES = 3
 """How many lines that resemble ACT show that the program means to act."""
 
 _NEAR_MISS = re.compile(r"(?<![\w-])ACT(?![a-zA-Z-])|^\W*(?i:act|acting)\W*\d*\W*$")
+_LOGS = "No fault was injected. The logs are in {}."
 _CONTRACT = "A candidate must print the line ACT, or ACT and a fencing token, several times a second while it leads."
 
 
 class NoAct(UsageError):
-    """No candidate acted, so there is nothing to test."""
+    """No candidate acted in a way that can be judged, so there is nothing to test."""
 
 
 def await_first_act(deployment: Deployment, monitor: ClusterMonitor, profile: Profile, logs: str) -> None:
@@ -46,17 +47,22 @@ def await_first_act(deployment: Deployment, monitor: ClusterMonitor, profile: Pr
 
     def keep_exiting() -> bool:
         unrunnable = all(monitor.exit_code(host) in programs.UNRUNNABLE_CODES for host in hosts)
-        return unrunnable or all(len(monitor.exits(host)) >= EXITS_MAX for host in hosts)
+        return unrunnable or all(monitor.stops[host] >= EXITS_MAX for host in hosts)
 
-    while not monitor.wait(lambda _: monitor.has_acted or keep_exiting(), LOOK_EVERY_S):
+    def is_refused(_: ClusterMonitor) -> bool:
+        return deployment.intake.refusal is not None
+
+    while not monitor.wait(lambda _: bool(monitor.acting()) or is_refused(monitor) or keep_exiting(), LOOK_EVERY_S):
         output = {host: deployment.output(host) for host in hosts}
         is_late = time.monotonic() - started >= profile.first_act_s
-        if (is_late or (profile.prints_acts and _near_miss(output))) and not monitor.has_acted:
+        if (is_late or (profile.prints_acts and _near_miss(output))) and not monitor.acting():
             raise _silence(output, profile, logs)
-    if not monitor.has_acted:
+    if not (monitor.acting() or is_refused(monitor)):
         raise _exits({host: deployment.output(host) for host in hosts}, monitor, logs)
     least_s, most_s = LINE_UP_S
-    monitor.wait(lambda _: False, max(least_s, min(most_s, time.monotonic() - started)))
+    monitor.wait(is_refused, max(least_s, min(most_s, time.monotonic() - started)))
+    if refusal := deployment.intake.refusal:
+        raise NoAct(refusal.message, where=refusal.where, remedy=f"{refusal.remedy}\n  {_LOGS.format(logs)}")
 
 
 def _near_miss(output: Mapping[str, Sequence[str]]) -> str:
@@ -70,7 +76,7 @@ def _resembles_act(line: str) -> bool:
 
 def _exits(output: Mapping[str, Sequence[str]], monitor: ClusterMonitor, logs: str) -> NoAct:
     host = max(output, key=lambda name: bool(output[name]))
-    end = monitor.exits(host)[-1]
+    end = monitor.last_stop(host)
     how = f"with exit code {end.get('code')}" if end.get("how") == "exit" else "by a signal"
     remedy = "A candidate must keep running in the foreground, also while it waits for the lease."
     if end.get("code") in programs.UNRUNNABLE_CODES:
@@ -85,14 +91,16 @@ def _exits(output: Mapping[str, Sequence[str]], monitor: ClusterMonitor, logs: s
 
 def _silence(output: Mapping[str, Sequence[str]], profile: Profile, logs: str) -> NoAct:
     if profile.prints_acts and (host := _near_miss(output)):
-        remedy = f"{_CONTRACT}\n  Nothing else may be on that line. Or describe your line with [patterns] act in a file."
+        remedy = (
+            f"{_CONTRACT}\n  Nothing else may be on that line. Or describe your line with [patterns] act in a file."
+        )
         lines = list(filter(_resembles_act, output[host]))[-NEAR_MISSES:]
         return _error(f"no candidate acted: {host} prints lines that only resemble ACT", host, lines, remedy, logs)
     host = max(output, key=lambda name: len(output[name]))
     if profile.lease and profile.lease.probed:
         remedy = "The probe must exit with 0 on the host that acts."
     elif profile.prints_acts:
-        remedy = f"{_CONTRACT}\n  It finds the store's address in ONETHRONE_STORE."
+        remedy = f"{_CONTRACT}\n  It must flush each line. It finds the store's address in ONETHRONE_STORE."
     else:
         remedy = "[patterns] act must match a line that the leader prints again and again."
     remedy += " If it only needs more time, set boot_s in a system file."
@@ -102,5 +110,5 @@ def _silence(output: Mapping[str, Sequence[str]], profile: Profile, logs: str) -
 def _error(problem: str, host: str, lines: Sequence[str], remedy: str, logs: str) -> NoAct:
     quoted = [f"  | {printable(line)}" for line in lines[-QUOTED_LINES:]]
     heading = f"The last {plural(len(quoted), 'line')} of {host}:" if quoted else "The candidates printed nothing."
-    remedy = f"{remedy}\n  No fault was injected. The logs are in {logs}."
+    remedy = f"{remedy}\n  {_LOGS.format(logs)}"
     return NoAct("\n".join([problem, heading, *quoted]), remedy=remedy)

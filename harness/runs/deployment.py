@@ -308,7 +308,9 @@ class Deployment:
         """Stop every server gracefully; one that does not exit is killed by its injector.  Candidates go first."""
         self._status_poller.stop()
         stop = Request(do="stop", how="stop")
-        answers = self._injectors.send_all(dict.fromkeys(self._candidates, stop), deadline_s) if self._candidates else {}
+        answers = (
+            self._injectors.send_all(dict.fromkeys(self._candidates, stop), deadline_s) if self._candidates else {}
+        )
         if servers := [host for host in self._injectors if host not in self._candidates]:
             answers |= self._injectors.send_all(dict.fromkeys(servers, stop), deadline_s)
         for host, answer in answers.items():

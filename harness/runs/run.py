@@ -88,7 +88,7 @@ REFUSALS: dict[type, str] = {
     UnreadableLog: "a log is not understood",
     UnusableClients: "the client does not start",
     programs.UnrunnableCommand: "a server's command cannot be run",
-    candidates.NoAct: "no candidate acted",
+    candidates.NoAct: "no act can be judged",
 }
 
 EXIT_GRACE_S = 5.0

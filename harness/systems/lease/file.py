@@ -29,8 +29,8 @@ from onethrone.harness.common import durations, toml
 from onethrone.harness.common.toml import Document, Problem, out_of_range
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Port
-from onethrone.harness.systems.lease import stores
-from onethrone.harness.systems.toml_system import patterns, placeholders, programs, schema, sources
+from onethrone.harness.systems.lease import acts, stores
+from onethrone.harness.systems.toml_system import commands_on_host, placeholders, programs, schema, sources
 from onethrone.harness.systems.toml_system.tables import Patterns, PeersTable, Texts
 
 NO_STORE = stores.NONE
@@ -86,6 +86,7 @@ class ProbeTable(msgspec.Struct, frozen=True):
 
     command: str = ""
     every_s: Annotated[float, Meta(ge=0.05, le=60)] = 0.2
+    deadline_s: Annotated[float, Meta(ge=0.05, le=60)] = commands_on_host.POLL_DEADLINE_S
 
 
 class LeaseFile(msgspec.Struct, frozen=True):
@@ -96,6 +97,8 @@ class LeaseFile(msgspec.Struct, frozen=True):
     stores: Annotated[int, Meta(ge=0, le=9)] | None = None
     """How many hosts run the store.  Use `store_count`."""
     start: str = ""
+    cleanup: str = ""
+    """Runs on each candidate's host when the run ends, to remove what a killed candidate left."""
     name: str = ""
     title: str = ""
     user: str = "nobody"
@@ -169,7 +172,8 @@ def _contract_problems(file: LeaseFile, document: Document) -> Iterator[Problem]
     if file.probe.command and file.patterns.act:
         yield Problem("patterns", "act", "has no effect beside [probe], which finds the acts; remove one")
     for key, alternatives in file.patterns.by_key().items():
-        yield from (Problem("patterns", key, text) for source in alternatives for text in patterns.problems(key, source))
+        for source in alternatives:
+            yield from (Problem("patterns", key, text) for text in acts.pattern_problems(key, source))
 
 
 def _claim_problems(file: LeaseFile) -> Iterator[Problem]:

@@ -146,7 +146,9 @@ def _link(label: str, name: str) -> str:
     if name == ".":
         return f"ln -sfn {{programs}}/{label}/* ."
     folder = os.path.dirname(name)
-    return f"mkdir -p -- {shlex.quote(folder)}; " * bool(folder) + f"ln -sfn -- {{programs}}/{label} {shlex.quote(name)}"
+    return (
+        f"mkdir -p -- {shlex.quote(folder)}; " * bool(folder) + f"ln -sfn -- {{programs}}/{label} {shlex.quote(name)}"
+    )
 
 
 def _packages(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], dict[str, str | float]]:
@@ -166,5 +168,5 @@ def _packages(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], d
 
 def _name(paths: Mapping[str, Path], start: str) -> str:
     """The name of the runs: that of the first file that the command names, or else of its program."""
-    first = next(iter(paths.values()), Path(start.split()[0]))
+    first = next(iter(paths.values()), Path(start.split(maxsplit=1)[0]))
     return re.sub(r"[^A-Za-z0-9_-]+", "-", first.stem)[:24].strip("-_") or "candidate"

@@ -118,7 +118,9 @@ class Needs:
             module = word.partition(".")[0]
             yield from (name for name in (module, f"{module}.py") if module and self._is_local(name))
             return
-        parts = [word] if self._is_local(word) else [] if "://" in word else re.split(r"\s+", _SEPARATORS.sub(" ", word))
+        parts = (
+            [word] if self._is_local(word) else [] if "://" in word else re.split(r"\s+", _SEPARATORS.sub(" ", word))
+        )
         for part in parts:
             text = os.path.dirname(part) if part.endswith(("/*", "/*.jar")) else part
             is_path = "/" in part or part == "." or before in _BEFORE_A_FOLDER

@@ -184,11 +184,13 @@ class LeaseSystem:
             files=self.store.files(node, index)
             | {name: file_content(entry, values) for name, entry in file.files.items()},
             patterns={
-                key: tuple(patterns.filled(source, partial(fill, values=values)) for source in sources)
+                key: tuple(fill(one, values, patterns.escape) if isinstance(one, str) else one for one in sources)
                 for key, sources in file.patterns.by_key().items()
             },
             probe=fill(file.probe.command, values),
             probe_every_s=file.probe.every_s,
+            probe_deadline_s=file.probe.deadline_s,
+            cleanup=fill(file.cleanup, values),
             lease_s=self._lease_s,
             log_files=tuple(fill(name, values) for name in file.log_files),
         )
@@ -217,7 +219,7 @@ class LeaseSystem:
 
     def candidate_commands(self, host: str) -> dict[str, str]:
         """The shell commands of a candidate, by their keys."""
-        commands = {"start": self.file.start, "[probe] command": self.file.probe.command}
+        commands = {"start": self.file.start, "[probe] command": self.file.probe.command, "cleanup": self.file.cleanup}
         return {key: fill(command, self._values(host)).strip() for key, command in commands.items() if command}
 
     def events(self) -> Mapping[str, EventLines]:
