@@ -46,7 +46,7 @@ _OPTIONS = (
         "--lease-time",
         metavar="15s",
         type=Duration(0.1, 3600),
-        help="The duration of the candidate's lease, which it gets as ONETHRONE_LEASE_S. Default: the store's usual one.",
+        help="How long the candidate's lease lasts; it gets this as ONETHRONE_LEASE_S. Default: the store's usual.",
     ),
     click.option("--stores", metavar="N", type=click.IntRange(1, 9), help="Run the store on N hosts. Default: 1."),
     click.option(
@@ -160,7 +160,7 @@ def _with_overrides(system: str, options: CandidateOptions) -> str:
         ("--lease-time", options.lease_s, "[lease] duration_s", lease.get("duration_s"), "lease_s"),
     ):
         if value and not (setting := file.setting_in(written)):
-            remedy = f'Change it there. Or write "{{{example}}}" as its value, and give {example} a default under [settings].'
+            remedy = f'Change it there. Or write "{{{example}}}" as its value, and add {example} to [settings].'
             raise UsageError(f"{path} does not take its {key} from a setting", where=option, remedy=remedy)
         if value and "=" in str(value):
             raise UsageError("a store with settings cannot replace that of a file", where=option, remedy="Use --set.")

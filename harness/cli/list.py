@@ -1,4 +1,4 @@
-"""`onethrone list`: the names that --system, --kinds and --bug take."""
+"""`onethrone list`: the names that --system, --store, --kinds and --bug take."""
 
 from __future__ import annotations
 
@@ -26,6 +26,13 @@ def _systems() -> Iterator[Row]:
         yield {"name": name, "description": description, "default": name == registry.DEFAULT}
 
 
+def _stores() -> Iterator[Row]:
+    from onethrone.harness.systems.lease import stores
+
+    for name in stores.names():
+        yield {"name": name, "description": stores.describe(name)}
+
+
 def _faults() -> Iterator[Row]:
     from onethrone.nemesis.faults import KINDS, default_kinds
 
@@ -42,6 +49,7 @@ def _bugs() -> Iterator[Row]:
 
 _LISTS = {
     "systems": (_systems, "Choose one with --system NAME, or describe yours in a file: --system ./mine.toml"),
+    "stores": (_stores, "Choose one with --store NAME --candidate COMMAND. Any other system can be a store, too."),
     "faults": (_faults, "Choose some with --kinds A,B. `onethrone hosts check` shows which your hosts support."),
     "bugs": (_bugs, "Plant one in Onethrone's own server with --bug NAME, to test the harness itself."),
 }
@@ -51,7 +59,7 @@ _LISTS = {
 @click.argument("subject", type=click.Choice(list(_LISTS)))
 @JSON
 def list_command(subject: str, as_json: bool) -> None:
-    """List the systems that you can test, the kinds of fault, or the bugs that you can plant in our own server."""
+    """List the systems that you can test, the stores for a lease, the kinds of fault, or the bugs to plant."""
     rows, hint = _LISTS[subject]
     if as_json:
         click.echo(json.dumps({subject: list(rows())}))

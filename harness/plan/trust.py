@@ -32,6 +32,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.toml_document import TARGETS, read, system_tables, with_absolute_paths
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Program
+from onethrone.harness.systems.lease.file import STORE_COPY, store_file
 from onethrone.harness.systems.toml_system import programs, sources
 
 OPTION = "--trust"
@@ -305,9 +306,16 @@ def _is_sealed(path: Path, document: dict[str, Any], also: list[UnsafeValue]) ->
 
 
 def _copies(description: Path) -> list[Path]:
-    """The files that travel with a TOML system."""
+    """The files that travel with a TOML system, with those of its store."""
+    folder = sources.folder_of(description)
+    return [path for path in _entries(folder) if path.name != STORE_COPY] + [
+        path for entry in _entries(folder / STORE_COPY) for path in _entries(entry) or [entry]
+    ]
+
+
+def _entries(folder: Path) -> list[Path]:
     try:
-        return sorted(sources.folder_of(description).iterdir())
+        return sorted(folder.iterdir())
     except (OSError, ValueError):
         return []
 
@@ -323,7 +331,7 @@ def _content(path: Path) -> bytes:
 # ---- what is shown ---------------------------------------------------------------------------------------------------
 
 
-def _commands(description: Path) -> list[str]:
+def _commands(description: Path, *, is_store: bool = False) -> list[str]:
     """The files that a TOML system copies, and all its strings but patterns and claims: any of them may be run."""
     try:
         document = toml.read(description, noun="system file")
@@ -332,8 +340,10 @@ def _commands(description: Path) -> list[str]:
     harmless = ("patterns", "claims", "says")  # `says` is what 0.2 called the patterns
     shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in harmless}
     named = (sources.find(description, source) for source in sources.names(document))
+    store = None if is_store else store_file(document, description)
     return [
         *(f"{key} = {value}" for key, value in _strings(shown)),
+        *(f"the store: {line}" for line in (_commands(Path(store.name), is_store=True) if store else ())),
         *filter(None, map(_effect_of, programs.of_document(document, description))),
         *(f"{file}:\n{_text(file)}" for file in dict.fromkeys([*named, *_copies(description)])),
     ]

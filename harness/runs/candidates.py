@@ -4,7 +4,7 @@ The rules:
 
 1.  The candidates start together, once the store serves.  The run begins when one acts and the others have lined up.
 2.  Nobody is accused before the first act.  Without one, we cannot tell a broken election from a wrong command.
-3.  The wait ends early when it is hopeless: every candidate keeps exiting, or one prints ACT in a way that does not count.
+3.  The wait ends early when it is hopeless: every candidate keeps exiting, or one prints ACT in the wrong way.
 4.  Candidates that all act at once are not refused.  That is a violation, and the checker reports it.
 """
 
@@ -27,7 +27,7 @@ EXITS_MAX = 3
 LOOK_EVERY_S = 2.0
 """Seconds between two looks at the candidates' output."""
 LINE_UP_S = (1.0, 5.0)
-"""The least and the most seconds that the others get after the first act.  In between: as long as the first one took."""
+"""The range of seconds that the others get after the first act.  Within it: as long as the first one took."""
 QUOTED_LINES = 8
 NEAR_MISSES = 3
 """How many lines that resemble ACT show that the program means to act."""

@@ -128,7 +128,10 @@ def _describe_server(system: System, name: str, *, first: bool) -> Iterator[str]
     listens = f", which listens on {join_names(ports)}" if ports else ""
     if described := explain.shell_commands(system, name):
         user, commands = described
-        yield f"  starts a server as {user}{listens}, with these commands of its file:"
+        what = f"a server as {user}{listens}"
+        if name in system.profile().candidates:
+            what = f"a candidate as {user}, and again whenever it exits"
+        yield f"  starts {what}, with these commands of its file:"
         yield from (f"    {key}: " + command.replace("\n", "\n        ") for key, command in commands.items())
         return
     yield f"  starts a server as root{listens}: {_one_line(lifecycle.command(name).argv)}"

@@ -16,6 +16,7 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
 from onethrone.harness.systems.interface import LogParser, System
+from onethrone.harness.systems.lease.system import LeaseSystem
 from onethrone.harness.systems.mixed import MixedSystem
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.log import PatternLogParser
@@ -160,7 +161,9 @@ def unknown_names(parser: LogParser, host: str, matches: Iterable[Match]) -> lis
 
 def shell_commands(system: System, host: str) -> tuple[str, dict[str, str]] | None:
     """See `TomlSystem.shell_commands`.  None if the host runs any other system."""
-    own = system.on(host) if isinstance(system, MixedSystem) else system
+    own: System | None = system.on(host) if isinstance(system, MixedSystem) else system
+    if isinstance(system, LeaseSystem) and (own := system.store_on(host)) is None:
+        return system.file.user, system.candidate_commands(host)
     return own.shell_commands(host) if isinstance(own, TomlSystem) else None
 
 

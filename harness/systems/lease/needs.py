@@ -134,17 +134,17 @@ class Needs:
         name = str(path.relative_to(self._folder)) if is_inside else path.name
         if self.paths.get(name, path) != path:
             raise UsageError(f"{self.paths[name]} and {path} would have the same name on the hosts: rename one")
-        self._add(name, path, self._folder if is_inside else path.parent)
+        self._add(path, self._folder if is_inside else path.parent)
         is_unchanged = is_inside and not text.startswith(("/", "~", ".."))
         return text if is_unchanged else f"./{name}"
 
-    def _add(self, name: str, path: Path, root: Path) -> None:
-        pending = [(name, path)]
-        for name, path in pending:
-            if name not in self.paths and len(self.paths) < PATHS_MAX:
+    def _add(self, named: Path, root: Path) -> None:
+        pending = [named]
+        for path in pending:
+            name = str(path.relative_to(root))
+            if name not in self.paths and (path == named or len(self.paths) < PATHS_MAX):
                 self.paths[name] = path
-                found = [*_mentioned(path, root), *_for_javascript(path, root)]
-                pending += [(str(other.relative_to(root)), other) for other in found]
+                pending += [*_mentioned(path, root), *_for_javascript(path, root)]
 
 
 def _mentioned(script: Path, root: Path) -> Iterator[Path]:
