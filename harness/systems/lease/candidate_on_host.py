@@ -63,6 +63,8 @@ LINE_MAX = 64 << 10
 """Maximum number of bytes in a line.  A longer one is split."""
 READS_MAX = 64
 """Maximum number of reads of one file before the others get their turn."""
+BACKLOG_MAX = 256 << 10
+"""More bytes than a terminal holds (Linux: about 20 KB).  A writer blocks when it is full."""
 RECORDS_MAX = common.LOG_MAX + (64 << 20)
 UNREADABLE_MAX = 100
 """Maximum number of malformed lines that are recorded."""
@@ -154,7 +156,7 @@ class Life:
         os.write(self._to_keeper, b"1")
         if os.read(self._from_keeper, 1):
             os.write(self._to_keeper, b"2")
-        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])  # see `_is_stopping`
         return (os.read(self._from_keeper, 1) or b"\1")[0]
 
     def _keep(self) -> NoReturn:
@@ -192,7 +194,7 @@ class Life:
         def group() -> list[Process]:
             return [process for process in descendants() if process.group == self._group]
 
-        if code == 128 + signal.SIGTERM:
+        if code == 128 + signal.SIGTERM and self._is_stopping():
             for _ in rounds(self._commands.config["stop_s"]):
                 if not group():
                     break
@@ -200,6 +202,13 @@ class Life:
         tell_reader(exited=code)
         with contextlib.suppress(OSError):  # a fault has killed the stand-in
             os.write(self._to_stand_in, bytes([code]))
+
+    def _is_stopping(self) -> bool:
+        """Whether the whole group got SIGTERM, which then is pending in the stand-in."""
+        with contextlib.suppress(OSError), open(f"/proc/{self._group}/status", "rb") as status:
+            pending = (int(line.split()[1], 16) for line in status if line.startswith(b"ShdPnd:"))
+            return bool(next(pending, 0) >> (signal.SIGTERM - 1) & 1)
+        return False
 
     def _execute(self) -> None:
         commands = self._commands
@@ -241,12 +250,12 @@ def run(commands: common.Commands) -> int:
 
 
 class Source:
-    """The terminal.  It gives each line with the times between which it appeared."""
+    """Gives each line of a descriptor with the times between which it appeared."""
 
-    def __init__(self, descriptor: int = -1) -> None:
+    def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
         self.empty_ns = 0
-        """When it was last seen empty."""
+        """When it was last seen empty.  Whatever is still unread appeared later."""
         self._partial, self._partial_ns = b"", 0
 
     def lines(self) -> Iterator[tuple[bytes, int, int]]:
@@ -273,11 +282,27 @@ class Source:
             return b""
 
 
+class TerminalSource(Source):
+    """The terminal.  A loop without a pause never lets it run empty, but cannot be far ahead of us either."""
+
+    def __init__(self) -> None:
+        super().__init__(0)
+        self._counted_ns, self._count = time.monotonic_ns(), 0
+
+    def _read(self) -> bytes:
+        if self._count > BACKLOG_MAX:
+            self.empty_ns = max(self.empty_ns, self._counted_ns)
+            self._counted_ns, self._count = time.monotonic_ns(), 0
+        data = super()._read()
+        self._count += len(data)
+        return data
+
+
 class FileSource(Source):
     """A log file of the candidate's own.  It may appear late, and be replaced or truncated."""
 
     def __init__(self, path: str, user: int | None) -> None:
-        super().__init__()
+        super().__init__(-1)
         self._path = path
         self._user = user
         if self._open():
@@ -320,7 +345,7 @@ class Reader:
         self._folder = acts.Folder(self._record, config["lease_s"])
         self._dater = acts.Dater(self._folder, self._record, self._pulse)
         paths = [os.path.join(commands.folder, name) for name in config["log_files"]]
-        self._sources = [*(FileSource(path, commands.credentials.get("user")) for path in paths), Source(0)]
+        self._sources = [*(FileSource(path, commands.credentials.get("user")) for path in paths), TerminalSource()]
         self._pulses = os.open(os.path.join(commands.base, PULSES), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
         self._pulse_ns = 0
         self._output: list[bytes] = []

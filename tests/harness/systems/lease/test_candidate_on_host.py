@@ -1,0 +1,235 @@
+"""A candidate on a real host, under its injector: its terminal, signals, restarts, probe, and its end."""
+
+from __future__ import annotations
+
+import itertools
+import shlex
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from onethrone.harness.systems.interface import CandidateReport, Node, ProcessStarted, ServerReport, UnreadableLine
+from onethrone.harness.systems.lease.candidate import Candidate, CandidateSpec
+from tests.support.injectors import DIRECTORY, Ensemble, ensemble, wait_for
+
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
+
+MS = 1_000_000
+ACTS = "while :; do echo ACT; sleep 0.02; done"
+DAEMON = "setsid sleep 4711 &"
+_NUMBERS = itertools.count()
+
+
+class Running:
+    """A candidate that the injector of n1 has started."""
+
+    def __init__(self, hosts: Ensemble, start: str, clock: str | None = None, **fields: Any) -> None:
+        self.hosts = hosts
+        self.directory = f"/var/tmp/candidate{next(_NUMBERS)}"
+        self.candidate = Candidate(CandidateSpec(start, lease_s=1, **fields), Node("n1", 1, "", self.directory))
+        hosts.sh("n1", f"mkdir -m 755 {self.directory}")
+        for path, content in self.candidate.files().items():
+            hosts.remotes["n1"].put(content, f"{self.directory}/{path}", 0o644)
+        command = self.candidate.command()
+        hosts.seen.lines.clear()
+        hosts.seen.events.clear()
+        hosts.injectors["n1"].tail(self.directory, command.output)
+        server = {"argv": command.argv, "reader": command.reader, "restart_s": command.restart_s, "clock": clock}
+        hosts.ask("n1", "start", server=server | {"stdout": command.output, "stderr": command.output})
+
+    @property
+    def lines(self) -> list[str]:
+        return [str(line) for line in self.hosts.seen.lines.get("n1", ())]
+
+    def reports(self) -> list[ServerReport]:
+        parser = self.candidate.log_parser()
+        return [report for line in self.lines for report in parser.parse(line)]
+
+    def ops(self, f: str = "act") -> list[CandidateReport]:
+        return [report for report in self.reports() if isinstance(report, CandidateReport) and report.f == f]
+
+    def starts(self) -> int:
+        return sum(isinstance(report, ProcessStarted) for report in self.reports())
+
+    def unreadable(self) -> list[UnreadableLine]:
+        return [report for report in self.reports() if isinstance(report, UnreadableLine)]
+
+    def pulses(self) -> int:
+        return int(self.hosts.sh("n1", f"wc -l < {self.directory}/pulses"))
+
+    def await_pulses(self, count: int) -> None:
+        wanted = self.pulses() + count
+        wait_for(lambda: self.pulses() >= wanted, "it goes on acting")
+
+    def await_acts(self, count: int = 3) -> None:
+        wait_for(lambda: len(self.ops()) >= count, f"{count} acts")
+
+    def pids(self, pattern: str) -> list[str]:
+        return self.hosts.sh("n1", f"pgrep -f {shlex.quote(pattern)} || true").split()
+
+    def leftovers(self) -> list[str]:
+        return self.pids("[c]andidate_on_host|^sleep 47|[t]rap exit")
+
+    def end(self) -> None:
+        self.hosts.ask("n1", "stop")
+        self.hosts.ask("n1", "drain")
+
+
+def python(script: str) -> str:
+    return f"python3 -c {shlex.quote(script)}"
+
+
+def earliest_ns(report: CandidateReport) -> int:
+    return int((report.at.host_ns or 0) - report.fields["window_ns"])
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[Ensemble]:
+    with ensemble(1) as hosts:
+        yield hosts
+
+
+@pytest.fixture
+def hosts(lab: Ensemble) -> Iterator[Ensemble]:
+    yield lab
+    lab.ask("n1", "undo-all")
+    lab.ask("n1", "stop", how="kill")
+    lab.ask("n1", "drain")
+
+
+def test_it_has_a_terminal_its_files_and_its_environment(hosts: Ensemble) -> None:
+    script = r"""#!/bin/sh
+        test -t 1 && test -t 2 && cat && echo "$(id -un) says $GREETING" > /dev/stdout
+        echo 'onethrone> {"f": "act"}'
+        printf 'WANT\r\n\033[1;32mLEAD 0x1f\033[0m\nACT 18446744073709551615\nACT seven\nACTIVE\n\377\n' >&2
+        exec sleep 4712"""
+    run = Running(hosts, "./app", env={"GREETING": "hello"}, files={"app": script})
+    wait_for(lambda: "\ufffd" in run.lines, "its last line")
+    run.end()
+    assert {"nobody says hello", "WANT", "ACTIVE"} <= {*run.lines}
+    ops = [(report.f, report.fields.get("token")) for report in run.reports() if isinstance(report, CandidateReport)]
+    assert ops == [("want", None), ("lead", 31), ("act", 2**64 - 1)]
+    assert [report.line for report in run.unreadable()] == ["ACT seven"]
+
+
+def test_every_act_lies_in_its_window_whoever_is_paused(hosts: Ensemble) -> None:
+    """Each token is the true time of its act, which is well before its line."""
+    script = "import time\nwhile 1: at = time.monotonic_ns(); time.sleep(0.02); print('ACT', at)"
+    run = Running(hosts, python(script))
+    run.await_acts()
+    hosts.ask("n1", "pause", fault="f1")
+    hosts.sh("n1", "sleep 0.3")
+    hosts.ask("n1", "undo", fault="f1")
+    (reader,) = run.pids("commands.json rea[d]")
+    hosts.sh("n1", f"kill -STOP {reader}; sleep 0.6; kill -CONT {reader}")
+    run.await_pulses(3)
+    run.end()
+    acts = run.ops()
+    assert all(earliest_ns(act) <= act.fields["token"] <= (act.at.host_ns or 0) for act in acts)
+    assert min(act.fields["window_ns"] for act in acts[-5:]) < 150 * MS
+    assert run.unreadable() == []
+
+
+def test_a_kill_loses_no_line_and_takes_the_group_but_not_a_daemon(hosts: Ensemble) -> None:
+    run = Running(hosts, f"{DAEMON} sleep 4712 & {ACTS}")
+    run.await_acts()
+    run.await_pulses(3)
+    (reader,), (child,) = run.pids("commands.json rea[d]"), run.pids("^sleep 4712")
+    hosts.sh("n1", f"kill -STOP {reader}; echo LEAD 9 > /proc/{child}/fd/1")
+    hosts.ask("n1", "kill", fault="f1")
+    hosts.sh("n1", f"kill -CONT {reader}")
+    wait_for(lambda: any("exited" in line for line in run.lines), "the reader has caught up")
+    assert [lead.fields for lead in run.ops("lead")] == [{"token": 9}]
+    assert any(act.fields.get("folded") for act in run.ops())
+    assert (run.pids("^sleep 4712"), len(run.pids("^sleep 4711"))) == ([], 1)
+    hosts.ask("n1", "undo", fault="f1")
+    wait_for(lambda: len(run.pids("^sleep 4711")) == 2, "the second life")
+    run.end()
+    assert run.leftovers() == []
+
+
+@pytest.mark.parametrize("start", ["python3 app; true", "sh -c 'python3 app; true'"])
+def test_a_stop_gives_it_time_to_resign_behind_any_wrapper(hosts: Ensemble, start: str) -> None:
+    script = """import signal, sys, time
+signal.signal(signal.SIGTERM, lambda *_: (time.sleep(0.2), print("resigned"), sys.exit(0)))
+while 1: print("ACT"); time.sleep(0.02)"""
+    run = Running(hosts, start, files={"app": script})
+    run.await_acts()
+    assert not hosts.ask("n1", "kill", fault="f1", how="stop")["killed_after_stop"]
+    run.end()
+    assert "resigned" in run.lines
+
+
+def test_it_is_restarted_after_an_exit_unless_a_fault_or_the_end_holds_it(hosts: Ensemble) -> None:
+    run = Running(hosts, "(trap '' TERM; exec sleep 4712) & sleep 0.05; kill -TERM $$", restart_s=0.4)
+    wait_for(lambda: hosts.seen.named("n1", "stopped"), "its exit")
+    assert run.pids("^sleep 4712") == []
+    hosts.ask("n1", "pause", fault="f1")
+    wait_for(lambda: hosts.ask("n1", "status")["servers"]["server"]["pid"], "a paused successor")
+    hosts.ask("n1", "undo", fault="f1")
+    wait_for(lambda: len(hosts.seen.named("n1", "stopped")) >= 2, "its second exit")
+    for request, undo in (({"do": "kill", "fault": "f2"}, True), ({"do": "stop"}, False)):
+        hosts.ask("n1", **request, how="kill")
+        starts = hosts.ask("n1", "status")["servers"]["server"]["starts"]
+        hosts.sh("n1", "sleep 0.7")
+        assert hosts.ask("n1", "status")["servers"]["server"]["starts"] == starts
+        if undo:
+            assert hosts.ask("n1", "undo", fault="f2")["pid"]
+    assert run.starts() >= 2
+
+
+def test_a_probe_goes_on_through_a_pause_and_a_kill_until_the_end(hosts: Ensemble) -> None:
+    probe = "test -e primary && echo noise >&2 && sleep 0.05 && cat primary"
+    start = f"echo 7 > primary; {ACTS}"
+    run = Running(hosts, start, probe=probe, probe_every_s=0.05, cleanup="rm primary")
+    run.await_acts()
+    for fault in ("pause", "kill"):
+        hosts.ask("n1", fault, fault=fault)
+        run.await_pulses(3)
+    run.end()
+    assert {act.fields["token"] for act in run.ops()} == {7}
+    assert min(act.fields["window_ns"] for act in run.ops()) >= 50 * MS
+    assert run.ops()[-1].fields["folded"] > 0
+    assert hosts.sh("n1", f"ls {run.directory}/data") == ""
+
+
+def test_patterns_read_a_log_file_across_its_rotation(hosts: Ensemble) -> None:
+    start = "echo 'I0 won term 3' > app.log; sleep 0.2; mv app.log old; echo 'I1 synced 3 keys' > app.log; sleep 4712"
+    patterns = {"lead": ["won term (?<token>[[:digit:]]+)"], "act": ["synced"]}
+    run = Running(hosts, start, patterns=patterns, log_files=["app.log"])
+    run.await_acts(1)
+    assert [lead.fields for lead in run.ops("lead")] == [{"token": 3}]
+
+
+def test_a_pipe_that_buffers_is_refused(hosts: Ensemble) -> None:
+    script = "import time\nwhile 1: print('ACT', 10**18, ' ' * 40, flush=True); time.sleep(0.012)"
+    run = Running(hosts, f"{python(script)} | grep ACT | cat")
+    (problem,) = wait_for(run.unreadable, "the refusal")
+    assert "buffered" in problem.why
+    assert "flush" in problem.remedy
+    assert run.pulses() == 0
+
+
+def test_a_loop_without_a_pause_is_not_refused_and_its_windows_stay_short(hosts: Ensemble) -> None:
+    run = Running(hosts, "while :; do echo ACT; done")
+    run.await_acts()
+    first_ns = run.ops()[0].at.host_ns or 0
+    run.await_pulses(20)
+    run.end()
+    assert run.unreadable() == []
+    assert earliest_ns(run.ops()[-1]) > first_ns
+
+
+@pytest.mark.parametrize("victim", ["injector", "reader"])
+def test_nothing_is_left_when_one_of_ours_is_killed(victim: str) -> None:
+    with ensemble(1) as hosts:
+        run = Running(hosts, f"{DAEMON} {ACTS}")
+        run.await_acts()
+        hosts.ask("n1", "pause", fault="f1")
+        pid = f"$(cat {DIRECTORY}/pid)" if victim == "injector" else run.pids("commands.json rea[d]")[0]
+        hosts.sh("n1", f"kill -KILL {pid}")
+        if victim == "reader":
+            wait_for(lambda: hosts.seen.named("n1", "reader-failed"), "the injector reports it")
+            hosts.ask("n1", "undo", fault="f1")
+        wait_for(lambda: not run.leftovers(), "no process is left")
