@@ -26,11 +26,18 @@ LIVENESS = ("convergence", "stepping-down")
 MEASURED_ONLY = ("partial-connectivity",)
 """Measured and never judged."""
 
-OPT_IN = ("linearizable-reads",)
+OPT_IN = ("linearizable-reads", "lease-expiry")
 """Judged only for a system that claims them.  Every other promise is judged unless the system disclaims it."""
 
 PROMISE_NAMES = SAFETY + LIVENESS + MEASURED_ONLY
-"""All promises, in the order of the results."""
+"""The promises of a run without a lease, in the order of the results."""
+
+LEASE_SAFETY = ("mutual-exclusion", "fencing-tokens", "lease-expiry")
+LEASE_LIVENESS = ("takeover",)
+LEASE_PROMISES = LEASE_SAFETY + LEASE_LIVENESS
+"""The promises of a run with a lease, which has no others (docs/history.md, "Leases")."""
+
+ALL_PROMISES = PROMISE_NAMES + LEASE_PROMISES
 
 Severity = Literal["critical", "high", "medium"]
 """Critical: wrong data, or two leaders.  High: a broken rule that makes those possible.  Medium: a missed bound."""
@@ -62,11 +69,21 @@ CODES = {
     "no-evidence": ViolationType("evidence", "high", "a leader never showed its votes or acknowledgements"),
     "no-leader": ViolationType("convergence", "medium", "a healthy majority had no common leader"),
     "stale-leader": ViolationType("stepping-down", "medium", "a leader without a quorum did not step down"),
+    "overlap": ViolationType("mutual-exclusion", "critical", "two candidates acted at once"),
+    "token-reused": ViolationType("fencing-tokens", "high", "two candidates had the same fencing token"),
+    "token-decreased": ViolationType("fencing-tokens", "high", "a new leader had a lower fencing token"),
+    "acted-after-expiry": ViolationType("lease-expiry", "high", "a candidate acted after its lease had expired"),
+    "no-takeover": ViolationType("takeover", "medium", "no candidate took over in time"),
 }
 """The stable code of each type of violation.  Programs group and compare failures by it, never by a message."""
 
 RENAMED = {"best-history": ("leader-history", "durability")}
 """Names in the histories and run folders of version 0.1, and the promises that each stands for."""
+
+
+def promises_of(has_lease: bool) -> tuple[str, ...]:
+    """Returns the promises of a run with or without a lease, in the order of the results."""
+    return LEASE_PROMISES if has_lease else PROMISE_NAMES
 
 
 def current_names(names: Iterable[str]) -> tuple[str, ...]:
@@ -80,7 +97,7 @@ def current_names(names: Iterable[str]) -> tuple[str, ...]:
 
 def rank(name: str) -> int:
     """Returns a sort key for a promise name: 0 for safety, 1 for liveness, 2 for any other."""
-    return 0 if name in SAFETY else 1 if name in LIVENESS else 2
+    return 0 if name in SAFETY + LEASE_SAFETY else 1 if name in LIVENESS + LEASE_LIVENESS else 2
 
 
 def legacy_name(name: str) -> str:

@@ -32,6 +32,10 @@ SENTENCES = {
     "garbage-read": "Clients read {values} that nobody wrote",
     "stale-read": "{stale_reads}",
     "two-leaders": "Two {leaders}{in_epochs}",
+    "overlap": "{worst} both acted {overlap}",
+    "token-reused": "{worst} acted with the same fencing token, {token}",
+    "token-decreased": "{newer} took over with a lower fencing token, {token}",
+    "acted-after-expiry": "{worst} acted {late} after its lease had expired",
     "epoch-reused": "{servers}{each} became {leader} twice{in_one_epoch}",
     "double-vote": "{servers}{each} voted twice{in_one_epoch}",
     "leader-behind": "{behind} became {leader} with an outdated log",
@@ -44,8 +48,12 @@ SENTENCES = {
     "no-evidence": "{servers} became {leader} without showing a quorum",
     "no-leader": "No {common}{leader} for {duration} with a healthy majority",
     "stale-leader": "{worst} stayed {leader} for {duration} without a quorum",
+    "no-takeover": "No candidate took over for {duration}",
 }
 """The sentence for each code of `checker.catalog.CODES`, worst first."""
+
+_EXTENTS = ("lost", "duration_s", "age_s", "overlap_s", "late_s")
+"""The numbers that say how bad a violation is."""
 
 _ORDER = {code: position for position, code in enumerate(SENTENCES)}
 
@@ -70,9 +78,7 @@ def worst_first(results: Iterable[Result]) -> list[Violation]:
     """Returns the listed violations of the judged promises, worst first."""
 
     def badness(violation: Violation) -> tuple[int, int, bool, float, int]:
-        extent = next(
-            (violation.numbers[name] for name in ("lost", "duration_s", "age_s") if name in violation.numbers), 0
-        )
+        extent = next((violation.numbers[name] for name in _EXTENTS if name in violation.numbers), 0)
         from_deposed_leader = violation.code == "stale-read" and violation.leader is not None
         return *damage_rank(violation.promise, violation.code), not from_deposed_leader, -extent, violation.time
 
@@ -116,12 +122,25 @@ def _sentence(violations: Sequence[Violation], result: Result, words: Vocabulary
         values=plural(sum(values_by_first.values()), "value"),
         common="common " if worst.numbers.get("leaders") else "",
         duration=f"{duration_s:,.0f} s" if round(duration_s, 1) >= 10 else f"{duration_s:.1f} s",
+        overlap=describe_overlap(worst.numbers.get("overlap_s", 0)),
+        newer=_servers([worst.leader or ""]),
+        token=worst.numbers.get("token", "unknown"),
+        late=format_age(worst.numbers.get("late_s", 0)),
     )
     if worst.since is not None and len(violations) > 1:
         return f"{text} ({'one' if at_least else 'the longest'} of {result.violation_count:,} cases)."
     if len(groups) > 1:
         return f"{text} in {at_least}{plural(len(groups), words.group)}."
     return f"{text} ({words.group} {worst.group})." if groups else f"{text}."
+
+
+def describe_overlap(overlap_s: float) -> str:
+    """Says how long two candidates both acted.  A single act of one of them has no length.
+
+    >>> describe_overlap(41.32), describe_overlap(0.25), describe_overlap(0)
+    ('for 41.3 s', 'for 250 ms', 'for a moment')
+    """
+    return f"for {format_age(overlap_s)}" if overlap_s >= 0.001 else "for a moment"
 
 
 def _servers(names: Iterable[str]) -> str:

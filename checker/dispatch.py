@@ -50,6 +50,7 @@ from onethrone.checker.promises.votes import Votes
 from onethrone.checker.read_log import ReadLog
 from onethrone.checker.reported_errors import ReportedErrors
 from onethrone.checker.schema import (
+    CANDIDATE_TYPES,
     SORTED_TYPES,
     End,
     Granted,
@@ -328,7 +329,8 @@ class GroupDispatcher:
         report_promises = [promise for promise in promises if is_sorted_ops_promise(promise)]
         others = [promise for promise in report_promises if promise.state_filter != LEADER_STATES]
         self._feeds: dict[type, list[Feed]] = {
-            kind: [promise.feed for promise in others if kind in promise.op_types] for kind in SORTED_TYPES
+            kind: [promise.feed for promise in others if kind in promise.op_types]
+            for kind in SORTED_TYPES + CANDIDATE_TYPES
         }
         self._all_states = _feeds(report_promises, ALL_STATES)
         self._leader_states = _feeds(report_promises, LEADER_STATES)

@@ -35,6 +35,7 @@ from onethrone.checker.excuses import Starvation
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.schema import (
+    CANDIDATE_TYPES,
     End,
     FaultOp,
     GroupOp,
@@ -183,7 +184,7 @@ class FaultState:
             self.phase = value.phase
         elif type(value) is End:
             self.ended = op.time
-        elif type(value) is not GroupOp:
+        elif type(value) is not GroupOp and type(value) not in CANDIDATE_TYPES:
             self._feed_report(op, str(op.process), value)
             return True
         return False

@@ -27,13 +27,16 @@ from onethrone.checker.schema import (
     RESERVED_NAMES,
     SCHEMA,
     UNSORTED_REPORTS,
+    Act,
     End,
     FaultOp,
     GroupLabel,
     GroupOp,
     Healed,
     InvalidValue,
+    Lead,
     LeaderEvidence,
+    LeaseTerms,
     Phase,
     Recovered,
     RunOp,
@@ -43,6 +46,7 @@ from onethrone.checker.schema import (
     StatusAnswer,
     Stopped,
     Stored,
+    Want,
 )
 
 _CONTROLLER_OPS: dict[str, type[msgspec.Struct]] = {
@@ -60,6 +64,9 @@ _SERVER_OPS: dict[str, type[msgspec.Struct]] = {
     "healed": Healed,
     "starved": Starved,
     "recovered": Recovered,
+    "act": Act,
+    "lead": Lead,
+    "want": Want,
 }
 
 _SENDERS = {
@@ -150,6 +157,8 @@ def _check(op: Op, value: Any, run: RunOp | None) -> None:
         _check_server(op.process, value, run)
         if kind is not Started:
             _check_group(value.group, run)
+    elif (kind is Act or kind is Lead or kind is Want) and run.ensemble[str(op.process)].role != "candidate":
+        raise InvalidValue(f"{op.process} reports {op.f!r}, but it is not a candidate in the run's ensemble")
 
 
 class FastParser:
@@ -239,11 +248,13 @@ def _check_run(run: RunOp) -> None:
     if run.schema != SCHEMA:
         raise InvalidValue(f"schema {run.schema} is not known; this checker reads schema {SCHEMA}")
     run.unjudged = [*catalog.current_names(run.unjudged)]
+    promises = catalog.promises_of(run.lease is not None)
     for key, names in (("unjudged", run.unjudged), ("claimed", run.claimed)):
         for name in names:
-            if name not in catalog.PROMISE_NAMES:
-                raise InvalidValue(f"{key}: {name!r} is not a promise; they are {', '.join(catalog.PROMISE_NAMES)}")
-    run.unjudged += [name for name in catalog.OPT_IN if name not in run.claimed and name not in run.unjudged]
+            if name not in catalog.ALL_PROMISES:
+                raise InvalidValue(f"{key}: {name!r} is not a promise; they are {', '.join(promises)}")
+    opt_in = [name for name in catalog.OPT_IN if name in promises]
+    run.unjudged += [name for name in opt_in if name not in run.claimed and name not in run.unjudged]
     for group, members in (run.groups or {}).items():
         _check_members(group, members, run)
     _check_ensemble(run)
@@ -259,8 +270,29 @@ def _check_ensemble(run: RunOp) -> None:
     sids = [server.sid for server in run.ensemble.values()]
     if len(set(sids)) < len(sids):
         raise InvalidValue("two servers of the ensemble have the same sid")
-    if not run.voters:
+    if run.lease is not None:
+        _check_lease(run, run.lease)
+    elif run.candidates:
+        raise InvalidValue(f'ensemble: {run.candidates[0]} is a candidate, but the run op has no "lease"')
+    elif not run.voters:
         raise InvalidValue("the ensemble has no participant")
+
+
+def _check_lease(run: RunOp, lease: LeaseTerms) -> None:
+    voters = run.voters
+    if not run.candidates:
+        raise InvalidValue('lease: no host of the ensemble has the role "candidate"')
+    if run.groups is not None:
+        raise InvalidValue('lease: a run with a lease cannot have "groups"')
+    if not lease.duration_s:
+        raise InvalidValue("lease.duration_s has to be more than 0")
+    if bool(voters) == (lease.store == "none"):
+        has = "participants" if voters else "no participant"
+        raise InvalidValue(f"lease.store is {lease.store!r}, but the ensemble has {has}")
+    for host in run.candidates:
+        for used in run.ensemble[host].uses or []:
+            if used not in voters:
+                raise InvalidValue(f"ensemble: {host} uses {used!r}, which is not a participant")
 
 
 def _check_settings(run: RunOp) -> None:
@@ -334,9 +366,13 @@ def _compact_fault(fault: FaultOp, f: str, run: RunOp) -> None:
     if effects is None:
         fault.effects_after = run.effects.unknown(f)
         return
-    if fault.runs_ordinarily:
+    if fault.runs_ordinarily and run.lease is None:
         effects = [{kind: targets for kind, targets in effect.items() if kind != "clock"} for effect in effects]
     try:
         fault.effects_after = run.effects.parse(effects)
     except InvalidEffect as error:
         raise InvalidValue(f"the value of {f!r} is invalid: effects: {error}") from None
+    if fault.runs_ordinarily and run.lease is not None:  # a store may expire leases by its wall clock
+        for host, server in run.ensemble.items():
+            if server.role != "participant":
+                fault.effects_after &= ~run.effects.on_host("clock", host)

@@ -36,7 +36,7 @@ class Violation(msgspec.Struct, omit_defaults=True):
     time: int
     """When the promise broke, in nanoseconds of the run.  For a liveness promise, when the bound expired."""
     since: int | None = None
-    """For a liveness promise, when the wait began, in nanoseconds of the run."""
+    """For a liveness promise, when the wait began, in nanoseconds of the run.  Likewise for an overlap."""
     until: int | None = None
     """For a liveness promise, until when the wait is known to have lasted, in nanoseconds of the run."""
     code: str = ""
@@ -47,7 +47,10 @@ class Violation(msgspec.Struct, omit_defaults=True):
     numbers: dict[str, int | float] = {}
     """The numbers in the message by name, such as `epoch`, `lost` or `duration_s`."""
     leader: str | None = None
-    """For `leader-behind`, which of `servers` leads.  For `stale-read`, the successor of a deposed leader."""
+    """For `leader-behind`, which of `servers` leads.  For `stale-read`, the successor of a deposed leader.  For
+    `overlap` and the codes of tokens, the newer candidate."""
+    excuse: str | None = None
+    """For an `overlap` that no lease could have prevented, the reason: a key of `checker.leases.excuses.EXCUSES`."""
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):

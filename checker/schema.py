@@ -101,6 +101,8 @@ class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether `duration_s` is a default, because the user did not state it."""
     probed: bool = False
     """Whether acts come from a probe.  What a probe sees may outlive the candidate's process."""
+    volatile: bool = False
+    """Whether the store forgets its locks when one of its servers restarts."""
 
 
 class RunOp(msgspec.Struct, dict=True):
@@ -413,6 +415,9 @@ class End(msgspec.Struct):
 
 SORTED_TYPES: tuple[type, ...] = (Phase, End, State, Started, Stopped, Stored, Healed, Starved, Recovered, FaultOp)
 """The value types of the ops that are sorted by time."""
+
+CANDIDATE_TYPES: tuple[type, ...] = (Act, Lead, Want)
+"""The value types of the ops that only candidates report.  They are sorted too, and change no cluster state."""
 
 UNSORTED_REPORTS = frozenset({"toggle", "complaint", "unreadable", "status"})
 """The `f` of host ops that change no state, and so are not sorted."""

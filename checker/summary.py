@@ -260,7 +260,8 @@ def notes(history: History, cluster: ClusterState, unknown_f: Mapping[str, int])
     """
     sentences = list(history.notes)
     for host, index in cluster.fault_state.unexplained_stops:
-        sentences.append(f"{host} stopped although no fault had taken it down (op {index})")
+        if host not in cluster.run.candidates:  # many exit when they lose the lease
+            sentences.append(f"{host} stopped although no fault had taken it down (op {index})")
     sentences += cluster.fault_state.starvation.notes(cluster.now)
     for f, count in unknown_f.items():
         if f not in UNSORTED_REPORTS:

@@ -57,6 +57,8 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """The summary in two parts, as `checker.summary.Summary` has them; both empty if it has only one."""
     words: Vocabulary = msgspec.field(default=ZAB, name="vocabulary")
     """The system's own words, for sentences about this verdict."""
+    limits: list[Violation] = []
+    """The overlaps that no lease could have prevented, by time.  Each has an `excuse`.  They break no promise."""
 
     @property
     def reasons(self) -> list[str]:

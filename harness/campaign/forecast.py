@@ -16,7 +16,7 @@ from itertools import accumulate
 
 import msgspec
 
-from onethrone.checker.catalog import MEASURED_ONLY, OPT_IN, PROMISE_NAMES
+from onethrone.checker.catalog import MEASURED_ONLY, OPT_IN, PROMISE_NAMES, promises_of
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import plan as plans
@@ -125,7 +125,8 @@ def _impossible(run: Plan) -> dict[str, str]:
 
 def _unjudged(run: Plan) -> dict[str, str]:
     value = run_op_value(run, system_of(run), ensemble_of(run))
-    unjudged = [*value["unjudged"], *(promise for promise in OPT_IN if promise not in value.get("claimed", ()))]
+    opt_in = [promise for promise in promises_of("lease" in value) if promise in OPT_IN]
+    unjudged = [*value["unjudged"], *(promise for promise in opt_in if promise not in value.get("claimed", ()))]
     unclaimed = f"{value['system']} does not claim it"
     return {promise: value["why"].get(promise, unclaimed) for promise in unjudged if promise not in MEASURED_ONLY}
 

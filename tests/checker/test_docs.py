@@ -13,7 +13,7 @@ import pytest
 
 from onethrone import checker
 from onethrone.checker import parsing, schema
-from onethrone.checker.catalog import PROMISE_NAMES, RENAMED
+from onethrone.checker.catalog import ALL_PROMISES, RENAMED
 from onethrone.checker.fault_effects import ON_HOSTS, ON_LINKS
 from onethrone.checker.history import Op
 from onethrone.checker.verdict import check
@@ -58,6 +58,10 @@ def test_the_example_of_the_docs_is_not_valid_by_luck(tmp_path: Path) -> None:
         schema.FaultOp,
         schema.Stream,
         schema.End,
+        schema.LeaseTerms,
+        schema.Act,
+        schema.Lead,
+        schema.Want,
     ],
 )
 def test_every_field_that_the_code_reads_is_documented(struct: type[msgspec.Struct]) -> None:
@@ -78,13 +82,13 @@ def documented(name: str) -> bool:
 
 
 def test_every_f_effect_and_promise_is_documented() -> None:
-    names = {*parsing._CONTROLLER_OPS, *parsing._SERVER_OPS, "create", "read", "read-all", *PROMISE_NAMES, *RENAMED}
+    names = {*parsing._CONTROLLER_OPS, *parsing._SERVER_OPS, "create", "read", "read-all", *ALL_PROMISES, *RENAMED}
     assert [name for name in names if f"`{name}`" not in PAGE] == []
     assert [kind for kind in (*ON_HOSTS, *ON_LINKS) if f'{{"{kind}": ' not in PAGE] == []
 
 
 def test_each_promise_has_its_rule_in_the_order_of_the_results() -> None:
-    assert tuple(re.findall(r"^### `([a-z-]+)`$", PAGE.split("## What must hold")[1], re.MULTILINE)) == PROMISE_NAMES
+    assert tuple(re.findall(r"^### `([a-z-]+)`$", PAGE.split("## What must hold")[1], re.MULTILINE)) == ALL_PROMISES
 
 
 def test_every_section_that_the_checker_cites_exists() -> None:
