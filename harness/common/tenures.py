@@ -9,8 +9,9 @@ The rules (docs/history.md, "Leases", has the checker's):
 1.  A *tenure* is the acts of one candidate under one grant of the lease.  The next tenure begins with the first act
     after a `lead`, a `want`, a start of its process, or a change of its token.  What a probe sees may outlive the
     process, so there a start begins none.
-2.  A candidate that gives no such sign begins a tenure when it acts again after a silence longer than the lease, if
-    a rival acted in between and has stopped.
+2.  Under a probe, every silence ends a tenure.  If a tenure has neither a `lead` nor a token, so does a silence that
+    is longer than the lease, or in which a rival came and went.  The silence of a pause is an exception: the checker
+    cannot be sure of it, but a candidate that acts as soon as it resumes has hardly won the lease again.
 3.  A *span* is a part of a tenure without a silence.  A silence lasts more than `SILENCE_NS`, and more than twice the
     candidate's usual time between two acts.
 4.  An act has the time of its op, which is the latest at which it may have happened.  So this shows what was seen,
@@ -32,7 +33,7 @@ from __future__ import annotations
 import msgspec
 
 from onethrone.checker.history import Op
-from onethrone.checker.schema import Act, LeaseTerms
+from onethrone.checker.schema import Act, Lead, LeaseTerms
 
 SILENCE_NS = 1_000_000_000
 FOLDED_NS = 35_000_000_000
@@ -56,6 +57,8 @@ class Tenure(msgspec.Struct):
     token: int | None
     spans: list[ActingSpan]
     """At least one, in the order of time."""
+    is_announced: bool = False
+    """Whether it has a `lead` or a token, so that the next one would show."""
     is_silent: bool = False
     """Whether the history says that no act has followed the last one."""
 
@@ -86,9 +89,11 @@ class Tenures:
         self.all: list[Tenure] = []
         """By their first act."""
         self._lease = lease
+        self._lease_ns = round(lease.duration_s * 1e9)
         self._latest: dict[str, Tenure] = {}
-        self._announced: dict[str, int | None] = {}
-        """The candidates whose next act begins a tenure, each with the token of its `lead`."""
+        self._beginning: dict[str, Lead | None] = {}
+        """The candidates whose next act begins a tenure, each with its `lead`."""
+        self._resumed: dict[str, int] = {}
         self._pace_ns: dict[str, int] = {}
 
     def of(self, host: str) -> list[Tenure]:
@@ -99,6 +104,14 @@ class Tenures:
         """The spans of all tenures, by their first act."""
         return sorted(((span, tenure) for tenure in self.all for span in tenure.spans), key=lambda pair: pair[0].since)
 
+    def during(self, host: str, since: int, until: int) -> Tenure | None:
+        """A candidate's first tenure that touches this time."""
+        return next((tenure for tenure in self.of(host) if tenure.since <= until and tenure.until >= since), None)
+
+    def silence_ns(self, host: str) -> int:
+        """The longest time between two acts of a candidate that is no silence."""
+        return max(SILENCE_NS, 2 * self._pace_ns.get(host, 0))
+
     def gaps(self, until: int) -> list[tuple[int, int]]:
         """The times in which nobody acted, from the first act to `until`."""
         gaps, last = [], None
@@ -106,12 +119,12 @@ class Tenures:
             if last is not None and last < span.since <= until:
                 gaps.append((last, span.since))
             last = max(last or 0, span.until) if span.since <= until else last
-        silence_ns = max([SILENCE_NS, *(2 * pace_ns for pace_ns in self._pace_ns.values())])
+        silence_ns = max(map(self.silence_ns, self._latest), default=0)
         return gaps if last is None or until - last <= silence_ns else [*gaps, (last, until)]
 
-    def announce(self, host: str, token: int | None = None) -> None:
-        """Applies a `lead` or a `want`."""
-        self._announced[host] = token
+    def announce(self, host: str, lead: Lead | None = None) -> None:
+        """Applies a `lead`, or without one a `want`."""
+        self._beginning[host] = lead
         self._silence(host)
 
     def restart(self, host: str) -> None:
@@ -124,18 +137,23 @@ class Tenures:
         if not self._lease.probed:
             self._silence(host)
 
+    def resume(self, host: str, time: int) -> None:
+        """Applies the end of a pause or a stall."""
+        self._resumed[host] = time
+
     def act(self, host: str, op: Op, act: Act, is_last: bool = False) -> Tenure:
         """Applies an `act`, and returns its tenure.  `is_last` says that a silence followed it."""
         tenure = self._latest.get(host)
         span = ActingSpan(op.time, op.time, op.index, op.index)
         if tenure is None or (not act.folded and self._begins_tenure(tenure, op.time, act.token)):
-            announced = self._announced.pop(host, None)
-            tenure = self._latest[host] = Tenure(host, announced, [span])
+            lead = self._beginning.pop(host, None)
+            tenure = self._latest[host] = Tenure(host, lead and lead.token, [span], lead is not None)
             self.all.append(tenure)
         else:
             self._extend(tenure, span, act)
         tenure.token = tenure.token if act.token is None else act.token
-        tenure.is_silent = is_last or host in self._announced
+        tenure.is_announced |= tenure.token is not None
+        tenure.is_silent = is_last or host in self._beginning
         return tenure
 
     def forget(self, oldest: int) -> None:
@@ -149,13 +167,17 @@ class Tenures:
             self._latest[host].is_silent = True
 
     def _begins_tenure(self, latest: Tenure, time: int, token: int | None) -> bool:
-        if latest.host in self._announced:
+        host, silence_ns = latest.host, self.silence_ns(latest.host)
+        if host in self._beginning or (None not in (token, latest.token) and token != latest.token):
             return True
-        if token is not None and latest.token is not None:
-            return token != latest.token
-        rivals = [other for other in self._latest.values() if other is not latest and other.until > latest.until]
-        is_long = time - latest.until > self._lease.duration_s * 1e9
-        return is_long and bool(rivals) and not any(rival.goes_on(time) for rival in rivals)
+        # Until its pace is known, the first acts of a slow probe look like silences.
+        if time - latest.until <= (silence_ns if host in self._pace_ns else max(silence_ns, self._lease_ns // 2)):
+            return False
+        if host in self._resumed and latest.until < self._resumed[host] and time - self._resumed[host] <= silence_ns:
+            return False
+        rivals = (other for other in self._latest.values() if other.since > latest.since and other.until > latest.until)
+        has_moved = time - latest.until > self._lease_ns or any(not rival.goes_on(time) for rival in rivals)
+        return self._lease.probed or (has_moved and not latest.is_announced)
 
     def _extend(self, tenure: Tenure, span: ActingSpan, act: Act) -> None:
         spans = tenure.spans
@@ -165,8 +187,7 @@ class Tenures:
             self._pace_ns[tenure.host] = (span.since - spans[-2].until) // (act.folded + 1)
             _join(spans, act.folded)
         # The first acts of a slow candidate look like silences until its pace is known.
-        silence_ns = max(SILENCE_NS, 2 * self._pace_ns.get(tenure.host, 0))
-        while len(spans) > 1 and spans[-1].since - spans[-2].until <= silence_ns:
+        while len(spans) > 1 and spans[-1].since - spans[-2].until <= self.silence_ns(tenure.host):
             _join(spans)
 
 

@@ -36,7 +36,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Literal, NamedTuple, TypeVar
 
 import msgspec
@@ -228,6 +228,16 @@ class InjectedFault(msgspec.Struct):
         return [host for effect in self.effects for host in _strings(effect.get(effect_name))]
 
 
+class CandidateState(NamedTuple):
+    """What a candidate for a lease does from `time` on."""
+
+    time: int
+    doing: Literal["waiting", "acting", "paused", "down"]
+    op: int
+    tenure: Tenure | None = None
+    reason: str = ""
+
+
 class LeadershipStart(NamedTuple):
     """A leader is established."""
 
@@ -245,6 +255,7 @@ class Acted(NamedTuple):
     """A candidate did the leader's work.  The tenure is up to date."""
 
     tenure: Tenure
+    is_first: bool
 
 
 class FaultStep(NamedTuple):
@@ -290,7 +301,7 @@ class Timeline:
         self.labels: dict[str, str] = {}
         """What people call some of the groups."""
         self.transitions: dict[str, list[Transition]] = {}
-        """By host, in the order of the ensemble; each list in the order of time."""
+        """By host, in the order of the ensemble but with candidates first; each list in the order of time."""
         self.leaderships: list[Leadership] = []
         self.tenures = Tenures(LeaseTerms("none", 0, 0, 0))
         """Those of the candidates for a lease; the leaderships are then the store's."""
@@ -370,6 +381,31 @@ class Timeline:
         first = bisect_left(transitions, since, key=lambda transition: transition.time)
         return transitions[first : bisect_right(transitions, until, first, key=lambda transition: transition.time)]
 
+    def candidate_states(self, host: str, now: int | None = None) -> list[CandidateState]:
+        """The states of a candidate.  Acts count most, since what a probe sees may outlive its process.
+
+        With `now`, the history is still growing, and a tenure that shows no end goes on.
+        """
+        layers: list[list[tuple[int, CandidateState | None]]] = [[], [], []]
+        acts, pauses, process = layers
+        for tenure in self.tenures.of(host):
+            for span in tenure.spans:
+                acts += [(span.since, CandidateState(0, "acting", span.op, tenure)), (span.until + 1000, None)]
+        if acts and now is not None and self.tenures.of(host)[-1].goes_on(now):
+            acts.pop()
+        for fault in self.faults.values():
+            if fault.outcome == "verified" and host in fault.affected("paused"):
+                pauses.append(
+                    (fault.took_effect, CandidateState(0, "paused", fault.op, None, f"{fault.kind} ({fault.id})"))
+                )
+                pauses += [] if fault.stop_requested is None else [(fault.stop_requested, None)]
+        for state in self.transitions.get(host, []):
+            doing: Literal["down", "waiting"] = "down" if state.role == "down" else "waiting"
+            process.append(
+                (state.time, CandidateState(0, doing, state.op, None, state.reason if doing == "down" else ""))
+            )
+        return _topmost(layers)
+
     def leaderships_of(self, group: str | None) -> list[Leadership]:
         """The leaderships of one group, by their start."""
         in_group = (leadership for leadership in self.leaderships if leadership.group == group)
@@ -400,7 +436,7 @@ class Timeline:
             self._stated_version = _version(fields["settings"])
             self.members |= self.run.groups or {}
             self.tenures = Tenures(self.run.lease) if self.run.lease else self.tenures
-            self.transitions = {host: [] for host in self.run.ensemble} | self.transitions
+            self.transitions = {host: [] for host in [*self.run.candidates, *self.run.ensemble]} | self.transitions
         elif op.f == "group":
             group = _typed(fields, GroupOp)
             self.members[group.group] = group.members
@@ -425,6 +461,8 @@ class Timeline:
             return self._enter(_reported(host, op, fields), evidence if isinstance(evidence, dict) else {})
         if op.f in ("act", "lead", "want"):
             return self._feed_candidate(host, op, fields)
+        if op.f == "recovered":
+            self.tenures.resume(host, op.time)
         if op.f == "started":
             self.tenures.restart(host)
             return self._enter(Transition(host, op.time, op.index, "starting", "started", op.time_error or 0), {})
@@ -438,11 +476,13 @@ class Timeline:
         if self.lease is None or host not in self.transitions:
             return []
         if op.f != "act":
-            self.tenures.announce(host, _typed(fields, Lead).token)
+            self.tenures.announce(host, _typed(fields, Lead) if op.f == "lead" else None)
             return []
+        count = len(self.tenures.all)
         tenure = self.tenures.act(host, op, _typed(fields, Act), fields.get("last") is True)
+        event = Acted(tenure, len(self.tenures.all) > count)
         self._forget()
-        return [Acted(tenure)]
+        return [event]
 
     def _enter(self, transition: Transition, evidence: dict[str, Any]) -> list[Event]:
         host, previous = transition.host, self._latest.get(transition.host)
@@ -514,6 +554,8 @@ class Timeline:
             _record_start(fault, op)
         elif value.step == "stop":
             _record_stop(fault, op, value)
+            for host in fault.affected("paused"):
+                self.tenures.resume(host, op.time)
         else:
             fault.changes += op.type == "ok"
         fault.error = op.error or fault.error
@@ -530,6 +572,21 @@ def shared_epochs(leaderships: Iterable[Leadership]) -> set[int]:
     """The epochs in which more than one server was established.  The leaderships are those of one group."""
     first: dict[int, str] = {}
     return {span.epoch for span in leaderships if first.setdefault(span.epoch, span.host) != span.host}
+
+
+def _topmost(layers: Sequence[Sequence[tuple[int, CandidateState | None]]]) -> list[CandidateState]:
+    """At each time, the state of the first layer that has one.  A layer lists when its state changes."""
+    current: list[CandidateState | None] = [None] * len(layers)
+    changes = [(time, depth, state) for depth, layer in enumerate(layers) for time, state in layer]
+    states: list[CandidateState] = []
+    shown = None
+    for time, depth, state in sorted(changes, key=lambda change: change[0]):
+        current[depth] = state
+        top = next(filter(None, current), None)
+        if top is not None and top is not shown:
+            states.append(top._replace(time=time))
+        shown = top
+    return states
 
 
 def _typed(fields: dict[str, Any], kind: type[_Value]) -> _Value:

@@ -8,6 +8,7 @@ What is where, from the top (each is a *process* to the viewer, with *threads* i
 
     run         the phases, and an instant for each violation
     servers     a track each: its role, and in it its phase, with all that it reported; and one for each of its groups
+                a candidate for a lease has a second track, with a slice for each time in which it kept acting
     faults      a track a kind: from when it may have been in force, and in it, while it surely was, its hosts
     messages    a track a server: what it sent and what arrived, with an arrow between the two
     clients     a track each: its operations
@@ -34,7 +35,8 @@ from typing import Any
 from onethrone.checker.history import Op, ordered
 from onethrone.checker.results import Violation
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.common.timeline import FaultStep, PhaseStart, Timeline, Transition
+from onethrone.harness.common.tenures import ActingSpan, Tenure
+from onethrone.harness.common.timeline import Acted, FaultStep, PhaseStart, Timeline, Transition
 from onethrone.harness.replay.messages import Message
 
 RUN, SERVERS, FAULTS, MESSAGES, CLIENTS = 1, 2, 3, 4, 5
@@ -138,6 +140,8 @@ class _Trace:
         self._timeline = Timeline(window_ns=0)
         self._groups: dict[str, dict[str, _Track]] = {}
         """By host and group."""
+        self._acts: dict[str, tuple[int, ActingSpan, Tenure]] = {}
+        """By candidate: the track of its acts, and its latest span."""
         self._tids = itertools.count(_FIRST_TID)
         self._phases = _Track(RUN, _PHASES)
         self._faults: dict[str, _Fault] = {}
@@ -154,6 +158,8 @@ class _Trace:
             match change:
                 case Transition():
                     yield from self._transition(change, op)
+                case Acted(tenure):
+                    yield from self._acted(tenure)
                 case FaultStep():
                     yield from self._fault_step(change, op)
                 case PhaseStart():
@@ -177,7 +183,20 @@ class _Trace:
                 yield from _thread(SERVERS, tracks[state.group].tid, f"{state.host} in {state.group}")
             track = tracks[state.group]
         fields = op.value if op.process == state.host else {"reason": op.f}
-        yield from track.show(state.time, _slices(state, self._timeline.words), {"op": op.index, **(fields or {})})
+        runs = state.role == "starting" and state.host in self._timeline.candidates
+        slices = ["running"] if runs else _slices(state, self._timeline.words)
+        yield from track.show(state.time, slices, {"op": op.index, **(fields or {})})
+
+    def _acted(self, tenure: Tenure) -> Iterator[Event]:
+        host, span = tenure.host, tenure.spans[-1]
+        if host in self._acts:
+            tid, before, _ = self._acts[host]
+            if before.since < span.since:
+                yield _acting(*self._acts[host])
+        else:
+            tid = next(self._tids)
+            yield from _thread(SERVERS, tid, f"{host} acts")
+        self._acts[host] = tid, span, tenure
 
     def _leave_groups(self, host: str, ns: int) -> Iterator[Event]:
         for track in self._groups.get(host, {}).values():
@@ -189,6 +208,7 @@ class _Trace:
         for host, track in self.servers.items():
             yield from self._leave_groups(host, self.now)
             yield from track.show(self.now, [])
+        yield from itertools.starmap(_acting, self._acts.values())
         for fault in self._faults.values():
             yield from fault.end(self.now, 0)
         for process, invocation in self._pending.items():
@@ -250,6 +270,12 @@ class _Trace:
         name = invocation.f if completion is not None and completion.type == "ok" else f"{invocation.f}: {args['type']}"
         event = _event("X", CLIENTS, _FIRST_TID + process, invocation.time, name, args)
         return event | {"dur": round(max(0, until - invocation.time) / 1000, 3)}
+
+
+def _acting(tid: int, span: ActingSpan, tenure: Tenure) -> Event:
+    name = "acting" if tenure.token is None else f"acting with token {tenure.token}"
+    event = _event("X", SERVERS, tid, span.since, name, {"op": span.op, "acts": span.acts})
+    return event | {"dur": round(max(_SLICE_NS, span.until - span.since) / 1000, 3)}
 
 
 def _slices(state: Transition, words: Vocabulary) -> list[str]:

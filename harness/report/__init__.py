@@ -7,6 +7,7 @@ lets only our own blocks run or style, so text from a host stays text even if a 
     story, causes/            why a violation happened
     falls                     why a leader fell, for stories and for the table of elections
     elections, election_*     how long each election took; `outages` has what the servers did without a leader
+    takeovers, lease_view     in a run with a lease: why each holder lost it, and the overlaps that are only limits
     logs, log_*               the servers' logs on the run's clock
     clients                   latency and throughput
     next_steps, doubts        the commands to continue with, and why a verdict is unknown

@@ -40,9 +40,11 @@ from onethrone.harness.report.formatting import (
 from onethrone.harness.report.groups import ELECTIONS_MAX, GROUPS_MAX, group_rows, histories_of, ranked_groups
 from onethrone.harness.report.history_lines import CUT_SHORT, HistoryLines
 from onethrone.harness.report.lanes import Lanes
+from onethrone.harness.report.lease_view import lease_data, lease_view
 from onethrone.harness.report.log_excerpt import excerpt
 from onethrone.harness.report.logs import ServerLogs
 from onethrone.harness.report.messages import Messages, read_messages, undelivered
+from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.report.next_steps import known_finding, next_steps
 from onethrone.harness.report.story import tell
 from onethrone.harness.report.violations import (
@@ -131,7 +133,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
     violations = verdict.worst_first
     preferred = [group, *(violation.group for violation in violations)]
     groups = ranked_groups(verdict, next((name for name in preferred if name is not None), None))
-    run = _Run(history, groups[0] if groups else None, violations)
+    run = _Run(history, groups[0] if groups else None, [*violations, *verdict.limits])
     timeline, facts = run.timeline, _facts(run)
     links, account = connectivity(read(history), timeline)
     outages = account.outages
@@ -145,8 +147,9 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
     }
     on_timeline = {name: index for index, name in enumerate([*groups[:1], *other_groups])}
     elections = election_view(timeline, account, run.logs, violations)
-    opening = rows[0].story if rows else elections.story
-    return {
+    lease = lease_view(run.record, violations, verdict.limits)
+    opening = rows[0].story if rows else (lease or elections).story
+    view = {
         "run": facts,
         "folder": str(folders.resolve(history)),
         "rerun": rerun_command(folders.resolve(history)),
@@ -182,6 +185,14 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         | {"clients": run.clients.columns(verdict.without_write)}
         | {"messages": messages.columns, "groups": [data for data, _ in other_groups.values()]},
         "logs": excerpt(run.logs, timeline, violations),  # last, since the other parts cite lines
+    }
+    if lease is None:
+        return view
+    drawn = lease_data(timeline, violations, verdict.limits)
+    return view | {
+        "lease": lease,
+        "data": view["data"] | drawn,
+        "story_log": run.logs.during(opening.servers, opening.focus),
     }
 
 
@@ -265,6 +276,8 @@ def _summary(op: Op, words: Vocabulary) -> str:
         parts = (words.role(str(value.get("role"))), phase, epoch is not None and f"{words.epoch} {epoch}")
         role = " ".join(str(part) for part in parts if part) + (", established" if value.get("established") else "")
         return visible(f"{role}: {value['reason']}" if value.get("reason") else role)
+    if op.f in ("act", "lead", "want"):
+        return visible(describe_op(op, words))
     if op.process == "nemesis":
         return visible(f"{value.get('fault')} {value.get('step')} on {format_value(value.get('hosts'))}")
     return truncate(compact(op.value), 160)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from onethrone.checker.catalog import LEASE_PROMISES
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.formatting import visible
 
@@ -47,6 +48,36 @@ EXPLANATIONS = {
 }
 """For each code: the reason in a few words, and the advice."""
 
+_LONG_FAULT = "Run it for longer, or with a shorter lease."
+_STATE_LEASE = "State the lease's length with --lease-time, or with `duration_s` under [lease]."
+
+LEASE_EXPLANATIONS = {
+    "no-leader-ever": (
+        "No candidate ever acted.",
+        "Read the candidates' logs. The leader has to print ACT as it works.",
+    ),
+    "no-long-fault": ("No fault lasted as long as the lease.", _LONG_FAULT),
+    "lead-never-moved": (
+        "The same candidate held the lease all the time.",
+        "Check that the others compete for the same lease, and that the lease is as short as you stated.",
+    ),
+    "lease-assumed": ("The verdict depends on the length of the lease, which was a guess.", _STATE_LEASE),
+    "tenure-unclear": (
+        "It is unclear whether a candidate gave up the lead in between.",
+        "Print LEAD when a tenure begins, or a token with each ACT.",
+    ),
+    "too-few-acts": ("The candidates acted too rarely to show an overlap.", "Print ACT about five times a second."),
+    "store-lost-data": (
+        "The store lost data, so the candidates are not to blame for their tokens.",
+        "Run it without restarts of the store, or with a store that keeps its data.",
+    ),
+    "store-unavailable": ("The store was unavailable for a long time without a fault.", "Read the store's log."),
+    "no-recovery": ("The run did not show that a candidate acts after the last fault.", _LONGER),
+    "crashed": ("The store crashed without a fault.", "Read the end of its log, and run it again."),
+    "too-many": ("There were too many acts and faults to judge.", "Run it for a shorter time."),
+}
+"""What replaces or adds to `EXPLANATIONS` in a run with a lease."""
+
 
 class Doubt(NamedTuple):
     """The reasons of one code."""
@@ -59,8 +90,10 @@ class Doubt(NamedTuple):
 def doubts_of(verdict: Verdict) -> list[Doubt]:
     """The reasons of an unknown verdict, in their order, with those of one code together.  Empty for other verdicts."""
     doubts: dict[str, Doubt] = {}
+    has_lease = any(result.name in LEASE_PROMISES for result in verdict.results)
+    explanations = EXPLANATIONS | LEASE_EXPLANATIONS if has_lease else EXPLANATIONS
     for reason in verdict.unknown if verdict.valid == "unknown" else ():
-        title, advice = EXPLANATIONS.get(reason.code, ("The run shows too little to be valid.", ""))
+        title, advice = explanations.get(reason.code, ("The run shows too little to be valid.", ""))
         doubt = doubts.setdefault(reason.code, Doubt(title.format(leader=verdict.words.leader), [], advice))
         doubt.messages.append(visible(reason.message))
     return list(doubts.values())

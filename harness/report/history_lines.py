@@ -49,4 +49,5 @@ class HistoryLines:
 
 
 def _is_important(op: Op) -> bool:
-    return op.process in ("nemesis", "controller") or (op.f == "state" and bool(as_dict(op.value).get("established")))
+    is_leader = op.f in ("act", "lead") or (op.f == "state" and bool(as_dict(op.value).get("established")))
+    return op.process in ("nemesis", "controller") or is_leader

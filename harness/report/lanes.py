@@ -1,6 +1,7 @@
 """The transitions of each server as columns, from which the page draws a lane (`static/run.js` reads them).
 
 A state is one number, the sum of its role, its phase and `ESTABLISHED`: 134 is an established leader in broadcast.
+A candidate for a lease has the same columns: it is a leader while it acts, and its epoch is the number of its tenure.
 Times are in microseconds, and -1 is a field that the server did not report.
 """
 
@@ -9,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from onethrone.harness.common.timeline import Timeline, Transition
+from onethrone.harness.common.timeline import CandidateState, Timeline, Transition
 from onethrone.harness.report.columns import StringTable, column
 from onethrone.harness.report.formatting import US, compact
 
@@ -19,6 +20,7 @@ EVIDENCE_BYTES_MAX = 750_000
 
 ESTABLISHED = 100
 _ROLES = {"down": 0, "starting": 1, "LOOKING": 2, "FOLLOWING": 3, "LEADING": 4, "OBSERVING": 5}
+_PAUSED = 6
 _PHASES = {"election": 0, "discovery": 10, "synchronization": 20, "broadcast": 30, None: 40}
 
 
@@ -37,7 +39,22 @@ class Lanes:
 
     def columns(self, timeline: Timeline, hosts: Iterable[str]) -> list[dict[str, Any]]:
         """The columns of these servers in the timeline of any group.  All groups share the tables of texts."""
-        return [self._columns(timeline.transitions.get(host, [])) for host in hosts]
+        candidates = timeline.candidates
+        return [
+            self._candidate_columns(timeline, host)
+            if host in candidates
+            else self._columns(timeline.transitions.get(host, []))
+            for host in hosts
+        ]
+
+    def _candidate_columns(self, timeline: Timeline, host: str) -> dict[str, Any]:
+        states = timeline.candidate_states(host)
+        number_of = {id(tenure): number for number, tenure in enumerate(timeline.tenures.all)}
+        columns = self._columns([Transition(host, state.time, state.op, "down", state.reason) for state in states])
+        return columns | {
+            "s": column(map(_encode_candidate, states)),
+            "e": _optional(number_of.get(id(state.tenure)) for state in states),
+        }
 
     def _columns(self, transitions: Sequence[Transition]) -> dict[str, Any]:
         zxids = [-1 if state.last_zxid is None else state.last_zxid for state in transitions]
@@ -61,6 +78,11 @@ class Lanes:
 
 def _optional(numbers: Iterable[int | None]) -> list[int] | dict[str, Any]:
     return column(-1 if number is None else number for number in numbers)
+
+
+def _encode_candidate(state: CandidateState) -> int:
+    acting, paused = ESTABLISHED + _ROLES["LEADING"] + _PHASES[None], _PAUSED + _PHASES[None]
+    return {"acting": acting, "paused": paused, "waiting": _ROLES["LOOKING"], "down": _ROLES["down"]}[state.doing]
 
 
 def _encode(state: Transition) -> int:

@@ -47,6 +47,7 @@ CANDIDATES_MAX = 100
 
 _QUOTE = re.compile(r"[^\"'\\<>&:]{6,60}")
 """A part of a reason that no log escapes."""
+_OP_WORDS = {"started": "start", "act": "act", "lead": "lead", "want": "want"}
 _ROLE_WORDS = {"LEADING": "lead", "FOLLOWING": "follow", "LOOKING": "looking", "OBSERVING": "observ"}
 
 
@@ -76,10 +77,12 @@ class ServerOp(NamedTuple):
 def server_op(op: Op) -> ServerOp | None:
     """None if ops of this kind do not come from a log."""
     value = as_dict(op.value)
-    if op.f not in ("state", "started", "complaint") or "count" in value:  # errors found on the disk are counted
+    if (
+        op.f not in ("state", "started", "complaint", "act", "lead", "want") or "count" in value
+    ):  # errors found on the disk are counted
         return None
     quote = _QUOTE.search(str(value.get("line" if op.f == "complaint" else "reason") or "")[:500])
-    role = "start" if op.f == "started" else _ROLE_WORDS.get(str(value.get("role")))
+    role = _OP_WORDS.get(op.f) or _ROLE_WORDS.get(str(value.get("role")))
     words = (role, value.get("phase"), value.get("epoch") and f" {value['epoch']}")
     text, keywords = _lower(quote[0].strip() if quote else ""), tuple(_lower(word) for word in words if word)
     return ServerOp(op.index, op.time, op.host_time, op.time_error or 0, text, keywords, op.f == "complaint")

@@ -36,6 +36,9 @@ TEXT_LENGTH_MAX = 1_000
 CONTEXT_LINES = 3
 CONTEXT_NS = 500_000_000
 """Maximum number of lines that are quoted before the line of an op, and their maximum distance from it."""
+SCANNED_LINES_MAX = 50_000
+DISTINCT_LINES_MAX = 15
+"""Maximum number of one server's lines that are read for a span, and that are quoted of it."""
 FILES_MAX = 8
 """Maximum number of logs of one server."""
 LINES_MAX = 3_000_000
@@ -117,6 +120,16 @@ class ServerLogs:
             context = deque((line for line in earlier if line.place != source.place), CONTEXT_LINES)
             lines |= {line.place: line for line in (*context, source)}
         return sorted(lines.values(), key=lambda line: (line.time, line.file, line.number))
+
+    def during(self, hosts: Iterable[str], span: Span | None) -> list[LogLine]:
+        """What these servers logged in a span, in order of time.  Of lines that differ only in numbers, the first."""
+        lines: list[LogLine] = []
+        for host in hosts if span else ():
+            distinct: dict[str, LogLine] = {}
+            for line in islice(self.between(host, *(span or (0, 0))), SCANNED_LINES_MAX):
+                distinct.setdefault(re.sub(r"\d+", "", line.message), line)
+            lines += islice(distinct.values(), DISTINCT_LINES_MAX)
+        return sorted(lines, key=lambda line: (line.time, line.file, line.number))
 
     def cite(self, line: LogLine) -> LogLine:
         """Notes that the report quotes this line, so that the page has it however the logs are cut."""

@@ -42,10 +42,12 @@ def run_markdown(path: Path, verdict: Verdict) -> str:
     parts = [
         *_headline(system, verdict, view),
         *_story(story),
+        *_contract(view),
         *_finding(view),
         *_commands(path, verdict),
-        *_log_lines(view["story_log"]),
+        *_log_lines(view["story_log"], "candidates'" if "lease" in view else "servers'"),
         *_violations(view["violated"]),
+        *_limits(view),
         "### Set-up",
         _table((name, value) for name, value in _set_up(path, system, verdict, view) if value),
         *_proof(path, verdict),
@@ -77,6 +79,22 @@ def _story(story: Story) -> Iterator[str]:
         )
 
 
+def _contract(view: Mapping[str, Any]) -> Iterator[str]:
+    """What "acts" means, for a reader who does not know Onethrone."""
+    if lease := view.get("lease"):
+        seen = "a probe on its host succeeds" if lease.terms.probed else "its leader's work loop prints a line"
+        yield text(f"The test has {lease.setup}. A candidate acts when {seen}. No clock of a candidate is used.")
+
+
+def _limits(view: Mapping[str, Any]) -> Iterator[str]:
+    if (lease := view.get("lease")) and lease.limits:
+        yield "### Overlaps that broke no promise"
+        yield "\n".join(
+            f"- At {timestamp(row.limit.since)}: {text(row.story.why)}" for row in lease.limits[:PROOFS_MAX]
+        )
+        yield text(lease.advice)
+
+
 def _finding(view: Mapping[str, Any]) -> Iterator[str]:
     if finding := view["finding"]:
         upstream = f" Upstream: {finding.url}" if finding.url else ""
@@ -94,9 +112,9 @@ def _commands(path: Path, verdict: Verdict) -> Iterator[str]:
     yield fenced([f"$ {rerun_command(path.resolve(), name)}", f"$ onethrone report {shlex.quote(name)}"], "console")
 
 
-def _log_lines(lines: Sequence[LogLine]) -> Iterator[str]:
+def _log_lines(lines: Sequence[LogLine], whose: str) -> Iterator[str]:
     if lines:
-        yield "### From the servers' logs"
+        yield f"### From the {whose} logs"
         yield fenced(
             (f"{timestamp(line.time)}  {line.place}  {truncate(line.message, LOG_LINE_MAX)}" for line in lines), "text"
         )
@@ -118,7 +136,11 @@ def _set_up(path: Path, system: str, verdict: Verdict, view: Mapping[str, Any]) 
     yield "Settings", ", ".join(" ".join(setting) for setting in run["settings"] if setting[0] != "version")
     where = ["simulated"] if run["simulated"] else []
     seed = [f"seed {run['seed']}"] if run["seed"] else []
-    yield "Run", ", ".join([plural(len(view["hosts"]), "server"), *where, duration(run["end"]), *seed])
+    hosts = view["lease"].setup if "lease" in view else plural(len(view["hosts"]), "server")
+    if "lease" in view:
+        yield "Programs", "; ".join(f"{name}: {origin}" for name, origin in run["programs"])
+        yield "Store", ", ".join(host["name"] for host in view["hosts"] if host["role"] != "candidate")
+    yield "Run", ", ".join([hosts, *where, duration(run["end"]), *seed])
     kinds = verdict.counts.get("faults_verified", {})
     yield "Faults", f"{faults['verified']} verified: {', '.join(kinds)}" if kinds else ""
     yield "Server errors", "; ".join(error.description for error in verdict.reported_errors[:PROOFS_MAX])

@@ -28,6 +28,8 @@ def describe_op(op: Op, words: Vocabulary = ZAB) -> str:
     if op.f == "stopped" and value.get("reason"):
         return f"{op.process} stops: {value['reason']}"
     predicates = {"state": f"is {_describe_state(value, words)}", "started": "starts", "stopped": "stops"}
+    token = "" if value.get("token") is None else f" with token {value['token']}"
+    predicates |= {"act": f"acts{token}", "lead": f"begins a tenure{token}", "want": "begins to compete"}
     return f"{op.process} {predicates.get(op.f, f'reports {op.f!r}')}"
 
 

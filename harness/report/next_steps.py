@@ -27,7 +27,7 @@ from onethrone.harness.systems import findings, registry
 from onethrone.nemesis.schedule import SEED_MAX
 
 _STARVED = {"starved", "clock-error", "slow-boot"}
-_TOO_SHORT = {"not-tested", "no-recovery", "evidence-pending"}
+_TOO_SHORT = {"not-tested", "no-recovery", "evidence-pending", "no-long-fault"}
 
 
 class NextStep(NamedTuple):

@@ -125,7 +125,7 @@ def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None
         "started": started,
         "program": version.full(),
     }
-    return _PAGE.render({"folder_url": "", "campaign_url": "", **view, **context}, _script())
+    return _PAGE.render({"folder_url": "", "campaign_url": "", "lease": None, **view, **context}, _script())
 
 
 @cache

@@ -23,7 +23,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.report.causes import elections, reads, waits, writes
+from onethrone.harness.report.causes import elections, leases, reads, waits, writes
 from onethrone.harness.report.causes.lines import Cause, StoryLine
 from onethrone.harness.report.causes.record import Group, Record
 from onethrone.harness.report.formatting import timestamp, visible
@@ -53,6 +53,11 @@ REASONING: dict[str, Callable[[Group, Violation, list[Op]], Cause | None]] = {
     "no-evidence": elections.without_quorum,
     "no-leader": waits.no_leader,
     "stale-leader": waits.stale_leader,
+    "overlap": leases.overlap,
+    "no-takeover": leases.no_takeover,
+    "token-reused": leases.bad_token,
+    "token-decreased": leases.bad_token,
+    "acted-after-expiry": leases.acted_after_expiry,
 }
 """For each code of `checker.catalog.CODES`: from the group, the violation and its ops to its cause, or else None."""
 
@@ -100,16 +105,21 @@ def tell(record: Record, violation: Violation) -> Story:
     proof, reasoning = record.proof(violation), REASONING.get(violation.code)
     cause = reasoning(record.group_of(violation), violation, proof) if reasoning and proof else None
     cause = cause or _only_the_proof(violation, proof, record.timeline.words)
+    story = story_from(cause._replace(servers=cause.servers or violation.servers), record)
+    return story if story.faults or not proof else story._replace(why=f"{story.why} No fault is implicated.")
+
+
+def story_from(cause: Cause, record: Record) -> Story:
+    """Cuts a cause to the size of a story."""
     lines = _most_important(cause.lines)
     faults = list(dict.fromkeys(line.fault for line in lines if line.fault is not None))
-    why = f"{cause.why}{' (inferred)' if cause.inferred else ''}."
-    why += "" if faults or not proof else " No fault is implicated."
+    why = cause.why and f"{cause.why}{' (inferred)' if cause.inferred else ''}."
     lines.sort(key=lambda line: (line.time, line.fault is None))
     return Story(
         _sentence(why, record),
         [_printable(line, record) for line in lines],
         faults,
-        list(cause.servers or violation.servers),
+        list(cause.servers),
         _focus(cause.moment, lines, record.timeline.now),
     )
 

@@ -24,9 +24,19 @@ _STATEMENTS = {
     "convergence": "A majority that is up, not paused and fully connected agrees on a {leader} within the time bound.",
     "stepping-down": "A {leader} that loses its quorum steps down within the time bound.",
     "partial-connectivity": "Only measured: how long a majority with some of its links cut went without a {leader}.",
+    "mutual-exclusion": "No two candidates act at the same time.",
+    "takeover": "While a candidate can reach the store, somebody acts within the time bound.",
+    "fencing-tokens": "Each tenure has a token of its own, higher than those before it.",
+    "lease-expiry": "A candidate that is cut off from the store stops acting before its lease ends.",
 }
 
-_CONDITIONS = {"convergence": "no common {leader}", "stepping-down": "a {leader} without a quorum"}
+_CONDITIONS = {
+    "convergence": "no common {leader}",
+    "stepping-down": "a {leader} without a quorum",
+    "mutual-exclusion": "two candidates act",
+    "takeover": "nobody takes over",
+    "lease-expiry": "acts without a lease",
+}
 """For each promise of liveness, what lasts during a violation."""
 
 FORMULA_0_1 = {"convergence": "3 * init_limit * tick + sync_limit * tick + max_notification_interval + 1 s"}
@@ -94,8 +104,12 @@ def unharmed(verdict: Verdict) -> str:
         "durability": "No acknowledged write was lost.",
         "linearizable-reads": "No read was stale.",
         "unique-leader": f"No {words.epoch} had two {words.leaders}.",
+        "mutual-exclusion": "" if verdict.limits else "No two candidates acted at once.",
+        "fencing-tokens": "The tokens were in order, so a fence would have refused the old holder."
+        if "mutual-exclusion" in verdict.broken
+        else "",
     }
-    return " ".join(text for promise, text in sentences.items() if promise in held and verdict.valid is False)
+    return " ".join(text for promise, text in sentences.items() if text and promise in held and verdict.valid is False)
 
 
 def promise_row(result: Result, explanations: Mapping[str, str], words: Vocabulary) -> dict[str, Any]:

@@ -16,7 +16,7 @@ from onethrone.harness.serve import trends
 from onethrone.harness.serve.catalog import FILTERS, CatalogRow, Query, choices, lineage, select
 from onethrone.harness.serve.live import LiveRun
 from onethrone.harness.serve.tree import NotFound, Tree
-from onethrone.harness.watch.status import PHASES, WINDOW_NS, RunStatus
+from onethrone.harness.watch.status import WINDOW_NS, RunStatus
 
 PAGE_ROWS = 200
 FILES_MAX = 2000
@@ -186,7 +186,7 @@ def live(path: str, row: CatalogRow | None, run: LiveRun, others: list[CatalogRo
         scene=scene,
         so_far=watcher.checker,
         now=now,
-        phase=PHASES.get(scene.phase, scene.phase),
+        phase=scene.phase_text,
         left_s=scene.remaining_s(now),
         silent_s=(now - scene.now) / 1e9,
         read_share=watcher.offset / shown if shown and watcher.behind else None,
@@ -233,6 +233,8 @@ def _position(start: int, end: int, now: int, window: int) -> tuple[float, float
 
 def _css(kind: str, epoch: int | None) -> tuple[str, str, str]:
     """Kind, class of the epoch's colour, and what a tooltip says."""
+    if kind == "acting":
+        return "leading", "e0", kind if epoch is None else f"acting, token {epoch}"
     if epoch is None:
         return kind, "", kind
     return kind, f"e{epoch % 6}", f"{kind}, epoch {epoch}"

@@ -32,10 +32,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TextIO
 
-from onethrone.checker.plural import plural
+from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.terminal import printable
-from onethrone.harness.watch.status import PHASES, FaultStatus, RunStatus, ServerStatus
+from onethrone.harness.watch.status import FaultStatus, RunStatus, ServerStatus
 from onethrone.harness.watch.watcher import HistoryWatcher
 from onethrone.nemesis.schedule import ScheduleError, load
 
@@ -201,7 +201,7 @@ def frame(watcher: HistoryWatcher, columns: int, rows: int) -> list[list[Part]]:
         rest = [_faults(status, now, columns), *rest]
     if rows >= 12:
         head = [[("─" * (columns - 1), DIM)], *head]
-        rest = [rest[0], _clients(status), *rest[1:]]
+        rest = [rest[0], _lease(status) if status.timeline.lease else _clients(status), *rest[1:]]
     free_rows = max(0, rows - 1 - len(head) - len(rest))
     servers = list(status.servers.values())
     visible = servers if len(servers) <= free_rows else servers[: max(0, free_rows - 1)]
@@ -214,7 +214,8 @@ def frame(watcher: HistoryWatcher, columns: int, rows: int) -> list[list[Part]]:
 def _head(status: RunStatus, now: int, columns: int) -> list[Part]:
     seconds = int(now / 1e9)
     remaining_s = status.remaining_s(now)
-    phase = "finished" if status.ended else PHASES.get(status.phase, status.phase) or "waiting for a first leader"
+    first = "waiting for a first act" if status.timeline.lease else "waiting for a first leader"
+    phase = "finished" if status.ended else status.phase_text or first
     if len(phase) > columns - 45:
         phase = phase.split(":")[0]
     heading = f"{seconds // 60:02}:{seconds % 60:02}  {phase}" + (
@@ -243,10 +244,10 @@ def _server(status: RunStatus, server: ServerStatus, columns: int) -> list[Part]
     line: list[Part] = [(f"{server.host:<{name}}  ", "")]
     if columns >= 80 and (system := max(len(other.system) for other in status.servers.values())):
         line.append((f"{server.system:<{system}}  ", DIM))
-    line.append((f"{role:<9}  ", style))
-    if columns >= 60 and status.words.zab:
+    line.append((f"{role:<{16 if status.timeline.lease else 9}}  ", style))
+    if columns >= 60 and status.has_phases:
         line.append((f"{server.phase:<15}  ", DIM))
-    epoch = "" if server.epoch is None else f"{status.words.epoch} {server.epoch}"
+    epoch = "" if server.epoch is None else f"{server.epoch_name} {server.epoch}"
     line.append((f"{epoch:<9}  ", style if kind == "leading" else ""))
     follows = status.name_of(server.leader) if kind in ("following", "observing") else ""
     line.append((f"{follows:<{name}}  ", ""))
@@ -261,6 +262,12 @@ def _faults(status: RunStatus, now: int, columns: int) -> list[Part]:
 
     faults = status.in_force
     return [("faults   ", DIM), (" · ".join(map(describe, faults)) or "none in force", RED if faults else "")]
+
+
+def _lease(status: RunStatus) -> list[Part]:
+    acting = status.acting
+    text = f"{join_with_and(acting)} act" if len(acting) > 1 else f"{acting[0] if acting else 'nobody'} acts"
+    return [("lease    ", DIM), (text, "" if len(acting) == 1 else YELLOW)]
 
 
 def _clients(status: RunStatus) -> list[Part]:
@@ -278,7 +285,10 @@ def _clients(status: RunStatus) -> list[Part]:
 def _findings(watcher: HistoryWatcher, columns: int) -> list[list[Part]]:
     status, checker = watcher.status, watcher.checker
     violations = checker.violations
-    counts = f" · {plural(len(status.epochs), status.words.epoch)} · {plural(status.verified, 'fault')} verified"
+    leads = (
+        plural(status.tenures, "tenure") if status.timeline.lease else plural(len(status.epochs), status.words.epoch)
+    )
+    counts = f" · {leads} · {plural(status.verified, 'fault')} verified"
     if checker.error:
         return [[("so far   ", DIM), (checker.summary, YELLOW), (counts, "")]]
     if not violations and not checker.suspected:

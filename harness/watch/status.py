@@ -7,6 +7,7 @@
 2.  The leader is the server whose last report says that it is established; of several, the one with the highest epoch.
 3.  Whatever is older than `WINDOW_NS` is forgotten, except for counts: a night takes no more memory than a minute.
 4.  In a run with many groups, the status is that of the first group that a server reports on.
+5.  In a run with a lease, the leader is the store's.  A candidate that acts is "leading"; its epoch is its token.
 
 Example:
 
@@ -26,6 +27,8 @@ from typing import NamedTuple
 from onethrone.checker.history import Op
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.timeline import (
+    Acted,
+    CandidateState,
     Event,
     FaultStep,
     InjectedFault,
@@ -49,6 +52,11 @@ PHASES = {
     "majority": "majority recovery: some servers stay faulty, the rest must converge",
     "everyone": "full recovery: all faults are healed, all servers must converge",
     "end": "the schedule is over",
+}
+LEASE_PHASES = {
+    "storm": "storm: faults hit the candidates and the store",
+    "majority": "partial recovery: some hosts stay faulty, one candidate must act",
+    "everyone": "full recovery: all faults are healed, one candidate must act",
 }
 
 
@@ -74,6 +82,8 @@ class ServerStatus(NamedTuple):
     phase: str = ""
     epoch: int | None = None
     leader: int | None = None
+    epoch_name: str = ""
+    """What the system calls `epoch`; for a candidate, "token"."""
 
 
 class FaultStatus(NamedTuple):
@@ -111,6 +121,13 @@ def state_kind(state: Transition) -> str:
     return "" if state.role == "starting" else state.role.lower()
 
 
+_CANDIDATE_KINDS = {"acting": "leading", "waiting": "waiting", "paused": "waiting", "down": "down"}
+
+
+def _token(state: CandidateState) -> int | None:
+    return state.tenure.token if state.tenure else None
+
+
 class RunStatus:
     """Feed it ops, and read its fields.  It is not safe to do both from two threads at once."""
 
@@ -123,6 +140,8 @@ class RunStatus:
         self.clients: dict[str, Counter[str]] = {}
         """For each operation, the number of its ops of each type."""
         self.epochs: set[int] = set()
+        self.tenures = 0
+        """The number of tenures of the candidates for a lease."""
         self.events: deque[LogEntry] = deque(maxlen=LOG_ENTRIES_MAX)
         self.duration_s: float | None = None
         """The length of the schedule, to be set by whoever knows it; 0 if it cannot be read."""
@@ -139,6 +158,11 @@ class RunStatus:
     @property
     def phase(self) -> str:
         return self.timeline.phases[-1].phase if self.timeline.phases else ""
+
+    @property
+    def phase_text(self) -> str:
+        """The phase, and what it is for; empty before the first."""
+        return (PHASES | LEASE_PHASES if self.timeline.lease else PHASES).get(self.phase, self.phase)
 
     @property
     def ended(self) -> bool:
@@ -160,9 +184,12 @@ class RunStatus:
     @property
     def servers(self) -> dict[str, ServerStatus]:
         servers = {}
-        for host, entry in self.timeline.run.ensemble.items() if self.timeline.run else ():
-            server = ServerStatus(host, entry.sid, entry.role == "observer", entry.system)
-            if (state := self.timeline.state_at(host, self.now)) is not None:
+        ensemble = self.timeline.run.ensemble if self.timeline.run else {}
+        for host, entry in sorted(ensemble.items(), key=lambda item: item[1].role != "candidate"):
+            server = ServerStatus(host, entry.sid, entry.role == "observer", entry.system, epoch_name=self.words.epoch)
+            if entry.role == "candidate":
+                server = self._as_candidate(server)
+            elif (state := self.timeline.state_at(host, self.now)) is not None:
                 server = server._replace(
                     kind=state_kind(state),
                     role=self.role_name(state.role),
@@ -170,8 +197,39 @@ class RunStatus:
                     epoch=state.epoch,
                     leader=state.leader,
                 )
+                server = self._as_store(server) if self.timeline.lease else server
             servers[host] = server
         return servers
+
+    def _as_candidate(self, server: ServerStatus) -> ServerStatus:
+        states = self.timeline.candidate_states(server.host, self.now)
+        if not states:
+            return server
+        state = states[-1]
+        return server._replace(
+            kind=_CANDIDATE_KINDS[state.doing], role=state.doing, epoch=_token(state), epoch_name="token"
+        )
+
+    def _as_store(self, server: ServerStatus) -> ServerStatus:
+        if len(self.timeline.voters) > 1:
+            return server._replace(role=f"store, {server.role.lower()}", phase="")
+        return server._replace(
+            kind=server.kind and ("down" if server.kind == "down" else "following"),
+            role="store",
+            phase="",
+            epoch=None,
+            leader=None,
+        )
+
+    @property
+    def acting(self) -> list[str]:
+        """The candidates that act now."""
+        return [host for host, server in self.servers.items() if server.role == "acting"]
+
+    @property
+    def has_phases(self) -> bool:
+        """Whether ZooKeeper's phases are worth a column."""
+        return self.words.zab and self.timeline.lease is None
 
     @property
     def leader(self) -> str | None:
@@ -205,11 +263,14 @@ class RunStatus:
 
     def intervals(self, host: str, since: int, until: int) -> Iterator[Interval]:
         """The states of a server within this part of the run."""
-        transitions = self.timeline.transitions[host]
-        starts = [next(same) for _, same in groupby(transitions, lambda state: (state_kind(state), state.epoch))]
-        for state, end in zip(starts, [*(state.time for state in starts[1:]), until], strict=False):
-            if max(state.time, since) < min(end, until):
-                yield Interval(max(state.time, since), min(end, until), state_kind(state), state.epoch)
+        states = [(state.time, state_kind(state), state.epoch) for state in self.timeline.transitions[host]]
+        if host in self.timeline.candidates:
+            doings = self.timeline.candidate_states(host, self.now)
+            states = [(state.time, state.doing, _token(state)) for state in doings]
+        starts = [next(same) for _, same in groupby(states, lambda state: state[1:])]
+        for (time, kind, epoch), end in zip(starts, [*(state[0] for state in starts[1:]), until], strict=False):
+            if max(time, since) < min(end, until):
+                yield Interval(max(time, since), min(end, until), kind, epoch)
 
     def feed(self, op: Op) -> None:
         if isinstance(op.process, int):
@@ -227,10 +288,24 @@ class RunStatus:
 
     def _record(self, op: Op, event: Event) -> None:
         match event:
-            case PhaseStart(phase):
-                self._log(op, "phase", PHASES[phase])
+            case PhaseStart():
+                self._log(op, "phase", self.phase_text)
             case Transition(host=host, role="down"):
                 self._log(op, "server", f"{host} is down")
+            case Acted(tenure, is_first=True):
+                self.tenures += 1
+                self._log(
+                    op,
+                    "leader",
+                    f"{tenure.host} acts" + ("" if tenure.token is None else f" with token {tenure.token}"),
+                )
+            case LeadershipStart(leadership) if self.timeline.lease:
+                news = (
+                    f"leads the store in {self.words.epoch} {leadership.epoch}"
+                    if len(self.timeline.voters) > 1
+                    else "serves as the store"
+                )
+                self._log(op, "server", f"{leadership.host} {news}")
             case LeadershipStart(leadership) if leadership.group == self.timeline.group:
                 self.epochs.add(leadership.epoch)
                 self._log(op, "leader", f"{leadership.host} leads {self.words.epoch} {leadership.epoch}")

@@ -9,6 +9,7 @@ fault is named only if that leads to it.  To have been in force is not enough, a
     writes      writes that were lost, and reads that should not have been possible
     reads       reads that were stale
     waits       a majority without a leader, and a leader without a majority
+    leases      candidates that acted at once or too late, nobody who took over, and bad tokens
 
 `harness.report.story` chooses among them, and cuts the result to size.  Nothing here changes a verdict.
 """

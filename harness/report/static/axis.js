@@ -70,19 +70,20 @@ export const drawSpans = (top) => {
     const x1 = Math.min(Math.max(xOf(v.b), xOf(v.a) + 2), size.width);
     if (x1 <= size.gutter || x0 >= size.width) continue;
     const y = top + v.row * SPAN;
-    ctx.fillStyle = colors.bad;
+    const color = v.isLimit ? colors.limit : colors.bad;
+    ctx.fillStyle = color;
     ctx.globalAlpha = 0.05;
     ctx.fillRect(x0, y + SPAN - 3, x1 - x0, size.height);
     ctx.globalAlpha = 1;
-    ctx.fillStyle = colors['bad-faint'];
+    ctx.fillStyle = v.isLimit ? colors.sheet : colors['bad-faint'];
     ctx.fillRect(x0, y, x1 - x0, SPAN - 3);
-    ctx.strokeStyle = colors.bad;
+    ctx.strokeStyle = color;
     ctx.lineWidth = 1.2;
     ctx.strokeRect(x0 + 0.6, y + 0.6, x1 - x0 - 1.2, SPAN - 4.2);
-    const text = `✕ ${v.condition || v.promise}`;
+    const text = v.isLimit ? 'limit: overlap' : `✕ ${v.condition || v.promise}`;
     const room = x1 - x0 - 10;
     const y1 = y + SPAN / 2 - 1;
-    drawLabel([`${text} for ${duration(v.b - v.a)}`, text, '✕'], x0 + 6, y1, room, colors.bad, true);
+    drawLabel([`${text} for ${duration(v.b - v.a)}`, text, v.isLimit ? 'limit' : '✕'], x0 + 6, y1, room, color, true);
   }
 };
 

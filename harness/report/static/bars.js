@@ -8,6 +8,7 @@
 import { BAR, ROOM_MIN, THIN, ctx, drawCrown, drawLabel, size } from './canvas.js';
 import { colors, pixels } from './colors.js';
 import { firstFrom, highest, lastAtMost } from './columns.js';
+import { doingOf, isCandidate, isOnlyStore, isStore, tokenOf } from './lease.js';
 import { used } from './legend.js';
 import { claim, drawRow, flushPicture, picture } from './picture.js';
 import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, PHASES, STARTING } from './run.js';
@@ -22,14 +23,17 @@ const heightOf = (state) => {
   if (role <= STARTING) return role;
   return role >= FOLLOWING && phaseOf(state) < BROADCAST ? 2 : 3;
 };
-const COLORS = ['dim', 'leaderless', 'leaderless', 'follower', 'elected', 'follower'];
-const ENTRIES = ['down', 'looking', 'looking', 'follower', 'leader', 'follower'];
-const colorOf = (state) => (isEstablished(state) ? 'leader' : COLORS[roleOf(state)]);
+const COLORS = ['dim', 'leaderless', 'leaderless', 'follower', 'elected', 'follower', 'looking'];
+const ENTRIES = ['down', 'looking', 'looking', 'follower', 'leader', 'follower', 'paused'];
+/* The leader of a store is paler than a candidate that acts. */
+const leaderColorOf = (lane) => (isStore(lane) ? 'elected' : 'leader');
+const colorOf = (lane, state) => (isEstablished(state) ? leaderColorOf(lane) : COLORS[roleOf(state)]);
 
-const paintThin = ({ s, y }) => {
+const paintThin = (lane) => {
+  const { s, y } = lane;
   const { claims, dots } = picture;
   const { width } = size;
-  const leader = pixels.leader;
+  const leader = pixels[leaderColorOf(lane)];
   const byRole = COLORS.map((name) => pixels[name]);
   let rows = 0;
   for (let x = 0; x < width; x++) {
@@ -66,6 +70,8 @@ const drawDown = (x, y, width) => {
 const labelsOf = (lane, k) => {
   const { words } = run;
   const role = roleOf(lane.s[k]);
+  if (isCandidate(lane)) return [doingOf(role) + tokenOf(lane.e[k]), doingOf(role)];
+  if (isOnlyStore(lane)) return isEstablished(lane.s[k]) ? ['serving'] : [];
   const epoch = lane.e[k] < 0 ? '' : `${words.epoch} ${lane.e[k]}`;
   const withEpoch = (text) => (epoch ? [`${text} · ${epoch}`] : []);
   if (role === STARTING) return [];
@@ -78,7 +84,7 @@ const labelsOf = (lane, k) => {
 };
 const drawText = (lane, k, x, width) => {
   const middle = lane.y + BAR / 2 + 0.5;
-  if (!isEstablished(lane.s[k])) {
+  if (!isEstablished(lane.s[k]) || isStore(lane)) {
     drawLabel(labelsOf(lane, k), x + 5, middle, width - 8, colors.ink);
     return;
   }
@@ -108,7 +114,7 @@ const drawBar = (lane, k, left, right) => {
   }
   const height = HEIGHTS[heightOf(state)];
   const isWrong = isEstablished(state) && run.sharedEpochs.has(lane.e[k]);
-  ctx.fillStyle = isWrong ? colors.bad : colors[colorOf(state)];
+  ctx.fillStyle = isWrong ? colors.bad : colors[colorOf(lane, state)];
   ctx.fillRect(x0, lane.y + (BAR - height) / 2, width - 1, height);
   if (width >= ROOM_MIN + 8) drawText(lane, k, x0, width);
 };
@@ -132,6 +138,8 @@ export const drawBars = (lane) => {
     k = next;
   }
   paintThin(lane);
-  for (let role = 0; role < ENTRIES.length; role++) if ((rolesDrawn >> role) & 1) used.add(ENTRIES[role]);
+  for (let role = 0; role < ENTRIES.length; role++) {
+    if ((rolesDrawn >> role) & 1) used.add(role === LEADING && isStore(lane) ? 'store' : ENTRIES[role]);
+  }
   rolesDrawn = 0;
 };

@@ -3,6 +3,7 @@ import { canvas, size } from './canvas.js';
 import { possibly } from './connectivity.js';
 import { byId, element, opLink } from './elements.js';
 import { duration, lookUp, orDash, timestamp, zxid } from './formatting.js';
+import { doingOf, isCandidate, tokenOf } from './lease.js';
 import { logLinks } from './log_rows.js';
 import { arrival, arrived, describeMessage, messages } from './messages.js';
 import { LOOKING, PHASES, STARTING, hostOf, isEstablished, nameOfRole, phaseOf, roleOf, run } from './run.js';
@@ -51,6 +52,15 @@ const blockedCard = (lane, blocked) => {
           ['to', timestamp(blocked[0].b)],
         ],
   );
+};
+const actingCard = (r) => {
+  const acts = String(run.lease.acts[run.leaderships.indexOf(r)]);
+  return card(`${run.hosts[r.h].name} acts${tokenOf(r.e, ' with ')}`, [...spanRows(r.a, r.b), ['acts', acts]]);
+};
+const candidateCard = (lane, k) => {
+  const title = `${lane.host.name}: ${doingOf(roleOf(lane.s[k]))}${tokenOf(lane.e[k], ' with ')}`;
+  const rows = spanRows(lane.t[k], k + 1 < lane.n ? lane.t[k + 1] : run.end);
+  return card(title, rows, run.rest ? lookUp(run.rest.texts, lane.w[k]) : '');
 };
 const leadershipCard = (r) => {
   const others = r.shared ? r.shared.filter((h) => h !== r.h) : [];
@@ -113,9 +123,11 @@ const stateCard = (lane, k, whole) => {
 
 /* The card of a hit of pointer.js. `whole`: do not shorten it. */
 const cardOf = (hit, whole) => {
+  if (hit.limit) return card('A limit of every lease', spanRows(hit.limit.a, hit.limit.b), hit.limit.message);
   if (hit.violation) {
     const { n, promise, t, a, b, message } = hit.violation;
-    const bound = ['time bound', `${duration(t - a)}, until ${timestamp(t)}`];
+    const hasBound = !run.lease || promise === 'takeover';
+    const bound = ['time bound', hasBound ? `${duration(t - a)}, until ${timestamp(t)}` : ''];
     const rows = a === null ? [['at', timestamp(t)]] : [...spanRows(a, b), bound];
     return card(`Violation ${n}: ${promise}`, rows, message);
   }
@@ -127,10 +139,10 @@ const cardOf = (hit, whole) => {
       ['from', timestamp(hit.phase.t)],
       ['details', hit.phase.details],
     ]);
-  if (hit.gap) return card(`No ${run.words.leader}`, spanRows(...hit.gap));
-  if (hit.leadership) return leadershipCard(hit.leadership);
+  if (hit.gap) return card(run.lease ? 'Nobody acts' : `No ${run.words.leader}`, spanRows(...hit.gap));
+  if (hit.leadership) return (run.lease ? actingCard : leadershipCard)(hit.leadership);
   if (hit.fault) return faultCard(hit.fault);
-  return stateCard(hit.lane, hit.k, whole);
+  return isCandidate(hit.lane) ? candidateCard(hit.lane, hit.k) : stateCard(hit.lane, hit.k, whole);
 };
 
 export const hideTip = () => {

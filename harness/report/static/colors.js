@@ -11,6 +11,7 @@ const NAMES = [
   'good',
   'bad',
   'bad-faint',
+  'limit',
   'leader',
   'elected',
   'follower',

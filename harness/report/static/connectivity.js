@@ -1,6 +1,7 @@
 /* The state of the cluster at one instant: links, servers and the healthy majority.
 
    It is what the checker knows (report/connectivity.py): an effect is not in force, possibly, or surely. */
+import { doingOf, isCandidate, isOnlyStore, tokenOf } from './lease.js';
 import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, OBSERVING, PHASES, hostOf, run, stateOf } from './run.js';
 
 export const possibly = (level) => (level === 1 ? ' (possibly)' : '');
@@ -52,7 +53,10 @@ export const describeState = (lane, t, cluster) => {
     const level = cluster.has(kind, lane.index);
     if (level) faults.push(`${text}${possibly(level)}`);
   }
+  // What a probe sees may act while the candidate's process is down.
+  if (isCandidate(lane)) return [...new Set([doingOf(state.role) + tokenOf(state.epoch, ', '), ...faults])];
   if (isDown(lane, t, cluster)) return ['down', ...faults];
+  if (isOnlyStore(lane)) return [state.established ? 'store, serving' : 'store, starting', ...faults];
   if (!lane.isMember) return [`not in this ${run.words.group}`, ...faults];
   const isJoining = run.words.zab && state.role >= FOLLOWING && state.phase < BROADCAST;
   return [describeRole(state) + (isJoining ? ` in ${PHASES[state.phase]}` : ''), ...faults];

@@ -36,10 +36,12 @@ const findNames = (text, add) => {
       add(`${name}${run.words.zab ? `, id ${sid}` : ''}`, null, () => goToServer(lane));
   }
 };
+const wordForEpoch = () => (run.lease ? 'token' : run.words.epoch);
 const findEpochs = (text, epoch, add) => {
   run.leaderships.forEach((r, n) => {
-    if (epoch ? r.e !== Number(epoch[1]) : String(r.e) !== text) return;
-    add(`${run.words.epoch} ${r.e}, ${run.hosts[r.h].name}`, r.a, () => goToLeadership(n));
+    const number = run.lease ? run.lease.tokens[r.e] : String(r.e);
+    if (number !== (epoch ? epoch[1].replace(/^0+(?=\d)/, '') : text)) return;
+    add(`${wordForEpoch()} ${number}, ${run.hosts[r.h].name}`, r.a, () => goToLeadership(n));
   });
 };
 /* Searches faults, violations, reasons and messages. */
@@ -86,7 +88,7 @@ const search = (query) => {
     add(`op ${index} in the history`, null, () => goToOp(index));
     return results;
   }
-  const word = run.words.epoch.toLowerCase();
+  const word = wordForEpoch().toLowerCase();
   const epoch = text.startsWith(word) && /^\s*(\d+)$/.exec(text.slice(word.length));
   findNames(text, add);
   findEpochs(text, epoch, add);

@@ -5,7 +5,8 @@
 import { clusterAt, describeLinks, describeState, isDown, possibly } from './connectivity.js';
 import { byId, element, svgElement } from './elements.js';
 import { timestamp } from './formatting.js';
-import { FOLLOWING, run, stateOf } from './run.js';
+import { describeActing, isStore } from './lease.js';
+import { FOLLOWING, PAUSED, run, stateOf } from './run.js';
 import { schedule, selection } from './view.js';
 
 const SERVERS_MAX = 12;
@@ -78,7 +79,9 @@ const drawNode = (lane, t, cluster) => {
   const gone = isDown(lane, t, cluster);
   const leads = established && !gone;
   const isIn = isInMajority(lane, cluster);
-  const names = ['node', gone && 'down', leads && 'leading', !gone && role >= FOLLOWING && 'following', isIn && 'due'];
+  const follows = !gone && role >= FOLLOWING && role !== PAUSED;
+  const names = ['node', gone && 'down', leads && 'leading', follows && 'following', isIn && 'due'];
+  if (isStore(lane)) names.push('store');
   const node = svgElement('g', { class: names.filter(Boolean).join(' ') });
   node.append(svgElement('title', {}, `${lane.host.name}: ${describeState(lane, t, cluster).join(', ')}`));
   if (isIn) node.append(svgElement('circle', { class: 'ring', cx: x, cy: y, r: radius + 3.5 }));
@@ -116,6 +119,10 @@ const drawTable = (t, cluster) => {
   });
   document.querySelector('#instant-table tbody').replaceChildren(...rows);
 };
+const describeLease = (t, cluster) => {
+  const isUnavailable = cluster.known && !cluster.majority && run.lanes.some(isStore);
+  return describeActing(t) + (isUnavailable ? ' The store is unavailable.' : '');
+};
 const describeMajority = (cluster) => {
   if (!cluster.known) return 'This page has no data on the faults at this time; the history does.';
   if (!cluster.majority) return `No majority is up and connected, so no ${run.words.leader} is required.`;
@@ -134,7 +141,7 @@ export const drawInstant = (t) => {
   for (const listener of listeners) listener(t);
   const cluster = clusterAt(t);
   byId('instant-h').textContent = `At ${timestamp(t)}`;
-  byId('instant-status').textContent = describeMajority(cluster);
+  byId('instant-status').textContent = run.lease ? describeLease(t, cluster) : describeMajority(cluster);
   drawGraph(t, cluster);
   drawTable(t, cluster);
 };

@@ -3,6 +3,7 @@
 import { BAR, ROOM_MIN, THIN, ctx, drawLabel, size, widthOf } from './canvas.js';
 import { colors } from './colors.js';
 import { duration } from './formatting.js';
+import { tokenOf } from './lease.js';
 import { used } from './legend.js';
 import { run } from './run.js';
 import { view, xOf } from './view.js';
@@ -32,12 +33,12 @@ const drawOutages = (inView, top, extent) => {
   }
   for (const [a, b] of wide) {
     const [start, end] = widestGap(inView, Math.max(a, view.from), Math.min(b, view.until)).map(xOf);
-    const texts = [`no ${run.words.leader} for ${duration(b - a)}`, duration(b - a)];
+    const texts = [`${run.lease ? 'nobody' : `no ${run.words.leader}`} for ${duration(b - a)}`, duration(b - a)];
     drawLabel(texts, start + 5, top + HALF + 0.5, end - start - 8, colors.ink);
   }
 };
 
-const titleOf = (r) => `${run.hosts[r.h].name} · ${run.words.epoch} ${r.e}`;
+const titleOf = (r) => run.hosts[r.h].name + (run.lease ? tokenOf(r.e) : ` · ${run.words.epoch} ${r.e}`);
 
 /* Over a leadership, the times in which its leader could not lead. */
 const drawImpaired = (r, top) => {

@@ -35,6 +35,10 @@ const drawWhole = () => {
     ctx.fillStyle = colors.elected;
     ctx.fillRect(x, 6, Math.max(width - 1, 0.7), 9);
   }
+  for (const { a, b, isLimit } of run.lease?.overlaps ?? []) {
+    ctx.fillStyle = isLimit ? colors.limit : colors.bad;
+    ctx.fillRect(xOf(a), 6, Math.max(xOf(b) - xOf(a), 2), 9);
+  }
   ctx.fillStyle = colors.fault;
   for (const { t } of run.faults) ctx.fillRect(xOf(t[0]), 17, Math.max(xOf(t[3]) - xOf(t[0]), 1), 3);
   ctx.fillStyle = colors.bad;

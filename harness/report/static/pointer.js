@@ -23,7 +23,7 @@ const inLane = (lane, y, t) => {
   const k = lastAtMost(lane.t, t);
   return k < 0 ? null : { lane, k };
 };
-/* The hit at a point: one of violation, line, message, blocked, phase, gap, leadership, fault, lane and k; or null. */
+/* The hit at a point: one of violation, limit, line, message, blocked, phase, gap, leadership, fault, lane and k. */
 const findAt = (x, y) => {
   if (x < size.gutter) return null;
   const t = timeAt(x);
@@ -34,6 +34,7 @@ const findAt = (x, y) => {
   const spanRow = spanRowAt(y);
   if (spanRow >= 0) {
     const span = run.spans.find((v) => v.row === spanRow && v.a <= t && t <= v.b);
+    if (span?.isLimit) return { limit: span };
     return span ? { violation: span } : null;
   }
   const line = storyLineAt(x, y);

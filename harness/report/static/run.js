@@ -11,7 +11,7 @@
    Times are microseconds of the run. */
 import { lastAtMost, peaksOf, stacked, sum, unpack } from './columns.js';
 
-const ROLES = ['down', 'starting', 'LOOKING', 'FOLLOWING', 'LEADING', 'OBSERVING'];
+const ROLES = ['down', 'starting', 'LOOKING', 'FOLLOWING', 'LEADING', 'OBSERVING', 'paused'];
 export const PHASES = ['election', 'discovery', 'synchronization', 'broadcast'];
 export const DOWN = 0;
 export const STARTING = 1;
@@ -19,6 +19,7 @@ export const LOOKING = 2;
 export const FOLLOWING = 3;
 export const LEADING = 4;
 export const OBSERVING = 5;
+export const PAUSED = 6; // only a candidate for a lease
 export const BROADCAST = 3;
 
 export const run = {
@@ -42,6 +43,7 @@ export const run = {
   leaderships: [],
   sharedEpochs: new Set(),
   connectivity: null,
+  lease: null, // lease.js
   clients: null,
   transitions: 0,
   rest: null, // what cards and the history's lines need, once it is read
@@ -54,7 +56,7 @@ export const phaseOf = (state) => Math.floor((state % 100) / 10);
 export const isEstablished = (state) => state >= 100;
 
 /* Which of the states that share a pixel is drawn: an established leader, then what RANK of its role says. */
-const RANK = [3, 2, 2, 1, 4, 1];
+const RANK = [3, 2, 2, 1, 4, 1, 3];
 const laneOf = (columns, index) => {
   const faults = run.faults.filter(({ hosts }) => hosts.includes(index));
   const lane = { index, host: run.hosts[index], isMember: run.members.includes(index), faults, blocked: [] };
@@ -128,7 +130,7 @@ const readImpaired = () => {
   const { connectivity, leaderships } = run;
   const intervals = [];
   const until = connectivity.until === null ? run.end : connectivity.until;
-  connectivity.majority.forEach(([t, hosts], k) => {
+  (run.lease ? [] : connectivity.majority).forEach(([t, hosts], k) => {
     const next = connectivity.majority[k + 1];
     const isOf = (h) => !hosts.includes(h);
     if (hosts) intervals.push({ a: t, b: next ? next[0] : until, isOf, why: 'outside the majority' });
@@ -162,9 +164,10 @@ const readImpaired = () => {
   }
 };
 
-/* Violations of liveness last from `a` to `b`; they are drawn in rows. */
+/* Violations of liveness last from `a` to `b`; they are drawn in rows, and so are the limits of a lease. */
 const readSpans = () => {
-  run.spans = run.violations.filter((v) => v.a !== null).sort((v, w) => v.a - w.a);
+  const limits = run.lease?.overlaps.filter(({ isLimit }) => isLimit) ?? [];
+  run.spans = [...run.violations.filter((v) => v.a !== null), ...limits].sort((v, w) => v.a - w.a);
   run.spanRows = run.spans.length
     ? stacked(
         run.spans,

@@ -10,6 +10,7 @@ import { duration, timestamp } from './formatting.js';
 import { drawFaults, faultsTop, layoutFaults } from './faults.js';
 import { drawLane, layoutLane } from './lanes.js';
 import { drawLeaderships } from './leaderships.js';
+import { drawOverlaps, isStore } from './lease.js';
 import { showLegend } from './legend.js';
 import { drawOverview, layoutOverview } from './overview.js';
 import { layoutPicture } from './picture.js';
@@ -37,7 +38,8 @@ export const layoutTimeline = () => {
   shortened.clear();
   leadersTop = layoutFaults(layoutStory(SPANS_TOP + run.spanRows * SPAN + 3));
   let y = leadersTop + BAR + 2 * GAP + 2;
-  for (const lane of run.lanes) y = layoutLane(lane, y) + GAP;
+  const firstStore = run.lanes.find(isStore);
+  for (const lane of run.lanes) y = layoutLane(lane, lane === firstStore ? y + GAP : y) + GAP;
   size.height = layoutClients(y + 4) + 4;
   size.scale = window.devicePixelRatio || 1;
   canvas.dataset.gutter = size.gutter;
@@ -67,16 +69,19 @@ const drawGutter = () => {
   ctx.fillRect(size.gutter - 1, AXIS, 1, size.height);
   if (storyTop() !== null) drawName('story', storyTop() + 9, colors.dim, 11);
   if (faultsTop() !== null) drawName('faults', faultsTop() + 8, colors.dim, 11);
-  drawName(run.words.leader, leadersTop + BAR / 2, colors.dim, 11);
+  drawName(run.lease ? 'who acts' : run.words.leader, leadersTop + BAR / 2, colors.dim, 11);
   for (const lane of run.lanes) {
     const { name, role, system } = lane.host;
-    const remark = role === 'observer' ? role : system;
+    const remark = isStore(lane) ? 'store' : role === 'participant' ? system : role;
     drawName(name, lane.y + (remark ? 6 : BAR / 2), colors.ink, 13, true);
     if (remark) drawName(remark, lane.y + 20, colors.dim, 10);
     if (!selection.chosen || selection.chosen.lane !== lane) continue;
     ctx.fillStyle = colors.ink;
     ctx.fillRect(4, lane.y, 3, BAR);
   }
+  const firstStore = run.lanes.find(isStore);
+  ctx.fillStyle = colors.line;
+  if (firstStore) ctx.fillRect(0, firstStore.y - GAP - 1, size.width, 1);
   drawClientsGutter();
 };
 
@@ -122,6 +127,7 @@ export const drawTimeline = () => {
   for (const lane of run.lanes) drawLane(lane);
   drawFaults();
   drawLeaderships(leadersTop);
+  drawOverlaps(leadersTop);
   drawSpans(SPANS_TOP);
   drawClients();
   const leftOut = drawArrows();

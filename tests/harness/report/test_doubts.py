@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from onethrone.harness.report.doubts import EXPLANATIONS
+from onethrone.harness.report.doubts import EXPLANATIONS, LEASE_EXPLANATIONS
 
 
 def test_every_documented_reason_is_explained() -> None:
@@ -14,4 +14,4 @@ def test_every_documented_reason_is_explained() -> None:
     first_cells = [row.split("|")[1] for table in tables for row in table.splitlines()]
     codes = set(re.findall(r"`([\w-]+)`", " ".join(first_cells)))
     assert len(codes) > 15
-    assert codes <= EXPLANATIONS.keys()
+    assert codes <= EXPLANATIONS.keys() | LEASE_EXPLANATIONS.keys()

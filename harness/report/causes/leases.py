@@ -1,0 +1,319 @@
+"""The causes of what goes wrong with a lease: an overlap, no takeover, a bad token, and acts after the expiry.
+
+    n2 lost its lease while it was cut off from the store, and still acted 26.60 s after n3 had taken over.
+    10.004 s  n2 is cut off from n1. [f1]
+    19.812 s  n3 takes over 9.81 s later, while n2 still acts.
+    40.010 s  The partition ends. [f1]
+    46.412 s  n2 acts for the last time, 26.60 s after the takeover.
+
+`harness.report.takeovers` finds the fault that cost a holder its lease.  If none did, the lease may have been granted
+twice.  The suspects are then the faults that outlasted a lease while one of the two waited for it, since its place in
+the queue may have expired, and the faults that may have cost the store its data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from onethrone.checker.history import Op
+from onethrone.checker.results import Violation
+from onethrone.harness.common.tenures import SILENCE_NS, Tenure
+from onethrone.harness.common.timeline import InjectedFault, Timeline
+from onethrone.harness.report.causes.lines import Cause, StoryLine, fault_clause, subjects
+from onethrone.harness.report.causes.record import SLACK_NS, Group
+from onethrone.harness.report.faults import fault_name
+from onethrone.harness.report.formatting import duration
+from onethrone.harness.report.takeovers import Effect, Loss, Obstacle, Obstacles, Takeover, overlapping
+from onethrone.nemesis.formatting import join_names
+
+_EXCUSED: dict[str, tuple[Effect, ...]] = {
+    "paused": ("paused",),
+    "outlived": ("down", "paused"),
+    "clock": ("clock",),
+    "store-lost-data": ("store",),
+}
+"""The effects of a fault that are behind each excuse of a limit."""
+
+
+def overlap(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+    """Two candidates acted at once."""
+    timeline, obstacles = group.timeline, Obstacles(group.timeline, group.record.faults)
+    tenures = overlapping(timeline, violation)
+    if len(tenures) != 2:
+        return None
+    old, new = tenures
+    loss = obstacles.loss(old, new.since, new.host, _EXCUSED.get(violation.excuse or "", ()))
+    end = min(old.until, new.until)
+    length = duration(round(violation.numbers.get("overlap_s", 0) * 1e9))
+    ending = _ending_line(timeline, old, new)
+    if (loss.obstacle is None or loss.inferred) and (twice := _granted_twice(timeline, obstacles, old, new, loss)):
+        why = f"{old.host} and {new.host} both got the lease{twice.why}, and acted together for {length}"
+        return twice._replace(why=why, lines=[*twice.lines[:3], ending, *twice.lines[3:]], moment=(old.since, end))
+    obstacle = loss.obstacle
+    resumed = next((span for span in old.spans if span.since > new.since), None)
+    is_acting = resumed is None or any(span.since <= new.since <= span.until for span in old.spans)
+    lines = [
+        _takeover_line(old, new, obstacle, f", while {old.host} still acts" if is_acting else ""),
+        ending,
+        obstacle_line(timeline, obstacle, loss.inferred),
+        _end_line(obstacle, end + SLACK_NS),
+        obstacle_line(timeline, loss.earlier, inferred=True),
+        _first_act_line(old),
+    ]
+    after = f"still acted {length} after {new.host} had taken over"
+    if resumed and not is_acting:
+        after = f"acted for another {duration(old.until - resumed.since)}, although {new.host} had taken over"
+    if _acts_to_the_end(timeline, old):
+        after = f"never stopped acting after {new.host} had taken over"
+    since = obstacle.since if obstacle else new.since
+    return Cause(f"{_lost(timeline, old, loss)}, and {after}", lines, (since, end), loss.inferred, [old.host, new.host])
+
+
+def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+    """Nobody acted for longer than the bound, although a candidate could have."""
+    if violation.since is None or violation.until is None:
+        return None
+    timeline, obstacles = group.timeline, Obstacles(group.timeline, group.record.faults)
+    since, until = violation.since, violation.until
+    before = [pair for pair in timeline.tenures.spans() if pair[0].since <= since + SLACK_NS]
+    able = join_names(violation.servers) if violation.servers else "a candidate"
+    could = f"{able} could reach the store" if timeline.voters else f"{able} could have"
+    bound = f"The bound of {violation.numbers.get('bound_s', 0):g} s runs out, and nobody acts"
+    lines: list[StoryLine | None] = [StoryLine(violation.time, bound), _recovery_line(timeline, since, until)]
+    if not before:
+        return Cause(f"No candidate began to act, although {could}", lines, (since, until))
+    span, old = max(before, key=lambda pair: pair[0].until)
+    cut_short = Tenure(old.host, old.token, [other for other in old.spans if other.since <= span.since])
+    loss = obstacles.loss(cut_short, max(since, span.until + obstacles.lease_ns))
+    waiters = violation.servers or timeline.candidates
+    healed = [other for host in waiters for other in obstacles.of(host, span.until, since) if other.is_hard]
+    last_healed = max((o for o in healed if o.until <= since + SLACK_NS), key=lambda o: o.until, default=None)
+    lines += [
+        obstacle_line(timeline, loss.obstacle, loss.inferred),
+        _end_line(last_healed, until),
+        StoryLine(span.until, f"{old.host} acts for the last time", span.last_op, old.host),
+        loss.exit and StoryLine(loss.exit.time, f"{old.host} exits", loss.exit.op, old.host),
+    ]
+    why = f"{old.host} stopped acting{_when(timeline, loss)}, and nobody took over in time, although {could}"
+    return Cause(why, lines, (min(span.until, since), until), loss.inferred)
+
+
+def bad_token(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+    """A tenure had the token of another, or a lower one."""
+    timeline, obstacles = group.timeline, Obstacles(group.timeline, group.record.faults)
+    tenures = _tenures_of(timeline, proof)
+    if len(tenures) < 2:
+        return None
+    old, new = tenures[0], tenures[-1]
+    loss = obstacles.loss(old, new.since, new.host)
+    lines = [_first_act_line(old), _takeover_line(old, new, None), obstacle_line(timeline, loss.obstacle, True)]
+    cause = _granted_twice(timeline, obstacles, old, new, Loss()) or Cause("", lines, (new.since, new.since))
+    what = f"token {new.token}, which {old.host} had had" if old.host != new.host else f"token {new.token} again"
+    if violation.code == "token-decreased":
+        what = f"token {new.token}, although {old.host} had acted with {old.token}"
+    why = f"{new.host} got {what}{cause.why}, so a fence cannot tell which tenure is the newer one"
+    return cause._replace(why=why, servers=list(dict.fromkeys([old.host, new.host])))
+
+
+def acted_after_expiry(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+    """A holder acted when its lease had surely ended."""
+    timeline, obstacles = group.timeline, Obstacles(group.timeline, group.record.faults)
+    tenures = _tenures_of(timeline, proof)
+    if not tenures or violation.until is None:
+        return None
+    tenure, late_ns = tenures[-1], round(violation.numbers.get("late_s", 0) * 1e9)
+    expiry = violation.until - late_ns
+    loss = obstacles.loss(tenure, expiry, effects=("cut",))
+    rival = next((other for other in timeline.tenures.all if other.since > tenure.since), None)
+    lines = [
+        StoryLine(expiry, f"Its lease of {obstacles.lease_ns / 1e9:g} s has surely ended", host=tenure.host),
+        StoryLine(tenure.until, _last_act(timeline, tenure), tenure.spans[-1].last_op, tenure.host),
+        obstacle_line(timeline, loss.obstacle),
+        _takeover_line(tenure, rival, loss.obstacle) if rival and rival.since <= tenure.until else None,
+        _first_act_line(tenure),
+    ]
+    why = f"{_lost(timeline, tenure, loss)}, and still acted {duration(late_ns)} after the lease had ended"
+    return Cause(why, lines, (loss.obstacle.since if loss.obstacle else expiry, violation.until))
+
+
+def takeover_cause(timeline: Timeline, takeover: Takeover) -> Cause:
+    """The story of a takeover that broke no promise."""
+    old, new, loss = takeover
+    obstacle, last = loss.obstacle, old.spans[-1]
+    later = f", {duration(old.until - obstacle.since)} later" if obstacle and old.until > obstacle.since else ""
+    lines = [
+        _takeover_line(old, new, None, f", after {duration(takeover.gap_ns)} in which nobody acted")
+        if takeover.gap_ns > 0
+        else _takeover_line(old, new, obstacle),
+        obstacle_line(timeline, obstacle, loss.inferred),
+        StoryLine(old.until, f"{old.host} acts for the last time{later}", last.last_op, old.host),
+        _end_line(obstacle, new.since) if obstacle and obstacle.effect == "store" else None,
+    ]
+    since = min(old.until, obstacle.since if obstacle else old.until, new.since)
+    return Cause("", lines, (since, max(new.since, old.until)), servers=[old.host, new.host])
+
+
+def describe_loss(timeline: Timeline, takeover: Takeover) -> str:
+    """Why the old holder lost its lease, as a clause: "n2 was cut off from the store"."""
+    host, loss = takeover.old.host, takeover.loss
+    if loss.obstacle is not None:
+        return _state(timeline, loss.obstacle, host)
+    if loss.exit is not None:
+        return f"{host} exited by itself ({loss.exit.reason.removeprefix('stopped ')})"
+    return f"no fault hit {host}"
+
+
+# ---- a lease that was granted twice ----------------------------------------------------------------------------------
+
+
+def _granted_twice(timeline: Timeline, obstacles: Obstacles, old: Tenure, new: Tenure, loss: Loss) -> Cause | None:
+    """Its `why` is only the circumstance, such as " after n3 was cut off from the store while it waited"."""
+    begins = [_first_act_line(old), _first_act_line(new, f", {duration(new.since - old.since)} after {old.host}")]
+    is_sudden = new.since - old.since < obstacles.lease_ns // 2
+    if loss.obstacle is not None and loss.obstacle.is_hard and not is_sudden:
+        return None
+    expired = [other for tenure in (old, new) for other in _while_waiting(timeline, obstacles, tenure)]
+    waited = max(expired, key=lambda other: other.until, default=None)
+    restarts = obstacles.on_store(old.since, new.since)
+    if restarts and not (waited and is_sudden):
+        lines = [*begins, _fault_line(restarts[-1], inferred=True)]
+        why = f" after the {fault_name(restarts[-1])}, which may have cost the store its data"
+        return Cause(why, lines, (restarts[-1].took_effect, new.since), True, [old.host, new.host])
+    if waited is None:
+        return None
+    previous = [tenure for tenure in timeline.tenures.all if tenure.since < old.since][-1:] if is_sudden else []
+    handovers = [obstacles.loss(tenure, old.since, old.host).obstacle for tenure in previous]
+    line = _fault_line(waited.fault, waited.host, f", while {waited.host} waits for the lease", inferred=True)
+    lines = [*begins, line, *(obstacle_line(timeline, handover) for handover in handovers)]
+    why = f" after {_state(timeline, waited, '')} while {'it' if waited.effect != 'store' else waited.host} waited"
+    return Cause(why, lines, (waited.since, new.since), True, [old.host, new.host])
+
+
+def _while_waiting(timeline: Timeline, obstacles: Obstacles, tenure: Tenure) -> list[Obstacle]:
+    """The obstacles that outlasted a lease while this tenure's process waited for it."""
+    starts = [state.time for state in timeline.between(tenure.host, 0, tenure.since)]
+    earlier = [other.until for other in timeline.tenures.of(tenure.host) if other.since < tenure.since]
+    since = max([0, *starts, *earlier])
+    waiting = obstacles.of(tenure.host, since, tenure.since)
+    return [
+        o
+        for o in waiting
+        if o.effect != "down" and obstacles.is_long(o._replace(since=max(o.since, since)), tenure.since)
+    ]
+
+
+# ---- phrases and lines -----------------------------------------------------------------------------------------------
+
+
+def _tenures_of(timeline: Timeline, proof: Sequence[Op]) -> list[Tenure]:
+    """The tenures of the acts of a proof, by their start."""
+    acts = [op for op in proof if op.f == "act"]
+    return [
+        tenure
+        for tenure in timeline.tenures.all
+        if any(op.process == tenure.host and tenure.since <= op.time <= tenure.until for op in acts)
+    ]
+
+
+def _state(timeline: Timeline, obstacle: Obstacle, holder: str, subject: str = "") -> str:
+    """Such as "n2 was cut off from the store".  `subject` replaces the holder's name."""
+    who = subject if subject and obstacle.host == holder else obstacle.host
+    store = "the store" if timeline.voters else "the other candidates"
+    return {
+        "killed": f"{who} was killed",
+        "stopped": f"{who} was stopped",
+        "paused": f"{who} was paused",
+        "cut off": f"{who} was cut off from {store}",
+        "refused": f"{'its' if who == 'it' else who + chr(39) + 's'} connections to {store} were refused",
+        "store unavailable": "the store was unavailable",
+    }.get(Loss(obstacle).cause, f"the {fault_name(obstacle.fault)} was in force")
+
+
+def _when(timeline: Timeline, loss: Loss) -> str:
+    if loss.obstacle is None:
+        return " when it exited" if loss.exit else ""
+    return f" when {_state(timeline, loss.obstacle, loss.obstacle.host, 'it')}"
+
+
+def _lost(timeline: Timeline, tenure: Tenure, loss: Loss) -> str:
+    return f"{tenure.host} lost {'its lease' if timeline.voters else 'the lead'}{_when(timeline, loss)}"
+
+
+def _fault_line(fault: InjectedFault, host: str | None = None, detail: str = "", inferred: bool = False) -> StoryLine:
+    host = subjects(fault)[0] if len(subjects(fault)) == 1 else host
+    return StoryLine(fault.took_effect, fault_clause(fault) + detail, fault.op, host, fault.id, inferred)
+
+
+def obstacle_line(timeline: Timeline, obstacle: Obstacle | None, inferred: bool = False) -> StoryLine | None:
+    """The line for the start of a fault that was in a holder's way; None without one."""
+    if obstacle is None:
+        return None
+    it = "it" if subjects(obstacle.fault) == [obstacle.host] else obstacle.host
+    details = {"cut": f", so {it} cannot reach the store", "store": ", so the store is unavailable"}
+    detail = details.get(obstacle.effect, "") if timeline.voters else ""
+    return _fault_line(obstacle.fault, obstacle.host, detail, inferred)
+
+
+def _end_line(obstacle: Obstacle | None, before: int) -> StoryLine | None:
+    """The line for the end of a fault, if it ended before this time."""
+    if obstacle is None or obstacle.fault.stopped is None:
+        return None
+    fault = obstacle.fault
+    ended = obstacle.until if fault.stop_requested is None else fault.stop_requested
+    text = f"{fault_clause(fault, begins=False)} after {duration(ended - obstacle.since)}"
+    return StoryLine(ended, text, None, obstacle.host, fault.id) if ended <= before else None
+
+
+def _token(tenure: Tenure) -> str:
+    return "" if tenure.token is None else f" with token {tenure.token}"
+
+
+def _first_act_line(tenure: Tenure, detail: str = "") -> StoryLine:
+    return StoryLine(
+        tenure.since, f"{tenure.host} begins to act{_token(tenure)}{detail}", tenure.spans[0].op, tenure.host
+    )
+
+
+def _takeover_line(old: Tenure, new: Tenure, obstacle: Obstacle | None, detail: str = "") -> StoryLine:
+    later = f" {duration(new.since - obstacle.since)} later" if obstacle else ""
+    verb = "gets the lease again" if new.host == old.host else "takes over"
+    return StoryLine(new.since, f"{new.host} {verb}{_token(new)}{later}{detail}", new.spans[0].op, new.host)
+
+
+def _acts_to_the_end(timeline: Timeline, tenure: Tenure) -> bool:
+    end = min(timeline.shutdown, timeline.now)
+    return end - tenure.until <= timeline.tenures.silence_ns(tenure.host)
+
+
+def _last_act(timeline: Timeline, tenure: Tenure) -> str:
+    """How a tenure ended: a holder that had to be killed has not stopped by itself."""
+    if _acts_to_the_end(timeline, tenure):
+        return f"The run ends, and {tenure.host} still acts"
+    states = timeline.between(tenure.host, tenure.until - SLACK_NS, tenure.until + SILENCE_NS)
+    if not any(state.role == "down" for state in states):
+        once = len(tenure.spans) > 1 and tenure.spans[-1].acts == 1
+        return f"{tenure.host} acts {'once more' if once else 'for the last time'}"
+    faults = (fault for fault in timeline.faults.values() if fault.happened and tenure.host in fault.takes_down)
+    fault = next((f for f in faults if abs(f.took_effect - tenure.until) <= SILENCE_NS), None)
+    return f"{tenure.host} acts until {f'the {fault_name(fault)} ({fault.id})' if fault else 'it exits'}"
+
+
+def _ending_line(timeline: Timeline, old: Tenure, new: Tenure) -> StoryLine:
+    if _acts_to_the_end(timeline, old) and _acts_to_the_end(timeline, new):
+        last = min(old, new, key=lambda tenure: tenure.until)
+        return StoryLine(last.until, "The run ends, and both still act", last.spans[-1].last_op, last.host)
+    text = _last_act(timeline, old)
+    if new.until < old.until - SILENCE_NS:
+        text += f"; {new.host} had stopped {duration(old.until - new.until)} earlier"
+    return StoryLine(old.until, text, old.spans[-1].last_op, old.host)
+
+
+def _recovery_line(timeline: Timeline, since: int, until: int) -> StoryLine:
+    """The end of a wait is often no takeover: a fault began, or the run was over."""
+    spans = (pair for pair in timeline.tenures.spans() if pair[0].since > since + SLACK_NS)
+    if (first := next(spans, None)) is None:
+        return StoryLine(until, "Nobody acts again in this run")
+    span, tenure = first
+    return StoryLine(
+        span.since, f"{tenure.host} acts at last, after {duration(span.since - since)}", span.op, tenure.host
+    )

@@ -1,0 +1,167 @@
+"""What the report of a run with a lease has in place of elections: its takeovers, its limits, and their drawing."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from onethrone.checker.plural import plural
+from onethrone.checker.results import Violation
+from onethrone.checker.schema import LeaseTerms
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.causes.leases import describe_loss, takeover_cause
+from onethrone.harness.report.causes.record import Record
+from onethrone.harness.report.formatting import US, visible
+from onethrone.harness.report.story import NO_STORY, Story, story_from, tell
+from onethrone.harness.report.takeovers import Takeover, overlapping, takeovers_of
+from onethrone.harness.report.violations import span_of
+
+ROWS_MAX = 100
+LIMITS_MAX = 20
+"""Maximum number of takeovers, and of limits, that the page lists.  The timeline shows all."""
+
+FENCE = (
+    "No lease can prevent this. To make it harmless, fence: send the lease's token with every write, "
+    "and have the receiver refuse a token lower than one that it has seen."
+)
+
+
+class TakeoverRow(NamedTuple):
+    """A takeover as the page lists it.  Its text is safe to print."""
+
+    takeover: Takeover
+    why: str
+    holder: str
+    fault: str
+    after_fault_ns: int | None
+    """From the fault to the new holder's first act."""
+    overlap: Violation | None
+    violation: int | None
+    """The number of `overlap` in the report; None for a limit."""
+
+
+class LimitRow(NamedTuple):
+    """An overlap that no lease can prevent."""
+
+    limit: Violation
+    message: str
+    story: Story
+
+
+class LeaseView(NamedTuple):
+    """Everything that a report says about a lease, apart from violations."""
+
+    terms: LeaseTerms
+    setup: str
+    """Such as "3 candidates, a lease of 15 s in kubernetes"."""
+    rows: list[TakeoverRow]
+    """If there are too many: those with an overlap, and then the slowest."""
+    takeovers: int
+    causes: list[tuple[str, int]]
+    """How often the lease was lost for each cause, the most frequent first."""
+    limits: list[LimitRow]
+    """The longest first."""
+    limit_count: int
+    longest_gap: tuple[int, int] | None
+    """The longest time in which nobody acted."""
+    longest_overlap: tuple[int, int] | None
+    story: Story
+    """Of the longest limit, or else of the slowest takeover."""
+    advice: str = FENCE
+
+
+def lease_view(record: Record, violations: Sequence[Violation], limits: Sequence[Violation]) -> LeaseView | None:
+    """The view of a whole run; None if it has no lease.  `violations` are in the order of their numbers."""
+    timeline = record.timeline
+    if timeline.lease is None:
+        return None
+    overlaps = [(number, violation) for number, violation in enumerate(violations, 1) if violation.code == "overlap"]
+    rows = [_row(timeline, takeover, [*overlaps, *((None, o) for o in limits)]) for takeover in takeovers_of(timeline)]
+    ranked = sorted(rows, key=lambda row: (row.overlap is not None, row.takeover.gap_ns), reverse=True)
+    longest = sorted(limits, key=_length_ns, reverse=True)[:LIMITS_MAX]
+    limit_rows = [LimitRow(limit, visible(limit.message), tell(record, limit)) for limit in longest]
+    story = story_from(takeover_cause(timeline, ranked[0].takeover), record) if ranked else NO_STORY
+    worst = max([*(violation for _, violation in overlaps), *limits], key=_length_ns, default=None)
+    return LeaseView(
+        timeline.lease,
+        _setup(timeline, timeline.lease),
+        sorted(ranked[:ROWS_MAX], key=lambda row: row.takeover.new.since),
+        len(rows),
+        Counter(row.takeover.loss.cause for row in rows).most_common(),
+        limit_rows,
+        len(limits),
+        max(gaps_of(timeline), key=lambda gap: gap[1] - gap[0], default=None),
+        worst and span_of(worst),
+        limit_rows[0].story if limit_rows else story,
+    )
+
+
+def gaps_of(timeline: Timeline) -> list[tuple[int, int]]:
+    """The times in which nobody acted, from the first act until the run began to shut down."""
+    return timeline.tenures.gaps(min(timeline.shutdown, timeline.now))
+
+
+def lease_data(timeline: Timeline, violations: Sequence[Violation], limits: Sequence[Violation]) -> dict[str, Any]:
+    """What the script draws (`static/lease.js`).  The row of leaders shows who acts, and an "epoch" is a tenure."""
+    hosts, tenures = list(timeline.transitions), timeline.tenures
+    number_of = {id(tenure): number for number, tenure in enumerate(tenures.all)}
+    spans = tenures.spans()
+    overlaps = [(False, violation) for violation in violations if violation.code == "overlap"]
+    return {
+        "leaderships": {
+            "e": [number_of[id(tenure)] for _, tenure in spans],
+            "h": [hosts.index(tenure.host) for _, tenure in spans],
+            "a": [span.since // US for span, _ in spans],
+            "b": [span.until // US for span, _ in spans],
+        },
+        "outages": [[since // US, until // US] for since, until in gaps_of(timeline)],
+        "lease": {
+            "tokens": ["" if tenure.token is None else str(tenure.token) for tenure in tenures.all],  # may be 64 bits
+            "acts": [span.acts for span, _ in spans],
+            "overlaps": [
+                {
+                    "a": span_of(overlap)[0] // US,
+                    "b": span_of(overlap)[1] // US,
+                    "hosts": [hosts.index(tenure.host) for tenure in overlapping(timeline, overlap)],
+                    "isLimit": is_limit,
+                    "message": visible(overlap.message),
+                }
+                for is_limit, overlap in [*((True, limit) for limit in limits), *overlaps]
+            ],
+        },
+    }
+
+
+def _length_ns(overlap: Violation) -> int:
+    since, until = span_of(overlap)
+    return until - since
+
+
+def _setup(timeline: Timeline, lease: LeaseTerms) -> str:
+    candidates, stores = plural(len(timeline.candidates), "candidate"), len(timeline.voters)
+    if not stores:
+        return f"{candidates}, no store"
+    servers = f" on {stores} servers" if stores > 1 else ""
+    assumed = " (assumed)" if lease.assumed else ""
+    return visible(f"{candidates}, a lease of {lease.duration_s:g} s{assumed} in {lease.store}{servers}")
+
+
+def _row(timeline: Timeline, takeover: Takeover, overlaps: Sequence[tuple[int | None, Violation]]) -> TakeoverRow:
+    old, new, loss = takeover
+    own = (
+        (number, overlap)
+        for number, overlap in overlaps
+        if {old.host, new.host} == set(overlap.servers) and new.since <= span_of(overlap)[1] <= old.until
+    )
+    number, overlap = next(own, (None, None))
+    why = describe_loss(timeline, takeover)
+    return TakeoverRow(
+        takeover,
+        visible(why if why.startswith(old.host) else why[0].upper() + why[1:]),
+        visible(new.host),
+        visible(loss.obstacle.fault.id) if loss.obstacle else "",
+        new.since - loss.obstacle.since if loss.obstacle else None,
+        overlap,
+        number,
+    )

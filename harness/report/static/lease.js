@@ -1,0 +1,56 @@
+/* What is special in a run whose candidates compete for a lease (report/lease_view.py has the data).
+
+   A candidate's lane has the states of a server: an established leader acts, LOOKING waits, and in place of an epoch
+   stands the number of the tenure.  The row of leaders shows who acts.  The store's servers are below. */
+import { BAR, ctx, drawLabel, size } from './canvas.js';
+import { colors } from './colors.js';
+import { duration } from './formatting.js';
+import { used } from './legend.js';
+import { DOWN, LEADING, PAUSED, run } from './run.js';
+import { xOf } from './view.js';
+
+const WIDTH_MIN = 3;
+
+export const isCandidate = (lane) => lane.host.role === 'candidate';
+export const isStore = (lane) => Boolean(run.lease) && !isCandidate(lane);
+/* A store of one server has no elections to speak of. */
+export const isOnlyStore = (lane) => isStore(lane) && run.lanes.filter(isStore).length === 1;
+
+/* Such as " · token 17"; empty if the tenure has none. */
+export const tokenOf = (tenure, separator = ' · ') =>
+  run.lease.tokens[tenure] ? `${separator}token ${run.lease.tokens[tenure]}` : '';
+
+/* What a candidate does in a role. */
+export const doingOf = (role) => ({ [DOWN]: 'down', [PAUSED]: 'paused', [LEADING]: 'acting' })[role] ?? 'waiting';
+
+const namesOf = (hosts) => hosts.map((h) => run.hosts[h].name).join(' and ');
+
+/* Who acts at `t`, as a sentence. */
+export const describeActing = (t) => {
+  const hosts = [...new Set(run.leaderships.filter(({ a, b }) => a <= t && t <= b).map(({ h }) => h))];
+  return hosts.length ? `${namesOf(hosts)} ${hosts.length > 1 ? 'act' : 'acts'}.` : 'Nobody acts.';
+};
+
+const drawPart = (a, b, y, color, texts) => {
+  const x0 = Math.max(xOf(a), size.gutter);
+  const x1 = Math.min(Math.max(xOf(b), xOf(a) + WIDTH_MIN), size.width);
+  if (x1 <= x0) return false;
+  ctx.fillStyle = color;
+  ctx.fillRect(x0, y, x1 - x0, BAR);
+  drawLabel(texts, x0 + 5, y + BAR / 2 + 0.5, x1 - x0 - 8, colors.sheet, true);
+  return true;
+};
+/* The acts of the old holder within each overlap: on its lane, and on the row of who acts, which begins at `top`. */
+export const drawOverlaps = (top) => {
+  for (const { a, b, hosts, isLimit } of run.lease?.overlaps ?? []) {
+    if (xOf(b) < size.gutter - WIDTH_MIN || xOf(a) > size.width) continue;
+    const color = isLimit ? colors.limit : colors.bad;
+    const both = `${namesOf(hosts)} both act`;
+    for (const r of run.leaderships.filter((other) => other.h === hosts[0] && other.a <= b && other.b >= a)) {
+      const [since, until] = [Math.max(a, r.a), Math.min(b, r.b)];
+      drawPart(since, until, top, color, [`${both} for ${duration(until - since)}`, both, 'both']);
+      const texts = [`still acting${tokenOf(r.e)}`, 'still acting'];
+      if (drawPart(since, until, run.lanes[r.h].y, color, texts)) used.add(isLimit ? 'limit' : 'shared');
+    }
+  }
+};

@@ -1,0 +1,215 @@
+"""The takeovers of a lease, and the fault that cost each old holder its lease.
+
+A lease runs out one duration after its last renewal.  So the fault to blame is rarely the latest one: it is the one
+that was in the way about one lease before the takeover.
+
+    n2    acts ---------------------------------------------->
+    f1         |== n2 is refused ==|                              blamed: it began one lease before the takeover
+    f2                                    |== n2 is cut off ==|   too late to have mattered
+    n3                                       acts ----------->
+
+An *obstacle* is one fault's effect on a candidate's use of the store.  Of those that began before the holder's last
+act and before the takeover, the first of these rules that fits chooses:
+
+1.  It kept the holder from the store for most of a lease.  Of several, the one that fills most of the last lease.
+2.  It took the holder down.
+3.  It kept the holder from the store for a shorter time.  One that began most of a lease before the takeover is
+    likelier than a later one.
+4.  It only made things harder, as packet loss, a clock fault, or the loss of one of three stores does.
+
+The last two are inferences.  All times are nanoseconds of the run.
+"""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from typing import Literal, NamedTuple
+
+from onethrone.checker.results import Violation
+from onethrone.harness.common.tenures import Tenure
+from onethrone.harness.common.timeline import InjectedFault, Timeline, Transition
+from onethrone.harness.report.fault_index import FaultIndex, Impact, is_graceful
+
+RENEWAL_SHARE = 0.6
+"""The least share of a lease that is left when a fault begins.  Clients renew about three times a lease."""
+SLACK_NS = 100_000_000
+
+Effect = Literal["down", "paused", "cut", "store", "clock", "hindered"]
+"""cut        it cannot reach a store that works
+store      the store does not work for anybody
+hindered   it may still get through"""
+
+
+class Obstacle(NamedTuple):
+    """What one fault did to a candidate's use of the store."""
+
+    host: str
+    effect: Effect
+    fault: InjectedFault
+    since: int
+    until: int
+
+    @property
+    def is_hard(self) -> bool:
+        """Whether the candidate surely could not renew a lease."""
+        return self.effect not in ("clock", "hindered")
+
+
+class Loss(NamedTuple):
+    """Why a holder lost its lease."""
+
+    obstacle: Obstacle | None = None
+    inferred: bool = False
+    earlier: Obstacle | None = None
+    """A short fault just before `obstacle`, which may have stopped the renewals already."""
+    exit: Transition | None = None
+    """The end of its process, if that ended the tenure and no fault did it."""
+
+    @property
+    def cause(self) -> str:
+        """A few words, by which takeovers are counted."""
+        if self.obstacle is None:
+            return "exited" if self.exit else "no fault"
+        effect, fault = self.obstacle.effect, self.obstacle.fault
+        if effect == "down":
+            return "stopped" if is_graceful(fault) else "killed"
+        if effect == "cut":
+            return "refused" if fault.kind == "refuse" else "cut off"
+        return {"paused": "paused", "store": "store unavailable"}.get(effect, "a lesser fault")
+
+
+class Takeover(NamedTuple):
+    """A tenure, and the one that began before it.  Both may be of one candidate."""
+
+    old: Tenure
+    new: Tenure
+    loss: Loss
+
+    @property
+    def gap_ns(self) -> int:
+        """From the old holder's last act to the new one's first; negative if the old one went on."""
+        return self.new.since - self.old.until
+
+
+def takeovers_of(timeline: Timeline) -> list[Takeover]:
+    """The takeovers of a whole run, by time, until it began to shut down."""
+    obstacles = Obstacles(timeline)
+    pairs = pairwise(tenure for tenure in timeline.tenures.all if tenure.since < timeline.shutdown)
+    return [Takeover(old, new, obstacles.loss(old, new.since, new.host)) for old, new in pairs]
+
+
+def overlapping(timeline: Timeline, overlap: Violation) -> list[Tenure]:
+    """The tenures of an overlap, the older one first.  There are two, unless the verdict is of another history."""
+    since, until = overlap.since or 0, overlap.until or 0
+    tenures = (
+        timeline.tenures.during(host, since, until) or timeline.tenures.during(host, since - SLACK_NS, until)
+        for host in overlap.servers
+    )
+    return sorted(filter(None, tenures), key=lambda tenure: tenure.since)
+
+
+class Obstacles:
+    """What the faults of a whole run did to its candidates."""
+
+    def __init__(self, timeline: Timeline, faults: FaultIndex | None = None) -> None:
+        self._timeline = timeline
+        self._faults = faults or FaultIndex(timeline)
+        self._stores = timeline.voters
+        self.lease_ns = round(timeline.lease.duration_s * 1e9) if timeline.lease else 0
+        self._takeover_ns = round(timeline.lease.takeover_s * 1e9) if timeline.lease else 0
+
+    def of(self, host: str, since: int, until: int) -> list[Obstacle]:
+        """A candidate's obstacles at some time from `since` to `until`, by their start."""
+        impacts = (impact for impact in self._faults.during(since, until) if impact.fault.took_effect <= until)
+        effects = ((self._effect(impact, host), impact) for impact in impacts)
+        return [Obstacle(host, effect, i.fault, i.fault.took_effect, i.until) for effect, i in effects if effect]
+
+    def on_store(self, since: int, until: int) -> list[InjectedFault]:
+        """The faults that may have cost the store data from `since` to `until`: on its processes or its disks."""
+        impacts = self._faults.during(since, until)
+        return [
+            impact.fault
+            for impact in impacts
+            if not {*impact.down, *impact.fault.affected("disk")}.isdisjoint(self._stores)
+        ]
+
+    def is_long(self, obstacle: Obstacle, time: int) -> bool:
+        """Whether it had lasted long enough by this time to cost a lease."""
+        return obstacle.is_hard and min(obstacle.until, time) - obstacle.since >= RENEWAL_SHARE * self.lease_ns
+
+    def loss(self, tenure: Tenure, time: int, rival: str | None = None, effects: tuple[Effect, ...] = ()) -> Loss:
+        """Why a tenure's holder had lost its lease by `time`.
+
+        Args:
+            tenure: The old holder's.
+            time: When somebody took over, or should have.
+            rival: Who took over.
+            effects: What the checker holds responsible, if it says so.  An obstacle with one of these comes first.
+        """
+        last = min(time, tenure.until + self._timeline.tenures.silence_ns(tenure.host))
+        since = max(tenure.since, self._horizon(last, time, rival))
+        obstacles = [obstacle for obstacle in self.of(tenure.host, since, last) if obstacle.until > tenure.since]
+        obstacles = [other for other in obstacles if other.effect != "down" or other.since >= tenure.since]
+        obstacles += [other for other in self.of(rival, since, time) if other.effect == "clock"] if rival else []
+        obstacles = [obstacle for obstacle in obstacles if obstacle.effect in effects] or obstacles
+        blamed = max(obstacles, key=lambda obstacle: self._likelihood(obstacle, time), default=None)
+        is_sure = blamed is not None and (blamed.effect in ("down", *effects) or self.is_long(blamed, time))
+        if blamed is None or (not blamed.is_hard and not is_sure and self._exit(tenure, time)):
+            return Loss(exit=self._exit(tenure, time))
+        return Loss(blamed, not is_sure or blamed.fault.outcome != "verified", self._just_before(blamed, obstacles))
+
+    def _horizon(self, last_act: int, time: int, rival: str | None) -> int:
+        """No fault that ended before this caused a takeover at `time`, even if the rival was held up meanwhile."""
+        horizon = last_act - self._takeover_ns - self.lease_ns
+        delays = [other.since for other in self.of(rival, horizon, time) if other.is_hard] if rival else []
+        return min([horizon, *(since - self.lease_ns for since in delays)])
+
+    def _likelihood(self, obstacle: Obstacle, time: int) -> tuple[bool, bool, bool, bool, int, int]:
+        is_long, is_down = self.is_long(obstacle, time), obstacle.effect == "down"
+        is_early = time - obstacle.since >= RENEWAL_SHARE * self.lease_ns
+        expiry = time - self.lease_ns
+        # Its share of the last lease; for one that ended before it, how long before, as a negative number.
+        filled_ns = min(obstacle.until, time) - max(obstacle.since, expiry)
+        is_own = obstacle.effect != "store"
+        return is_long, is_down, obstacle.is_hard, is_early and (is_own or is_long), filled_ns, -obstacle.since
+
+    def _just_before(self, blamed: Obstacle, obstacles: list[Obstacle]) -> Obstacle | None:
+        cuts = (other for other in obstacles if other.effect == "cut" and other.since < blamed.since)
+        near = [other for other in cuts if other.until > blamed.since - (1 - RENEWAL_SHARE) * self.lease_ns]
+        return near[-1] if near and blamed.effect != "down" else None
+
+    def _exit(self, tenure: Tenure, time: int) -> Transition | None:
+        states = self._timeline.between(tenure.host, tenure.until - SLACK_NS, min(time, tenure.until + self.lease_ns))
+        return next((state for state in states if state.role == "down"), None)
+
+    def _effect(self, impact: Impact, host: str) -> Effect | None:
+        if host in impact.down:
+            return "down"
+        if host in impact.paused:
+            return "paused"
+        peers = self._peers(host)
+        working = [peer for peer in peers if self._works(impact, peer)] if self._stores else peers
+        if not any((host, peer) not in impact.cut for peer in working):
+            is_apart = all((host, peer) in impact.cut for peer in peers)
+            return "cut" if is_apart or any(self._works(impact, store) for store in self._stores) else "store"
+        if host in impact.fault.affected("clock"):
+            return "clock"
+        on_links = any((host, peer) in impact.cut or (host, peer) in impact.degraded for peer in peers)
+        return "hindered" if on_links or host in impact.impaired or self._touches_store(impact) else None
+
+    def _peers(self, host: str) -> list[str]:
+        """The hosts that a candidate needs: its stores, or the other candidates if there is no store."""
+        run = self._timeline.run
+        uses = run.ensemble[host].uses if run and host in run.ensemble else None
+        return uses or self._stores or [other for other in self._timeline.candidates if other != host]
+
+    def _works(self, impact: Impact, store: str) -> bool:
+        """Whether this fault alone leaves a server of the store a quorum."""
+        if store in impact.down or store in impact.paused:
+            return False
+        return self._timeline.is_quorum(peer for peer in self._stores if not impact.keeps_from(store, peer))
+
+    def _touches_store(self, impact: Impact) -> bool:
+        stores = set(self._stores)
+        on_hosts = not stores.isdisjoint(impact.down | impact.paused | impact.impaired)
+        return on_hosts or any(stores.issuperset(link) for link in impact.cut | impact.degraded)
