@@ -62,6 +62,7 @@ from onethrone.nemesis.kinds.partition import Partition
 from onethrone.nemesis.kinds.pause import Pause
 from onethrone.nemesis.kinds.power_cut import PowerCut
 from onethrone.nemesis.kinds.rate import Rate
+from onethrone.nemesis.kinds.refuse import Refuse
 from onethrone.nemesis.kinds.reorder import Reorder
 from onethrone.nemesis.kinds.rolling_restart import RollingRestart
 from onethrone.nemesis.kinds.slow import Slow
@@ -113,7 +114,7 @@ def register(kind: Kind) -> None:
 for _kind in (Partition(), Flap(), PacketLoss(), Rate(), Slow(), Delay(), Reorder(), Duplicate(), Corrupt(),
               Kill(), Stop(), HostKill(), Pause(), ServerClockFault(), ColdStart(), RollingRestart(), Hold(),
               DiskFull(), StepDown(), Freeze(), PowerCut(), HostClockFault(),
-              DiskSlow(), DiskFailing(), DiskLying()):  # fmt: skip
+              DiskSlow(), DiskFailing(), DiskLying(), Refuse()):  # fmt: skip
     register(_kind)
 
 
@@ -277,8 +278,18 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
     hosts, reason = targets.pick(fault.targets, view, rng)
     if not KINDS[fault.kind].shaped:
         return ResolvedFault(fault, hosts, hosts, reason)
-    links = grudges.links(fault.shape, view.servers, hosts, rng)
+    links = grudges.links(fault.shape, _within_shape(fault.shape, view, hosts), hosts, rng)
     return ResolvedFault(fault, _acting(links, view.servers), hosts, reason, links)
+
+
+def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tuple[str, ...]:
+    """The servers whose links a shape may hit.  With a lease, the links that matter are those to the store."""
+    stores = tuple(server for server in view.servers if server not in view.candidates)
+    if shape == "majorities-ring" and len(stores) >= 3:
+        return stores
+    with_stores = tuple(server for server in view.servers if server in chosen or server in stores)
+    single_link = shape in ("link", "one-way") and bool(stores) and len(with_stores) > 1
+    return with_stores if single_link or shape == grudges.FROM_STORE else view.servers
 
 
 def _acting(links: Mapping[str, Sequence[str]], servers: Sequence[str]) -> tuple[str, ...]:
@@ -286,6 +297,17 @@ def _acting(links: Mapping[str, Sequence[str]], servers: Sequence[str]) -> tuple
 
 
 # ---- the catalog as a page -----------------------------------------------------------------------------------------
+
+
+_TARGETS_WITH_A_LEASE = (
+    "The last five need [candidates for a lease](leases.md#faults). In such a run only the store has a quorum, so "
+    "`voter`, `minority` and the majorities choose among its servers. `random`, `oldest`, `all` and `reporter` choose "
+    "among all hosts. The other targets mean candidates:"
+)
+_SHAPES_WITH_A_LEASE = (
+    "With a lease, the other end of `link` and `one-way` is a server of the store, and `majorities-ring` is a ring of "
+    "the store if that has three servers or more. The other shapes take in all hosts."
+)
 
 
 def catalog() -> str:
@@ -306,9 +328,13 @@ def catalog() -> str:
         lines.append(f"| `{kind.name}` | {kind.doc} | {kind.needs or '-'} | {kind.effect} | {params or '-'} |")
     lines += ["", "## Targets", "", "| target | which servers |", "|---|---|"]
     lines += [f"| `{target}` | {_first_line(choice)} |" for target, choice in targets.TARGETS.items()]
+    lines += ["", _TARGETS_WITH_A_LEASE, "", "| target | with a lease |", "|---|---|"]
+    lines += [f"| `{target}` | {_first_line(choice)} |" for target, choice in targets.WITH_A_LEASE.items()]
     lines += ["", "## Shapes", "", "| shape | which links |", "|---|---|"]
     lines += [f"| `{name}` | {_first_line(shape)} |" for name, shape in grudges.SHAPES.items()]
     lines += [
+        "",
+        _SHAPES_WITH_A_LEASE,
         "",
         "## Triggers",
         "",

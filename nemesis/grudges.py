@@ -178,6 +178,16 @@ def shatter(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -
     return complete(servers, ([server] for server in servers))
 
 
+def from_store(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
+    """The chosen candidates for a lease are cut off from their store, and still reach the other candidates.
+
+    `servers` are only these candidates and the store: see `nemesis.faults.resolve`.
+    """
+    return split(servers, chosen, rng)
+
+
+FROM_STORE = "from-store"
+
 SHAPES: dict[str, Shape] = {
     "halves": halves,
     "isolate": isolate,
@@ -189,9 +199,10 @@ SHAPES: dict[str, Shape] = {
     "one-way": one_way,
     "link": link,
     "shatter": shatter,
+    FROM_STORE: from_store,
 }
 
-AIMED = ("isolate", "split", "deaf", "mute")
+AIMED = ("isolate", "split", "deaf", "mute", FROM_STORE)
 """Shapes that mean nothing without targets; the others draw what they need."""
 
 

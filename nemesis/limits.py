@@ -17,6 +17,8 @@ The rules:
     one that failed by itself.  During an election that an active fault has caused, those that served until then do
     not count.
 4.  Limits from several sources combine to the stricter of each.
+5.  Where there is a lease, `max_down` holds for its candidates and for the servers of its store separately.  A link
+    between the two counts against the candidate, unless fewer servers of the store account for the links.
 
 Example: two servers may not be broken at once, and n1 is paused already:
 
@@ -52,16 +54,19 @@ class Limits(msgspec.Struct, frozen=True):
         maxima = [maximum for maximum in (self.max_down, other.max_down) if maximum is not None]
         return Limits(min(maxima) if maxima else None, tuple(dict.fromkeys([*self.never, *other.never])))
 
-    def refuse(self, hosts: Collection[str], effects: Effects, down: Collection[str] = ()) -> str:
+    def refuse(
+        self, hosts: Collection[str], effects: Effects, down: Collection[str] = (), candidates: Collection[str] = ()
+    ) -> str:
         """Why a fault that needs these hosts and has these effects may not begin; empty if it may.
 
-        `down` are the servers that count against `max_down` already.
+        `down` are the servers that count against `max_down` already.  `candidates` compete for a lease.
         """
         if protected := [host for host in hosts if host in self.never]:
             return f"{join_names(protected)} may never be hit"
-        if self.max_down is None or not (hit := broken(effects)):
+        if self.max_down is None or not (hit := broken(effects, candidates)):
             return ""
-        all_broken = sorted(hit.union(down))
+        by_role = zip(_by_role(hit, candidates), _by_role(hit.union(down), candidates), strict=True)
+        all_broken = sorted(max((of_role for newly_hit, of_role in by_role if newly_hit), key=len))
         if len(all_broken) <= self.max_down:
             return ""
         maximum = f"{self.max_down} server{'' if self.max_down == 1 else 's'}"
@@ -71,8 +76,12 @@ class Limits(msgspec.Struct, frozen=True):
 NO_LIMITS = Limits()
 
 
-def broken(effects: Effects) -> set[str]:
-    """The servers from which these effects take anything."""
+def _by_role(servers: set[str], candidates: Collection[str]) -> tuple[set[str], set[str]]:
+    return servers.difference(candidates), servers.intersection(candidates)
+
+
+def broken(effects: Effects, candidates: Collection[str] = ()) -> set[str]:
+    """The servers from which these effects take anything.  Of two that share the links, a candidate for a lease."""
     hit: set[str] = set()
     links: set[frozenset[str]] = set()
     for effect in effects:
@@ -83,7 +92,7 @@ def broken(effects: Effects) -> set[str]:
                 hit |= set(value)
     while links := {link for link in links if not link & hit}:
         ends = Counter(server for link in sorted(map(sorted, links)) for server in link)
-        hit.add(ends.most_common(1)[0][0])
+        hit.add(max(ends, key=lambda server: (ends[server], server in candidates)))
     return hit
 
 
@@ -96,21 +105,27 @@ class _LimitedPart(NamedTuple):
     effects: Effects
 
 
-def within(schedule: Schedule, limits: Limits, servers: Sequence[str]) -> tuple[Schedule, dict[str, str]]:
+def within(
+    schedule: Schedule, limits: Limits, servers: Sequence[str], candidates: Sequence[str] = ()
+) -> tuple[Schedule, dict[str, str]]:
     """The schedule without the faults that might exceed the limits, whoever leads; and the reasons, by fault id.
 
     Permanent faults get priority: without one, majority recovery shows nothing.
     """
     free = [server for server in servers if server not in limits.never]
-    leader = free[0] if free else None
-    view = ClusterView(tuple(servers), leader=leader, reporter=leader, protected=frozenset(limits.never))
+    view = ClusterView(
+        tuple(servers),
+        leader=next((server for server in free if server not in candidates), None),
+        reporter=next(iter(free), None),
+        protected=frozenset(limits.never),
+        candidates=tuple(candidates),
+        acting=tuple(server for server in free if server in candidates)[:1],
+    )
     accepted: list[_LimitedPart] = []
     refused: dict[str, str] = {}
     for fault in sorted(schedule.faults, key=lambda fault: (fault.for_s is not None, fault.at_s)):
         parts = [_resolve_part(part, schedule, view) for part in KINDS[fault.kind].parts(fault, len(servers))]
-        reason = next(
-            filter(None, (_refusal(part, [*accepted, *parts], limits, len(view.servers)) for part in parts)), ""
-        )
+        reason = next(filter(None, (_refusal(part, [*accepted, *parts], limits, view) for part in parts)), "")
         if reason:
             refused[fault.id] = reason
         else:
@@ -123,14 +138,18 @@ def _resolve_part(part: Fault, schedule: Schedule, view: ClusterView) -> _Limite
     return _LimitedPart(part.at_s, schedule.end_s(part), resolved.acting, resolved.effects)
 
 
-def _refusal(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits, servers: int) -> str:
+def _refusal(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits, view: ClusterView) -> str:
     """Why this part cannot keep to the limits.  Two faults of "the leader" may hit two servers, so each counts."""
     if not part.hosts:
         return "there is nobody else whom it could hit"
-    if reason := limits.refuse(part.hosts, part.effects):
+    if reason := limits.refuse(part.hosts, part.effects, candidates=view.candidates):
         return reason
     overlapping = [other for other in others if other.begin_s < part.end_s and part.begin_s < other.end_s]
-    count = min(servers, sum(len(broken(other.effects)) for other in overlapping))
-    if limits.max_down is None or not broken(part.effects) or count <= limits.max_down:
+    hit = [broken(other.effects, view.candidates) for other in overlapping]
+    roles = [
+        role for role in _by_role(set(view.servers), view.candidates) if role & broken(part.effects, view.candidates)
+    ]
+    count = max((min(len(role), sum(len(role & servers) for servers in hit)) for role in roles), default=0)
+    if limits.max_down is None or count <= limits.max_down:
         return ""
     return f"with the faults beside it, {count} servers might be broken at the same time"

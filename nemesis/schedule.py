@@ -27,7 +27,7 @@ A file is JSON, one fault a line:
 A schedule with conditions is written as schema 3, so that earlier releases refuse it by name.
 Files of schema 1 (release 0.1) are read too: there the two times are called `core_at_s` and `all_at_s`.
 
-How a storm is drawn is in `nemesis.storm`.
+How a storm is drawn is in `nemesis.storm`, and for a lease in `nemesis.lease_storm`.
 """
 
 from __future__ import annotations
@@ -42,7 +42,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.nemesis.faults import CONVERGED, KINDS, Fault, FaultError, check
+from onethrone.nemesis.faults import CONVERGED, KINDS, WHEN_BOUNDS, Fault, FaultError, check
+from onethrone.nemesis.grudges import FROM_STORE
+from onethrone.nemesis.targets import LEASE_TARGETS, STORE, ClusterView, hosts_of, role_of
 
 SCHEMA, SCHEMA_WITH_CONDITIONS = 2, 3
 _NAMES_OF_SCHEMA_1 = {"core_at_s": "majority_at_s", "all_at_s": "everyone_at_s"}
@@ -54,6 +56,8 @@ SEED_MAX = 2**31 - 1
 """Maximum of every seed: a run's, a plan's, a simulation's."""
 
 SERVERS_MIN, SERVERS_MAX = 3, 99
+CANDIDATES_MIN = 2
+"""Candidates for a lease need no quorum, so two hosts will do."""
 DURATION_MAX_S = 7 * 86_400.0
 """Maximum of a schedule's `duration_s` and of a plan's `limit_s`."""
 
@@ -91,6 +95,8 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The storm ends early, so that the schedule takes this long with all its waits.  0: every fault runs."""
     waited_s: dict[str, float] = {}
     """How long each wait took in the run that saved this schedule, by `TimelineEntry.wait`."""
+    lease_time_s: float = 0.0
+    """The lease for which its times were chosen (`for_lease`).  With 1 they count in leases; with 0 they are fixed."""
 
     @property
     def conditional(self) -> bool:
@@ -117,6 +123,32 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
                 waited_s[f"{fault.id}.start"] = round(before_s, 3)
             after, before_s = "", 0.0
         return msgspec.structs.replace(self, faults=tuple(kept), waited_s=waited_s)
+
+    def for_lease(self, lease_s: float) -> Schedule:
+        """The schedule with all its times scaled from `lease_time_s` to this lease."""
+        if self.lease_time_s in (0, lease_s):
+            return self
+        scale = lease_s / self.lease_time_s
+        faults = tuple(_scaled(fault, scale) for fault in self.faults)
+        times = ("duration_s", "calm_s", "majority_at_s", "everyone_at_s", "limit_s")
+        return msgspec.structs.replace(
+            self,
+            faults=faults,
+            waited_s={name: round(waited_s * scale, 3) for name, waited_s in self.waited_s.items()},
+            lease_time_s=lease_s,
+            **{name: round(getattr(self, name) * scale, 9) for name in times},
+        )
+
+    def misfits(self, stores: int, candidates: int) -> list[str]:
+        """Why faults of it make no sense with this many servers of a store, and candidates for a lease."""
+        problems = []
+        for fault in self.faults:
+            for word in filter(None, (fault.targets, fault.shape, fault.when and fault.when.server)):
+                if not candidates and (word == FROM_STORE or word in LEASE_TARGETS):
+                    problems.append(f"{fault.id}: {word} needs candidates for a lease, and this system has none")
+                elif candidates and not stores and (word == FROM_STORE or role_of(word) == STORE):
+                    problems.append(f"{fault.id}: {word} needs a store, and these candidates have none")
+        return problems
 
     def end_s(self, fault: Fault) -> float:
         """When the fault is over; of one that waits for an event, the latest time."""
@@ -147,18 +179,25 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             (self.duration_s, "end"),
         ]
 
-    def refusals(self, capabilities: Mapping[str, Mapping[str, str]]) -> list[str]:
+    def hosts_exposed(self, kind: str, view: ClusterView) -> set[str]:
+        """The hosts that its faults of this kind may hit, whoever leads."""
+        targets = {"" if KINDS[kind].shaped else fault.targets for fault in self.faults if fault.kind == kind}
+        return {host for target in targets for host in hosts_of(target, view)}
+
+    def refusals(self, capabilities: Mapping[str, Mapping[str, str]], candidates: tuple[str, ...] = ()) -> list[str]:
         """What the hosts cannot do of it, with the reasons; empty is nothing.
 
         `capabilities` are by host and capability what its injector found: "" where it is able, otherwise the reason.
+        `candidates` are the hosts that compete for a lease.
         """
         refusals = []
         for kind in dict.fromkeys(fault.kind for fault in self.faults):
             needs = KINDS[kind].needs
+            exposed = self.hosts_exposed(kind, ClusterView(tuple(capabilities), candidates=candidates))
             hosts: dict[str, list[str]] = {}
             for host, capable in capabilities.items():
                 reason = capable.get(needs, f"its injector knows nothing of {needs}") if needs else ""
-                if reason:
+                if reason and host in exposed:
                     hosts.setdefault(reason, []).append(host)
             ids = ", ".join(fault.id for fault in self.faults if fault.kind == kind)
             refusals += [f"{', '.join(names)} cannot do {kind} ({ids}): {reason}" for reason, names in hosts.items()]
@@ -170,12 +209,23 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         if self.conditional:
             head["schema"] = SCHEMA_WITH_CONDITIONS
             head |= {name: getattr(self, name) for name in ("until", "limit_s") if getattr(self, name)}
+        head |= {"lease_time_s": self.lease_time_s} if self.lease_time_s else {}
         waits = f',\n "waited_s": {json.dumps(self.waited_s)}' if self.conditional and self.waited_s else ""
         faults = ",\n".join(f"  {msgspec.json.encode(fault).decode()}" for fault in self.faults)
         return f'{json.dumps(head)[:-1]},\n "faults": [\n{faults}\n ]{waits}}}\n'
 
     def save(self, path: Path) -> None:
         path.write_text(self.to_json(), encoding="utf-8")
+
+
+def _scaled(fault: Fault, scale: float) -> Fault:
+    when = fault.when
+    if when is not None:
+        least_s, most_s = WHEN_BOUNDS["within_s"]
+        within_s = max(least_s, min(most_s, when.within_s * scale))
+        when = msgspec.structs.replace(when, within_s=within_s, after_ms=when.after_ms * min(1.0, scale))
+    for_s = fault.for_s and round(fault.for_s * scale, 9)
+    return msgspec.structs.replace(fault, at_s=round(fault.at_s * scale, 9), for_s=for_s, when=when)
 
 
 def load(path: Path) -> Schedule:
@@ -251,7 +301,10 @@ def _check_keys(record: Mapping[str, object], struct: type[msgspec.Struct], wher
 
 def _check(schedule: Schedule, where: str) -> None:
     _check_range(schedule.seed, 0, SEED_MAX, f"{where}: seed")
-    _check_range(schedule.servers, SERVERS_MIN, SERVERS_MAX, f"{where}: servers")
+    _check_range(schedule.lease_time_s, 0, DURATION_MAX_S, f"{where}: lease_time_s")
+    _check_range(
+        schedule.servers, CANDIDATES_MIN if schedule.lease_time_s else SERVERS_MIN, SERVERS_MAX, f"{where}: servers"
+    )
     _check_range(schedule.duration_s, 0, DURATION_MAX_S, f"{where}: duration_s")
     if not 0 <= schedule.calm_s <= schedule.majority_at_s <= schedule.everyone_at_s <= schedule.duration_s:
         raise ScheduleError(f"{where}: 0 <= calm_s <= majority_at_s <= everyone_at_s <= duration_s does not hold")

@@ -228,7 +228,7 @@ class NemesisScheduler:
         ):
             return set()
         awaited = {failure.host for failure in self.undo_failures}
-        return awaited if self._limits.max_down is None else awaited.union(self._held(), view.absent)
+        return awaited if self._limits.max_down is None else awaited.union(self._held(view), view.absent)
 
     def on_due(self, entry: TimelineEntry, view: ClusterView) -> Commands:
         """The commands for an entry that is due.  `view` is what is known of the ensemble at this instant."""
@@ -286,9 +286,11 @@ class NemesisScheduler:
     def _with_protected(self, view: ClusterView) -> ClusterView:
         return msgspec.structs.replace(view, protected=frozenset(self._limits.never))
 
-    def _held(self) -> set[str]:
+    def _held(self, view: ClusterView) -> set[str]:
         """The servers that are broken by faults that have begun, and are not confirmed to be over."""
-        return {server for active in self._active.values() for server in broken(active.resolved.effects)}
+        return {
+            server for active in self._active.values() for server in broken(active.resolved.effects, view.candidates)
+        }
 
     def _admit(self, resolved: ResolvedFault, view: ClusterView) -> str:
         """Counts the fault against the limits.  Returns why it may not begin; empty if it may."""
@@ -296,12 +298,12 @@ class NemesisScheduler:
             return self.undo_failures[0].message
         if self._limits == NO_LIMITS:
             return ""
-        held = self._held()
+        held = self._held(view)
         electing = bool(held) and (view.leader is None or view.leader in held)
         self._down = held.union(self._down, view.down) if electing else held.union(view.absent)
-        refused = self._limits.refuse(resolved.acting, resolved.effects, self._down)
+        refused = self._limits.refuse(resolved.acting, resolved.effects, self._down, view.candidates)
         if not refused:
-            self._down |= broken(resolved.effects)
+            self._down |= broken(resolved.effects, view.candidates)
         return refused
 
     # ---- one fault -------------------------------------------------------------------------------------------------

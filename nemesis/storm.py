@@ -137,7 +137,7 @@ def draw(
     Raises:
         ScheduleError: A kind is unknown or unsupported, there are too few servers, or the time is too short.
     """
-    _check_kinds(kinds, capabilities)
+    check_kinds(kinds, capabilities)
     if servers < 3:
         raise ScheduleError(f"an ensemble of {servers} loses its quorum with any server; a schedule needs at least 3")
     burst_s = _burst_s(detect_s, settle_s)
@@ -160,9 +160,9 @@ def draw(
     rounds = _rounds(rng, usable, singles, detect_s)
     if triggers and events:
         rounds = _with_triggers(random.Random(f"triggers {seed} {servers}"), rounds, detect_s, triggers, events)
-    placed, storm_end_s = _place(rounds, duration_s - rest_s)
+    placed, storm_end_s = place(rounds, duration_s - rest_s)
     faults = _with_lasting(random.Random(f"lasting {seed} {servers}"), placed, detect_s, lasting)
-    faults += _starting_at(storm_end_s, last)
+    faults += starting_at(storm_end_s, last)
     faults.sort(key=lambda fault: fault.at_s)
     numbered = tuple(replace(fault, id=f"f{index}") for index, fault in enumerate(faults, 1))
     majority_at_s = round(storm_end_s + PERMANENT_APART_S * len(last), 3)
@@ -172,7 +172,7 @@ def draw(
     )
 
 
-class _Round(NamedTuple):
+class Round(NamedTuple):
     """Faults that belong together, and the least time between their end and the next round."""
 
     faults: list[Fault]
@@ -183,10 +183,10 @@ class _Round(NamedTuple):
     """Whether no fault of another round may overlap it."""
 
 
-def _rounds(rng: random.Random, usable: Collection[str], singles: list[Fault], detect_s: float) -> Iterator[_Round]:
+def _rounds(rng: random.Random, usable: Collection[str], singles: list[Fault], detect_s: float) -> Iterator[Round]:
     """Rounds without end.  The times of each count from its own beginning."""
-    deposing_pool, pool = _TemplatePool(rng, deposing(), usable), _TemplatePool(rng, others(), usable)
-    held_pools = {target: _TemplatePool(rng, permanent(), usable) for target in ("leader", "follower")}
+    deposing_pool, pool = TemplatePool(rng, deposing(), usable), TemplatePool(rng, others(), usable)
+    held_pools = {target: TemplatePool(rng, permanent(), usable) for target in ("leader", "follower")}
     fault_s, gap_s = _fault_s(detect_s), GAP * detect_s
     for number, targets in enumerate(itertools.cycle(HELD_TARGETS)):
         first = deposing_pool.next() or pool.next()
@@ -194,35 +194,34 @@ def _rounds(rng: random.Random, usable: Collection[str], singles: list[Fault], d
         faults = [_timed(rng, other, rng.uniform(0, 0.4 * fault_s), 0.6 * fault_s) for other in rest if other]
         if first:
             faults.insert(0, _timed(rng, first, rng.uniform(0, 0.3), fault_s, least_s=DETECTED * detect_s))
-        yield _Round(faults, gap_s, burst=True)
+        yield Round(faults, gap_s, burst=True)
         for target in targets:
             if template := held_pools[target].next():
                 yield _held(rng, template._replace(targets=target), detect_s)
         if number == 0:
-            yield from (_Round([fault], gap_s, alone=True) for fault in singles)
+            yield from (Round([fault], gap_s, alone=True) for fault in singles)
 
 
-def _held(rng: random.Random, template: FaultTemplate, detect_s: float) -> _Round:
+def _held(rng: random.Random, template: FaultTemplate, detect_s: float) -> Round:
     """A fault that is held.  A follower's return gets time to show whether it disturbs the leader."""
     least_s = (GAP if template.targets == "leader" else DETECTED) * detect_s
     fault = _timed(rng, template._replace(low=1, high=1.5), 0, least_s)
-    return _Round([replace(fault, until=CONVERGED)], least_s)
+    return Round([replace(fault, until=CONVERGED)], least_s)
 
 
-def _place(rounds: Iterable[_Round], until_s: float) -> tuple[list[_Round], float]:
+def place(rounds: Iterable[Round], until_s: float, at_s: float = WARM_UP_S) -> tuple[list[Round], float]:
     """The rounds that fit from the warm-up to this time, at least one; and the end of the last one's gap."""
-    placed: list[_Round] = []
-    at_s = WARM_UP_S
+    placed: list[Round] = []
     for round_ in rounds:
         length_s = max((fault.latest_s + (fault.for_s or 0) for fault in round_.faults), default=0) + round_.gap_s
         if placed and at_s + length_s > until_s:
             break
-        placed.append(round_._replace(faults=_starting_at(at_s, round_.faults)))
+        placed.append(round_._replace(faults=starting_at(at_s, round_.faults)))
         at_s = round(at_s + length_s + 0.001, 3)
     return placed, at_s
 
 
-def _starting_at(at_s: float, faults: Sequence[Fault]) -> list[Fault]:
+def starting_at(at_s: float, faults: Sequence[Fault]) -> list[Fault]:
     """The faults, later by this much.  The one that starts first waits for the cluster."""
     first = min(faults, key=lambda fault: fault.at_s, default=None)
     return [
@@ -257,7 +256,7 @@ def _sure_storm_s(duration_s: float, recovery_s: float | None) -> float:
     return duration_s - WARM_UP_S - 2 * _recovery_s(duration_s, recovery_s)
 
 
-class _TemplatePool:
+class TemplatePool:
     """Yields templates so that every kind comes once before any comes twice, and within a kind every template."""
 
     def __init__(self, rng: random.Random, templates: Sequence[FaultTemplate], usable: Collection[str]) -> None:
@@ -297,7 +296,7 @@ def _timed(rng: random.Random, template: FaultTemplate, at_s: float, fault_s: fl
     )
 
 
-def _with_lasting(rng: random.Random, rounds: Sequence[_Round], detect_s: float, probability: float) -> list[Fault]:
+def _with_lasting(rng: random.Random, rounds: Sequence[Round], detect_s: float, probability: float) -> list[Fault]:
     """The faults of all rounds.  Some are longer, and are over while the faults of a later burst are in force."""
     faults = []
     for index, round_ in enumerate(rounds):
@@ -335,8 +334,8 @@ def _restarting(rng: random.Random, usable: Collection[str], restart_s: float, r
 
 
 def _with_triggers(
-    rng: random.Random, rounds: Iterable[_Round], detect_s: float, probability: float, events: Sequence[str]
-) -> Iterator[_Round]:
+    rng: random.Random, rounds: Iterable[Round], detect_s: float, probability: float, events: Sequence[str]
+) -> Iterator[Round]:
     """The rounds, with some faults of bursts waiting for events, also for those of the election after the burst."""
     until_s = _fault_s(detect_s) + detect_s
     for round_ in rounds:
@@ -383,7 +382,8 @@ def _permanent(
     ]
 
 
-def _check_kinds(kinds: Collection[str], capabilities: Collection[str]) -> None:
+def check_kinds(kinds: Collection[str], capabilities: Collection[str]) -> None:
+    """Raises ScheduleError for a kind that is unknown, or that needs another capability."""
     for kind in kinds:
         if kind not in KINDS:
             raise ScheduleError(f"there is no kind {kind!r} of fault; there are: {', '.join(KINDS)}")

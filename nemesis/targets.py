@@ -12,6 +12,8 @@ The rules:
     silently aimed at somebody else.
 3.  Servers that are to stay broken until full recovery (`ClusterView.broken`) are never chosen again.
 4.  Protected servers (`ClusterView.protected`) are never chosen.  A target that means one of them hits nobody.
+5.  Where candidates compete for a lease, targets about a leader mean candidates (`WITH_A_LEASE`), and targets about a
+    quorum mean the store.  `role_of` says which.
 
 Example: n3 leads, and n1 led before it:
 
@@ -40,7 +42,8 @@ class ClusterView(msgspec.Struct, frozen=True):
     `absent` are not known to serve under an established leader; only limits use them (`nemesis.limits`).
 
     Where `candidates` compete for a lease, the other servers are its store, and `leader` is the store's.  `acting` are
-    the candidates that act now, first the one that began last.
+    the candidates that act now, first the one that began last; `acted` likewise, with those that have stopped.
+    `waiting` are the other candidates that run and are not paused, first the one that has waited the longest.
     """
 
     servers: tuple[str, ...]
@@ -56,6 +59,13 @@ class ClusterView(msgspec.Struct, frozen=True):
     absent: frozenset[str] = frozenset()
     candidates: tuple[str, ...] = ()
     acting: tuple[str, ...] = ()
+    acted: tuple[str, ...] = ()
+    waiting: tuple[str, ...] = ()
+
+    @property
+    def holder(self) -> str | None:
+        """The candidate that is taken to hold the lease: the last one to begin acting."""
+        return next(iter(self.acting), None)
 
     @property
     def voters(self) -> tuple[str, ...]:
@@ -70,7 +80,18 @@ class ClusterView(msgspec.Struct, frozen=True):
 
 
 REPORTER = "reporter"
-_VIEW_FIELDS = {"leader": "leader", "majority-with-leader": "leader", "elected": "elected", REPORTER: "reporter"}
+ACTING, WAITING, STORE, STORE_LEADER = "acting", "waiting", "store", "store-leader"
+CANDIDATE = "candidate"
+LEASE_TARGETS = (ACTING, WAITING, "candidates", STORE, STORE_LEADER)
+"""The targets that mean nothing without a lease."""
+_VIEW_FIELDS = {
+    "leader": "leader",
+    "majority-with-leader": "leader",
+    "elected": "elected",
+    REPORTER: "reporter",
+    ACTING: "holder",
+    STORE_LEADER: "leader",
+}
 """Targets that mean one specific server, and the field of the view that says which."""
 
 
@@ -90,14 +111,30 @@ def pick(target: str, view: ClusterView, rng: random.Random) -> Targets:
         return Targets((), "")
     if target not in TARGETS:
         raise ValueError(f"there is no target {target!r}; there are: {', '.join(TARGETS)}")
+    if view.candidates:
+        target = ALIASES.get(target, target)
     if target in _VIEW_FIELDS and (server_meant := getattr(view, _VIEW_FIELDS[target])) in view.protected:
         return Targets((), f"{target} ({server_meant}, which may never be hit)")
-    candidates = [server for server in view.servers if server not in view.broken | view.protected]
+    candidates = [server for server in hosts_of(target, view) if server not in view.broken | view.protected]
     if not candidates:
         return Targets((), f"{target} (every server is permanently broken, or may never be hit)")
-    hosts, fallback = TARGETS[target](view, candidates, rng)
+    choose = WITH_A_LEASE.get(target, TARGETS[target]) if view.candidates else TARGETS[target]
+    hosts, fallback = choose(view, candidates, rng)
     order = {server: index for index, server in enumerate(view.servers)}
     return Targets(tuple(sorted(hosts, key=order.__getitem__)), f"{target} ({fallback})" if fallback else target)
+
+
+def role_of(target: str) -> str:
+    """Whom a target hits where there is a lease: `CANDIDATE`, `STORE`, or "" for hosts of either role."""
+    if target in (ACTING, WAITING, "candidates") or target in WITH_A_LEASE:
+        return CANDIDATE
+    return STORE if target in (STORE, STORE_LEADER, "voter", "minority") or target.startswith("majority") else ""
+
+
+def hosts_of(target: str, view: ClusterView) -> list[str]:
+    """The servers among which a target chooses."""
+    role = role_of(target) if view.candidates else ""
+    return [server for server in view.servers if not role or (server in view.candidates) == (role == CANDIDATE)]
 
 
 # ---- the targets: (view, candidates, rng) -> (hosts, why it fell back, if it did) ----
@@ -192,7 +229,64 @@ def all_servers(view: ClusterView, candidates: Sequence[str], rng: random.Random
     return list(candidates), ""
 
 
-TARGETS: dict[str, Callable[[ClusterView, Sequence[str], random.Random], Choice]] = {
+def acting(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """The candidate that acts; of several, the one that began last."""
+    if hosts := _first(view.acting, candidates):
+        return hosts, ""
+    if hosts := _first(view.acted, [host for host in candidates if host not in view.down]):
+        return hosts, "nobody acts: the one that acted last"
+    return _pick_one(view, candidates, rng), "nobody acts: a random one"
+
+
+def waiting(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """The candidate that has waited the longest for the lease, of those that run."""
+    if hosts := _first(view.waiting, candidates):
+        return hosts, ""
+    others = [host for host in candidates if host != view.holder]
+    return _pick_one(view, others, rng) if others else [], "nobody runs and waits"
+
+
+def all_candidates(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """Every candidate."""
+    return list(candidates), ""
+
+
+def store(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """Every server of the store."""
+    return list(candidates), ""
+
+
+def store_leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """The leader of the store, or its only server."""
+    return leader(view, candidates, rng)
+
+
+def _previous_holder(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """The candidate that acted before the acting one."""
+    if hosts := _first(view.acted, [host for host in candidates if host != view.holder]):
+        return hosts, ""
+    return _pick_one(view, candidates, rng), "nobody acted before: a random one"
+
+
+def _all_but_holder(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """Every candidate but `acting`, also those that act beside it."""
+    return [host for host in candidates if host != view.holder], ""
+
+
+Chooser = Callable[[ClusterView, Sequence[str], random.Random], Choice]
+
+ALIASES = {"leader": ACTING, "elected": ACTING, "follower": WAITING}
+"""Where there is a lease, these targets are other names for those."""
+WITH_A_LEASE: dict[str, Chooser] = {
+    "leader": acting,
+    "elected": acting,
+    "previous-leader": _previous_holder,
+    "follower": waiting,
+    "followers": _all_but_holder,
+}
+"""The targets that choose otherwise where candidates compete for a lease."""
+
+TARGETS: dict[str, Chooser] = {
     "leader": leader,
     "elected": elected,
     "previous-leader": previous_leader,
@@ -207,7 +301,16 @@ TARGETS: dict[str, Callable[[ClusterView, Sequence[str], random.Random], Choice]
     "all": all_servers,
     "voter": voter,
     REPORTER: reporter,
+    ACTING: acting,
+    WAITING: waiting,
+    "candidates": all_candidates,
+    STORE: store,
+    STORE_LEADER: store_leader,
 }
+
+
+def _first(ranked: Sequence[str], candidates: Sequence[str]) -> list[str]:
+    return [host for host in ranked if host in candidates][:1]
 
 
 def _pick_one(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> list[str]:

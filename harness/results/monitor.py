@@ -6,6 +6,10 @@ monitor also remembers each server's last state, since a fault aimed at "the lea
 The rule for who leads: of the servers whose last line says that they lead an established epoch, the one of the highest
 epoch.  A server that is down leads nothing.  Where a run has many groups, it is the server that leads most of them; of
 several, the one that leads the newest group.
+
+Where candidates compete for a lease, the other servers are its store, and only they lead or follow.  Which candidates
+act is in `harness.results.acting`.
+
 This view aims faults and tells a person what goes on; no verdict is made from it (the checkers read the history, and
 nothing else).
 """
@@ -17,10 +21,14 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
+import msgspec
+
 from onethrone.checker.intervals import may_follow
 from onethrone.checker.plural import plural
+from onethrone.checker.schema import LeaseTerms
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.results.acting import ActingCandidates, Streak
 from onethrone.harness.results.log_index import Batch
 from onethrone.harness.results.recorder import Recorder
 from onethrone.nemesis.targets import ClusterView
@@ -38,12 +46,19 @@ class ClusterMonitor:
         observers: Iterable[str],
         progress: Progress,
         epoch_word: str = "epoch",
+        candidates: Iterable[str] = (),
+        lease: LeaseTerms | None = None,
     ) -> None:
         self._recorder = recorder
         self._progress = progress
         self.epoch_word = epoch_word
         self._servers = tuple(servers)
         self._observers = frozenset(observers)
+        self._candidates = tuple(candidates)
+        self._electors = self._without_candidates(self._servers)
+        """The servers that elect a leader among themselves: with a lease, its store."""
+        self._probed = lease is not None and lease.probed
+        self._acting = ActingCandidates(lease.duration_s if lease else 0.0)
         self._lock = threading.RLock()
         self._changed = threading.Condition(self._lock)
         self._waiting = 0
@@ -89,9 +104,51 @@ class ClusterMonitor:
             if f == "stopped":
                 self._exits[host] = value if isinstance(value, dict) else {}
                 self.stops[host] += 1
+            if host in self._candidates:
+                self._update_candidate(host, f)
             if self._waiting:
                 self._changed.notify_all()
         return index
+
+    def _update_candidate(self, host: str, f: str) -> None:
+        if f in ("started", "stopped", "want") and not self._probed:  # what a probe sees outlives the process
+            self._acting.saw_wait(host, self._recorder.now())
+        if f == "stopped" and self._exits[host].get("how") == "exit":
+            self._progress.log(f"{host} exited with code {self._exits[host].get('code')}")
+
+    def saw_act(self, host: str) -> None:
+        """Acts of this candidate have just arrived, whether or not they are recorded."""
+        with self._lock:
+            if host in self._exits and host not in self._up and not self._probed:  # its last lines, late
+                return
+            for line in self._acting.saw_act(host, self._recorder.now()):
+                self._progress.log(line)
+            if self._waiting:
+                self._changed.notify_all()
+
+    def streaks(self) -> list[Streak]:
+        """Which candidates act now, and since when; first the one that began last."""
+        with self._lock:
+            return self._acting.streaks(self._recorder.now()) if self._candidates else []
+
+    def acting(self) -> tuple[str, ...]:
+        """The candidates that act now, first the one that began last."""
+        return tuple(streak.host for streak in self.streaks())
+
+    @property
+    def last_act_ns(self) -> int:
+        """The run time at which the latest act arrived."""
+        return self._acting.last_act_ns
+
+    def _without_candidates(self, servers: Iterable[str]) -> tuple[str, ...]:
+        return tuple(server for server in servers if server not in self._candidates)
+
+    def _with_somebody_acting(self, servers: Iterable[str], condition: Callable[[Sequence[str]], bool]) -> bool:
+        """Whether the store's servers among these meet the condition, and one of the candidates among them acts."""
+        hosts = set(servers)
+        stores = [server for server in self._electors if server in hosts]
+        acts = hosts.isdisjoint(self._candidates) or not hosts.isdisjoint(self.acting())
+        return acts and (not stores or condition(stores))
 
     def report_lines(self, batch: Batch) -> None:
         """Record when lines of a log appeared, by our monotonic clock."""
@@ -124,6 +181,7 @@ class ClusterMonitor:
         """Record which servers a fault may be pausing from now on."""
         with self._lock:
             self._paused[fault] = servers
+            self._acting.saw_pause(servers)
             if not servers:
                 del self._paused[fault]
 
@@ -151,16 +209,21 @@ class ClusterMonitor:
             if isinstance(value.get("epoch"), int):
                 self._epochs.add((group, value["epoch"]))
             if group is None:  # one of many is no news
-                epoch = "" if value.get("epoch") is None else f" {self.epoch_word} {value['epoch']}"
-                self._progress.log(f"{host} leads{epoch}")
+                self._progress.log(f"{host} {self._describe_rise(value)}")
         elif _leads(before) and not _leads(value) and group is None:
             self._progress.log(f"{host} {_describe_fall(value)}")
+
+    def _describe_rise(self, state: dict[str, Any]) -> str:
+        epoch = "" if state.get("epoch") is None else f" {self.epoch_word} {state['epoch']}"
+        if not self._candidates:
+            return f"leads{epoch}"
+        return "serves as the store" if len(self._electors) == 1 else f"leads the store{epoch and ' in' + epoch}"
 
     def view(self, broken: Iterable[str] = ()) -> ClusterView:
         """What the nemesis may know now; `broken` are the servers that stay broken until full recovery."""
         with self._lock:
             leader = self._leader()
-            return ClusterView(
+            view = ClusterView(
                 servers=self._servers,
                 leader=leader,
                 elected=self._elected if self._elected in self._up else None,
@@ -170,6 +233,18 @@ class ClusterMonitor:
                 broken=frozenset(broken),
                 by_age=tuple(self._by_age),
             )
+            return self._with_candidates(view) if self._candidates else view
+
+    def _with_candidates(self, view: ClusterView) -> ClusterView:
+        running = [host for host in self._candidates if host in self._up and not self.is_paused(host)]
+        acted = self._acting.acted
+        return msgspec.structs.replace(
+            view,
+            candidates=self._candidates,
+            acting=self.acting(),
+            acted=tuple(sorted(acted, key=acted.__getitem__, reverse=True)),
+            waiting=tuple(self._acting.waiting(running, self._recorder.now())),
+        )
 
     def _leader(self) -> str | None:
         leaders: dict[str | None, tuple[int, str]] = {}
@@ -200,14 +275,20 @@ class ClusterMonitor:
                 self._waiting -= 1
 
     def converged(self, servers: Iterable[str]) -> bool:
-        """Whether all of these follow one leader among them, in each group, as far as their last reports say."""
+        """Whether all of these follow one leader among them, in each group, as far as their last reports say.
+
+        Of candidates, one has to act.
+        """
+        return self._with_somebody_acting(servers, self._converged) if self._candidates else self._converged(servers)
+
+    def _converged(self, servers: Iterable[str]) -> bool:
         groups: Mapping[str | None, Iterable[str]] = self._groups or {None: tuple(servers)}
         return all(self._has_common_leader(group, members) for group, members in groups.items())
 
     def reports(self, server: str) -> dict[str | None, dict[str, Any] | None]:
         """The server's last report on each of its groups; None where it has made none since it started."""
         with self._lock:
-            groups: Mapping[str | None, Sequence[str]] = self._groups or {None: self._servers}
+            groups: Mapping[str | None, Sequence[str]] = self._groups or {None: self._electors}
             states = self._states.get(server, {})
             return {group: states.get(group) for group, members in groups.items() if server in members}
 
@@ -217,14 +298,15 @@ class ClusterMonitor:
             return {
                 group: report
                 for group, report in self.reports(server).items()
-                if self.faults_in_force or not self._has_common_leader(group, self._groups.get(group, self._servers))
+                if self.faults_in_force or not self._has_common_leader(group, self._groups.get(group, self._electors))
             }
 
     def _has_common_leader(self, group: str | None, members: Iterable[str]) -> bool:
         return _follow_one([self._states.get(member, {}).get(group, {}) for member in members])
 
     def silent(self, servers: Iterable[str]) -> list[str]:
-        """Those of these servers that have reported no state since they started."""
+        """Those of these servers that have reported no state since they started.  Candidates have none to report."""
+        servers = self._without_candidates(servers)
         with self._lock:
             return [server for server in servers if server not in self._states or self._only_implied()]
 
@@ -234,7 +316,13 @@ class ClusterMonitor:
         return not self._past_leaders and all(state.get("implied") for state in states)
 
     def has_leader(self, servers: Iterable[str]) -> bool:
-        """Whether all of these have reported a state, and each group has an established leader, whoever follows it."""
+        """Whether all of these have reported a state, and each group has an established leader, whoever follows it.
+
+        Of candidates, one has to act.
+        """
+        return self._with_somebody_acting(servers, self._has_leader) if self._candidates else self._has_leader(servers)
+
+    def _has_leader(self, servers: Iterable[str]) -> bool:
         with self._lock:
             groups: Mapping[str | None, Iterable[str]] = self._groups or {None: tuple(servers)}
             for group, members in groups.items():
@@ -244,11 +332,14 @@ class ClusterMonitor:
             return True
 
     def absent(self) -> set[str]:
-        """The servers that are not known to serve: to follow the established leader of each of their groups."""
+        """The servers that are not known to serve: to follow the established leader of each of their groups.
+
+        A candidate need not say that it competes, so it serves as soon as it runs.
+        """
         with self._lock:
             absent = {server for server in self._servers if server not in self._up or server in self._lost}
             present = {server: states for server, states in self._states.items() if server not in absent}
-            groups: Mapping[str | None, Iterable[str]] = self._groups or {None: self._servers}
+            groups: Mapping[str | None, Iterable[str]] = self._groups or {None: self._electors}
             for group, members in groups.items():
                 states = {member: present.get(member, {}).get(group, {}) for member in members}
                 leader = max(filter(_leads, states.values()), key=lambda state: state.get("epoch") or 0, default=None)
@@ -290,6 +381,11 @@ class ClusterMonitor:
         if server not in self._up:
             end = self._exits.get(server)
             return "was never started" if end is None else f"does not run ({end.get('how')} {end.get('code')})"
+        if server in self._candidates:
+            return "acts" if server in self.acting() else "runs, and does not act"
+        return self._describe_state(server)
+
+    def _describe_state(self, server: str) -> str:
         states = self._states.get(server, {})
         unreported = [group for group, members in self._groups.items() if server in members and group not in states]
         if states and unreported:

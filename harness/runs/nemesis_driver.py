@@ -4,7 +4,8 @@ The scheduler's calls and the ops that follow from them are made under one lock,
 order of the scheduler's decisions.  Requests are sent from a thread pool of fixed size;
 a host that does not answer occupies one of them until the deadline.
 
-At a condition (`nemesis.timeline`), the driver polls the checker's view of the ops so far (`LiveWatch`).
+At a condition (`nemesis.timeline`), the driver polls the checker's view of the ops so far (`LiveWatch`).  Where
+candidates compete for a lease, it polls a `LeaseWatch`.
 
 A fault that is due waits for servers to rejoin (`NemesisScheduler.servers_to_await`), and the rest of the schedule
 comes later by as much.  Each wait takes at most `rejoin_s`; all waits together take at most that, plus the length of
@@ -33,6 +34,7 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.lease_watch import LeaseWatch
 from onethrone.harness.watch.status import PHASES
 from onethrone.nemesis.faults import Fault, Request, ResolvedFault, When
 from onethrone.nemesis.formatting import join_names
@@ -67,6 +69,7 @@ REPORT_LAG_S = 0.15
 """Seconds by which the reports of one host may overtake each other: its server's and its injector's come separately."""
 
 HELD = {CONVERGED: ", held until the cluster had converged", BOUND: ", held until the bound had passed"}
+HELD_WITH_A_LEASE = {CONVERGED: "", BOUND: ", held to the end of its wait"}
 
 SendAll = Callable[[Mapping[str, Request], float], Mapping[str, Answer]]
 """Sends each host its request, all at once, and returns what each answered within the deadline (s) for its speed."""
@@ -111,7 +114,7 @@ class NemesisDriver:
         limits: Limits = NO_LIMITS,
         detect_s: float = 0.0,
         rejoin_s: float = 60.0,
-        watch: LiveWatch | None = None,
+        watch: LiveWatch | LeaseWatch | None = None,
     ) -> None:
         """`arm` is needed for faults that wait for an event, `watch` for conditions.  For `settle_s` see `NemesisPlan`.
 
@@ -139,6 +142,7 @@ class NemesisDriver:
         self._settle_s = settle_s
         self._recorder = recorder
         self._monitor = monitor
+        self._candidates = monitor.view().candidates
         self._progress = progress
         self._lock = threading.Lock()
         self.errors: list[str] = []
@@ -196,11 +200,19 @@ class NemesisDriver:
             self._scheduler.on_waited(entry, outcome)
         waited_s = max(0.0, time.monotonic() - due)
         if outcome == BOUND and not entry.holds:
-            self._progress.log("the cluster has not converged in time; going on")
+            problem = self._situation() if self._candidates else "the cluster has not converged in time"
+            self._progress.log(f"{problem}; going on")
         elif entry.begins_round and waited_s > LONG_WAIT * self._detect_s:
             advice = ", so fewer faults fit; --time-limit makes room" if self._schedule.limit_s else ""
             self._progress.log(f"the next fault waited {waited_s:.0f} s for the cluster to converge{advice}")
         return waited_s
+
+    def _situation(self) -> str:
+        """Why a wait for one acting candidate has ended without success."""
+        acting = sorted(self._monitor.acting())
+        if len(acting) > 1:
+            return f"{join_names(acting)} still act together"
+        return f"{acting[0]} still acts" if acting else "nobody has taken over in time"
 
     def _await_servers(self) -> float:
         """Waits until the servers are back that the next fault needs; returns how long that took, in seconds."""
@@ -229,7 +241,12 @@ class NemesisDriver:
         """Waits until every server follows one leader; returns how long that took, in seconds."""
         started = time.monotonic()
         if not self._monitor.wait(lambda monitor: monitor.converged(self._addresses), deadline_s):
-            self._progress.log(f"not every server follows one leader after {deadline_s:g} s; going on")
+            problem = (
+                "the store does not serve, or nobody acts,"
+                if self._candidates
+                else "not every server follows one leader"
+            )
+            self._progress.log(f"{problem} after {deadline_s:g} s; going on")
         return time.monotonic() - started
 
     def _await_leader(self, entry: TimelineEntry) -> float:
@@ -250,8 +267,11 @@ class NemesisDriver:
         if any(other.for_s and other.at_s <= entry.at_s < schedule.end_s(other) for other in schedule.faults):
             return 0.0  # waiting would prolong a fault that may be what prevents an election
         started = time.monotonic()
-        self._monitor.wait(lambda monitor: monitor.view().leader is not None, schedule.everyone_at_s - entry.at_s)
+        self._monitor.wait(self._has_leader, schedule.everyone_at_s - entry.at_s)
         return time.monotonic() - started
+
+    def _has_leader(self, monitor: ClusterMonitor) -> bool:
+        return bool(monitor.acting()) if self._candidates else monitor.view().leader is not None
 
     def _on_due(self, pool: ThreadPoolExecutor, entry: TimelineEntry) -> None:
         with (
@@ -279,7 +299,7 @@ class NemesisDriver:
             self._track_pauses(ops)
             for op in ops:
                 self._recorder.note(op.process, op.type, op.f, op.value, error=op.error, at=op.at)
-        for line in filter(None, map(_progress_line, ops)):
+        for line in filter(None, (_progress_line(op, HELD_WITH_A_LEASE if self._candidates else HELD) for op in ops)):
             self._progress.log(line)
         for failure in given_up:
             self._progress.log(f"{failure.message}; no more faults are injected")
@@ -297,7 +317,7 @@ class NemesisDriver:
         """Takes note of the stops that were answered.  Returns those that have just failed for the last time."""
         for op in ops:
             if op.resolved is not None and op.type != "invoke" and op.value["step"] == STOP:
-                released = broken(op.resolved.effects)
+                released = broken(op.resolved.effects, self._candidates)
                 self._unconfirmed_until |= dict.fromkeys(released, time.monotonic() + self._detect_s)
         failures = self._scheduler.undo_failures
         (self._disarm.set if failures or self._finished.is_set() else self._disarm.clear)()
@@ -387,7 +407,7 @@ class NemesisDriver:
         self.errors.append(f"{context}: {describe_unexpected(error)}")
 
 
-def _progress_line(op: RecordOp) -> str:
+def _progress_line(op: RecordOp, held: Mapping[str, str]) -> str:
     """The op as a line of progress; "" if it needs none."""
     resolved, step = op.resolved, op.value.get("step")
     if resolved is None:
@@ -397,7 +417,7 @@ def _progress_line(op: RecordOp) -> str:
         return ""
     if step == STOP:
         return (
-            f"{short} is over{HELD.get(op.value.get('held', ''), '')}"
+            f"{short} is over{held.get(op.value.get('held', ''), '')}"
             if op.type == "ok"
             else f"{short}: not surely over: {op.error}"
         )

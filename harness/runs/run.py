@@ -68,6 +68,7 @@ from onethrone.harness.runs import candidates, programs, run_schedule
 from onethrone.harness.runs.attach import AttachedDeployment, attach
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.runs.lease_watch import LeaseWatch
 from onethrone.harness.runs.nemesis_driver import LiveWatch, NemesisDriver
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, Node, System, events_of
@@ -193,7 +194,9 @@ def _check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
     if left_out:
         progress.log(f"left out of the schedule, as only {', '.join(plan.nemesis.kinds)} are asked for: {left_out}")
     if schedule is not None:
-        generator.check_events(schedule, events_of(system_of(plan)), plan.nemesis.schedule)
+        system = system_of(plan)
+        generator.check_events(schedule, events_of(system), plan.nemesis.schedule)
+        run_schedule.check_roles(plan, system, schedule)
     elif not plan.attach.enabled:  # its times are the same whatever the hosts can do
         run_schedule.draw(plan, system_of(plan), {kind.needs for kind in KINDS.values()})
     return schedule
@@ -320,11 +323,18 @@ class _Run:
         """Begin the history, and go through the phases with the injectors up."""
         self.folder.begin()
         self.progress.log(f"this run is saved in {self.folder.path}")
-        watch = LiveWatch(recorder, system.profile().detect_s) if schedule.conditional else None
+        profile = system.profile()
+        watch: LiveWatch | LeaseWatch | None = None
+        if schedule.conditional and profile.lease is None:
+            watch = LiveWatch(recorder, profile.detect_s)
         value = run_schedule.run_op_value(self.plan, system, ensemble) | self.describe_programs(cluster)
         first_op = recorder.note("controller", "info", "run", value)
         run = msgspec.convert(first_op.value, RunOp)
-        monitor = ClusterMonitor(recorder, self.names, ensemble.observers, self.progress, system.profile().epoch_word)
+        monitor = ClusterMonitor(
+            recorder, self.names, ensemble.observers, self.progress, profile.epoch_word, run.candidates, run.lease
+        )
+        if schedule.conditional and run.lease is not None:
+            watch = LeaseWatch(recorder, monitor, run, run.lease)
         self.progress.start_clock()
         if isinstance(system, AttachedSystem):
             deployment: Deployment = AttachedDeployment(self.plan, cluster, system, directory, run, monitor)
@@ -396,7 +406,7 @@ class _Phases:
         competing = self.system.profile().candidates
         return [name for name in self.names if name not in competing]
 
-    def run(self, schedule: Schedule, watch: LiveWatch | None) -> None:
+    def run(self, schedule: Schedule, watch: LiveWatch | LeaseWatch | None) -> None:
         """The run proper; every host is healed, and its servers are stopped, when this returns or raises."""
         workload = self.create_workload()
         reason = "it was interrupted"

@@ -6,13 +6,13 @@ system, and where a fault cannot keep to the plan's limits (`nemesis.limits`).
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from onethrone.harness import UsageError
 from onethrone.harness.plan import generator
-from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, time_limit_s
+from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of, time_limit_s
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems.interface import (
     Ensemble,
@@ -27,6 +27,7 @@ from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, conflicts
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
+from onethrone.nemesis.targets import ClusterView
 
 OVERHEAD_S = 12.0
 """Seconds that a run usually needs to set up its hosts, start its servers, collect their logs, and be judged."""
@@ -107,21 +108,24 @@ def choose(
     plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities, fixed_schedule: Schedule | None
 ) -> FilteredSchedule:
     """The schedule that is given, or one drawn from the seed.  Raises UsageError if a host cannot do a fault of it."""
-    common = {
-        capability
-        for capability in next(iter(capabilities.values()))
-        if not any(of_host.get(capability, "unknown") for of_host in capabilities.values())
-    }
+    profile = system.profile()
     if fixed_schedule is None:
-        _refuse_impossible_kinds(plan, capabilities)
-    schedule, left_out = (
-        draw(plan, system, common, ensemble) if fixed_schedule is None else FilteredSchedule(fixed_schedule)
-    )
-    kinds = {fault.kind for fault in schedule.faults}
+        _refuse_impossible_kinds(plan, capabilities, profile.candidates)
+        able = {name: {needs for needs, why in own.items() if not why} for name, own in capabilities.items()}
+        schedule, left_out = _draw(plan, system, able, ensemble)
+    else:
+        check_roles(plan, system, fixed_schedule)
+        schedule, left_out = fixed_schedule.for_lease(profile.lease.duration_s) if profile.lease else fixed_schedule, ""
+    view = ClusterView(tuple(capabilities), candidates=tuple(profile.candidates))
     inapplicable = {
-        kind: why for name in capabilities for kind, why in system.unsupported_faults(name).items() if kind in kinds
+        kind: why
+        for name in capabilities
+        for kind, why in system.unsupported_faults(name).items()
+        if name in schedule.hosts_exposed(kind, view)
     }
-    refusals = [f"{kind}: {why}" for kind, why in inapplicable.items()] or schedule.refusals(capabilities)
+    refusals = [f"{kind}: {why}" for kind, why in inapplicable.items()] or schedule.refusals(
+        capabilities, view.candidates
+    )
     if refusals:
         remaining = [kind for kind in _kinds_of(schedule) if kind not in inapplicable and _possible(kind, capabilities)]
         remedy = (
@@ -131,9 +135,30 @@ def choose(
     return FilteredSchedule(schedule, left_out)
 
 
-def _refuse_impossible_kinds(plan: Plan, capabilities: Capabilities) -> None:
-    """Raises UsageError for kinds that are asked for and that a host cannot do, with its reason."""
-    lacking = {kind: KINDS[kind].needs for kind in plan.nemesis.kinds if KINDS[kind].needs}
+def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
+    """Raises UsageError if the schedule aims at candidates or at a store, and the system has none."""
+    candidates = len(system.profile().candidates)
+    if problems := schedule.misfits(len(host_names(plan)) - candidates, candidates):
+        others = "acting or waiting" if candidates else "leader or follower"
+        raise UsageError(
+            "\n".join(f"{plan.nemesis.schedule or 'schedule'}: {problem}" for problem in problems),
+            remedy=f"Leave these faults out, or aim them at another target, such as {others}.",
+        )
+
+
+def _refuse_impossible_kinds(plan: Plan, capabilities: Capabilities, candidates: Collection[str]) -> None:
+    """Raises UsageError for kinds that are asked for and that a host cannot do, with its reason.
+
+    With a lease, it is enough that all candidates can do a fault of servers, or all servers of the store.
+    """
+    roles = [
+        {name: own for name, own in capabilities.items() if (name in candidates) == side} for side in (True, False)
+    ]
+    lacking = {
+        kind: KINDS[kind].needs
+        for kind in plan.nemesis.kinds
+        if KINDS[kind].needs and (KINDS[kind].shaped or not any(role and _possible(kind, role) for role in roles))
+    }
     why = [
         f"{name} cannot do {kind}: {of_host.get(needs, f'nothing is known of {needs}')}"
         for kind, needs in lacking.items()
@@ -146,21 +171,14 @@ def _refuse_impossible_kinds(plan: Plan, capabilities: Capabilities) -> None:
 
 def draw(plan: Plan, system: System, capabilities: set[str], ensemble: Ensemble | None = None) -> FilteredSchedule:
     """A schedule from the plan's seed, of faults that hosts with these capabilities can do.  Raises UsageError."""
-    profile = system.profile()
+    return _draw(plan, system, dict.fromkeys(host_names(plan), capabilities), ensemble or ensemble_of(plan))
+
+
+def _draw(plan: Plan, system: System, capabilities: Mapping[str, set[str]], ensemble: Ensemble) -> FilteredSchedule:
+    """`capabilities` are by host."""
+    generate = _generate_for_lease if system.profile().lease else _generate
     try:
-        drawn = generator.draw(
-            run_op_value(plan, system, ensemble or ensemble_of(plan)),
-            time_limit_s(plan, system),
-            profile.detect_s,
-            capabilities=capabilities,
-            kinds=plan.nemesis.kinds,
-            cannot={kind for name in host_names(plan) for kind in system.unsupported_faults(name)},
-            typical_boot_s=profile.typical_boot_s,
-            restart_s=profile.restart_s,
-            triggers=plan.nemesis.triggers,
-            events=events_of(system),
-            isolate_leader=False if plan.nemesis.never else None,  # isolating a server takes rules on every host
-        )
+        drawn = generate(plan, system, capabilities, run_op_value(plan, system, ensemble))
     except TooShort as error:
         raise UsageError(str(error), where="--time-limit (in a plan, [time] limit_s)") from None
     except ScheduleError as error:
@@ -176,6 +194,46 @@ def draw(plan: Plan, system: System, capabilities: set[str], ensemble: Ensemble 
     )
 
 
+def _generate(plan: Plan, system: System, capabilities: Mapping[str, set[str]], run: Mapping[str, Any]) -> Schedule:
+    profile = system.profile()
+    return generator.draw(
+        run,
+        time_limit_s(plan, system),
+        profile.detect_s,
+        capabilities=set.intersection(*capabilities.values()),
+        kinds=plan.nemesis.kinds,
+        cannot={kind for name in host_names(plan) for kind in system.unsupported_faults(name)},
+        typical_boot_s=profile.typical_boot_s,
+        restart_s=profile.restart_s,
+        triggers=plan.nemesis.triggers,
+        events=events_of(system),
+        isolate_leader=False if plan.nemesis.never else None,  # isolating a server takes rules on every host
+    )
+
+
+def _generate_for_lease(
+    plan: Plan, system: System, capabilities: Mapping[str, set[str]], run: Mapping[str, Any]
+) -> Schedule:
+    possible = {
+        name: {kind.name for kind in KINDS.values() if kind.needs in ("", *own)} - set(system.unsupported_faults(name))
+        for name, own in capabilities.items()
+    }
+    return generator.draw_for_lease(
+        run,
+        time_limit_s(plan, system),
+        possible,
+        kinds=plan.nemesis.kinds,
+        triggers=plan.nemesis.triggers,
+        events=events_of(system),
+        cut_shape=cut_shape(plan),
+    )
+
+
+def cut_shape(plan: Plan) -> str:
+    """How to cut a candidate off.  Isolating it takes rules on every host, and making it deaf only on its own."""
+    return "deaf" if plan.nemesis.never else "isolate"
+
+
 def over_limits(plan: Plan, schedule: Schedule) -> dict[str, str]:
     """By fault id, why a fault of the schedule cannot keep to the plan's limits."""
     return _within_limits(plan, schedule)[1]
@@ -183,7 +241,9 @@ def over_limits(plan: Plan, schedule: Schedule) -> dict[str, str]:
 
 def _within_limits(plan: Plan, schedule: Schedule) -> tuple[Schedule, dict[str, str]]:
     limits = limits_of(plan)
-    return (schedule, {}) if limits == NO_LIMITS else within(schedule, limits, host_names(plan))
+    if limits == NO_LIMITS:
+        return schedule, {}
+    return within(schedule, limits, host_names(plan), tuple(system_of(plan).profile().candidates))
 
 
 def run_op_value(plan: Plan, system: System, ensemble: Ensemble) -> dict[str, Any]:

@@ -285,6 +285,14 @@ class Partition(LinkFault):
             path.blocked -= 1
 
 
+class RefusingLinks(Partition):
+    """The connections on the links are reset, and no new ones are made.  A dial times out instead of being refused."""
+
+    def disturb_paths(self, resolved: ResolvedFault, host: SimulatedHost, paths: list[Path]) -> None:
+        super().disturb_paths(resolved, host, paths)
+        self.world.network.reset_links(paths)
+
+
 class HeldLinks(LinkFault):
     """The links hold everything back, and deliver it at once when the fault is over."""
 
@@ -485,5 +493,6 @@ FAULT_MODELS: dict[str, type[FaultModel]] = {
     "disk-slow": SlowDisk,
     "disk-failing": FailingDisk,
     "disk-lying": LyingDisk,
+    "refuse": RefusingLinks,
 }
 """By kind of fault."""

@@ -334,6 +334,13 @@ class Network:
             pipe.queue.clear()
         self._links.pop(link, None)
 
+    def reset_links(self, paths: list[Path]) -> None:
+        """Reset every connection over one of these paths."""
+        for link in [link for link in self._links if link.dialer.path in paths or link.dialer.back in paths]:
+            self.kill(link, silently=True)
+            for end in (link.dialer, link.acceptor):
+                self.world.at(self.world.now + self.delay(end.back), self.lose, end, RESET.reason)
+
     def lose(self, pipe: Pipe, reason: str) -> None:
         """Notify the process at this end that its connection is lost."""
         process = pipe.process

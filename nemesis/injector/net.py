@@ -1,17 +1,17 @@
 """The host's faults of the network, as one nftables table of our own.
 
 The model.  What is in force is a mapping from fault to links: for each address that packets come from, what happens to
-them (drop, a share lost, a limited rate let through); or the host is isolated as if it were dead.  The
-whole table is rendered from the mapping and replaced in one transaction, so that no change of one fault disturbs
-another and there is no instant without rules.
+them (drop, refuse, a share lost, a limited rate let through); or the host is isolated as if it were dead.
+The whole table is rendered from the mapping and replaced in one transaction, so that no change of one fault
+disturbs another and there is no instant without rules.
 
 The rules:
 
 1.  Only the tables named `onethrone` are touched.  That of the family inet exists while a fault is in force, and not a
     moment longer; those of ip and ip6 while a fault doubles packets, for which nftables has no rule in inet.  (netem
     can double packets, too.  But recent kernels allow it only where no other netem is on the device.)
-2.  Rules stand at priority -300, before those of a firewall, and drop, or say which queue a packet leaves by; loopback
-    and the control path are accepted first, for our chains alone.
+2.  Rules stand at priority -300, before those of a firewall, and drop, reset, or say which queue a packet leaves by;
+    loopback and the control path are accepted first, for our chains alone.
 3.  Each rule carries a comment (fault, number, verb), by which it is found again when the table is read back, and adds
     to its fault's counter: how many packets a fault took is part of the evidence that it did anything.
 
@@ -329,7 +329,8 @@ def _rules(fault_id: str, fault: NetFault) -> list[Rule]:
     rules = []
     for number, (chain, match, verb) in enumerate(_matches(fault)):
         comment, (name, *to) = "%s %d %s" % (fault_id, number, verb), verb.split()
-        statement = {"queue": "meta priority set %s", "duplicate": "dup to %s"}[name] % to[0] if to else "drop"
+        ending = "reject with tcp reset" if name == "reset" else "drop"
+        statement = {"queue": "meta priority set %s", "duplicate": "dup to %s"}[name] % to[0] if to else ending
         family = match.split()[0] if name == "duplicate" else INET
         rules.append(
             Rule(
@@ -357,6 +358,7 @@ def _matches(fault: NetFault) -> list[tuple[str, str, str]]:
             matches.append(("output", match, "duplicate %s" % address))
         if link.get("drop"):
             matches.append(("input", source, "drop"))
+        matches += _refusals(family, address) if link.get("refuse") else []
         if link.get("loss_percent"):
             matches.append(("input", "%s %s" % (source, _share(link["loss_percent"])), "loss"))
         if link.get("bytes_per_s"):
@@ -365,6 +367,15 @@ def _matches(fault: NetFault) -> list[tuple[str, str, str]]:
             limit = "limit rate over %d bytes/second burst %d bytes" % (rate, burst)
             matches.append(("input", "%s %s" % (source, limit), "rate"))
     return matches
+
+
+def _refusals(family: str, address: str) -> list[tuple[str, str, str]]:
+    """Whichever end sends first gets a reset, also on an established connection.  Resets themselves pass."""
+    return [
+        ("input", "%s saddr %s tcp flags & rst == 0" % (family, address), "reset"),
+        ("output", "%s daddr %s tcp flags & rst == 0" % (family, address), "reset"),
+        ("input", "%s saddr %s meta l4proto != tcp" % (family, address), "drop"),
+    ]
 
 
 def _share(percent: float) -> str:
@@ -382,7 +393,7 @@ def _first_error(output: str) -> str:
     return next((line for line in output.splitlines() if "Error:" in line), output.strip())
 
 
-LINK_VERBS = ("drop", "loss_percent", "bytes_per_s", "duplicate")
+LINK_VERBS = ("drop", "refuse", "loss_percent", "bytes_per_s", "duplicate")
 
 
 def check_links(links: object) -> dict[str, Link]:

@@ -14,7 +14,6 @@ The rules:
 from __future__ import annotations
 
 import dataclasses
-import math
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -53,14 +52,10 @@ from onethrone.harness.systems.toml_system.placeholders import fill
 from onethrone.harness.systems.toml_system.schema import read_document
 from onethrone.harness.systems.toml_system.system import file_content, first_comment, settings_class, with_settings
 from onethrone.harness.workloads.interface import Connect
+from onethrone.nemesis import lease_storm
 
 FIRST_ACT_S, FIRST_PROBED_ACT_S = 30.0, 90.0
 """The defaults of `boot_s`.  What needs a probe is usually a database, which initializes its data first."""
-
-
-def run_length_s(lease_s: float, takeover_s: float) -> float:
-    """The default length of a run, in half minutes: room for a storm of faults that outlast the lease, and recovery."""
-    return max(120.0, 30.0 * math.ceil((18 * lease_s + 2 * takeover_s) / 30))
 
 
 def load_class(path: Path) -> type[System]:
@@ -132,7 +127,7 @@ class LeaseSystem:
             settings=file.settings,
             ports=tuple(dict.fromkeys([*self.store.ports, *map(ServerPort, file.ports)])),
             title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
-            run_s=run_length_s(terms.duration_s, terms.takeover_s),
+            run_s=lease_storm.default_s(terms.duration_s, file.store_count),
             lease=terms,
             candidates={host: self.store.uses(index) for index, host in enumerate(self._nodes)},
             prints_acts=not (terms.probed or file.patterns.act),

@@ -1,0 +1,37 @@
+"""Links on which connections are refused."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from onethrone.nemesis.formatting import describe_links
+from onethrone.nemesis.kinds.interface import FaultTemplate, OnLinks, Params
+
+
+class Refuse(OnLinks):
+    name = "refuse"
+    noun = "refusal of connections"
+    doc = (
+        "Connections between servers are refused: each TCP packet is answered with a reset, so that clients fail at "
+        "once instead of timing out. Other packets are dropped."
+    )
+    effect = "drops"
+    deposing = (FaultTemplate(name, "leader", "isolate"),)
+    others = (
+        FaultTemplate(name, "leader", "isolate", 0.05, 0.3),
+        FaultTemplate(name, "leader", "link"),
+        FaultTemplate(name, "follower", "isolate"),
+        FaultTemplate(name, "", "shatter", 0.2, 0.6),
+    )
+    permanent = (FaultTemplate(name, "", "isolate"),)
+    outlasts = True
+    by_default = False
+    on_request = True
+    style = "cut"
+
+    def link(self, params: Params) -> dict[str, Any]:
+        return {"refuse": True}
+
+    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
+        return f"{describe_links(value.get('grudge') or {})} {'refusing connections' if begins else 'restored'}"

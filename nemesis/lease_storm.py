@@ -1,0 +1,241 @@
+"""Draws a schedule for candidates that compete for a lease.
+
+The model.  Nothing happens to a lease before it runs out, so these faults come one at a time, their lengths count in
+leases, and a calm follows each.  A *scene* is one or more faults that belong together.  A storm is a series of passes:
+
+    the basic scenes, shuffled | as many other faults | the basic scenes again | other faults | ...
+
+The basic scenes are what every election through a lease has to survive.  The other faults come from the templates of
+every kind (`nemesis.kinds`), and every third has a second one on top of it.
+
+The rules:
+
+1.  A schedule is a function of its arguments.  Its times are minimums, as in `nemesis.storm`.
+2.  A run of `default_s` has time for the first pass.  The holder is cut off once more during majority recovery, so
+    even the shortest run has that fault.
+3.  A fault that is meant to depose the holder is held until a rival has taken over, and somewhat longer.
+4.  A candidate that lost its place in the queue shows that only when its turn comes.  So the fault of a waiting
+    candidate is followed by two handovers, and by nothing that would restart it.
+5.  An earlier fault may have left a candidate that acts for good, and so no longer competes.  The scene of rule 4 first
+    kills all candidates but the holder, which brings them back into the queue.
+6.  Where a kind is not available, a scene takes the next one that will do, or leaves the fault out.
+
+Example: the beginning of a schedule for one store and three candidates, with a lease of 4 s.
+
+    >>> faults = draw(1, Roles(1, 3, ("kill", "stop"), ("kill", "stop")), 4.0, 150.0).faults
+    >>> [(fault.kind, fault.targets) for fault in faults[:4]]
+    [('kill', 'followers'), ('stop', 'acting'), ('kill', 'acting'), ('kill', 'store')]
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+import random
+from collections.abc import Collection, Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from onethrone.nemesis import storm, targets
+from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.grudges import FROM_STORE
+from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, Params, When
+from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
+from onethrone.nemesis.storm import Round
+from onethrone.nemesis.targets import ACTING, CANDIDATE, STORE, STORE_LEADER, WAITING
+
+BRIEF, OUTLASTING, LONG = 0.3, 1.5, 3.0
+"""The lengths of faults, in leases."""
+JITTER = 1.2
+"""A fault lasts up to this many times its length."""
+CALM, CALM_MIN_S = 0.5, 1.5
+"""The least time after a fault: in leases, and in seconds.  The wait before the next fault adds what is needed."""
+MAJORITY, EVERYONE = 2.0, 1.0
+"""The least lengths of the recovery phases, in leases."""
+SHORTEST, DEFAULT, DEFAULT_EXTRA_S = 8, 30, 30.0
+"""The shortest and the default time limit, in leases; and the seconds that are added to the default for restarts."""
+TEMPLATE_DETECT_S = 1.5
+"""The time-out for which kinds draw their parameters.  Those in milliseconds grow with a longer lease."""
+
+ALSO_BY_DEFAULT = ("refuse",)
+"""The kinds that are drawn by default only where there is a lease."""
+CUT, REFUSE, PAUSE, KILL, STOP = ("partition",), ("refuse",), ("pause", "freeze"), ("kill", "power-cut"), ("stop",)
+
+
+class Roles(NamedTuple):
+    """How many hosts have each role, and the kinds of fault that may hit them."""
+
+    stores: int
+    candidates: int
+    store_kinds: Collection[str]
+    candidate_kinds: Collection[str]
+
+    def allow(self, kind: str, target: str) -> bool:
+        """Whether this kind can hit everybody whom the target may mean, and that is somebody."""
+        role = targets.role_of(target)
+        if role == STORE:
+            return kind in self.store_kinds and self.stores >= (3 if target in _NEED_THREE_STORES else 1)
+        return kind in self.candidate_kinds and (role == CANDIDATE or not self.stores or kind in self.store_kinds)
+
+
+_NEED_THREE_STORES = ("minority", "majority-without-leader")
+
+
+class _Step(NamedTuple):
+    """A fault of a scene, of the first of `kinds` that is available.  `length` and `calm` count in leases."""
+
+    kinds: tuple[str, ...]
+    target: str
+    length: float = OUTLASTING
+    held: bool = False
+    calm: float = CALM
+
+
+def default_s(lease_s: float, stores: int = 1) -> float:
+    """The time limit in which the basic scenes fit.  A store of several servers has one more scene."""
+    return float(math.ceil((DEFAULT + (4 if stores > 1 else 0)) * lease_s + DEFAULT_EXTRA_S))
+
+
+def draw(
+    seed: int,
+    roles: Roles,
+    lease_s: float,
+    duration_s: float,
+    *,
+    triggers: float = 0.0,
+    events: Sequence[str] = (),
+    cut_shape: str = "isolate",
+) -> Schedule:
+    """Draw a schedule.
+
+    Args:
+        seed: The source of all choices.
+        roles: The hosts, and the kinds to draw from.
+        lease_s: The duration of the lease.
+        duration_s: The time limit of the whole schedule.
+        triggers: The probability that the second fault of a pair waits for one of the `events`.
+        events: The events that the system under test reports.
+        cut_shape: How the basic scenes cut a host off.  "deaf" needs rules on that host alone.
+
+    Raises:
+        ScheduleError: The time is too short, or none of the kinds can hit these hosts.
+    """
+    least_s = max(storm.MIN_DURATION_S, math.ceil(SHORTEST * lease_s))
+    if duration_s < least_s:
+        raise TooShort(f"{duration_s:g} s is too short for faults that outlast the lease; use {least_s:g} s or more")
+    drawer = _Drawer(random.Random(f"lease {seed}"), roles, lease_s, cut_shape)
+    last = drawer.fault_of(_Step(CUT + REFUSE + PAUSE + KILL + STOP, ACTING))
+    recovery_s = storm.PERMANENT_APART_S + (MAJORITY + EVERYONE) * lease_s
+    warm_up_s = round(max(CALM_MIN_S, CALM * lease_s), 3)
+    rounds, end_s = storm.place(drawer.rounds(triggers, events), duration_s - recovery_s, warm_up_s)
+    faults = sorted((fault for round_ in rounds for fault in round_.faults), key=lambda fault: fault.at_s)
+    faults += storm.starting_at(end_s, [replace(last, for_s=None)] if last else [])
+    majority_at_s = round(end_s + storm.PERMANENT_APART_S, 3)
+    return Schedule(
+        seed,
+        roles.stores + roles.candidates,
+        round(end_s + recovery_s, 3),
+        warm_up_s,
+        majority_at_s,
+        round(majority_at_s + MAJORITY * lease_s, 3),
+        tuple(replace(fault, id=f"f{index}") for index, fault in enumerate(faults, 1)),
+        until=CONVERGED,
+        limit_s=duration_s,
+        lease_time_s=lease_s,
+    )
+
+
+def _basic_scenes(rng: random.Random, stores: int, first: bool) -> list[list[_Step]]:
+    """The scenes of one pass, in a random order.  Later passes vary what the first keeps to the usual."""
+    waiters, separate = WAITING, CUT + PAUSE + REFUSE
+    if not first:
+        waiters, separate = rng.choice((WAITING, "followers")), rng.choice((CUT, PAUSE, REFUSE)) + separate
+    scenes = [
+        [_Step(CUT, ACTING, held=True)],
+        [_Step(REFUSE, ACTING, BRIEF)],
+        [_Step(REFUSE, ACTING, held=True)],
+        [_Step(PAUSE, ACTING, held=True)],
+        [
+            _Step(KILL + STOP, "followers", BRIEF if first else OUTLASTING, calm=1.0),
+            _Step(separate, waiters, calm=1.25),
+            _Step(STOP + KILL + REFUSE + CUT + PAUSE, ACTING, BRIEF, held=True),
+            _Step(KILL + STOP + REFUSE + CUT + PAUSE, ACTING, BRIEF, held=True),
+        ],
+        [_Step(rng.choice((KILL, PAUSE)) + KILL + PAUSE + STOP + CUT + REFUSE, STORE)],
+    ]
+    if stores > 1:
+        scenes.append([_Step(rng.choice((KILL, CUT)) + KILL + CUT + PAUSE + STOP + REFUSE, STORE_LEADER, held=True)])
+    rng.shuffle(scenes)
+    return scenes
+
+
+def _other_templates(roles: Roles) -> list[FaultTemplate]:
+    """Every kind's templates, as far as they can hit somebody.  Those for a leader also hit the store's."""
+    templates = []
+    for template in (*storm.deposing(), *storm.others()):
+        templates.append(template._replace(targets=targets.ALIASES.get(template.targets, template.targets)))
+        if template.targets == "leader":
+            templates.append(template._replace(targets=STORE_LEADER))
+        if template.targets == "leader" and template.shape == "isolate" and roles.stores:
+            templates.append(template._replace(targets=ACTING, shape=FROM_STORE))
+    return [template for template in templates if roles.allow(template.kind, template.targets)]
+
+
+class _Drawer:
+    """Draws the faults of one schedule."""
+
+    def __init__(self, rng: random.Random, roles: Roles, lease_s: float, cut_shape: str) -> None:
+        self._rng = rng
+        self._roles = roles
+        self._lease_s = lease_s
+        self._cut_shape = cut_shape
+        self._others = storm.TemplatePool(rng, _other_templates(roles), KINDS)
+
+    def rounds(self, triggers: float, events: Sequence[str]) -> Iterator[Round]:
+        """Rounds without end."""
+        for number in itertools.count():
+            for scene in _basic_scenes(self._rng, self._roles.stores, first=number == 0):
+                faults = [(self.fault_of(step), step.calm) for step in scene]
+                yield from (self._round([fault], calm) for fault, calm in faults if fault)
+            for paired in (False, False, True) * 3:
+                first = self._other()
+                yield self._round([first, self._on_top_of(first, triggers, events)] if paired else [first], CALM)
+
+    def fault_of(self, step: _Step) -> Fault | None:
+        """None if none of the step's kinds is available."""
+        kind = next((kind for kind in step.kinds if self._roles.allow(kind, step.target)), None)
+        if kind is None:
+            return None
+        shape = "split" if step.target == STORE and self._cut_shape == "isolate" else self._cut_shape
+        fault = self._timed(FaultTemplate(kind, step.target, shape if KINDS[kind].shaped else ""), step.length)
+        return replace(fault, until=CONVERGED if step.held else "")
+
+    def _other(self) -> Fault:
+        template = self._others.next()
+        if template is None:
+            raise ScheduleError("none of these kinds of fault can hit the candidates or their store")
+        return self._timed(template, self._rng.choice((BRIEF, OUTLASTING, OUTLASTING, LONG)))
+
+    def _on_top_of(self, first: Fault, triggers: float, events: Sequence[str]) -> Fault:
+        """A fault that starts while the first is in force, or at an event during it or the takeover after it."""
+        second, first_s = self._other(), first.for_s or 0.0
+        may_wait = second.targets in (ACTING, WAITING) and second.shape in ("", *storm.SHAPES_THAT_WAIT)
+        if events and may_wait and self._roles.allow(second.kind, targets.REPORTER) and self._rng.random() < triggers:
+            when = When(self._rng.choice(events), within_s=round(min(storm.WAIT_MAX_S, first_s + self._lease_s), 3))
+            return replace(second, at_s=storm.PERMANENT_APART_S, targets=targets.REPORTER, when=when)
+        return replace(second, at_s=round(self._rng.uniform(0.1, 0.9) * first_s, 3))
+
+    def _round(self, faults: list[Fault], calm: float) -> Round:
+        return Round(faults, max(CALM_MIN_S, calm * self._lease_s))
+
+    def _timed(self, template: FaultTemplate, leases: float) -> Fault:
+        for_s = round(leases * self._lease_s * self._rng.uniform(1, JITTER), 3)
+        return Fault("", template.kind, 0.0, for_s, template.targets, template.shape, self._params(template))
+
+    def _params(self, template: FaultTemplate) -> Params:
+        kind, scale = KINDS[template.kind], max(1.0, self._lease_s / TEMPLATE_DETECT_S)
+        params = dict(kind.draw(self._rng, template.variant))
+        for name in (name for name in params if name.endswith("_ms")):
+            params[name] = round(max(kind.params[name].low, min(kind.params[name].high, params[name] * scale)))
+        return params
