@@ -70,14 +70,16 @@ _OPTIONS = (
 
 
 def given(command: Command) -> Command:
-    """Add the options to a command, which gets them as the argument `lease_options`."""
+    """Add the options to a command, which gets them as the argument `candidates`."""
 
     @functools.wraps(command)
     def with_options(*arguments: Any, **values: Any) -> int:
         store, candidate, probe = (_text(name, values.pop(name)) for name in ("store", "candidate", "probe"))
         lease_s, count, pypi, uploads = (values.pop(name) for name in ("lease_time", "stores", "pypi", "upload"))
+        if "" in (*pypi, *uploads):
+            raise UsageError("it is empty", where="--pypi" if "" in pypi else "--upload")
         options = CandidateOptions(store, candidate, lease_s, count, pypi, uploads, probe)
-        return command(*arguments, lease_options=options, **values)
+        return command(*arguments, candidates=options, **values)
 
     for option in reversed(_OPTIONS):
         option(with_options)
@@ -95,12 +97,12 @@ def as_system(parameter: str = "system") -> Callable[[Command], Command]:
 
     def decorate(command: Command) -> Command:
         @functools.wraps(command)
-        def with_system(*arguments: Any, lease_options: CandidateOptions, **values: Any) -> int:
-            if lease_options != CandidateOptions():
+        def with_system(*arguments: Any, candidates: CandidateOptions, **values: Any) -> int:
+            if candidates != CandidateOptions():
                 ctx, value = click.get_current_context(), values[parameter]
                 is_default = ctx.get_parameter_source(parameter) is click.core.ParameterSource.DEFAULT
                 named = "" if is_default else ",".join(value) if isinstance(value, tuple) else value
-                system = _system(ctx, lease_options, named)
+                system = system_for(candidates, named)
                 values[parameter] = (system,) if isinstance(value, tuple) else system
                 ctx.set_parameter_source(parameter, click.core.ParameterSource.COMMANDLINE)
             return command(*arguments, **values)
@@ -110,11 +112,12 @@ def as_system(parameter: str = "system") -> Callable[[Command], Command]:
     return decorate
 
 
-def _system(ctx: click.Context, options: CandidateOptions, named: str) -> str:
+def system_for(options: CandidateOptions, named: str) -> str:
     """The system that the options stand for, as `--system` takes it.  `named` is the user's own.  Raises UsageError."""
     if named:
-        return _with_overrides(named, options)
+        return named if options == CandidateOptions() else _with_overrides(named, options)
     require_both(options)
+    ctx = click.get_current_context()
     document = from_options.document(options, Path.cwd())
     path = Path(ctx.with_resource(tempfile.TemporaryDirectory(prefix="onethrone-")), f"{document['name']}.toml")
     path.write_bytes(from_options.to_toml(document))
@@ -128,7 +131,7 @@ def require_both(options: CandidateOptions) -> None:
     """Raise UsageError unless there is a store and a candidate."""
     if not options.store and not options.candidate:
         remedy = f"Describe the whole election, as in {EXAMPLE}. To change a setting of a plan or a run, use --set."
-        raise UsageError(f"{_names(options)[0]} needs --store and --candidate", remedy=remedy)
+        raise UsageError(f"{words(options)[0]} needs --store and --candidate", remedy=remedy)
     if not options.candidate:
         remedy = "Give the command of your program, as in --candidate './my-operator'. To test the store, use --system."
         raise UsageError("--store needs --candidate", remedy=remedy)
@@ -137,17 +140,23 @@ def require_both(options: CandidateOptions) -> None:
         raise UsageError("--candidate needs --store", remedy=remedy)
 
 
-def _names(options: CandidateOptions) -> list[str]:
-    """The options that were given."""
-    values = {"--candidate": options.candidate, "--pypi": options.pypi, "--upload": options.uploads}
-    values |= {"--probe": options.probe, "--store": options.store}
-    numbers = {"--stores": options.stores, "--lease-time": options.lease_s}
-    return [name for name, value in (values | numbers).items() if value]
+def words(options: CandidateOptions) -> list[str]:
+    """The options as they are written on the command line.  Those that a file cannot override come first."""
+    values = [
+        ("--candidate", options.candidate),
+        *(("--pypi", package) for package in options.pypi),
+        *(("--upload", path) for path in options.uploads),
+        ("--probe", options.probe),
+        ("--store", options.store),
+        ("--stores", options.stores),
+        ("--lease-time", options.lease_s and f"{options.lease_s:g}s"),
+    ]
+    return [word for name, value in values if value for word in (name, str(value))]
 
 
 def _with_overrides(system: str, options: CandidateOptions) -> str:
     """A file with the settings that --store, --stores and --lease-time stand for.  Raises UsageError."""
-    path, first = notation.file_in(system), _names(options)[0]
+    path, first = notation.file_in(system), words(options)[0]
     if first in ("--candidate", "--pypi", "--upload", "--probe") or not (path and registry.is_lease(path)):
         remedy = f"Give either a system, or options such as {EXAMPLE}."
         raise UsageError(f"{first} does not go with the system {system}", remedy=remedy)

@@ -16,24 +16,27 @@ import msgspec
 
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
-from onethrone.harness.cli import system_option
+from onethrone.harness.cli import lease_options, system_option
 from onethrone.harness.cli.options import JSON, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, RunPath
 from onethrone.harness.cli.run import source_plan
 from onethrone.harness.common import exit_codes
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.plan import checks
-from onethrone.harness.plan.schema import HostsPlan, Plan, system_of
+from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs import consent
 from onethrone.harness.systems import notation, uploads
-from onethrone.harness.systems.interface import Node, System, programs_of
+from onethrone.harness.systems.interface import Node, programs_of
+from onethrone.harness.systems.lease.file import CLAIMS, default_hosts
+from onethrone.harness.systems.lease.from_options import CandidateOptions
 
 if TYPE_CHECKING:
     from onethrone.harness.experiments.system_check.check import SystemCheck
 
 SERVERS = 3
 """The size of an ensemble of which nothing else is known."""
+LAB = f"lab:{SERVERS}"
 NETWORK = "10.42.0"
 """Where its servers are, as in a lab."""
 
@@ -58,13 +61,16 @@ def system() -> None:
     help="Copy this system of the catalog, with its client.",
     shell_complete=system_option.complete,
 )
-def init(path: Path | None, source: str | None) -> int:
+@lease_options.given
+def init(path: Path | None, source: str | None, candidates: CandidateOptions) -> int:
     """Write a commented TOML file that describes a system, for you to fill in.  It never overwrites a file.
 
-    FILE defaults to my-system.toml, or to NAME.toml with --from.
+    FILE defaults to my-system.toml, or to NAME.toml with --from.  With --store it describes candidates for a lease.
     """
     from onethrone.harness.systems import scaffold
 
+    if candidates != CandidateOptions():
+        return _init_candidates(path, source, candidates)
     written = scaffold.create(path, source)
     click.echo(f"Wrote {', '.join(map(str, written))}.")
     click.echo("Change it as you like, then try it:" if source else "Fill in `start`, then see what its servers log:")
@@ -72,13 +78,28 @@ def init(path: Path | None, source: str | None) -> int:
     return exit_codes.VALID
 
 
+def _init_candidates(path: Path | None, source: str | None, options: CandidateOptions) -> int:
+    from onethrone.harness.systems import scaffold
+
+    if source:
+        raise UsageError("--from copies a system, and --store describes candidates; give one of them")
+    if not options.store or options.pypi or options.uploads or options.probe:
+        lease_options.require_both(options)
+    written, hosts = scaffold.create_for_lease(path, options)
+    click.echo(f"Wrote {written}.")
+    click.echo("Change it as you like, then try it:" if options.candidate else "Fill in `start`, then try it:")
+    click.echo(f"  onethrone system check {shlex.quote(str(written))} --hosts {hosts}")
+    return exit_codes.VALID
+
+
 @system.command(short_help="Try a system in a short run, or on recorded logs.")
-@click.argument("name", metavar="FILE|SYSTEM", type=click.Path())
+@click.argument("name", metavar="FILE|SYSTEM", type=click.Path(), required=False)
 @click.option("--hosts", metavar="lab:N|A,B,C", help="Try the system in a short run on these hosts.")
 @SSH_CONFIG
 @SSH
 @OWN_HOSTS
 @click.option("--set", "changes", metavar="KEY=VALUE", multiple=True, help="Change a setting of the system.")
+@lease_options.given
 @click.option("--kinds", metavar="A,B", help="Inject only these of the faults kill, partition and step-down.")
 @RESULTS
 @click.option(
@@ -95,12 +116,13 @@ def init(path: Path | None, source: str | None) -> int:
 @JSON
 @click.option("--quiet", is_flag=True, help="Print nothing but the result.")
 def check(
-    name: str,
+    name: str | None,
     hosts: str | None,
     ssh_config: Path | None,
     ssh: SshTransport | None,
     own_hosts: bool,
     changes: tuple[str, ...],
+    candidates: CandidateOptions,
     kinds: str | None,
     results: Path,
     log_paths: tuple[Path, ...],
@@ -117,21 +139,24 @@ def check(
       onethrone system check thing.toml --hosts lab:3          try all of it
       onethrone system check thing.toml --log results/latest   try new patterns
       onethrone system check mongodb@8.0.23 --hosts lab:3
+      onethrone system check --store etcd --candidate ./app --hosts lab:4
 
     With --hosts, a short run kills the leader, cuts off the next one, and asks the third to step down.  You see what
     was understood of each server, which patterns and commands work, how long a failover takes, and which promises can
-    be judged.  Write SYSTEM as you would for `run --system`.
+    be judged.  Write SYSTEM as you would for `run --system`.  Of candidates for a lease, it only kills the one that
+    acts.
 
     Exits with 2 if it finds a problem, and with 1 if the run breaks a promise.
     """
     if hosts and (log_paths or poll or server or addresses):
         raise UsageError("--hosts makes its own logs: leave out --log, --poll, --server and --addresses")
-    if os.path.isfile(name) and not notation.is_file(name):
-        raise UsageError(f"{name}: the name of a system file has to end in {notation.FILE}")
-    names = tuple(f"n{sid}" for sid in range(1, SERVERS + 1))
-    plan = source_plan(None, None, hosts)[0] if hosts else Plan(hosts=HostsPlan(names=names))
-    plan = with_settings(system_option.apply(plan, name, where=""), changes)
-    described = shlex.join([name, *(word for change in changes for word in ("--set", change))])
+    text = _system_to_check(name, candidates)
+    lab = default_hosts(text, changes)
+    plan = with_settings(system_option.apply(source_plan(None, None, hosts or lab or LAB)[0], text, where=""), changes)
+    options = [*lease_options.words(candidates), *(word for change in changes for word in ("--set", change))]
+    described = shlex.join([name, *options] if name else options)
+    if lab and (log_paths or poll):
+        raise UsageError("a candidate's lines are matched on its host", remedy=f"Try them with --hosts {lab}.")
     if hosts:
         where = msgspec.structs.replace(plan.hosts, ssh_config=str(ssh_config or ""), ssh=ssh or plan.hosts.ssh)
         nemesis = msgspec.structs.replace(plan.nemesis, kinds=tuple(kinds.split(",")) if kinds else ())
@@ -146,15 +171,25 @@ def check(
         return _print(
             result, as_json, [] if result.problems else [f"Next: onethrone system check {described} --hosts lab:3"]
         )
-    return _validate(system_of(plan), described, as_json)
+    return _validate(plan, described, as_json)
 
 
-def _validate(under_test: System, described: str, as_json: bool) -> int:
+def _system_to_check(name: str | None, candidates: CandidateOptions) -> str:
+    if not name and candidates == CandidateOptions():
+        raise UsageError("nothing is named to check", remedy="Give a file, a system, or --store and --candidate.")
+    if name and os.path.isfile(name) and not notation.is_file(name):
+        raise UsageError(f"{name}: the name of a system file has to end in {notation.FILE}")
+    return lease_options.system_for(candidates, name or "")
+
+
+def _validate(plan: Plan, described: str, as_json: bool) -> int:
     """Loading the system has found every mistake that shows without a run."""
-    claims = under_test.profile().claims
-    for host in (f"n{sid}" for sid in range(1, SERVERS + 1)):
+    under_test, hosts = system_of(plan), host_names(plan)
+    profile = under_test.profile()
+    claims = [claim for claim in profile.claims if not profile.lease or claim.promise in CLAIMS]
+    for host in hosts:
         under_test.log_parser(host)
-    for program in programs_of(under_test, "n1"):
+    for program in (*programs_of(under_test, hosts[0]), *programs_of(under_test, hosts[-1])):
         if program.upload:
             uploads.require(Path(program.upload))
     judged = [claim for claim in claims if claim.kind != "reported"]
@@ -162,10 +197,12 @@ def _validate(under_test: System, described: str, as_json: bool) -> int:
         click.echo(json.dumps({"claims": [claim.promise for claim in judged], "findings": [], "exit_code": 0}))
         return exit_codes.VALID
     bounds = [f"{one.promise} ({'always' if one.kind == 'always' else f'within {one.bound_s:g} s'})" for one in judged]
+    if lease := profile.lease:
+        click.echo(f"store: {lease.store}, with a lease of {lease.duration_s:g} s{' (assumed)' * lease.assumed}")
     click.echo(f"claimed: {', '.join(bounds) or 'nothing'}")
     click.echo(f"not claimed: {', '.join(claim.promise for claim in claims if claim.kind == 'reported') or 'nothing'}")
     click.echo("The description is well-formed, but nothing was tried yet.")
-    click.echo(f"Next: onethrone system check {described} --hosts lab:3")
+    click.echo(f"Next: onethrone system check {described} --hosts {plan.hosts.make}")
     return exit_codes.VALID
 
 
@@ -175,9 +212,10 @@ def _check_on_hosts(plan: Plan, results: Path, described: str, on_hosts: str, as
 
     result, outcome = system_check.on_hosts(plan, results, Progress(quiet=quiet))
     folder = shlex.quote(str(folders.resolve(outcome.folder.path)))
-    next_steps = [f"Next: onethrone run --system {described} {on_hosts}"]
+    next_steps = [f"Next: onethrone run {'' if described.startswith('--') else '--system '}{described} {on_hosts}"]
     if result.problems:
-        next_steps = [f"To try other patterns on the same logs: onethrone system check {described} --log {folder}"]
+        again = f"To try other patterns on the same logs: onethrone system check {described} --log {folder}"
+        next_steps = [] if system_of(plan).profile().lease else [again]
     exit_code = _print(result, as_json, [f"The run and its logs are in {folder}.", *next_steps])
     if outcome.repair:
         click.echo(outcome.repair, err=as_json)

@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+import json
 import os
+import re
 import shlex
 from pathlib import Path
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.interface import Ensemble
+from onethrone.harness.systems.lease import from_options, stores
+from onethrone.harness.systems.lease.file import CANDIDATES
+from onethrone.harness.systems.lease.from_options import CandidateOptions
 from onethrone.harness.systems.toml_system import schema, sources
 
 TEMPLATE = Path(__file__).with_name("template.toml")
-DEFAULT_NAME = "my-system"
+LEASE_TEMPLATE = Path(__file__).with_name("lease") / "template.toml"
+DEFAULT_NAME, DEFAULT_LEASE_NAME = "my-system", "my-election"
 
 
 def create(path: Path | None, source: str | None = None) -> list[Path]:
@@ -27,15 +34,43 @@ def create(path: Path | None, source: str | None = None) -> list[Path]:
     if source is not None and not registry.in_catalog(source):
         known = ", ".join(name for name in registry.names() if registry.in_catalog(name))
         raise UsageError(f"the catalog has no {source!r}; it has {known}", where="--from")
-    path = path or Path(f"{source or DEFAULT_NAME}{notation.FILE}")
-    if path.suffix != notation.FILE or not schema.NAME.fullmatch(path.stem):
-        message = f"needs up to 31 letters, digits, '_' and '-', and then {notation.FILE}"
-        raise UsageError(f"{path}: the name of a system file {message}")
+    path = _checked(path or Path(f"{source or DEFAULT_NAME}{notation.FILE}"))
     original = registry.file_of(source) if source else None
     if original is None:
         return _write({path: TEMPLATE.read_bytes().replace(b"THIS_FILE", os.fsencode(shlex.quote(path.name)))})
     names = sources.names(schema.read_document(original))
     return _write({path: original.read_bytes()} | {path.parent / n: (original.parent / n).read_bytes() for n in names})
+
+
+def create_for_lease(path: Path | None, options: CandidateOptions) -> tuple[Path, str]:
+    """Write a file for candidates: the template, or what the options stand for if they have a command.
+
+    Returns its path, and the hosts on which to try it.  Raises UsageError.
+    """
+    path = _checked(path or Path(f"{DEFAULT_LEASE_NAME}{notation.FILE}"))
+    store = from_options.checked_store(options, Path.cwd())
+    count = 0 if store == stores.NONE else options.stores or 1
+    hosts = f"lab:{count + CANDIDATES}"
+    if options.candidate:
+        written = from_options.document(options, Path.cwd())
+        del written["name"]
+        return _write({path: from_options.to_toml(from_options.relative_to(path.parent, written))})[0], hosts
+    values = {
+        "THIS_FILE": shlex.quote(path.name),
+        "THE_HOSTS": hosts,
+        "THE_STORE": json.dumps(from_options.relative_to(path.parent, {"store": store})["store"]),
+        "THE_COUNT": str(count),
+        "THE_LEASE": f"{options.lease_s or stores.create(store, Ensemble({})).default_lease_s:g}",
+    }
+    text = re.sub("|".join(values), lambda match: values[match[0]], LEASE_TEMPLATE.read_text(encoding="utf-8"))
+    return _write({path: text.encode()})[0], hosts
+
+
+def _checked(path: Path) -> Path:
+    if path.suffix != notation.FILE or not schema.NAME.fullmatch(path.stem):
+        message = f"needs up to 31 letters, digits, '_' and '-', and then {notation.FILE}"
+        raise UsageError(f"{path}: the name of a system file {message}")
+    return path
 
 
 def _write(contents: dict[Path, bytes]) -> list[Path]:

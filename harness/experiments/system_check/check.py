@@ -18,6 +18,7 @@ from onethrone.harness.common import exit_codes, files
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.failover.rounds import read_rounds
 from onethrone.harness.experiments.system_check import trial
+from onethrone.harness.experiments.system_check.candidates import check_candidates
 from onethrone.harness.experiments.system_check.findings import Finding, format_findings
 from onethrone.harness.experiments.system_check.logs import ExplainedLine, LogCheck, Logs
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
@@ -103,6 +104,8 @@ def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck
     folder, ops = outcome.folder.path, list(history.read(outcome.folder.path))
     nodes = nodes_of_run(folder)
     system = system_on(plan, nodes)
+    if system.profile().lease:
+        return _of_candidates(ops, outcome, system), outcome
     log_check = LogCheck(system, list(nodes), logs_of_run(folder, system, nodes))
     findings = list(log_check.findings())
     if not trial.began(ops):
@@ -119,6 +122,14 @@ def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck
     result = msgspec.structs.replace(_result(log_check, findings), run=str(folder))
     judged = trial.began(ops) or outcome.interrupted or outcome.repair
     return msgspec.structs.replace(result, exit_code=(judged and outcome.exit_code) or result.exit_code), outcome
+
+
+def _of_candidates(ops: Sequence[history.Op], outcome: RunOutcome, system: System) -> SystemCheck:
+    findings = list(check_candidates(ops, outcome, system.profile()))
+    exit_code = exit_codes.UNKNOWN if any(finding.level == "problem" for finding in findings) else exit_codes.VALID
+    if outcome.interrupted or outcome.repair or (trial.began(ops) and (outcome.failure or outcome.valid is False)):
+        exit_code = outcome.exit_code
+    return SystemCheck(servers={}, findings=findings, exit_code=exit_code, run=str(outcome.folder.path))
 
 
 def _failed_start(

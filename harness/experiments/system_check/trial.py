@@ -60,6 +60,8 @@ def check_default_run(plan: Plan) -> None:
 
 def start_limit_s(plan: Plan) -> float:
     """How long to wait for a first leader: what the system says that it needs, and never longer than a run would."""
+    if system_of(plan).profile().lease:
+        return plan.time.start_s
     bounds = run_op_value(plan, system_of(plan), ensemble_of(plan))["bounds"]
     return min(plan.time.start_s, float(math.ceil(bounds["boot_s"] + bounds["convergence_s"])))
 
@@ -70,7 +72,9 @@ def schedule_for(system: System, hosts: Sequence[str]) -> Schedule:
         Fault(KILL, "kill", 0, for_s=1.0, targets="leader", until=CONVERGED),
         Fault(CUT, "partition", 0, for_s=system.profile().detect_s, targets="leader", shape="isolate", until=CONVERGED),
     ]
-    if not any(own[storm.STEP_DOWN] for own in usable_capabilities({host: {} for host in hosts}, system).values()):
+    if system.profile().lease:  # a cut is the test itself, and no part of a description
+        del faults[1:]
+    elif not any(own[storm.STEP_DOWN] for own in usable_capabilities({host: {} for host in hosts}, system).values()):
         faults.append(Fault(STEP_DOWN, "step-down", 0, for_s=1.0, targets="leader"))
     unsupported = {kind for host in hosts for kind in system.unsupported_faults(host)}
     timed, at_s = [], WARM_UP_S
@@ -189,7 +193,7 @@ def _check_final_reads(reads: Sequence[Op], acknowledged: set[int], hosts: Seque
 
 def check_commands(ops: Sequence[Op], system: System) -> Iterator[Finding]:
     """Whether a server restarts, steps down when asked, and leaves a state on disk that can be read."""
-    if (kill := _fault_op(ops, KILL, "start")) and kill.type == "ok":
+    if (kill := fault_op(ops, KILL, "start")) and kill.type == "ok":
         host = kill.value["hosts"][0]
         if _boot_s(ops) is None:
             message = f"{host} reported no state after it was killed and started again"
@@ -197,7 +201,7 @@ def check_commands(ops: Sequence[Op], system: System) -> Iterator[Finding]:
             yield Finding("Commands", "problem", "no-restart", "restart", message, remedy)
         else:
             yield Finding("Commands", "ok", "restarts", "restart", f"{host} came back after it was killed")
-    if request := _fault_op(ops, STEP_DOWN, "start"):
+    if request := fault_op(ops, STEP_DOWN, "start"):
         yield _check_step_down(ops, request)
     lifecycle = system.lifecycle()
     if any(op.f == "stored" for op in ops) or (
@@ -206,7 +210,7 @@ def check_commands(ops: Sequence[Op], system: System) -> Iterator[Finding]:
         yield _check_stored(ops, system.profile().epoch_word)
 
 
-def _fault_op(ops: Sequence[Op], fault: str, step: str, *, invoke: bool = False) -> Op | None:
+def fault_op(ops: Sequence[Op], fault: str, step: str, *, invoke: bool = False) -> Op | None:
     """The completion of a fault's step, or its invocation."""
     own = (op for op in ops if op.process == "nemesis" and (op.value["fault"], op.value["step"]) == (fault, step))
     return next((op for op in own if (op.type == "invoke") == invoke), None)
@@ -215,7 +219,7 @@ def _fault_op(ops: Sequence[Op], fault: str, step: str, *, invoke: bool = False)
 def _check_step_down(ops: Sequence[Op], request: Op) -> Finding:
     if not request.value.get("hosts"):
         return Finding("Commands", "note", "step-down-untried", "step_down", "not tried: there was no leader to ask")
-    host, asked = request.value["hosts"][0], _fault_op(ops, STEP_DOWN, "start", invoke=True) or request
+    host, asked = request.value["hosts"][0], fault_op(ops, STEP_DOWN, "start", invoke=True) or request
     if request.type != "ok":
         message = f"the command failed on {host}"
         return Finding("Commands", "problem", "step-down-fails", "step_down", message, quotes=(request.error or "",))
@@ -257,15 +261,15 @@ def check_times(ops: Sequence[Op], rounds: Sequence[Round], verdict: Verdict, pr
         if round_.fault in (KILL, CUT) and round_.without_leader_ms != 0:  # 0: it hit another group's leader
             yield _check_failover(round_, profile.detect_s)
     if (boot_s := _boot_s(ops)) is not None:
-        yield _against_bound("boot", boot_s, profile.boot_bound_s, "boot_s")
+        yield against_bound("boot", boot_s, profile.boot_bound_s, "boot_s")
     for result in verdict.results:
         if result.judged and (took_s := _measured_s(result)):
-            yield _against_bound(result.name, took_s, result.stats["bound_s"], "the bound")
+            yield against_bound(result.name, took_s, result.stats["bound_s"], "the bound")
 
 
 def _boot_s(ops: Sequence[Op]) -> float | None:
     """Seconds from the restart of the killed server to its first state; None if it reported none."""
-    restart = _fault_op(ops, KILL, "stop", invoke=True)
+    restart = fault_op(ops, KILL, "stop", invoke=True)
     if restart is None:
         return None
     states = (op for op in ops[restart.index :] if op.f == "state" and op.process in restart.value["hosts"])
@@ -301,7 +305,8 @@ def _check_failover(round_: Round, detect_s: float) -> Finding:
     return Finding("Times", "ok", "failover", subject, message)
 
 
-def _against_bound(subject: str, took_s: float, bound_s: float, name: str) -> Finding:
+def against_bound(subject: str, took_s: float, bound_s: float, name: str) -> Finding:
+    """A measured time beside its bound, which has this name."""
     message = f"{took_s:.1f} s; {name} is {bound_s:g} s"
     if took_s * MARGIN <= bound_s:
         return Finding("Times", "ok", "within-bound", subject, message)

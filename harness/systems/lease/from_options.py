@@ -87,6 +87,21 @@ def checked_store(options: CandidateOptions, folder: Path) -> str:
     return store
 
 
+def relative_to(folder: Path, written: Document) -> Document:
+    """The same file for this folder, with relative paths, so that it can go into a repository."""
+
+    def relative(path: str) -> str:
+        return os.path.relpath(path, folder.resolve())
+
+    def entries(table: str, key: str) -> Document:
+        return {name: own | {key: relative(own[key])} if key in own else own for name, own in written[table].items()}
+
+    tables = {
+        table: entries(table, key) for table, key in (("files", "from"), ("programs", "upload")) if table in written
+    }
+    return written | tables | {"store": notation.with_files(written["store"], relative)}
+
+
 def to_toml(written: Document) -> bytes:
     """The text of the file.  Raises UsageError."""
     heading = "# Candidates that compete for a lease. docs/leases.md describes every key.\n"

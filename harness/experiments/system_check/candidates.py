@@ -1,0 +1,90 @@
+"""What a short run shows about candidates for a lease.  It kills the one that acts, and waits until another does.
+
+One kill cannot test an election, so an unknown verdict is no problem here.  The check is about the description: whether
+the acts are seen, can be dated, and move to another candidate.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from onethrone.checker.history import Op
+from onethrone.checker.plural import plural
+from onethrone.checker.schema import LeaseTerms
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.experiments.system_check import trial
+from onethrone.harness.experiments.system_check.findings import Finding
+from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.systems.interface import Profile
+
+SPARSE_SHARE = 0.25
+"""Acts are sparse if more than this share of the lease lies between two."""
+
+
+def check_candidates(ops: Sequence[Op], outcome: RunOutcome, profile: Profile) -> Iterator[Finding]:
+    """Everything that the run shows."""
+    assert profile.lease
+    if outcome.failure:
+        message, *rest = map(str.strip, outcome.failure.splitlines())
+        quotes = tuple(line.removeprefix("| ") for line in rest if line.startswith("|"))
+        remedy = " ".join(line for line in rest if not line.startswith("|") and not line.endswith(":"))
+        yield Finding(
+            "Start", "problem", "ended-early" if trial.began(ops) else "no-start", "the run", message, remedy, quotes
+        )
+        return
+    for host in profile.candidates:
+        yield from _check_candidate(host, [op for op in ops if op.process == host], profile.lease)
+    yield _check_takeover(ops, profile.lease)
+    if profile.lease.assumed:
+        message = f"not stated, so the faults and the bounds assume {profile.lease.duration_s:g} s"
+        remedy = "Give its true duration with --lease-time, or as [lease] duration_s."
+        yield Finding("Times", "note", "lease-assumed", "the lease", message, remedy)
+    yield from _check_promises(outcome.verdict)
+
+
+def _check_candidate(host: str, ops: Sequence[Op], lease: LeaseTerms) -> Iterator[Finding]:
+    acts = [op.value for op in ops if op.f == "act"]
+    count = sum(1 + act.get("folded", 0) for act in acts)
+    parts = [plural(count, "act") if count else "waited, and never acted"]
+    if tokens := list(dict.fromkeys(act["token"] for act in acts if act.get("token") is not None)):
+        parts.append(f"the token {tokens[0]}" if len(tokens) == 1 else f"tokens from {tokens[0]} to {tokens[-1]}")
+    parts += [f"{n} {f.upper()}" for f in ("lead", "want") if (n := sum(op.f == f for op in ops))]
+    yield Finding("Candidates", "ok", "understood", host, ", ".join(parts))
+    if unreadable := next((op.value for op in ops if op.f == "unreadable"), None):
+        yield Finding("Candidates", "problem", "unreadable", host, unreadable["why"], quotes=(unreadable["line"],))
+    if exits := sum(op.f == "stopped" and not op.value.get("asked") for op in ops):
+        message = f"it exited by itself {plural(exits, 'time')}, and was started again"
+        yield Finding("Candidates", "note", "exits", host, message, "Look at its log, unless you expect that.")
+    paces_ns = [act["gap_ns"] if act.get("folded") else act.get("window_ns", 0) for act in acts[1:]]
+    if paces_ns and (pace_s := min(paces_ns) / 1e9) > SPARSE_SHARE * lease.duration_s:
+        remedy = "Act about five times a second, or short overlaps will go unnoticed."
+        yield Finding("Candidates", "note", "sparse-acts", host, f"its acts are {pace_s:.1f} s apart", remedy)
+
+
+def _check_takeover(ops: Sequence[Op], lease: LeaseTerms) -> Finding:
+    subject, kill = "takeover after a kill", trial.fault_op(ops, trial.KILL, "start")
+    if kill is None or kill.type != "ok":
+        return Finding("Times", "note", "failover-unmeasured", subject, "not measured: the kill did not take effect")
+    (killed, *_) = kill.value["hosts"]
+    successor = next((op for op in ops if op.f == "act" and op.time > kill.time and op.process != killed), None)
+    if successor is None and lease.probed:
+        message = "no other host acted: what the probe sees may outlive the candidate"
+        return Finding("Times", "note", "no-failover", subject, message)
+    if successor is None:
+        remedy = "Do the others compete for the same lock? Is the lease longer than you stated?"
+        return Finding("Times", "problem", "no-failover", subject, f"no other candidate followed {killed}", remedy)
+    return trial.against_bound(subject, (successor.time - kill.time) / 1e9, lease.takeover_s, "the bound")
+
+
+def _check_promises(verdict: Verdict) -> Iterator[Finding]:
+    for result in verdict.results:
+        if not result.judged:
+            yield Finding(
+                "Promises", "note", "not-claimed", result.name, f"not judged: {'; '.join(result.reasons[:1])}"
+            )
+        elif result.violations:
+            remedy = "Compare this with the logs: only the candidate that holds the lease may act."
+            message = f"broken: {result.violations[0].message}"
+            yield Finding("Promises", "problem", "broken", result.name, message, remedy)
+        else:
+            yield Finding("Promises", "ok", "not-broken", result.name, "judged, and not broken by one kill")
