@@ -147,6 +147,7 @@ class LeaseSystem:
             tolerance_s=lease.tolerance_s,
             strict=file.claims.get("mutual-exclusion") == "strict",
             assumed=lease.duration_s is None,
+            volatile=self.store.table.volatile,
             probed=bool(file.probe.command),
         )
         return terms, formula
