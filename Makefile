@@ -105,6 +105,7 @@ test-catalog: $(TOOLS) host-packages test-packages ## Each system of the catalog
 	$(PYTEST) -m catalog
 
 test-leases: $(TOOLS) host-packages test-packages ## Each store, and each example of an election through a lease (1 hour)
+	@tools/require etcdctl:etcd-client keepalived:keepalived
 	$(PYTEST) -m leases
 
 vms: $(TOOLS) host-packages test-packages ## Every kind of fault on virtual machines (40 minutes without KVM)
