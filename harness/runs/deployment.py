@@ -289,7 +289,7 @@ class Deployment:
             "env": self._environment(host) | command.env,
             "stdout": command.output,
             "stderr": command.output,
-            "clock": "monotonic" if has_faketime else None,
+            "clock": command.clock if has_faketime else None,
         }
         if isinstance(self._lifecycle, SupportsStoredState):
             server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in self._lifecycle.state_files(host)]

@@ -579,6 +579,7 @@ class Command:
         restart_s: Seconds after which it is started again when it exits by itself.  With None it stays down.
         reader: A program that reads the server's output from a terminal, and writes to `output` in its place.  No
             fault reaches it, and it lasts as long as the run.
+        clock: What a clock fault skews: `monotonic` for both of the server's clocks, or `wall` for that one alone.
     """
 
     argv: tuple[str, ...]
@@ -588,6 +589,7 @@ class Command:
     clck: tuple[str, int] | None = None
     restart_s: float | None = None
     reader: tuple[str, ...] = ()
+    clock: Literal["monotonic", "wall"] = "monotonic"
 
 
 class Lifecycle(Protocol):

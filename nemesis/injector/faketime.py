@@ -73,6 +73,7 @@ NO_SKEW = Skew(0, 0, 1.0)
 
 def replace_file(path: str, text: str) -> None:
     with open(path + ".new", "w", encoding="ascii") as stream:
+        os.fchmod(stream.fileno(), 0o644)  # the server may run as another user
         stream.write(text)
     os.rename(path + ".new", path)
 

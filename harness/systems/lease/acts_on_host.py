@@ -56,13 +56,13 @@ PULSE_NS = SECOND // 10
 BURST_GAP_NS = SECOND // 500
 """Lines that arrive closer together than this are one burst."""
 BURST_MAX_NS = SECOND // 10
-"""A buffer is emptied faster than this.  A longer burst is a fast loop, or a stall of the reader."""
+"""Maximum length of a burst.  One that the reader found later than this proves no buffering."""
 BURST_ACTS = 4
 """Minimum number of acts in a burst that looks like a buffer."""
 FIRST_BURST_ACTS = 50
 """Minimum number of acts in a burst that proves buffering alone, if there has never been a steady act."""
 QUIET_NS = SECOND // 2
-"""The silence after such a burst."""
+"""The silence after a buffer.  Lines that keep coming for longer than this are no buffer."""
 
 _ESCAPES = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[ -/]*[0-~])")
 _INTEGER = re.compile(r"-?[0-9]{1,100}|0[xX][0-9a-fA-F]{1,100}")
@@ -191,13 +191,21 @@ class Folder:
         self._emit(f=event.kind, **quote, **fields, since_ns=event.since_ns, until_ns=event.until_ns)
 
 
+class Suspicion:
+    """A large burst, and whatever follows it at once: a buffer may arrive in pieces."""
+
+    def __init__(self, first: Event) -> None:
+        self.first = self.last = first
+        self.acts = 0
+
+
 class Dater:
     """Turns the times at which lines appeared into the windows of their events (rules 1 to 3).
 
     Args:
         folder: Receives the events, a burst at a time.
         emit: Receives the record that output is buffered.
-        on_act: Called with the time of acts that are not suspected of having been buffered.
+        on_act: Called with the time of acts, once this host's output has been steady.
     """
 
     def __init__(self, folder: Folder, emit: Emit, on_act: Callable[[int], None]) -> None:
@@ -207,11 +215,7 @@ class Dater:
         self._burst: list[Event] = []
         self._floor_ns = 0
         """No later event happened before this time."""
-        self._suspect: tuple[int, Event] | None = None
-        """The number of acts in the latest burst and its last line, if it was large and nothing has followed it."""
-        self._after_large = False
-        self._large_ns = self._before_large_ns = 0
-        """The earliest times of the latest large burst, and of the one before it."""
+        self._suspicion: Suspicion | None = None
         self._isolated = 0
         """Number of large bursts in a row that were followed by silence."""
         self._was_steady = False
@@ -220,33 +224,32 @@ class Dater:
     def start(self, started_ns: int) -> None:
         """A new process prints from now on."""
         self.flush()
-        self._floor_ns, self._suspect, self._isolated = started_ns, None, 0
-        self._after_large = self._buffered = False
+        self._floor_ns, self._suspicion, self._isolated, self._buffered = started_ns, None, 0, False
 
     def add(self, event: Event) -> None:
         """The times of the event are those at which its line appeared."""
-        if self._burst and (
-            event.until_ns - self._burst[-1].until_ns > BURST_GAP_NS
-            or event.until_ns - self._burst[0].until_ns > BURST_MAX_NS
-        ):
-            self.flush()
-        if (
-            self._suspect is not None
-        ):  # no silence followed: a loop with several acts in a round, or one that catches up
-            self._mark_steady(self._before_large_ns, event.until_ns)
-            self._suspect, self._isolated = None, 0
+        if self._burst:
+            last_ns = self._burst[-1].until_ns
+            is_apart = event.since_ns >= last_ns and event.until_ns - last_ns > BURST_GAP_NS
+            if is_apart or event.until_ns - self._burst[0].until_ns > BURST_MAX_NS:
+                self.flush()
         self._burst.append(event)
 
     def tick(self, now_ns: int) -> None:
         """No line has arrived until now."""
         if self._burst and now_ns - self._burst[-1].until_ns > BURST_GAP_NS:
             self.flush()
-        if self._suspect is not None and now_ns - self._suspect[1].until_ns > QUIET_NS:
-            (acts, last), self._suspect = self._suspect, None
-            self._isolated += 1
-            if not self._buffered and (self._isolated > 1 or (acts >= FIRST_BURST_ACTS and not self._was_steady)):
-                self._buffered = True
-                self._emit(buffered=acts, line=last.line[:QUOTED_MAX])
+        suspicion = self._suspicion
+        if suspicion is None or self._burst or now_ns - suspicion.last.until_ns <= QUIET_NS:
+            return
+        self._suspicion = None
+        if suspicion.first.until_ns - suspicion.first.since_ns > BURST_MAX_NS:
+            return  # the reader was late
+        self._isolated += 1
+        is_proof = self._isolated > 1 or (suspicion.acts >= FIRST_BURST_ACTS and not self._was_steady)
+        if is_proof and not self._buffered:
+            self._buffered = True
+            self._emit(buffered=suspicion.acts, line=suspicion.last.line[:QUOTED_MAX])
 
     def flush(self) -> None:
         """Date the lines of the present burst."""
@@ -254,24 +257,29 @@ class Dater:
         if not burst:
             return
         acts = sum(event.kind == "act" for event in burst)
-        large = acts >= BURST_ACTS and burst[-1].until_ns - burst[0].since_ns < BURST_MAX_NS
-        # A buffer's last line may be cut in two, so what follows a large burst may be as old as the burst.
-        doubted = large or self._buffered or self._after_large
+        self._review(burst, acts)
+        trusted = self._suspicion is None and not self._buffered
         for event in burst:
-            self._date(event, alone=acts <= 1 and not doubted)
-        self._after_large = large
-        if large:
-            self._suspect = acts, burst[-1]
-            self._before_large_ns, self._large_ns = self._large_ns, burst[0].since_ns
-        elif acts:
-            self._isolated = 0
-            self._mark_steady(burst[0].since_ns, burst[-1].until_ns)
+            self._date(event, alone=trusted and acts <= 1)
+        if trusted and acts:
+            self._mark_steady(burst[0].since_ns)
+        if acts and self._was_steady and not self._buffered:
+            self._on_act(burst[-1].until_ns)
 
-    def _mark_steady(self, floor_ns: int, acted_ns: int) -> None:
+    def _review(self, burst: list[Event], acts: int) -> None:
+        """A suspicion ends if lines keep coming: the loop is fast, or has caught up after a pause."""
+        if self._suspicion is not None and burst[0].since_ns - self._suspicion.first.until_ns > QUIET_NS:
+            self._mark_steady(self._suspicion.first.since_ns)
+            self._suspicion = None
+        if self._suspicion is None and acts >= BURST_ACTS:
+            self._suspicion = Suspicion(burst[0])
+        if self._suspicion is not None:
+            self._suspicion.last = burst[-1]
+            self._suspicion.acts += acts
+
+    def _mark_steady(self, floor_ns: int) -> None:
         if not self._buffered:
-            self._floor_ns = max(self._floor_ns, floor_ns)
-            self._was_steady = True
-            self._on_act(acted_ns)
+            self._floor_ns, self._isolated, self._was_steady = max(self._floor_ns, floor_ns), 0, True
 
     def _date(self, event: Event, *, alone: bool) -> None:
         """A candidate prints `want` and `lead` before what they announce, and `act` after it."""

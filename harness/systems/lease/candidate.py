@@ -11,13 +11,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from onethrone.harness.systems.interface import Command, Node
-from onethrone.harness.systems.lease import acts, acts_on_host, candidate_on_host
+from onethrone.harness.systems.lease import acts, acts_on_host, candidate_on_host, clocks_on_host
 from onethrone.harness.systems.toml_system import commands_on_host
 from onethrone.harness.systems.toml_system.log import LOG
 from onethrone.nemesis.injector.processes import DEFAULT_STOP_S
 
 CONFIGURATION = "commands.json"
-_PROGRAMS = (candidate_on_host, acts_on_host, commands_on_host)
+_PROGRAMS = (candidate_on_host, acts_on_host, clocks_on_host, commands_on_host)
 
 
 @dataclass(frozen=True)
@@ -86,7 +86,12 @@ class Candidate:
         directory = self._directory
         program = ("python3", "-B", f"{directory}/candidate_on_host.py", f"{directory}/{CONFIGURATION}")
         return Command(
-            (*program, "run"), directory, f"{directory}/{LOG}", restart_s=self.spec.restart_s, reader=(*program, "read")
+            (*program, "run"),
+            directory,
+            f"{directory}/{LOG}",
+            restart_s=self.spec.restart_s,
+            reader=(*program, "read"),
+            clock="wall",
         )
 
     def logs(self) -> tuple[str, ...]:
@@ -96,7 +101,8 @@ class Candidate:
         return acts.CandidateLogParser(self.spec.patterns.get("error", ()), probed=bool(self.spec.probe))
 
     def unsupported_faults(self) -> Mapping[str, str]:
-        return {"clock": "the clock of a candidate cannot be skewed"}
+        """None.  Whether its clock can be skewed shows only once it runs (`clocks_on_host`)."""
+        return {}
 
 
 def _text(content: str | bytes) -> str:

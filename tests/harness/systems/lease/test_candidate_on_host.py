@@ -24,7 +24,7 @@ _NUMBERS = itertools.count()
 class Running:
     """A candidate that the injector of n1 has started."""
 
-    def __init__(self, hosts: Ensemble, start: str, clock: str | None = None, **fields: Any) -> None:
+    def __init__(self, hosts: Ensemble, start: str, skewed: bool = False, **fields: Any) -> None:
         self.hosts = hosts
         self.directory = f"/var/tmp/candidate{next(_NUMBERS)}"
         self.candidate = Candidate(CandidateSpec(start, lease_s=1, **fields), Node("n1", 1, "", self.directory))
@@ -35,7 +35,8 @@ class Running:
         hosts.seen.lines.clear()
         hosts.seen.events.clear()
         hosts.injectors["n1"].tail(self.directory, command.output)
-        server = {"argv": command.argv, "reader": command.reader, "restart_s": command.restart_s, "clock": clock}
+        server: dict[str, Any] = {"argv": command.argv, "reader": command.reader, "restart_s": command.restart_s}
+        server["clock"] = command.clock if skewed else None
         hosts.ask("n1", "start", server=server | {"stdout": command.output, "stderr": command.output})
 
     @property
@@ -202,9 +203,16 @@ def test_patterns_read_a_log_file_across_its_rotation(hosts: Ensemble) -> None:
     assert [lead.fields for lead in run.ops("lead")] == [{"token": 3}]
 
 
-def test_a_pipe_that_buffers_is_refused(hosts: Ensemble) -> None:
-    script = "import time\nwhile 1: print('ACT', 10**18, ' ' * 40, flush=True); time.sleep(0.012)"
-    run = Running(hosts, f"{python(script)} | grep ACT | cat")
+@pytest.mark.parametrize(
+    "start",
+    [
+        python("import time\nwhile 1: print('ACT', ' ' * 60, flush=True); time.sleep(0.012)") + " | grep ACT | cat",
+        python("import os, time\nwhile 1: os.write(1, b'ACT\\n' * 16384); time.sleep(5)"),
+    ],
+    ids=["pipe", "large buffer"],
+)
+def test_buffered_output_is_refused(hosts: Ensemble, start: str) -> None:
+    run = Running(hosts, start)
     (problem,) = wait_for(run.unreadable, "the refusal")
     assert "buffered" in problem.why
     assert "flush" in problem.remedy
@@ -219,6 +227,40 @@ def test_a_loop_without_a_pause_is_not_refused_and_its_windows_stay_short(hosts:
     run.end()
     assert run.unreadable() == []
     assert earliest_ns(run.ops()[-1]) > first_ns
+
+
+def test_a_clock_fault_skews_the_candidate_but_not_the_dates_of_its_acts(hosts: Ensemble) -> None:
+    """Its token is how many minutes its wall clock has gained.  libfaketime must break neither way of waiting."""
+    script = """import threading, time
+lead = time.time() - time.monotonic()
+while 1:
+    time.sleep(0.01), threading.Event().wait(0.01)
+    print("ACT", round((time.time() - time.monotonic() - lead) / 60))"""
+    hosts.sh("n1", f"chmod 755 {DIRECTORY}")
+    run = Running(hosts, python(script), skewed=True)
+    run.await_acts()
+    hosts.ask("n1", "clock", fault="f1", change="jump", offset_ms=120_000)
+    wait_for(lambda: run.ops()[-1].fields["token"] == 2, "it sees the jump")
+    hosts.ask("n1", "undo", fault="f1")
+    wait_for(lambda: run.ops()[-1].fields["token"] == 0, "its clock is right again")
+    run.end()
+    assert (run.ops()[-1].at.host_ns or 0) - earliest_ns(run.ops()[0]) < 60_000 * MS
+    assert run.unreadable() == []
+    assert hosts.sh("n1", "ls -A /dev/shm") == ""
+
+
+@pytest.mark.parametrize(
+    ("start", "why"),
+    [
+        ("env -u LD_PRELOAD sleep 4712", "sleep has not loaded libfaketime"),
+        ("cp /bin/sleep app; printf '\\377 Go buildinf:' >> app; ./app 4712", "app is a Go program"),
+    ],
+)
+def test_a_clock_that_a_skew_would_not_reach_is_refused(hosts: Ensemble, start: str, why: str) -> None:
+    run = Running(hosts, f"({start}) & sleep 0.3; {ACTS}", skewed=True)
+    (problem,) = wait_for(run.unreadable, "the refusal")
+    assert why in problem.why
+    assert problem.remedy
 
 
 @pytest.mark.parametrize("victim", ["injector", "reader"])
