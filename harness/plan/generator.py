@@ -81,7 +81,8 @@ def draw_for_lease(
         ]
 
     stores, candidates = run_op.voters, run_op.candidates
-    roles = lease_storm.Roles(len(stores), len(candidates), kinds_of(stores), kinds_of(candidates))
+    of_candidates = [kind for kind in kinds_of(candidates) if kinds or kind not in lease_storm.ON_REQUEST]
+    roles = lease_storm.Roles(len(stores), len(candidates), kinds_of(stores), of_candidates)
     lease_s = run_op.lease.duration_s
     return lease_storm.draw(
         run["seed"], roles, lease_s, duration_s, triggers=triggers, events=tuple(events), cut_shape=cut_shape

@@ -119,7 +119,7 @@ def test_buffered_acts_lie_in_their_windows(flush_ms: int, cut_line: bool) -> No
     """A hundred acts a second.  Each token is its act's true time.  A buffer's last line may wait for the next one."""
     reader = Reader()
     late_ms = 10 * cut_line
-    for at_ms in range(1000 + flush_ms, 1000 + 6 * flush_ms, flush_ms):
+    for at_ms in range(1000 + flush_ms, 2000 + 4 * flush_ms, flush_ms):
         reader.wait(at_ms)
         for token in range(at_ms - flush_ms + 10 - late_ms, at_ms + 10 - late_ms, 10):
             reader.dater.add(Event("act", reader.now_ms * MS, at_ms * MS, token))

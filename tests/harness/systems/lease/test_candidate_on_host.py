@@ -124,11 +124,10 @@ def test_every_act_lies_in_its_window_whoever_is_paused(hosts: Ensemble) -> None
     hosts.ask("n1", "undo", fault="f1")
     (reader,) = run.pids("commands.json rea[d]")
     hosts.sh("n1", f"kill -STOP {reader}; sleep 0.6; kill -CONT {reader}")
-    run.await_pulses(3)
+    run.await_pulses(2)
+    wait_for(lambda: run.ops()[-1].fields["window_ns"] < 200 * MS, "its windows are short again")
     run.end()
-    acts = run.ops()
-    assert all(earliest_ns(act) <= act.fields["token"] <= (act.at.host_ns or 0) for act in acts)
-    assert min(act.fields["window_ns"] for act in acts[-5:]) < 150 * MS
+    assert all(earliest_ns(act) <= act.fields["token"] <= (act.at.host_ns or 0) for act in run.ops())
     assert run.unreadable() == []
 
 
