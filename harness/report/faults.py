@@ -36,7 +36,8 @@ def cut_off(fault: InjectedFault) -> str:
     smaller = fault.links.get(larger[0], [])
     if links != {link for a in smaller for b in larger for link in ((a, b), (b, a))}:
         return ""
-    return f"{join_names(smaller)} {'is' if len(smaller) == 1 else 'are'} cut off from {join_names(larger)}"
+    verb = "refused by" if fault.kind == "refuse" else "cut off from"
+    return f"{join_names(smaller)} {'is' if len(smaller) == 1 else 'are'} {verb} {join_names(larger)}"
 
 
 def fault_name(fault: InjectedFault) -> str:

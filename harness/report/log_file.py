@@ -32,6 +32,8 @@ class LogFile:
         self.host = host
         self.name = name
         self.path = f"{host}/{name}"
+        self.is_candidate = False
+        """Whether its host competes for a lease, so that it has the harness's records of acts."""
         self._location = folder / self.path
         self.offsets = array("q", [0])
         """Where each line begins, and then where the last one ends."""

@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 from onethrone.checker.history import Op
 from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.candidate_log import in_words
 from onethrone.harness.report.formatting import as_dict, thousands, visible
 from onethrone.harness.report.log_file import ERROR, LogFile
 from onethrone.harness.report.log_matching import Matcher, ServerOp, server_op
@@ -150,6 +151,7 @@ class ServerLogs:
         for host, name in names:
             try:
                 file = LogFile(folder, host, name, LINES_MAX // len(names), BYTES_MAX // len(names))
+                file.is_candidate = host in timeline.candidates
                 if len(file) and not (name == _EVENTS and self._has_lines_for_its_ops(host)):
                     evidence[file] = self._add(file, batches.get((host, name), []), wall_offsets.get(host), timeline)
             except OSError as error:
@@ -239,6 +241,7 @@ def lines_of(file: LogFile, rows: Sequence[int]) -> Iterator[LogLine]:
     with contextlib.suppress(OSError):
         for row, data in zip(rows, file.read(rows), strict=True):
             text = _COLOR.sub("", data.decode(errors="backslashreplace"))
+            text = in_words(text) if file.is_candidate else text
             shown, message = (_shown(part, file.size_of(row)) for part in (text, log_layout.message(text)))
             level = LEVELS[file.levels[row]]
             yield LogLine(host, path, row + 1, file.times[row], bool(file.estimated[row]), level, shown, message)
