@@ -27,15 +27,24 @@ def style(fault: InjectedFault) -> str:
     return next((_STYLES[name] for effect in fault.effects for name in effect if name in _STYLES), "other")
 
 
-def cut_off(fault: InjectedFault) -> str:
-    """`n3 is cut off from n1 and n2`, if the fault cuts all links between two sides and no others; else empty."""
+def sides(fault: InjectedFault) -> tuple[list[str], list[str]] | None:
+    """Who is cut off, and from whom, if the fault cuts all links between two sides and no others."""
     links = {(host, peer) for host, peers in fault.links.items() for peer in peers}
     if style(fault) != "cut" or not links:
-        return ""
+        return None
     larger = max(fault.links.values(), key=len)
     smaller = fault.links.get(larger[0], [])
     if links != {link for a in smaller for b in larger for link in ((a, b), (b, a))}:
+        return None
+    is_reversed = fault.shape == "from-store" and sorted(larger) == sorted(fault.targets)
+    return (larger, smaller) if is_reversed else (smaller, larger)
+
+
+def cut_off(fault: InjectedFault) -> str:
+    """`n3 is cut off from n1 and n2`, if the fault has two sides; else empty."""
+    if (both := sides(fault)) is None:
         return ""
+    smaller, larger = both
     verb = "refused by" if fault.kind == "refuse" else "cut off from"
     return f"{join_names(smaller)} {'is' if len(smaller) == 1 else 'are'} {verb} {join_names(larger)}"
 

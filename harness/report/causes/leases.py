@@ -146,7 +146,9 @@ def takeover_cause(timeline: Timeline, takeover: Takeover) -> Cause:
         if takeover.gap_ns > 0
         else _takeover_line(old, new, obstacle),
         obstacle_line(timeline, obstacle, loss.inferred),
-        StoryLine(old.until, f"{old.host} acts for the last time{later}", last.last_op, old.host),
+        StoryLine(old.until, f"{old.host} acts for the last time{later}", last.last_op, old.host)
+        if later or obstacle is None
+        else None,
         _end_line(obstacle, new.since) if obstacle and obstacle.effect == "store" else None,
     ]
     since = min(old.until, obstacle.since if obstacle else old.until, new.since)

@@ -10,7 +10,7 @@ from onethrone.harness.common.timeline import InjectedFault, Leadership, Transit
 from onethrone.harness.report.causes.record import SLACK_NS, Group, Hit, Setback
 from onethrone.harness.report.election_text import describe_leadership
 from onethrone.harness.report.fault_index import is_graceful
-from onethrone.harness.report.faults import cut_off, fault_name, fault_noun, style
+from onethrone.harness.report.faults import cut_off, fault_name, fault_noun, sides, style
 from onethrone.harness.report.formatting import duration, truncate
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.formatting import join_names
@@ -80,7 +80,7 @@ def subjects(fault: InjectedFault) -> list[str]:
         return []
     if not fault.links:
         return sorted(_targets(fault))
-    return sorted(fault.links[max(fault.links.values(), key=len)[0]]) if cut_off(fault) else []
+    return sorted(both[0]) if (both := sides(fault)) else []
 
 
 def fault_line(hit: Hit | None, hosts: Sequence[str] = (), outcome: str = "") -> StoryLine | None:

@@ -4,7 +4,7 @@ import { BAR, THIN, ctx, drawLabel, size } from './canvas.js';
 import { POSSIBLY, colors, pixels } from './colors.js';
 import { used } from './legend.js';
 import { LINES, drawRow, flushPicture, picture } from './picture.js';
-import { run } from './run.js';
+import { PAUSED, run, stateOf } from './run.js';
 import { selection, view, xOf } from './view.js';
 
 const LINE = 3;
@@ -56,7 +56,7 @@ const drawPauses = (lane) => {
   ctx.fillStyle = colors.stripes;
   ctx.globalAlpha = 0.35;
   for (const { style, t } of lane.faults) {
-    if (style !== 'paused') continue;
+    if (style !== 'paused' || stateOf(lane, (t[1] + t[2]) / 2).role === PAUSED) continue; // its bar says so
     const x0 = Math.max(xOf(t[1]), size.gutter);
     const x1 = Math.min(xOf(t[2]), size.width);
     if (x1 - x0 <= THIN) continue;
