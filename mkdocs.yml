@@ -45,6 +45,7 @@ nav:
       - running.md
       - writing-a-system.md
       - system-files.md
+      - leases.md
       - python-plug-ins.md
       - hosts.md
       - your-cluster.md

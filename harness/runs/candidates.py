@@ -4,7 +4,7 @@ The rules:
 
 1.  The candidates start together, once the store serves.  The run begins when one acts and the others have lined up.
 2.  Nobody is accused before the first act.  Without one, we cannot tell a broken election from a wrong command.
-3.  The wait ends early when it is hopeless: every candidate keeps exiting, or one prints ACT in the wrong way.
+3.  The wait ends early when it is hopeless: every candidate keeps exiting, or just one prints ACT in the wrong way.
 4.  Candidates that all act at once are not refused.  That is a violation, and the checker reports it.
 """
 
@@ -14,7 +14,6 @@ import re
 import time
 from collections.abc import Mapping, Sequence
 
-from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import programs
@@ -55,7 +54,8 @@ def await_first_act(deployment: Deployment, monitor: ClusterMonitor, profile: Pr
     while not monitor.wait(lambda _: bool(monitor.acting()) or is_refused(monitor) or keep_exiting(), LOOK_EVERY_S):
         output = {host: deployment.output(host) for host in hosts}
         is_late = time.monotonic() - started >= profile.first_act_s
-        if (is_late or (profile.prints_acts and _near_miss(output))) and not monitor.acting():
+        is_hopeless = profile.prints_acts and len(_near_misses(output)) == 1  # if all do, it may be "waiting to ACT"
+        if (is_late or is_hopeless) and not monitor.acting():
             raise _silence(output, profile, logs)
     if not (monitor.acting() or is_refused(monitor)):
         raise _exits({host: deployment.output(host) for host in hosts}, monitor, logs)
@@ -65,9 +65,9 @@ def await_first_act(deployment: Deployment, monitor: ClusterMonitor, profile: Pr
         raise NoAct(refusal.message, where=refusal.where, remedy=f"{refusal.remedy}\n  {_LOGS.format(logs)}")
 
 
-def _near_miss(output: Mapping[str, Sequence[str]]) -> str:
-    """A host that has printed several lines which resemble ACT, or ""."""
-    return next((host for host, lines in output.items() if sum(map(_resembles_act, lines)) >= NEAR_MISSES), "")
+def _near_misses(output: Mapping[str, Sequence[str]]) -> list[str]:
+    """The hosts that have printed several lines which resemble ACT."""
+    return [host for host, lines in output.items() if sum(map(_resembles_act, lines)) >= NEAR_MISSES]
 
 
 def _resembles_act(line: str) -> bool:
@@ -90,7 +90,7 @@ def _exits(output: Mapping[str, Sequence[str]], monitor: ClusterMonitor, logs: s
 
 
 def _silence(output: Mapping[str, Sequence[str]], profile: Profile, logs: str) -> NoAct:
-    if profile.prints_acts and (host := _near_miss(output)):
+    if profile.prints_acts and (host := next(iter(_near_misses(output)), "")):
         remedy = (
             f"{_CONTRACT}\n  Nothing else may be on that line. Or describe your line with [patterns] act in a file."
         )
@@ -108,7 +108,8 @@ def _silence(output: Mapping[str, Sequence[str]], profile: Profile, logs: str) -
 
 
 def _error(problem: str, host: str, lines: Sequence[str], remedy: str, logs: str) -> NoAct:
-    quoted = [f"  | {printable(line)}" for line in lines[-QUOTED_LINES:]]
-    heading = f"The last {plural(len(quoted), 'line')} of {host}:" if quoted else "The candidates printed nothing."
+    last = list(dict.fromkeys(reversed(lines)))[:QUOTED_LINES]  # each life of a process repeats them
+    quoted = [f"  | {printable(line)}" for line in reversed(last)]
+    heading = f"The end of the output of {host}:" if quoted else "The candidates printed nothing."
     remedy = f"{remedy}\n  {_LOGS.format(logs)}"
     return NoAct("\n".join([problem, heading, *quoted]), remedy=remedy)
