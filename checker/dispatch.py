@@ -25,6 +25,7 @@ from onethrone.checker import inconclusive
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process, ReorderBuffer
 from onethrone.checker.intervals import FOREVER
+from onethrone.checker.leases.record import LeaseRecord
 from onethrone.checker.majority import VoterSet
 from onethrone.checker.parsing import FastParser, check_process, parse_value
 from onethrone.checker.promises.convergence import Convergence
@@ -109,6 +110,8 @@ class Dispatcher:
         self.facts = inconclusive.RunFacts()
         self.durability: Durability | None = None
         """The promise about clients, which all groups share."""
+        self.lease_record: LeaseRecord | None = None
+        """In a run with a lease, what takes the place of `PROMISES`."""
         self._read_log = ReadLog()
         self.by_group: dict[str | None, GroupDispatcher] = {}
         """By group name.  None is the only group of a run without groups; otherwise it has what all groups share."""
@@ -231,7 +234,12 @@ class Dispatcher:
     def _start_run(self, run: RunOp) -> None:
         self.run, self._fast_parser = run, FastParser(run)
         self.cluster = cluster = ClusterState(run, self.horizon)
-        promises = [promise(cluster) for promise in self._promise_types]
+        promises: list[Promise]
+        if run.lease is not None and self._promise_types is PROMISES:
+            self.lease_record = LeaseRecord(cluster)
+            promises = [Durability(cluster), self.lease_record]
+        else:
+            promises = [promise(cluster) for promise in self._promise_types]
         self.durability = next(promise for promise in promises if isinstance(promise, Durability))
         self._read_log = self.durability.read_log
         reads = LinearizableReads(self.durability, self.facts)

@@ -124,6 +124,11 @@ class Effects:
         row = (1 << n) - 1 << self.position[host] * n
         return sum(self.on_host(kind, host) for kind in ON_HOSTS) | sum(row << self.first[kind] for kind in ON_LINKS)
 
+    def of_kind(self, kind: str, effects: int) -> int:
+        """Returns the effects of one kind, shifted to the lowest bits.  For a kind on hosts that is a set of hosts."""
+        width = len(self.hosts) ** (2 if kind in ON_LINKS else 1)
+        return effects >> self.first[kind] & (1 << width) - 1
+
     def paused(self, effects: int) -> int:
         """Returns the set of hosts that these effects pause."""
         return effects >> self.first["paused"] & self.downs

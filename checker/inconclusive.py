@@ -47,6 +47,7 @@ GIVE_UP_S = 10
 """Seconds that a run needs to give up on a host, beyond two leases."""
 
 NO_FAULT = "no fault was verified"
+DISK_LIED = Reason("disk-lied", "an injected disk fault lost synced data")
 
 NEEDS_COMPLETE_REPORTS = ("convergence", "stepping-down", "evidence")
 """Promises whose violations rest on the absence of a report."""
@@ -230,11 +231,7 @@ def withdraw(
 
 def withdraw_after_lost_sync(result: Result, facts: RunFacts) -> None:
     """Withdraws, in place, the violations that a disk may have caused by losing synced data."""
-    excused = [
-        withdrawn(v, Reason("disk-lied", "an injected disk fault lost synced data"))
-        for v in result.violations
-        if facts.excuses(v)
-    ]
+    excused = [withdrawn(v, DISK_LIED) for v in result.violations if facts.excuses(v)]
     if excused:
         result.violations = [violation for violation in result.violations if not facts.excuses(violation)]
         result.unknown, result.more_violations = result.unknown + excused, 0

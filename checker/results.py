@@ -150,6 +150,12 @@ class Violations:
             violation.numbers = {name: number for name, number in numbers.items() if number is not None}
             self.listed.append(violation)
 
+    def append(self, violation: Violation) -> None:
+        """Records a violation that the caller has built."""
+        self.count += 1
+        if len(self.listed) < VIOLATIONS_MAX:
+            self.listed.append(violation)
+
     def result(self, stats: dict[str, Any], reasons: list[Reason] | None = None, untested: str = "") -> Result:
         """Builds the promise's result.
 

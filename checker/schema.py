@@ -104,6 +104,31 @@ class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
     volatile: bool = False
     """Whether the store forgets its locks when one of its servers restarts."""
 
+    @property
+    def duration_ns(self) -> int:
+        """`duration_s` in nanoseconds."""
+        return round(self.duration_s * 1e9)
+
+    @property
+    def takeover_ns(self) -> int:
+        """`takeover_s` in nanoseconds."""
+        return round(self.takeover_s * 1e9)
+
+    @property
+    def grace_ns(self) -> int:
+        """`grace_s` in nanoseconds."""
+        return round(self.grace_s * 1e9)
+
+    @property
+    def tolerance_ns(self) -> int:
+        """`tolerance_s` in nanoseconds."""
+        return round(self.tolerance_s * 1e9)
+
+    @property
+    def pace_ns(self) -> int:
+        """The longest time between two acts that is no silence."""
+        return min(self.duration_ns // 4, 10**9)
+
 
 class RunOp(msgspec.Struct, dict=True):
     """The value of `run`, the first op: the ensemble and its bounds (docs/history.md, "run")."""

@@ -8,13 +8,14 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.catalog import MEASURED_ONLY, OPT_IN, PROMISE_NAMES
+from onethrone.checker.catalog import MEASURED_ONLY, OPT_IN
 from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.damage import damage_of, missing_writes, worst_first
+from onethrone.checker.damage import damage_of, describe_overlap, missing_writes, worst_first
 from onethrone.checker.history import History
 from onethrone.checker.inconclusive import RunFacts
+from onethrone.checker.leases.excuses import EXCUSES
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Reason, Result, Valid, seconds
+from onethrone.checker.results import Reason, Result, Valid, Violation, format_age, seconds
 from onethrone.checker.schema import UNSORTED_REPORTS, Bound
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 
@@ -66,6 +67,27 @@ STAT_LABELS = {
         "without_leader_s": "of that, without a leader",
         "longest_without_leader_s": "longest time without a leader",
     },
+    "mutual-exclusion": {
+        "longest_overlap_s": "longest overlap",
+        "limits": "overlaps that no lease can prevent",
+        "longest_limit_s": "the longest of those",
+    },
+    "fencing-tokens": {"fenced_acts": "late acts that a fence would refuse"},
+    "lease-expiry": {
+        "leaders_cut_off": "leaders cut off for longer than the lease",
+        "longest_late_s": "longest time acting after the expiry",
+    },
+    "takeover": {
+        "bound_s": "time bound",
+        "takeover_times_s": "time without a leader before each",
+        "longest_wait_s": "longest wait that was judged",
+        "longest_leaderless_s": "longest time without a leader",
+        "led_s": "time with a leader",
+        "waiting_s": "time waiting for a takeover",
+        "faulted_s": "time in which faults allowed none",
+        "excused_s": "time in which faults were changing",
+        "unobserved_s": "time waiting for the store",
+    },
 }
 """Labels for those keys of a promise's `Result.stats` that do not explain themselves."""
 
@@ -83,11 +105,11 @@ class LongestTimes(msgspec.Struct, frozen=True):
 
     @classmethod
     def of(cls, results: Collection[Result]) -> LongestTimes:
-        """Reads the times from the results of `convergence` and `durability`."""
+        """Reads the times from the results of `convergence` or `takeover`, and of `durability`."""
         judged = {result.name: result.stats for result in results if result.judged}
         measured = {result.name: result.stats for result in results}
         return cls(
-            measured.get("convergence", {}).get("longest_leaderless_s", 0.0),
+            measured.get("convergence", measured.get("takeover", {})).get("longest_leaderless_s", 0.0),
             judged.get("convergence", {}).get("longest_without_leader_s"),
             measured.get("durability", {}).get("longest_without_write_s"),
         )
@@ -137,6 +159,7 @@ def summarize(
     reasons: Sequence[Reason],
     facts: RunFacts,
     words: Vocabulary = ZAB,
+    limits: Sequence[Violation] = (),
 ) -> Summary:
     """Puts the verdict into sentences.
 
@@ -147,7 +170,9 @@ def summarize(
         reasons: Why the verdict is unknown; not empty if it is.
         facts: The run's faults.
         words: The system's own words.
+        limits: The overlaps that no lease could have prevented.
     """
+    has_lease = "takeover" in results
     unclaimed = _broken_unclaimed(results)
     if valid is False:
         head = _summarize_invalid(list(results.values()), words)
@@ -155,12 +180,16 @@ def summarize(
         more = f" (and {plural(len(reasons) - 1, 'more reason')})" if len(reasons) > 1 else ""
         head = _one_part(f"Unknown: {reasons[0].message}{more}.")
     else:
-        head = _summarize_valid(
-            "The claimed promises held" if unclaimed else "Valid", _describe_held(results, words), unjudged, facts
-        )
+        held = _describe_lease_held(results) if has_lease else _describe_held(results, words)
+        opening = "The claimed promises held" if unclaimed else "Valid"
+        head = _summarize_valid(opening, held, [name for name in results if name in unjudged], facts)
     untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
     longest = LongestTimes.of(results.values()).sentence
-    parts = [longest, _describe_reads(results["linearizable-reads"], words), untested and f"Not tested: {untested}."]
+    if has_lease:
+        parts = [_describe_limits(results, limits), _describe_expiry(results["lease-expiry"]), longest]
+    else:
+        parts = [longest, _describe_reads(results["linearizable-reads"], words)]
+    parts.append(untested and f"Not tested: {untested}.")
     if unclaimed:
         broken = f"{join_with_and([result.name for result in unclaimed])} broke (not claimed by the system)"
         first = f"{unclaimed[0].violations[0].message}."
@@ -196,11 +225,12 @@ def _broken_unclaimed(results: Mapping[str, Result]) -> list[Result]:
     """The promises that were seen broken and are not judged.
 
     A system that does not claim `evidence` shows none, and one that does not claim `convergence` may report no
-    followers.  Neither is broken by that alone.
+    followers.  Neither is broken by that alone.  Many leaders are meant to go on without their store, so the same holds
+    for `lease-expiry`.
     """
-    times = results["convergence"].stats
+    times = results["convergence"].stats if "convergence" in results else {}
     had_leaders = times.get("longest_leaderless_s", 0) <= times.get("bound_s", 0)
-    ignored = ("evidence", "convergence") if had_leaders else ("evidence",)
+    ignored = ("evidence", "convergence", "lease-expiry") if had_leaders else ("evidence",)
     return [r for r in results.values() if not r.judged and r.valid is False and r.name not in ignored]
 
 
@@ -216,6 +246,55 @@ def _describe_held(results: Mapping[str, Result], words: Vocabulary) -> list[str
     if results["durability"].judged:
         phrases.append(f"none of {plural(results['durability'].stats['acknowledged'], 'acknowledged value')} was lost")
     return phrases
+
+
+def _describe_lease_held(results: Mapping[str, Result]) -> list[str]:
+    """Returns a phrase for each promise of a lease that held."""
+    held = {name: result.stats for name, result in results.items() if result.status == "valid"}
+    phrases = []
+    if stats := held.get("mutual-exclusion"):
+        tenures = plural(stats["tenures"], "tenure")
+        if "limits" in stats:
+            phrases.append(f"{tenures} overlapped only where no lease can prevent it")
+        elif stats["overlaps"]:
+            phrases.append(f"{tenures} overlapped only within the tolerance")
+        else:
+            phrases.append(f"no two candidates acted at once in {tenures}")
+    if stats := held.get("takeover"):
+        phrases.append(f"no takeover took more than {stats['bound_s']} s once it was possible")
+    if stats := held.get("fencing-tokens"):
+        phrases.append(f"each of {plural(stats['tokens'], 'fencing token')} had one holder")
+    if "lease-expiry" in held:
+        phrases.append("no leader that was cut off outlasted its lease")
+    return phrases
+
+
+def _describe_limits(results: Mapping[str, Result], limits: Sequence[Violation]) -> str:
+    """Sentences on the overlaps that no lease could have prevented, with what to do about them; or nothing."""
+    if not limits:
+        return ""
+    longest = max(limits, key=lambda limit: limit.numbers["overlap_s"])
+    count, tokens = results["mutual-exclusion"].stats["limits"], results["fencing-tokens"]
+    fenced = tokens.stats.get("fenced_acts") if tokens.valid is True else None
+    advice = (
+        f"Check the fencing token where the work lands: that would have refused {plural(fenced, 'late act')}."
+        if fenced
+        else "If that can do harm, fence: make the resource refuse work from an old leader."
+    )
+    return (
+        f"A limit of leases: {join_with_and(longest.servers)} both acted "
+        f"{describe_overlap(longest.numbers['overlap_s'])} after {EXCUSES[longest.excuse or 'stalled']}"
+        f"{f' (one of {count} such overlaps)' if count > 1 else ''}. {advice}"
+    )
+
+
+def _describe_expiry(result: Result) -> str:
+    """A sentence on acts after the lease's expiry, if they are no violation; or nothing."""
+    if result.judged or not result.violations:
+        return ""
+    latest = max(result.violations, key=lambda violation: violation.numbers["late_s"])
+    late = format_age(latest.numbers["late_s"])
+    return f"{latest.servers[0]} acted {late} after its lease had expired (lease-expiry is not claimed)."
 
 
 def _describe_reads(result: Result, words: Vocabulary) -> str:
@@ -236,7 +315,7 @@ def _describe_reads(result: Result, words: Vocabulary) -> str:
 
 
 def _unjudged(unjudged: Sequence[str]) -> str:
-    names = [name for name in PROMISE_NAMES if name in unjudged and name not in (*MEASURED_ONLY, *OPT_IN)]
+    names = [name for name in unjudged if name not in (*MEASURED_ONLY, *OPT_IN)]
     return f" (not judged: {', '.join(names)})" if names else ""
 
 

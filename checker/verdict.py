@@ -21,6 +21,7 @@ from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.fast_decoder import FastDecoder
 from onethrone.checker.group_results import combine
 from onethrone.checker.history import History, HistoryError, Op, read
+from onethrone.checker.leases import judge as leases
 from onethrone.checker.promises.convergence import Convergence
 from onethrone.checker.promises.stepping_down import SteppingDown
 from onethrone.checker.reported_errors import ReportedError
@@ -177,14 +178,10 @@ def _cross_check(dispatcher: Dispatcher, ops: Iterable[Op]) -> None:
 
 
 def _finish_promises(
-    dispatcher: Dispatcher, run: RunOp, lines_missing: int
-) -> tuple[dict[str | None, dict[str, Result]], list[Reason]]:
-    """Returns the results by group and promise, less the violations that are in doubt, and the reasons for doubt."""
+    dispatcher: Dispatcher, run: RunOp, gaps: dict[str, Reason], hindered: dict[str, Reason]
+) -> dict[str | None, dict[str, Result]]:
+    """Returns the results by group and promise, less the violations that are in doubt."""
     facts, late = dispatcher.facts, dispatcher.order.late
-    gaps, reasons = inconclusive.missing_events(
-        run, facts.end, lines_missing, late, dispatcher.unreadable, dispatcher.why_unreadable
-    )
-    hindered = inconclusive.hindered_hosts(run, facts.end)
     by_group: dict[str | None, dict[str, Result]] = {}
     for name, group in dispatcher.by_group.items():
         by_group[name] = results = {promise.name: promise.finish() for promise in group.promises}
@@ -194,7 +191,7 @@ def _finish_promises(
             inconclusive.withdraw_after_lost_sync(result, facts)
             if not (run.standing_leader or result.judged) and result.name in LIVENESS:
                 results[result.name] = Result(result.name, True, judged=False)
-    return by_group, [*reasons, *hindered.values()]
+    return by_group
 
 
 def _reasons_of(results: list[Result]) -> list[Reason]:
@@ -224,18 +221,28 @@ def build_verdict(dispatcher: Dispatcher, history: History, second_pass: Iterabl
     if run.complete_reports is False:
         _cross_check(dispatcher, second_pass)
     cluster.lines_missing = history.missing
-    by_group, reasons = _finish_promises(dispatcher, run, history.missing)
-    results = by_group[None] if run.groups is None else group_results.merge_all(by_group, dispatcher.labels)
+    gaps, reasons = inconclusive.missing_events(
+        run, facts.end, history.missing, dispatcher.order.late, dispatcher.unreadable, dispatcher.why_unreadable
+    )
+    hindered = inconclusive.hindered_hosts(run, facts.end)
+    if dispatcher.lease_record is None:
+        by_group = _finish_promises(dispatcher, run, gaps, hindered)
+        results = by_group[None] if run.groups is None else group_results.merge_all(by_group, dispatcher.labels)
+        limits: list[Violation] = []
+        vacuity = inconclusive.vacuity_reasons(results, facts, dispatcher.clusters)
+    else:
+        by_group = {}
+        results, limits, vacuity = leases.judge(dispatcher.lease_record, facts, gaps, hindered)
     judged = [result for result in results.values() if result.decides]
     systems = {host: server.system for host, server in run.ensemble.items() if server.system}
     for result in judged:
         for violation in result.violations:
             violation.message = summary.name_systems(violation.message, systems)
-    reasons += [*inconclusive.vacuity_reasons(results, facts, dispatcher.clusters), *_reasons_of(judged)]
+    reasons += [*hindered.values(), *vacuity, *_reasons_of(judged)]
     valid = combine(result.valid for result in judged)
     if valid is True and reasons:
         valid = "unknown"
-    sentences = summary.summarize(valid, results, run.unjudged, reasons, facts, run.words)
+    sentences = summary.summarize(valid, results, run.unjudged, reasons, facts, run.words, limits)
     sentences = summary.append_sentences(sentences, dispatcher.reported_errors.summary())
     return Verdict(
         valid,
@@ -262,4 +269,5 @@ def build_verdict(dispatcher: Dispatcher, history: History, second_pass: Iterabl
         headline=sentences.headline,
         details=sentences.details,
         words=run.words,
+        limits=limits,
     )

@@ -92,11 +92,14 @@ def render(verdict: Verdict, story: Callable[[Violation], Story] | None = None) 
         word = result.status.replace("invalid", "INVALID")
         lines.append(f"  {result.name:<{width}}  {word:<10}  {_stats(result)}".rstrip())
     if account := verdict.account_s:
-        times = [f"{label('convergence', f'{state}_s')} {time_s} s" for state, time_s in account.items() if time_s]
+        promise = next(result.name for result in verdict.results if "account_s" in result.stats)
+        times = [f"{label(promise, f'{state}_s')} {time_s} s" for state, time_s in account.items() if time_s]
         lines += ["", ", ".join(times).capitalize()]
     results = {result.name: result for result in verdict.results}
     for promise in dict.fromkeys(violation.promise for violation in verdict.worst_first):
         lines += ["", *_violations(results[promise], story)]
+    if verdict.limits:
+        lines += ["", *_limits(verdict.limits)]
     if verdict.reasons:
         lines += ["", "Not shown:"] + [f"  - {reason}" for reason in verdict.reasons]
     if verdict.reported_errors:
@@ -109,6 +112,12 @@ def render(verdict: Verdict, story: Callable[[Violation], Story] | None = None) 
         lines += ["", "Notes:"] + [f"  - {note}" for note in verdict.notes]
     lines += ["", f"{plural(verdict.run['ops'], 'op')} over {verdict.run['length_s']} s in {verdict.run['history']}"]
     return "\n".join(lines) + "\n"
+
+
+def _limits(limits: list[Violation]) -> list[str]:
+    lines = ["Overlaps that no lease can prevent, which are not violations:"]
+    lines += [f"  {limit.time / 1e9:.3f} s  {limit.message}" for limit in limits[:VIOLATIONS_SHOWN]]
+    return lines + ([f"  ... and {len(limits) - VIOLATIONS_SHOWN} more"] if len(limits) > VIOLATIONS_SHOWN else [])
 
 
 def _reported_error(error: ReportedError) -> str:

@@ -1,0 +1,182 @@
+"""The times that are not held against a candidate (docs/history.md, "Excuses of a candidate").
+
+No lease can stop a paused process from acting once more, or survive a store that forgets it.  So a *suspect time*, such
+as an overlap, is compared with the times that such causes cover.  The rules:
+
+1.  A pause that is long enough to cost the lease covers itself, and one grace after it.  More pauses earn no more.
+2.  A bent clock, a store that loses data, and a dead manager of a probed service cover themselves and a tail.
+3.  Short stalls cover nothing, but allow for their own length, and for half a lease at most.
+4.  A cut, a refusal or a restart of the store excuses nothing.
+
+Example: the lease and the grace are 15 s.  A is paused from 0 to 25 s, and B takes over at 17 s.
+
+    A acts until 35 s    the overlap from 17 to 35 s is covered             a limit
+    A acts until 60 s    20 s of it are not                                 a violation
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from onethrone.checker.intervals import FOREVER
+from onethrone.checker.leases.record import BACKOFF_MAX_NS, LeaseRecord
+from onethrone.checker.leases.spans import Span, Spans
+from onethrone.checker.results import Reason, seconds
+
+EXCUSES = {
+    "paused": "a candidate was paused",
+    "outlived": "a service outlived the candidate that manages it",
+    "clock": "a clock was wrong",
+    "store-lost-data": "the store lost data",
+    "no-store": "the candidates could not reach each other",
+    "stalled": "a candidate stalled briefly",
+}
+"""Each value of `Violation.excuse`, and a clause for it that follows "after"."""
+
+LEASE_ASSUMED = "lease-assumed"
+
+
+class Stall(NamedTuple):
+    """A time in which a host was paused or starved, in nanoseconds of the run."""
+
+    since: int
+    until: int
+    length_ns: int
+    """The longest time for which the host stood still in it."""
+    starved: bool
+
+
+class Judgment(NamedTuple):
+    """What the excuses make of a suspect time."""
+
+    excuse: str | None
+    """A key of `EXCUSES`; None if the time is not excused."""
+    covered_ns: int
+    doubt: Reason | None
+    """Why it is neither an accusation nor an acquittal."""
+
+
+def assumed_lease(record: LeaseRecord) -> Reason:
+    """Returns the doubt about an accusation that depends on a length of the lease which nobody stated."""
+    length = f"{record.lease.duration_s:g} s"
+    return Reason(LEASE_ASSUMED, f"it depends on the lease time, and {length} is only a guess (state --lease-time)")
+
+
+class Excuses:
+    """Judges suspect times of the run in `record`."""
+
+    def __init__(self, record: LeaseRecord) -> None:
+        self._record = record
+        self._lease = lease = record.lease
+        self._tail_ns = max(lease.duration_ns, lease.grace_ns)
+        self._stalls = {host: self._stalls_of(host) for host in record.candidates}
+        self._pauses = self._pauses_by_host(starved=True)
+        self._injected_pauses = self._pauses_by_host(starved=False)
+        self._any_pauses = {
+            host: Spans([*self._pauses[host].spans, *record.spans("paused", host)]) for host in self._stalls
+        }
+        """What the pauses would be if the lease were shorter than we assume."""
+        self._unknown = Spans(record.spans("unknown"))
+        self._others: dict[tuple[str, ...], dict[str, Spans]] = {}
+
+    def judge(self, hosts: Sequence[str], since: int, until: int) -> Judgment:
+        """Judges the suspect time from `since` to `until`, in ns, of one or two candidates."""
+        allowance_ns = self._allowance_ns(hosts, since, until)
+        by_excuse = self._covers(hosts, since, until, allowance_ns, self._pauses)
+        covered_ns = _union(by_excuse).covered_ns(since, until)
+        if until - since - covered_ns > allowance_ns:
+            return Judgment(None, covered_ns, self._doubt_about_accusing(hosts, since, until, allowance_ns))
+        excuse = next((name for name, spans in by_excuse if Spans(spans).covered_ns(since, until)), "stalled")
+        return Judgment(excuse, covered_ns, self._doubt_about_acquitting(hosts, since, until, allowance_ns))
+
+    def _stalls_of(self, host: str) -> list[Stall]:
+        stalls = [Stall(since, until, until - since, False) for since, until in self._record.spans("paused", host)]
+        for period in self._record.cluster.fault_state.starvation.periods.get(host, []):
+            length_ns = period.until - period.since if period.delay_ns is None else period.delay_ns
+            stalls.append(Stall(period.earliest, period.latest, length_ns, True))
+        return stalls
+
+    def _is_long(self, stall: Stall) -> bool:
+        return 2 * stall.length_ns >= self._lease.duration_ns
+
+    def _pauses_by_host(self, starved: bool) -> dict[str, Spans]:
+        return {
+            host: Spans((s.since, s.until) for s in stalls if self._is_long(s) and (starved or not s.starved))
+            for host, stalls in self._stalls.items()
+        }
+
+    def _stalls_touching(self, host: str, since: int, until: int) -> list[Stall]:
+        return [stall for stall in self._stalls[host] if stall.since <= until and stall.until >= since]
+
+    def _allowance_ns(self, hosts: Sequence[str], since: int, until: int) -> int:
+        lease_ns = self._lease.duration_ns
+        stalled_ns = max(
+            sum(s.length_ns for s in self._stalls_touching(host, since - lease_ns, until) if not self._is_long(s))
+            for host in hosts
+        )
+        return self._lease.tolerance_ns + min(stalled_ns, lease_ns // 2)
+
+    def _covers(
+        self, hosts: Sequence[str], since: int, until: int, allowance_ns: int, pauses: dict[str, Spans]
+    ) -> list[tuple[str, list[Span]]]:
+        """The excuses in the order of their precedence, each with the times near the suspect one that it covers."""
+        paused = [span for host in hosts for span in pauses[host].touching(since, until)]
+        paused += [span for host in hosts for span in self._grace(pauses[host], since, allowance_ns)]
+        key = tuple(sorted(hosts))
+        if key not in self._others:
+            self._others[key] = self._other_excuses(key)
+        others = [(name, spans.touching(since, until)) for name, spans in self._others[key].items()]
+        return [("outlived" if self._lease.probed else "paused", paused), *others]
+
+    def _grace(self, pauses: Spans, since: int, allowance_ns: int) -> list[Span]:
+        """The one grace that a host's pauses earn, if any."""
+        spans, left_ns = pauses.spans, self._lease.grace_ns
+        position = bisect_right(spans, (since + allowance_ns, 2 * FOREVER))
+        if position and spans[position - 1][1] >= since - left_ns:
+            position -= 1
+        if position == len(spans):
+            return []
+        start = resumed = spans[position][1]
+        for paused, next_resumed in spans[position + 1 :]:
+            if paused - resumed >= left_ns:
+                break
+            left_ns, resumed = left_ns - (paused - resumed), next_resumed
+        return [(start, resumed + left_ns)]
+
+    def _other_excuses(self, hosts: tuple[str, ...]) -> dict[str, Spans]:
+        record, lease = self._record, self._lease
+        downs = [span for host in hosts for span in record.spans("down", host)] if lease.probed else []
+        apart = [(since, until + min(until - since, BACKOFF_MAX_NS)) for since, until in record.spans("apart", *hosts)]
+        return {
+            "outlived": Spans(downs).extended(record.cluster.run.boot_ns + self._tail_ns),
+            "clock": Spans(record.spans("clock")).extended(self._tail_ns),
+            "store-lost-data": Spans(record.spans("data-loss")).extended(self._tail_ns),
+            "no-store": Spans(apart).extended(lease.takeover_ns),
+        }
+
+    def _doubt_about_accusing(self, hosts: Sequence[str], since: int, until: int, allowance_ns: int) -> Reason | None:
+        if self._unknown.touching(since - self._tail_ns, until):
+            return Reason("in-doubt", "a fault with unknown effects may have been active")
+        if self._lease.assumed:
+            covers = self._covers(hosts, since, until, allowance_ns, self._any_pauses)
+            if _union(covers).touching(since, since):
+                return assumed_lease(self._record)
+        return None
+
+    def _doubt_about_acquitting(self, hosts: Sequence[str], since: int, until: int, allowance_ns: int) -> Reason | None:
+        """A starved period covers all of its time, but the host is known to have lost only its delay."""
+        grace_ns = self._lease.grace_ns
+        covers = self._covers(hosts, since, until, allowance_ns, self._injected_pauses)
+        if until - since - _union(covers).covered_ns(since, until) <= allowance_ns:
+            return None
+        for host in hosts:
+            for stall in self._stalls_touching(host, since - grace_ns, until):
+                if stall.starved and self._is_long(stall) and until - since > stall.length_ns + grace_ns + allowance_ns:
+                    return Reason("starved", f"{host} ran up to {seconds(stall.length_ns)} s late for lack of CPU time")
+        return None
+
+
+def _union(by_excuse: list[tuple[str, list[Span]]]) -> Spans:
+    return Spans(span for _, spans in by_excuse for span in spans)

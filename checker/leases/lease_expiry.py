@@ -1,0 +1,74 @@
+"""`lease-expiry`: a leader that is cut off stops before its lease ends (docs/history.md, "lease-expiry").
+
+A candidate that reaches no server of the store cannot renew its lease.  One lease later it must have stopped, whether
+or not a rival has taken over.  So this promise finds on every cut what `mutual-exclusion` finds only when a rival is
+quick.
+
+    cut off    |------------------------------------|
+    lease      |<------------->| expiry
+    acts     | | | | | | | | | | | | |              late by the last three
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Sequence
+
+from onethrone.checker.history import Op
+from onethrone.checker.intervals import FOREVER
+from onethrone.checker.leases.excuses import Excuses, assumed_lease
+from onethrone.checker.leases.findings import Findings
+from onethrone.checker.leases.record import LeaseRecord
+from onethrone.checker.leases.tenures import earliest
+from onethrone.checker.results import Result, format_age, seconds
+from onethrone.checker.schema import Act
+
+
+def judge(record: LeaseRecord, excuses: Excuses, findings: Findings) -> Result:
+    """Judges the promise."""
+    lease, leaders_cut_off, longest_ns = record.lease, 0, 0
+    for host in record.candidates:
+        acts = _Acts([op for op in record.ops if op.process == host and type(op.value) is Act])
+        for cut, healed in record.spans("cut-off", host):
+            expiry = cut + lease.duration_ns
+            leaders_cut_off += healed > expiry and acts.led_at(cut, lease.duration_ns)
+            until, act = acts.acted_until(healed)
+            if act is None or until <= expiry:
+                continue
+            judgment = excuses.judge([host], expiry, until)
+            if judgment.excuse is None:
+                longest_ns = max(longest_ns, until - expiry)
+                late_s, lease_s = seconds(until - expiry), seconds(lease.duration_ns)
+                message = (
+                    f"{host} was cut off from the store at {seconds(cut)} s, "
+                    f"and still acted {format_age(late_s)} after its lease of {lease_s:g} s had expired"
+                )
+                violation = findings.describe("acted-after-expiry", message, [act], [host], expiry, (expiry, until))
+                violation.numbers = {"late_s": late_s, "lease_s": lease_s}
+                findings.accuse(violation, judgment.doubt or (assumed_lease(record) if lease.assumed else None))
+    stats = {"leaders_cut_off": leaders_cut_off, "longest_late_s": seconds(longest_ns)}
+    return findings.result(stats, "" if leaders_cut_off else "no leader was cut off for longer than its lease")
+
+
+class _Acts:
+    """The sorted acts of one candidate."""
+
+    def __init__(self, acts: Sequence[Op]) -> None:
+        self._acts = acts
+        self._by_time = sorted(acts, key=lambda act: act.time)
+
+    def led_at(self, time: int, lease_ns: int) -> bool:
+        """Whether it acted at this time, in ns, or within a lease before."""
+        acts = self._by_time
+        position = bisect_right(acts, time, key=lambda act: act.time)
+        folded = position < len(acts) and acts[position].value.folded > 0
+        return position > 0 and (folded or time - acts[position - 1].time <= lease_ns)
+
+    def acted_until(self, end: int) -> tuple[int, Op | None]:
+        """Returns the last time, in ns, at which it surely acted before `end`, and the op that shows it."""
+        shown = [(earliest(act), act) for act in self._acts if act.latest <= end]
+        following = next((act for act in self._acts if act.latest > end), None)
+        if following is not None and following.value.folded and following is not self._acts[0]:
+            unsure_ns = 2 * following.value.gap_ns + 2 * (following.time_error or 0)
+            shown.append((min(end, earliest(following)) - unsure_ns, following))
+        return max(shown, key=lambda pair: pair[0]) if shown else (-FOREVER, None)

@@ -1,0 +1,128 @@
+"""`mutual-exclusion`: no two candidates act at once (docs/history.md, "mutual-exclusion").
+
+Two tenures overlap if each had surely begun before the other surely ended.  No error of dating can fake that:
+
+    A    begun |=========================| lasted
+    B                begun |==========================| lasted
+    overlap                |<----------->|
+
+An overlap that the excuses cover is a *limit* of leases, and any other is a violation.  Callbacks that say "I stopped"
+play no part: in most bugs of this kind, none comes in time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from onethrone.checker.damage import describe_overlap
+from onethrone.checker.leases.excuses import EXCUSES, Excuses, Judgment
+from onethrone.checker.leases.findings import NEVER_MOVED, Findings
+from onethrone.checker.leases.record import LeaseRecord
+from onethrone.checker.leases.tenures import Tenure
+from onethrone.checker.results import Reason, Result, Violation, format_age, seconds
+
+
+@dataclass
+class Overlap:
+    """A time in which two candidates surely both acted, in nanoseconds of the run."""
+
+    older: Tenure
+    newer: Tenure
+    since: int
+    until: int
+
+    @property
+    def hosts(self) -> tuple[str, ...]:
+        """The two candidates, sorted."""
+        return tuple(sorted((self.older.host, self.newer.host)))
+
+
+def overlaps_of(tenures: Sequence[Tenure], pace_ns: int) -> list[Overlap]:
+    """Returns the overlaps by time.  One that continues another is joined to it, as when a token changes every second.
+
+    Args:
+        tenures: In the order in which they had begun.
+        pace_ns: The longest break within an overlap.
+    """
+    joined: list[Overlap] = []
+    last: dict[tuple[str, ...], tuple[Overlap, Overlap]] = {}
+    for part in sorted(_pairs(tenures), key=lambda overlap: (overlap.since, overlap.until)):
+        whole, previous = last.get(part.hosts, (None, part))
+        shares_tenure = {part.older, part.newer} & {previous.older, previous.newer}
+        if whole is not None and shares_tenure and part.since <= whole.until + pace_ns:
+            whole.until = max(whole.until, part.until)
+        else:
+            whole = part
+            joined.append(whole)
+        last[part.hosts] = (whole, part)
+    return joined
+
+
+def _pairs(tenures: Sequence[Tenure]) -> Iterator[Overlap]:
+    lasting: list[Tenure] = []
+    for newer in tenures:
+        lasting = [older for older in lasting if older.lasted > newer.begun]
+        for older in lasting:
+            if older.host != newer.host and older.begun < newer.lasted:
+                yield Overlap(older, newer, newer.begun, max(newer.begun + 1, min(older.lasted, newer.lasted)))
+        lasting.append(newer)
+
+
+def judge(record: LeaseRecord, tenures: Sequence[Tenure], excuses: Excuses, findings: Findings) -> Result:
+    """Judges the promise.  The limits are left in `findings`."""
+    lease = record.lease
+    overlaps = overlaps_of(tenures, lease.pace_ns)
+    limits_ns = []
+    for overlap in overlaps:
+        if overlap.until - overlap.since <= lease.tolerance_ns:
+            continue
+        judgment = excuses.judge(overlap.hosts, overlap.since, overlap.until)
+        violation = _describe(overlap, judgment, findings)
+        if lease.strict:
+            findings.accuse(violation)
+        elif judgment.excuse is None:
+            findings.accuse(violation, judgment.doubt)
+        elif findings.excuse(violation, judgment.doubt):
+            limits_ns.append(overlap.until - overlap.since)
+    for reason in _doubts(tenures):
+        findings.doubt(reason)
+    stats = {
+        "acts": sum(1 + act.value.folded for tenure in tenures for act in tenure.acts),
+        "tenures": len(tenures),
+        "overlaps": len(overlaps),
+        "longest_overlap_s": seconds(max((overlap.until - overlap.since for overlap in overlaps), default=0)),
+        **({"limits": len(limits_ns), "longest_limit_s": seconds(max(limits_ns))} if limits_ns else {}),
+    }
+    return findings.result(stats, "" if record.lead_moved else NEVER_MOVED)
+
+
+def _describe(overlap: Overlap, judgment: Judgment, findings: Findings) -> Violation:
+    older, newer, span = overlap.older, overlap.newer, (overlap.since, overlap.until)
+    overlap_s, excused_s = seconds(overlap.until - overlap.since), seconds(judgment.covered_ns)
+    message = f"{older.host} still acted {describe_overlap(overlap_s)} after {newer.host} had begun to"
+    if judgment.excuse is not None:
+        message += f", because {EXCUSES[judgment.excuse]}"
+    elif excused_s:
+        message += f" (only {format_age(excused_s)} of that is excused)"
+    acts = [older.acts[0], newer.acts[0], older.acts[-1]]
+    violation = findings.describe("overlap", message, acts, overlap.hosts, overlap.since, span)
+    violation.leader, violation.excuse = newer.host, judgment.excuse
+    violation.numbers = {"overlap_s": overlap_s, "excused_s": excused_s}
+    return violation
+
+
+def _doubts(tenures: Sequence[Tenure]) -> Iterator[Reason]:
+    for tenure in tenures:
+        if tenure.unclear is not None:
+            host, rival = tenure.host, tenure.unclear.host
+            message = (
+                f"{host} acted again at {seconds(tenure.acts[0].time)} s, soon after {rival} had led, and may never "
+                "have given up the lead; print LEAD or a token when a new tenure begins"
+            )
+            yield Reason("tenure-unclear", message, (host, rival))
+    if tenures and not any(tenure.lasted > tenure.begun for tenure in tenures):
+        yield Reason(
+            "too-few-acts",
+            "no tenure had enough acts for an overlap to show; act several times a second, with one token per tenure",
+        )

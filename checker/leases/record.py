@@ -1,0 +1,243 @@
+"""The one pass over a run with a lease.  It keeps what the promises need, and judges nothing.
+
+It keeps the ops of the candidates, the times in which effects were possible, and the run's *periods*.  A period is a
+time in which nothing changed that matters to a takeover (docs/history.md, "takeover"):
+
+    nemesis     cut n2: invoke  ok                    kill the store: invoke  ok
+    periods     waiting | waiting | waiting .................. | excused | faulted
+
+Memory: at most `RECORDS_MAX` ops and as many periods.  A night with a fault every ten seconds has 20,000 of each.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from dataclasses import dataclass
+from itertools import combinations
+from typing import Any
+
+from onethrone.checker.cluster_state import ClusterState
+from onethrone.checker.history import Op
+from onethrone.checker.intervals import FOREVER
+from onethrone.checker.leases.spans import Span, Switch
+from onethrone.checker.promises.interface import ALL_STATES
+from onethrone.checker.results import Result
+from onethrone.checker.schema import CANDIDATE_TYPES, SORTED_TYPES, Act, FaultOp, Phase, Started, Stopped
+from onethrone.checker.time_account import EXCUSED, FAULTED, UNOBSERVED, WAITING
+
+RECORDS_MAX = 300_000
+"""Maximum number of ops of candidates, and of periods, that are judged."""
+
+BACKOFF_MAX_NS = 120 * 10**9
+"""The longest time between two retries of TCP (TCP_RTO_MAX), and of gRPC."""
+
+
+@dataclass(frozen=True, slots=True)
+class Period:
+    """A time in which neither the faults nor the store changed.  Times are nanoseconds of the run."""
+
+    op: Op
+    """The op that started it."""
+    since: int
+    state: str
+    """One of the states of `checker.time_account`, except for `LED`."""
+    able: list[str]
+    """The candidates that can take over, if the state is `WAITING`."""
+    backoff_until: int
+    crashed: list[str]
+    """The servers of the store that are down, although no verified fault explains it."""
+    in_doubt: bool
+    """Whether something other than a verified fault may keep the candidates from acting."""
+    faults: list[dict[str, Any]]
+    """In the form of `Violation.faults`."""
+
+
+class LeaseRecord:
+    """Collects a run with a lease.  The dispatcher feeds it as it feeds a promise, after `cluster`."""
+
+    name = "lease"
+    op_types: tuple[type, ...] = SORTED_TYPES + CANDIDATE_TYPES
+    state_filter: str = ALL_STATES
+
+    def __init__(self, cluster: ClusterState) -> None:
+        assert cluster.run.lease is not None
+        self.cluster = cluster
+        self.lease = cluster.run.lease
+        self.candidates = cluster.run.candidates
+        self.ops: list[Op] = []
+        """The candidates' `act`, `lead`, `want`, `started` and `stopped`, sorted."""
+        self.periods: list[Period] = []
+        self.actors: set[str] = set()
+        """The hosts that acted before the phase `end`."""
+        self.ended: int | None = None
+        """The time, in ns, of the phase `end`."""
+        self.last_step = -FOREVER
+        """The time, in ns, of the last op of the nemesis before that phase."""
+        self.last_period: Period | None = None
+        """The last period before that phase."""
+        self.full_at = FOREVER
+        """The time, in ns, from which nothing was recorded because of `RECORDS_MAX`."""
+        self._switches: defaultdict[tuple[str, ...], Switch] = defaultdict(Switch)
+        self._seen: tuple[object, ...] = ()
+        self._effects = (0, 0)
+        self._drops = 0
+        self._serves = False
+        self._disrupted_at: int | None = None
+        self._backoff_until = -FOREVER
+        self._losing: set[str] = set()
+        """The faults that may lose synced data now."""
+        self._exited: set[str] = set()
+        """The servers of the store that have stopped, and not yet started again."""
+        self._verified_at: dict[str, int] = {}
+        self._longest_fault_ns = 0
+
+    def finish(self) -> Result:
+        """Returns nothing of interest: `checker.leases.judge` judges the record."""
+        return Result(self.name, True, judged=False)
+
+    # ---- queries ----
+
+    def spans(self, *condition: str) -> list[Span]:
+        """Returns the times in which a condition held.
+
+        Args:
+            *condition: ("down", host), ("paused", host), ("clock",) or ("unknown",) for a possible effect; ("apart",
+                host, host), with sorted names, for a link that may be faulty; ("cut-off", host); or ("data-loss",).
+        """
+        return self._switches[condition].spans
+
+    def faults_at(self, time: int) -> list[dict[str, Any]]:
+        """Returns the faults that may have been active at this time, in ns, in the form of `Violation.faults`."""
+        position = bisect_right(self.periods, time, key=lambda period: period.since)
+        return self.periods[position - 1].faults if position else []
+
+    @property
+    def longest_fault_ns(self) -> int:
+        """How long the longest verified fault surely lasted."""
+        return max([self._longest_fault_ns, *(self.cluster.now - since for since in self._verified_at.values())])
+
+    @property
+    def lead_moved(self) -> bool:
+        """Whether two candidates acted before the phase `end`."""
+        return len(self.actors) > 1
+
+    # ---- updates ----
+
+    def feed(self, op: Op) -> None:
+        """Records the next sorted op."""
+        if max(len(self.ops), len(self.periods)) > RECORDS_MAX:
+            self.full_at = min(self.full_at, op.time)
+            return
+        value, host = op.value, str(op.process)
+        kind = type(value)
+        if kind in CANDIDATE_TYPES:
+            self.ops.append(op)
+            if kind is Act and self.ended is None:
+                self.actors.add(host)
+            if self.periods:
+                return
+        elif kind is Started or kind is Stopped:
+            self._note_process(op, host)
+        elif kind is Phase and value.phase == "end" and self.ended is None:
+            self.ended, self.last_period = op.time, self.periods[-1] if self.periods else None
+        is_step = kind is FaultOp and value.step != "arm"
+        if is_step:
+            self._note_step(op, value)
+        self._note_effects(op.time)
+        self._note_period(op, is_step)
+
+    def _note_process(self, op: Op, host: str) -> None:
+        if host in self.candidates:
+            self.ops.append(op)
+        elif type(op.value) is Started:
+            self._exited.discard(host)
+        elif self.cluster.fault_state.phase != "end" and host in self.cluster.voters:
+            self._exited.add(host)
+
+    def _note_step(self, op: Op, step: FaultOp) -> None:
+        if self.ended is None:
+            self.last_step = op.time
+        if (op.type, step.step) in (("ok", "stop"), ("fail", "start")):
+            self._losing.discard(step.fault)
+        elif step.forgets:
+            self._losing.add(step.fault)
+        if (op.type, step.step) == ("ok", "start") and step.has_evidence:
+            self._verified_at.setdefault(step.fault, op.time)
+        elif step.step == "stop" and step.fault in self._verified_at:
+            self._longest_fault_ns = max(self._longest_fault_ns, op.time - self._verified_at.pop(step.fault))
+
+    def _note_effects(self, time: int) -> None:
+        cluster, switches = self.cluster, self._switches
+        effects, possible, sure = cluster.effects, cluster.fault_state.possible, cluster.fault_state.sure
+        voters = cluster.voter_set.voters
+        forgets = self.lease.volatile and bool(possible & voters or self._exited)
+        switches["data-loss",].set(forgets or bool(self._losing), time)
+        if (possible, sure) == self._effects:
+            return
+        self._effects = (possible, sure)
+        switches["clock",].set(bool(effects.of_kind("clock", possible)), time)
+        switches["unknown",].set(bool(possible >> effects.unknown_from), time)
+        cut_from, _ = effects.cut_links(sure)
+        for host in self.candidates:
+            switches["down", host].set(bool(possible & effects.down[host]), time)
+            switches["paused", host].set(bool(effects.paused(possible) & effects.down[host]), time)
+            switches["cut-off", host].set(bool(voters) and not voters & ~cut_from[effects.position[host]], time)
+        if not voters:
+            apart_from, _ = effects.cut_links(possible, degraded=True)
+            for one, other in combinations(sorted(self.candidates), 2):
+                switches["apart", one, other].set(bool(apart_from[effects.position[one]] & effects.down[other]), time)
+
+    def _note_period(self, op: Op, is_step: bool) -> None:
+        cluster, fault_state = self.cluster, self.cluster.fault_state
+        members = cluster.health.members if cluster.converged() else 0
+        serves = bool(members) or not cluster.voters
+        self._note_backoff(op.time, serves)
+        able = self._able(fault_state.possible, members) if serves else []
+        state = WAITING if able else self._why_nobody_can()
+        leaders = [cluster.leader_refs[host] for host in cluster.followers if members & cluster.effects.down[host]]
+        crashed = cluster.effects.hosts_in(cluster.health.crashed)
+        seen = (state, members, leaders, bool(crashed))
+        if is_step or seen != self._seen:
+            self._seen = seen
+            unexplained = bool(crashed) or fault_state.possible != fault_state.verified or op.type == "fail"
+            in_doubt = unexplained and state != FAULTED and not fault_state.unanswered
+            faults = cluster.active_faults()
+            self.periods.append(Period(op, cluster.now, state, able, self._backoff_until, crashed, in_doubt, faults))
+
+    def _note_backoff(self, time: int, serves: bool) -> None:
+        drops = self.cluster.effects.of_kind("drops", self.cluster.fault_state.possible)
+        relieved = bool(self._drops & ~drops) or (serves and not self._serves)
+        if relieved and self._disrupted_at is not None:
+            self._backoff_until = max(self._backoff_until, time + min(time - self._disrupted_at, BACKOFF_MAX_NS))
+        if serves and not drops:
+            self._disrupted_at = None
+        elif self._disrupted_at is None:
+            self._disrupted_at = time
+        self._drops, self._serves = drops, serves
+
+    def _why_nobody_can(self) -> str:
+        """The state of a period in which no candidate is sure to be able to take over."""
+        cluster = self.cluster
+        effects, verified = cluster.effects, cluster.fault_state.verified
+        if cluster.fault_state.unanswered:
+            return EXCUSED
+        offline = verified & effects.downs | effects.paused(verified)
+        members = cluster.voter_set.majority(verified, verified, offline, effects.downs & ~effects.unhealthy(verified))
+        return UNOBSERVED if self._able(verified, members) else FAULTED
+
+    def _able(self, active: int, members: int) -> list[str]:
+        """The candidates that can take over under the `active` effects, if these servers of the store serve."""
+        run, effects = self.cluster.run, self.cluster.effects
+        if active >> effects.unknown_from or any(effects.of_kind(k, active) for k in ("degraded", "clock", "disk")):
+            return []
+        cut_from, _ = effects.cut_links(active)
+
+        def reaches_store(host: str) -> bool:
+            uses = run.ensemble[host].uses
+            used = members if uses is None else members & sum(effects.down[server] for server in set(uses))
+            return bool(used) and not used & cut_from[effects.position[host]]
+
+        impaired = effects.unhealthy(active)
+        unimpaired = [host for host in self.candidates if not impaired & effects.down[host]]
+        return list(filter(reaches_store, unimpaired)) if self.cluster.voters else unimpaired

@@ -1,0 +1,203 @@
+"""`takeover`: if a candidate can lead, somebody acts within the bound (docs/history.md, "takeover").
+
+The clock runs while nobody acts, the store serves, and a candidate is able to reach it.  It starts again with every
+step of a fault, and with every new leader of the store.  It waits for two more things:
+
+*   the back-off after a heal, since TCP and most clients wait as long again as the failure has lasted;
+*   one boot of the candidate, since many exit when they lose the lease.  A crash loop earns no more.
+
+    the store is cut off   |--------------|
+    nobody acts                  |------------------------------------------->
+    the clock                             |.. back-off ..|---- the bound ---->| a violation
+
+As for `convergence`, a violation must be certain, and verified faults must explain every other long time without a
+leader.  What they do not explain makes the promise unknown.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from typing import Any
+
+from onethrone.checker.excuses import Wait, waits
+from onethrone.checker.history import Op
+from onethrone.checker.intervals import FOREVER
+from onethrone.checker.leases.excuses import assumed_lease
+from onethrone.checker.leases.findings import NEVER_MOVED, Findings
+from onethrone.checker.leases.record import LeaseRecord, Period
+from onethrone.checker.leases.spans import Span, Spans
+from onethrone.checker.leases.tenures import Tenure, earliest
+from onethrone.checker.plural import join_with_and
+from onethrone.checker.promises.convergence import bound_ns as convergence_bound_ns
+from onethrone.checker.results import Reason, Result, seconds
+from onethrone.checker.schema import Act, Started
+from onethrone.checker.time_account import EXCUSED, FAULTED, LED, UNOBSERVED, WAITING, WaitingStretch
+
+FOLDED_MAX_NS = 30 * 10**9
+"""The longest time for which a candidate's acts may all be folded."""
+
+TIMES_MAX = 1000
+"""Maximum number of takeovers whose times the statistics list."""
+
+
+def judge(record: LeaseRecord, tenures: Sequence[Tenure], findings: Findings) -> Result:
+    """Judges the promise."""
+    return _Takeover(record, findings).result(tenures)
+
+
+def _acting_times(acts: Sequence[Op], probed: bool) -> Iterator[Span]:
+    """Yields the time that each act covers.  A line counts when it appeared, since its window may be hours long."""
+    previous: dict[object, int] = {}
+    for act in acts:
+        since = earliest(act) if probed else act.earliest
+        yield min(since, previous.get(act.process, since)) if act.value.folded else since, act.latest
+        previous[act.process] = since
+
+
+class _Takeover:
+    def __init__(self, record: LeaseRecord, findings: Findings) -> None:
+        self._record = record
+        self._findings = findings
+        self._cluster = cluster = record.cluster
+        self._bound_ns = record.lease.takeover_ns
+        self._acts = [op for op in record.ops if type(op.value) is Act]
+        self._by_time = sorted(self._acts, key=lambda act: act.time)
+        self._starts: dict[str, list[int]] = {host: [] for host in record.candidates}
+        for op in sorted(record.ops, key=lambda op: op.latest):
+            if type(op.value) is Started:
+                self._starts[str(op.process)].append(op.latest)
+        self._oks = [p.since for p in record.periods if p.op.process == "nemesis" and p.op.type == "ok"]
+        end = cluster.now if record.ended is None else record.ended
+        self._end = min(end, min(cluster.horizon, record.full_at) - FOLDED_MAX_NS)
+        self._begin = min(self._acts[0].time, self._end) if self._acts else self._end
+        self._idle = Spans(_acting_times(self._acts, record.lease.probed)).gaps(self._begin, self._end)
+        self._longest_wait_ns = 0
+
+    def result(self, tenures: Sequence[Tenure]) -> Result:
+        for since, until in self._idle:
+            if until - since > self._bound_ns:
+                self._explain(since, until)
+            for period, following in self._periods(since, until):
+                if period.state == WAITING:
+                    self._measure(period, since, until if following is None else min(until, following.op.earliest))
+        self._check_recovery()
+        return self._findings.result(self._stats(tenures), "" if self._record.lead_moved else NEVER_MOVED)
+
+    def _periods(self, since: int, until: int) -> Iterator[tuple[Period, Period | None]]:
+        """Yields each period that may touch this time, with the one that follows it."""
+        periods, error_ns = self._record.periods, self._cluster.error_ns
+        first = max(0, bisect_left(periods, since, key=lambda period: period.since) - 1)
+        for position in range(first, bisect_right(periods, until + 2 * error_ns, key=lambda period: period.since)):
+            yield periods[position], periods[position + 1] if position + 1 < len(periods) else None
+
+    def _parts(self, since: int, until: int) -> Iterator[tuple[Period, int, int]]:
+        """Yields each period that shares time with this one, and the start and end of the shared time."""
+        for period, following in self._periods(since, until):
+            start, end = max(since, period.since), min(until, FOREVER if following is None else following.since)
+            if start < end:
+                yield period, start, end
+
+    # ---- violations ----
+
+    def _measure(self, period: Period, idle_since: int, until: int) -> None:
+        """Runs the clock over the part of an idle time that lies in a period in which a candidate can take over."""
+        opened = max(idle_since, period.op.latest)
+        since = min(self._ready_at(host, opened, max(opened, period.backoff_until)) for host in period.able)
+        if since >= until:
+            return
+        cluster, hosts = self._cluster, frozenset(self._cluster.run.ensemble)
+        starved = cluster.fault_state.starvation.excuses(hosts, since, until, cluster.error_ns)
+        parts = waits(since, until, starved, self._bound_ns)
+        self._longest_wait_ns = max([self._longest_wait_ns, *(wait.waited_ns for wait in parts)])
+        overdue = [wait for wait in parts if wait.overdue_at is not None]
+        for wait in overdue:
+            self._accuse(wait, period, idle_since)
+        stretch = WaitingStretch(hosts, since)
+        stretch.until = until
+        if not overdue and (reason := stretch.reason_if_unexplained(cluster, self._bound_ns, "nobody acted")):
+            self._findings.doubt(reason)
+
+    def _ready_at(self, host: str, opened: int, retries_at: int) -> int:
+        """When a candidate has had the time for one boot, and has retried."""
+        starts = self._starts[host]
+        position = bisect_right(starts, opened)
+        if position < len(starts) and starts[position] <= retries_at + self._bound_ns:
+            position += 1
+        return max(retries_at, starts[position - 1] + self._cluster.run.boot_ns) if position else retries_at
+
+    def _accuse(self, wait: Wait, period: Period, idle_since: int) -> None:
+        assert wait.overdue_at is not None
+        record = self._record
+        could = "could reach the store" if self._cluster.voters else "could have"
+        message = (
+            f"nobody acted for {seconds(wait.until - wait.since)} s starting at {seconds(wait.since)} s "
+            f"({wait.describe_bound(self._bound_ns)}), although {join_with_and(period.able)} {could}"
+        )
+        position = bisect_right(self._by_time, idle_since, key=lambda act: act.time)
+        ops, span = [period.op, *self._by_time[max(0, position - 1) : position]], (wait.since, wait.until)
+        violation = self._findings.describe("no-takeover", message, ops, period.able, wait.overdue_at, span)
+        violation.numbers = {**wait.numbers(self._bound_ns)}
+        doubt = assumed_lease(record) if record.lease.assumed else None
+        self._findings.accuse(violation, doubt, list(self._cluster.run.ensemble))
+
+    # ---- doubts ----
+
+    def _explain(self, idle_since: int, idle_until: int) -> None:
+        oks = self._oks[bisect_right(self._oks, idle_since) : bisect_left(self._oks, idle_until)]
+        for since, until in pairwise([idle_since, *oks, idle_until]):
+            if until - since > self._bound_ns and (cause := self._unexplained(since, until)):
+                times = f"for {seconds(until - since)} s starting at {seconds(since)} s"
+                message = f"nobody acted {times} (bound {seconds(self._bound_ns)} s), but {cause.message}"
+                self._findings.doubt(Reason(cause.code, message, cause.servers))
+
+    def _unexplained(self, since: int, until: int) -> Reason | None:
+        """What other than the candidates and verified faults may have caused a long stretch."""
+        parts, run = list(self._parts(since, until)), self._cluster.run
+        doubtful = [period for period, _, _ in parts if period.in_doubt]
+        if crashed := sorted({host for period in doubtful for host in period.crashed}):
+            cause = f"{join_with_and(crashed)} had stopped, and no verified fault explains that"
+            return Reason("crashed", cause, tuple(crashed))
+        if doubtful:
+            return Reason("in-doubt", "a fault may have been active that was never verified")
+        recovered_by = since + run.boot_ns + convergence_bound_ns(run)
+        if any(period.state == UNOBSERVED and end > recovered_by for period, _, end in parts):
+            return Reason("store-unavailable", "the store did not serve, and no fault explains that", tuple(run.voters))
+        return None
+
+    def _check_recovery(self) -> None:
+        record = self._record
+        if not self._acts or record.ended is None or (record.last_period and record.last_period.state == FAULTED):
+            return
+        last_act = self._by_time[-1].time
+        if last_act < max(record.last_step, record.ended - record.lease.duration_ns):
+            message = f"nobody acted after {seconds(last_act)} s, and the run ended before a candidate had taken over"
+            self._findings.doubt(Reason("no-recovery", message))
+
+    # ---- statistics ----
+
+    def _stats(self, tenures: Sequence[Tenure]) -> dict[str, Any]:
+        account = dict.fromkeys((LED, WAITING, FAULTED, EXCUSED, UNOBSERVED), 0)
+        for since, until in self._idle:
+            if until - since > self._record.lease.pace_ns:
+                for period, start, end in self._parts(since, until):
+                    account[period.state] += end - start
+        account[LED] = self._end - self._begin - sum(account.values())
+        moves = [new for old, new in pairwise(tenures) if old.host != new.host and new.acts[0].time <= self._end]
+        return {
+            "bound_s": seconds(self._bound_ns),
+            "takeovers": len(moves),
+            "takeover_times_s": [seconds(self._idle_before_ns(tenure)) for tenure in moves[:TIMES_MAX]],
+            "longest_wait_s": seconds(self._longest_wait_ns),
+            "longest_leaderless_s": seconds(max((until - since for since, until in self._idle), default=0)),
+            "account_s": {state: seconds(ns) for state, ns in account.items()},
+        }
+
+    def _idle_before_ns(self, tenure: Tenure) -> int:
+        """The length of the idle time that the tenure's first act ended; 0 if somebody else still acted."""
+        act = tenure.acts[0]
+        began = earliest(act) if self._record.lease.probed else act.earliest
+        position = bisect_left(self._idle, began, key=lambda span: span[1])
+        since, until = self._idle[position] if position < len(self._idle) else (began, began)
+        return until - since if until == began else 0

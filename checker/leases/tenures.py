@@ -1,0 +1,160 @@
+"""Divides each candidate's acts into tenures (docs/history.md, "Tenures").
+
+A tenure is one time as the leader, as far as the candidate's own lines show it.  It ends when the candidate prints
+`LEAD` or `WANT`, restarts, or changes its token.  A program that says none of this ends a tenure by falling silent.
+
+An act is dated by a window, so a tenure has a part that is sure:
+
+    windows of its acts    |--------|--|--|--|--|------------|        the last one spans a pause
+    surely in progress            begun ====== lasted
+
+Example: A acts, falls silent for longer than its lease of 4 s, and acts again.
+
+    >>> from onethrone.checker.schema import Act
+    >>> acts = [Op(i, s * 10**9, "A", "info", "act", Act(10**9)) for i, s in enumerate([1, 2, 3, 9, 10])]
+    >>> [len(tenure.acts) for tenure in tenures_of(LeaseTerms("etcd", 4, 6, 4), acts)]
+    [3, 2]
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from functools import cached_property
+from itertools import pairwise
+
+from onethrone.checker.history import Op
+from onethrone.checker.schema import Act, Lead, LeaseTerms, Started, Stopped, Want
+
+
+def earliest(op: Op) -> int:
+    """Returns the earliest time, in ns, of an op of a candidate.  An `act` or a `want` has a window."""
+    window_ns: int = op.value.window_ns if isinstance(op.value, Act | Want) else 0
+    return op.earliest - window_ns
+
+
+@dataclass(eq=False)
+class Tenure:
+    """Consecutive acts of one candidate as the leader.  Times are nanoseconds of the run."""
+
+    host: str
+    acts: list[Op]
+    position: int
+    """The position of its first act among the sorted ops."""
+    token: int | None = None
+    lead: Op | None = None
+    """The `lead` that announced it."""
+    asked: Op | None = None
+    """The host's last `want` or `started` before it."""
+    claims: int = 0
+    """How often its host has reported `lead` or has started, before its first act."""
+    unclear: Tenure | None = field(default=None, repr=False)
+    """A rival's tenure that lay within the short silence before this one, which may therefore not be new."""
+
+    @cached_property
+    def begun(self) -> int:
+        """The time by which it had surely begun."""
+        return min(act.latest for act in self.acts)
+
+    @cached_property
+    def lasted(self) -> int:
+        """The time until which it surely lasted."""
+        return max(map(earliest, self.acts))
+
+    @property
+    def announced(self) -> bool:
+        """Whether its program says when a tenure begins, so that a silence does not end this one."""
+        return self.lead is not None or self.token is not None
+
+
+def tenures_of(lease: LeaseTerms, ops: Iterable[Op]) -> list[Tenure]:
+    """Returns the tenures of all candidates, in the order in which they had begun.
+
+    Args:
+        lease: The run's lease.
+        ops: Sorted, parsed ops.  Only `act`, `lead`, `want`, `started` and `stopped` matter.
+    """
+    candidates: dict[str, _Candidate] = {}
+    positions: dict[int, int] = {}
+    for position, op in enumerate(ops):
+        host = str(op.process)
+        if host not in candidates:
+            candidates[host] = _Candidate(host, lease)
+        candidates[host].feed(op, position)
+        positions[op.index] = position
+    tenures = [tenure for candidate in candidates.values() for tenure in candidate.tenures]
+    if not lease.probed:
+        by_end = sorted(tenures, key=_last_time)
+        tenures = [part for tenure in tenures for part in _divide(tenure, by_end, positions, lease)]
+    return sorted(tenures, key=lambda tenure: (tenure.begun, tenure.position))
+
+
+def _last_time(tenure: Tenure) -> int:
+    return tenure.acts[-1].time
+
+
+def _silence_ns(previous: Op, act: Op, lease: LeaseTerms) -> int:
+    """The length of the silence between two consecutive acts of a host; 0 if there is none."""
+    gap_ns = act.time - previous.time
+    return gap_ns if not act.value.folded and gap_ns > lease.pace_ns else 0
+
+
+class _Candidate:
+    """The first step, for one host."""
+
+    def __init__(self, host: str, lease: LeaseTerms) -> None:
+        self.tenures: list[Tenure] = []
+        self._host = host
+        self._lease = lease
+        self._ended = True
+        self._lead: Op | None = None
+        self._asked: Op | None = None
+        self._claims = 0
+
+    def feed(self, op: Op, position: int) -> None:
+        kind = type(op.value)
+        if kind is Act:
+            self._add(op, position)
+        elif kind is Lead:
+            self._ended, self._lead, self._claims = True, op, self._claims + 1
+        elif kind is Want:
+            self._ended, self._asked = True, op
+        elif kind is Started and not self._lease.probed:
+            self._ended, self._asked, self._claims = True, op, self._claims + 1
+        elif kind is Stopped and not self._lease.probed:
+            self._ended = True
+
+    def _add(self, act: Op, position: int) -> None:
+        if self._ended or not self._continues(self.tenures[-1], act):
+            token = None if self._lead is None else self._lead.value.token
+            self.tenures.append(Tenure(self._host, [], position, token, self._lead, self._asked, self._claims))
+            self._ended, self._lead = False, None
+        tenure = self.tenures[-1]
+        tenure.acts.append(act)
+        if act.value.token is not None:
+            tenure.token = act.value.token
+
+    def _continues(self, tenure: Tenure, act: Op) -> bool:
+        if None not in (tenure.token, act.value.token) and tenure.token != act.value.token:
+            return False
+        silence_ns = _silence_ns(tenure.acts[-1], act, self._lease)
+        if self._lease.probed:
+            return not silence_ns
+        return tenure.announced or silence_ns <= self._lease.duration_ns
+
+
+def _divide(tenure: Tenure, by_end: list[Tenure], positions: dict[int, int], lease: LeaseTerms) -> list[Tenure]:
+    """The second step: divides a tenure at each silence in which a newer rival has its last act."""
+    if tenure.announced:
+        return [tenure]
+    parts = [Tenure(tenure.host, tenure.acts[:1], tenure.position, asked=tenure.asked, claims=tenure.claims)]
+    for previous, act in pairwise(tenure.acts):
+        if _silence_ns(previous, act, lease):
+            first = bisect_right(by_end, previous.time, key=_last_time)
+            ended = by_end[first : bisect_left(by_end, act.time, key=_last_time)]
+            if rivals := [other for other in ended if other.host != tenure.host and other.position > tenure.position]:
+                within = next((rival for rival in rivals if previous.time < rival.acts[0].time < act.time), None)
+                parts.append(Tenure(tenure.host, [], positions[act.index], claims=tenure.claims, unclear=within))
+        parts[-1].acts.append(act)
+    return parts
