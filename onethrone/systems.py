@@ -83,6 +83,7 @@ Example:
 
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer, SupportsAttach, SupportsPolling
 from onethrone.harness.systems.interface import (
+    CandidateReport,
     Command,
     Ensemble,
     EventLines,
@@ -111,6 +112,7 @@ from onethrone.harness.systems.interface import (
     SupportsPerHostTriggers,
     SupportsPrepare,
     SupportsPrograms,
+    SupportsPulses,
     SupportsSingleGroup,
     SupportsStatus,
     SupportsStepDown,
@@ -138,6 +140,7 @@ from onethrone.harness.workloads.interface import (
 )
 
 __all__ = [
+    "CandidateReport",
     "ClientError",
     "ClientNotStarted",
     "Clients",
@@ -180,6 +183,7 @@ __all__ = [
     "SupportsPolling",
     "SupportsPrepare",
     "SupportsPrograms",
+    "SupportsPulses",
     "SupportsSingleGroup",
     "SupportsStatus",
     "SupportsStepDown",

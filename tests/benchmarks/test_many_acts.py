@@ -38,7 +38,7 @@ print("made", count)
 
 @pytest.mark.benchmark
 def test_a_thousand_acts_a_second_are_all_counted_in_a_small_history(tmp_path: Path) -> None:
-    times = {"duration_s": QUIET_S, "warm_up_s": 1, "majority_at_s": QUIET_S - 2, "everyone_at_s": QUIET_S - 1}
+    times = {"duration_s": QUIET_S, "calm_s": 1, "majority_at_s": QUIET_S - 2, "everyone_at_s": QUIET_S - 1}
     schedule = tmp_path / "quiet.json"
     schedule.write_text(json.dumps({"seed": 1, "servers": CANDIDATES, **times, "faults": []}))
     result = onethrone(

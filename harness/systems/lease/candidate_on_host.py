@@ -31,6 +31,7 @@ The rules:
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import fcntl
 import json
@@ -67,8 +68,8 @@ LINE_MAX = 64 << 10
 """Maximum number of bytes in a line.  A longer one is split."""
 READS_MAX = 64
 """Maximum number of reads of one file before the others get their turn."""
-BACKLOG_MAX = 256 << 10
-"""More bytes than a terminal holds (Linux: about 20 KB).  A writer blocks when it is full."""
+BACKLOG_MAX = 72 << 10
+"""More bytes than a terminal holds before its writer blocks.  Measured on Linux: 15 to 22 KB."""
 RECORDS_MAX = common.LOG_MAX + (64 << 20)
 UNREADABLE_MAX = 100
 """Maximum number of malformed lines that are recorded."""
@@ -294,13 +295,17 @@ class TerminalSource(Source):
 
     def __init__(self) -> None:
         super().__init__(0)
-        self._counted_ns, self._count = time.monotonic_ns(), 0
+        self._count = 0
+        self._reads: collections.deque[tuple[int, int]] = collections.deque()
+        """Since it was last empty: the time of each read, and the number of bytes that were read before it."""
 
     def _read(self) -> bytes:
-        if self._count > BACKLOG_MAX:
-            self.empty_ns = max(self.empty_ns, self._counted_ns)
-            self._counted_ns, self._count = time.monotonic_ns(), 0
+        while self._reads and self._count - self._reads[0][1] > BACKLOG_MAX:
+            self.empty_ns = self._reads.popleft()[0]
+        self._reads.append((time.monotonic_ns(), self._count))
         data = super()._read()
+        if not data:
+            self._reads.clear()
         self._count += len(data)
         return data
 

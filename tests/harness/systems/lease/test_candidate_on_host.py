@@ -218,14 +218,13 @@ def test_buffered_output_is_refused(hosts: Ensemble, start: str) -> None:
     assert run.pulses() == 0
 
 
-def test_a_loop_without_a_pause_is_not_refused_and_its_windows_stay_short(hosts: Ensemble) -> None:
-    run = Running(hosts, "while :; do echo ACT; done")
+def test_a_loop_without_a_pause_is_not_refused_and_its_windows_move_on(hosts: Ensemble) -> None:
+    run = Running(hosts, "for token in $(seq 999); do yes ACT $token | head -n 20000; done")
     run.await_acts()
     first_ns = run.ops()[0].at.host_ns or 0
-    run.await_pulses(20)
-    run.end()
+    wait_for(lambda: earliest_ns(run.ops()[-1]) > first_ns, "a window that begins after the first act")
+    assert run.pulses() > 0
     assert run.unreadable() == []
-    assert earliest_ns(run.ops()[-1]) > first_ns
 
 
 def test_a_clock_fault_skews_the_candidate_but_not_the_dates_of_its_acts(hosts: Ensemble) -> None:
