@@ -499,7 +499,8 @@ class _Phases:
     def start_s(self) -> float:
         """How long the servers may take to have a first leader.  A store gets its whole bound: it is not under test."""
         profile = self.system.profile()
-        return max(self.plan.time.start_s, profile.boot_bound_s if profile.lease else 0.0)
+        bounds_s = [profile.boot_bound_s + claim.bound_s for claim in profile.claims if claim.promise == "convergence"]
+        return max([self.plan.time.start_s, *(bounds_s if profile.lease else ())])
 
     def wait_for_leader(self) -> None:
         """All servers must follow it only if the system claims `convergence`.  Raises HarnessError."""

@@ -249,6 +249,31 @@ def _system(box: Box) -> list[str]:
     return ["system", "check", path, "--log", box.write("log", log), *box.options(GROUPS["system"]["check"], 1)]
 
 
+_CANDIDATES: Options = {
+    "--lease-time": ["4s"], "--stores": ["1", "3"], "--pypi": ["kazoo==2.11.0", "a[b]"], "--upload": ["app.py", "."],
+    "--probe": ["./app.py --leads"], "--set": ["lease_s=2"], "--system": ["etcd", "thing.toml"],
+}  # fmt: skip
+
+
+def _lease(box: Box) -> list[str]:
+    """Candidates, from options or from a file.  Nothing is fetched, since no case reaches its hosts."""
+    rng = box.rng
+    registry.load.cache_clear()
+    box.write("app.py", box.changed(b"import helper\nopen('conf/a.yaml')\n", "text"))
+    box.write("kazoo_candidate.py", b"")
+    path = box.write("thing.toml", _changed(box, (ROOT / "examples/leases/kazoo.toml").read_bytes(), ".toml"))
+    if rng.randrange(2):
+        return [
+            *rng.choice((["run", "--dry-run", "--system"], ["system", "check"])),
+            path,
+            *box.options(_CANDIDATES, 1),
+        ]
+    command = rng.choice((["run", "--dry-run"], ["system", "check"], ["system", "init"], ["campaign", "--dry-run"]))
+    store = rng.choice(("none", "zookeeper", "zookeeper", f"zookeeper/{box.word()}", box.word()))
+    candidate = rng.choice(("python3 app.py", f"python3 app.py {box.word()}", box.word()))
+    return [*command, "--store", store, "--candidate", candidate, *box.options(_CANDIDATES, 2)]
+
+
 # ---- hosts and images ------------------------------------------------------------------------------------------------
 
 _HEAL: Options = {"--hosts": ["n1,n2"], "--ssh": ["openssh"], "--force": None, "--directory": ["/a"], "--json": None}
@@ -313,6 +338,7 @@ TARGETS = {
     "system": Target(10, _system, onethrone),
     "system check RUN": Target(3, _system_on_run, onethrone),
     "system init": Target(2, _system_init, onethrone),
+    "run --store": Target(6, _lease, onethrone),
     "heal": Target(3, _heal, onethrone),
     "list": Target(1, _list, onethrone),
     "compile": Target(1, _compile, onethrone),

@@ -183,5 +183,5 @@ def _packages(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], d
 
 def _name(paths: Mapping[str, Path], start: str) -> str:
     """The name of the runs: that of the first file that the command names, or else of its program."""
-    first = next(iter(paths.values()), Path(start.split(maxsplit=1)[0]))
+    first = next(iter(paths.values()), Path(start.partition(" ")[0] if _SIMPLE_COMMAND.fullmatch(start) else ""))
     return re.sub(r"[^A-Za-z0-9_-]+", "-", first.stem)[:24].strip("-_") or "candidate"

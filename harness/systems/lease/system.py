@@ -13,7 +13,6 @@ The rules:
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -25,6 +24,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.schema import LeaseTerms
 from onethrone.harness import UsageError
 from onethrone.harness.systems.interface import (
+    BOOT_BOUND_S,
     Command,
     Ensemble,
     EventLines,
@@ -113,14 +113,15 @@ class LeaseSystem:
     def profile(self) -> Profile:
         file, (terms, formula) = self.file, self._terms()
         store = self.store.system.profile() if self.store.system else Profile("", (), terms.duration_s)
+        boot_s = file.boot_s or BOOT_BOUND_S
         return Profile(
             file.name,
-            (*self._claims(terms, formula), *_store_bounds(store, terms.takeover_s)),
+            (*self._claims(terms, formula), *_store_bounds(store, terms.takeover_s, boot_s)),
             detect_s=terms.duration_s,
             detection_s=store.detection_s or store.detect_s,
             epoch_word=store.epoch_word,
             typical_boot_s=store.typical_boot_s,
-            boot_bound_s=store.boot_bound_s,
+            boot_bound_s=boot_s,
             complete_reports=store.complete_reports,
             reports_from=store.reports_from,
             standing_leader=store.standing_leader,
@@ -293,9 +294,13 @@ class LeaseSystem:
         return store.step_down(host) if isinstance(store, SupportsStepDown) else None
 
 
-def _store_bounds(store: Profile, default_s: float) -> Iterable[PromiseClaim]:
-    """The store's promises about time.  Every history needs their bounds, but they are not judged here."""
+def _store_bounds(store: Profile, default_s: float, boot_s: float) -> Iterable[PromiseClaim]:
+    """The store's promises about time.  Every history needs their bounds, but they are not judged here.
+
+    A run has one bound for booting, `boot_s`, which is the candidates'.  A slower store gets the rest to converge in.
+    """
     claims = {claim.promise: claim for claim in store.claims if claim.bound_s}
     for promise in BOUNDED:
         claim = claims.get(promise, PromiseClaim(promise, bound_s=default_s))
-        yield dataclasses.replace(claim, kind="reported", why="the candidates are under test, not their store")
+        bound_s = claim.bound_s + (max(0.0, store.boot_bound_s - boot_s) if promise == "convergence" else 0.0)
+        yield PromiseClaim(promise, "reported", bound_s, why="the candidates are under test, not their store")

@@ -1,0 +1,148 @@
+"""Real runs of candidates for a lease: how they begin and end, and their verdicts."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.history import read
+from onethrone.nemesis.faults import CONVERGED, Fault
+from onethrone.nemesis.schedule import Schedule
+from tests.support.lab_runs import latest_run, onethrone
+from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.lab
+
+EXAMPLES = ROOT / "examples/leases"
+KAZOO = """
+import os, time
+from kazoo.client import KazooClient
+from options import CAREFUL
+
+def work():
+    while True:
+        print("ACT", int(election.lock.node[-10:]))
+        time.sleep(0.2)
+
+retry = {"max_tries": -1, "max_delay": 1}
+client = KazooClient(os.environ["ONETHRONE_STORE"], timeout=float(os.environ["ONETHRONE_LEASE_S"]), connection_retry=retry)
+client.start(60)
+if CAREFUL:
+    client.add_listener(lambda state: os._exit(1))
+election = client.Election("/lock")
+election.run(work)
+"""
+ACTS = "while :; do echo ACT; sleep 0.1; done"
+
+
+def run(
+    folder: Path, *options: str | Path, faults: tuple[Fault, ...] = (), hosts: int
+) -> subprocess.CompletedProcess[str]:
+    """A run of these faults, whose times count in leases."""
+    end = max((fault.at_s + (fault.for_s or 0) for fault in faults), default=0.5) + 0.1
+    Schedule(1, hosts, end + 0.2, 0.2, end, end + 0.1, faults, until=CONVERGED, lease_time_s=1).save(folder / "s.json")
+    return onethrone("run", "--hosts", f"lab:{hosts}", "--schedule", folder / "s.json", "--results", folder, *options)
+
+
+def run_kazoo(folder: Path, *faults: Fault, careful: bool = True) -> subprocess.CompletedProcess[str]:
+    """The candidate is in a folder that hosts do not see, and that its user could not read."""
+    (folder / "app.py").write_text(KAZOO)
+    (folder / "options.py").write_text(f"CAREFUL = {careful}")
+    (folder / "app.py").chmod(0o600)
+    options = ["--store", "zookeeper", "--candidate", f"python3 {folder}/app.py", "--pypi", "kazoo==2.11.0"]
+    return run(folder, *options, "--lease-time", "3s", faults=faults, hosts=4)
+
+
+def verdict(folder: Path) -> Any:
+    return json.loads((latest_run(folder) / "results.json").read_text())
+
+
+def codes(folder: Path) -> set[str]:
+    return {violation["code"] for result in verdict(folder)["results"] for violation in result.get("violations", ())}
+
+
+def cut(leases: float) -> Fault:
+    return Fault("f1", "partition", 0.3, leases, "acting", shape="isolate")
+
+
+def kill(name: str, at: float, leases: float, target: str) -> Fault:
+    return Fault(name, "kill", at, leases, target, after=CONVERGED)
+
+
+@pytest.mark.system
+@pytest.mark.pypi
+def test_careful_candidates_on_zookeeper_pass_and_run_only_while_it_serves(tmp_path: Path) -> None:
+    result = run_kazoo(tmp_path, cut(2))
+    assert result.returncode == 0, result.stdout + result.stderr
+    ops = list(read(latest_run(tmp_path)))
+    serves = next(op.index for op in ops if op.f == "state" and op.value["established"])
+    first = {f: next(op.index for op in ops if op.f == f and op.process != "n1") for f in ("started", "act", "phase")}
+    assert serves < first["started"] < first["act"] < first["phase"]
+    assert [op.process for op in ops if op.f == "stopped"][-1] == "n1"
+    assert len({op.process for op in ops if op.f == "act"}) >= 2
+    assert len(list(latest_run(tmp_path).glob("app.files/*.py"))) == 2
+
+
+@pytest.mark.pypi
+def test_one_cut_makes_two_leaders_of_the_python_kubernetes_client_act_at_once(tmp_path: Path) -> None:
+    result = run(tmp_path, "--system", EXAMPLES / "kubernetes.toml", "--lease-time", "3s", faults=(cut(3),), hosts=3)
+    assert (result.returncode, codes(tmp_path)) == (1, {"overlap"}), result.stdout + result.stderr
+
+
+@pytest.mark.leases
+def test_a_kazoo_leader_that_ignores_its_session_acts_beside_the_next(tmp_path: Path) -> None:
+    result = run_kazoo(tmp_path, cut(3), careful=False)
+    assert (result.returncode, codes(tmp_path)) == (1, {"overlap"}), result.stdout + result.stderr
+
+
+@pytest.mark.leases
+@pytest.mark.parametrize("target", ["followers", "store"])
+def test_dead_waiting_candidates_or_a_dead_store_accuse_nobody(tmp_path: Path, target: str) -> None:
+    result = run_kazoo(tmp_path, kill("f1", 0.3, 7, target), kill("f2", 7.5, 2, "acting"))
+    assert result.returncode == 0, result.stdout + result.stderr
+
+
+@pytest.mark.leases
+def test_candidates_that_all_act_from_the_start_are_invalid_and_builds_are_sent(tmp_path: Path) -> None:
+    (tmp_path / "build").mkdir(mode=0o700)
+    for name in ("echo", "sleep"):
+        Path(shutil.copy(f"/bin/{name}", tmp_path / "build")).chmod(0o700)
+    candidate = f"while :; do {tmp_path}/build/echo ACT; build/sleep 0.1; done"
+    options = ["--store", "none", "--lease-time", "1s", "--candidate", candidate, "--upload", tmp_path / "build"]
+    result = run(tmp_path, *options, hosts=2)
+    assert (result.returncode, codes(tmp_path)) == (1, {"overlap"}), result.stdout + result.stderr
+    assert "not found" not in (latest_run(tmp_path) / "n1/server.log").read_text()
+
+
+@pytest.mark.leases
+@pytest.mark.parametrize(
+    ("start", "boot_s", "expected"),
+    [
+        ("echo no config; exit 3", 600, ["each one ended 3 times", "exit code 3", "| no config"]),
+        ("true; nowhere", 600, ["cannot be run", "nowhere: not found"]),
+        ("sleep 1000", 3, ["no candidate acted within 3 s", "printed nothing"]),
+        (f"[ {{index}} = 0 ] || sleep 1000; {ACTS.replace('ACT', 'INFO ACT')}", 600, ["resemble ACT", "| INFO ACT"]),
+        ("while :; do yes ACT | head -1000; sleep 1; done", 600, ["buffered"]),
+    ],
+)
+def test_without_a_first_act_the_run_is_refused_with_the_reason(
+    tmp_path: Path, start: str, boot_s: int, expected: list[str]
+) -> None:
+    (tmp_path / "app.toml").write_text(f'store = "none"\nstart = "{start}"\nboot_s = {boot_s}')
+    result = run(tmp_path, "--system", tmp_path / "app.toml", hosts=2)
+    assert result.returncode == 254, result.stdout + result.stderr
+    assert [text for text in expected if text not in result.stderr] == [], result.stderr
+
+
+@pytest.mark.leases
+def test_a_check_kills_the_acting_candidate_and_measures_the_takeover(tmp_path: Path) -> None:
+    result = onethrone("system", "check", EXAMPLES / "kazoo.toml", "--hosts", "lab:3", "--results", tmp_path, "--json")
+    assert result.returncode == 0, result.stdout + result.stderr
+    findings = {finding["subject"]: finding for finding in json.loads(result.stdout)["findings"]}
+    assert findings["takeover after a kill"]["level"] == "ok"
+    assert all("token" in findings[host]["message"] for host in ("n2", "n3"))
