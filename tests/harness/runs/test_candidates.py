@@ -30,7 +30,8 @@ def work():
         time.sleep(0.2)
 
 retry = {"max_tries": -1, "max_delay": 1}
-client = KazooClient(os.environ["ONETHRONE_STORE"], timeout=float(os.environ["ONETHRONE_LEASE_S"]), connection_retry=retry)
+lease_s = float(os.environ["ONETHRONE_LEASE_S"])
+client = KazooClient(os.environ["ONETHRONE_STORE"], timeout=lease_s, connection_retry=retry)
 client.start(60)
 if CAREFUL:
     client.add_listener(lambda state: os._exit(1))
