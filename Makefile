@@ -145,7 +145,7 @@ stalls: RUNS ?= 3
 stalls: $(TOOLS) host-packages test-packages ## Planted bugs and correct systems on stalling hosts, RUNS times (8 minutes)
 	$(BIN)/python -m tests.stalls --runs $(RUNS)
 
-findings: $(TOOLS) host-packages test-packages ## Reproduce each bug of docs/findings.md three times (30 minutes)
+findings: $(TOOLS) host-packages test-packages ## Reproduce each bug of docs/findings.md three times (40 minutes)
 	$(BIN)/python -m tests.findings
 
 lint-workflow: ## Check the GitHub workflow; needs actionlint

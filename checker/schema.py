@@ -162,6 +162,8 @@ class RunOp(msgspec.Struct, dict=True):
     """None stands for ZooKeeper's, and in histories before version 0.3 also for Raft's.  Use `words`."""
     lease: LeaseTerms | None = None
     """None unless candidates compete for a lease.  It has nothing to do with `lease_s`, which is about faults."""
+    libraries: dict[str, str] = {}
+    """The candidates' programs and packages, each with its release or "".  The checkers do not use it."""
     schema: int = SCHEMA
 
     @property

@@ -14,7 +14,7 @@ from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.campaign import coverage, follow_up
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.journal import Job, read_spec
-from onethrone.harness.campaign.outcome import JobOutcome, JobProblem, failure_of
+from onethrone.harness.campaign.outcome import JobOutcome, JobProblem, Limited, failure_of
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.common.exit_codes import HOSTS_FAILED
@@ -79,6 +79,7 @@ def _count(
     outcome.summary, outcome.words = verdict.summary, verdict.words
     if not job.bug:
         outcome.longest = verdict.longest
+    outcome.limited = Limited.of(verdict, outcome.folder)
     outcome.reported_errors = verdict.reported_errors
     outcome.seconds, outcome.ops = verdict.run["length_s"], verdict.run["ops"]
     if verdict.valid is False:

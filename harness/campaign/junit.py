@@ -4,7 +4,8 @@
 
 A broken promise is a `failure`, unless its target expects it. With `fail_on_reported_errors`, so is a run whose servers
 reported errors. An unknown run or a failure of the harness is an `error`. A run that was aborted or repeated is
-`skipped`. The first case passes exactly when the campaign is valid.
+`skipped`. Overlaps that no lease can prevent are a system's `system-out`.
+The first case passes exactly when the campaign is valid.
 """
 
 from __future__ import annotations
@@ -63,6 +64,8 @@ def _systems(suites: ET.Element, verdict: CampaignVerdict) -> None:
             _add_result(case, "failure", often + system.outcome, _failures(verdict, system.target))
         elif system.word == "unknown" and verdict.doubts:
             _add_result(case, "error", system.outcome, "", "unknown")
+        if system.counts.limited.runs:
+            ET.SubElement(case, "system-out").text = system.counts.limited.sentence
 
 
 def _failures(verdict: CampaignVerdict, target: str) -> str:

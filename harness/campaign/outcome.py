@@ -16,6 +16,7 @@ import msgspec
 
 from onethrone.checker.catalog import legacy_name
 from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.plural import plural
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import Valid
 from onethrone.checker.summary import LongestTimes
@@ -84,6 +85,34 @@ def failure_of(verdict: Verdict, target: Target, bug: str, seed: int) -> Failure
     return Failure(signature, first.message, seed, round(first.time / 1e9, 3), also, damage=texts, codes=codes)
 
 
+class Limited(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Runs with overlaps that no lease can prevent (`Verdict.limits`).  They are shown, and are no failures."""
+
+    runs: RunsOfJob = 0
+    longest_s: Measure = 0.0
+    folder: str = ""
+    """The run with the longest one, relative to the campaign."""
+
+    @classmethod
+    def of(cls, verdict: Verdict, folder: str) -> Limited:
+        lengths_s = [limit.numbers.get("overlap_s", 0.0) for limit in verdict.limits]
+        return cls(1, max(lengths_s), folder) if lengths_s else cls()
+
+    def __add__(self, other: Limited) -> Limited:
+        longer = max(self, other, key=lambda limited: (limited.longest_s, limited.runs))
+        return msgspec.structs.replace(longer, runs=self.runs + other.runs)
+
+    @property
+    def sentence(self) -> str:
+        """Empty if there are none."""
+        if not self.runs:
+            return ""
+        return (
+            f"In {plural(self.runs, 'run')}, two candidates acted at once for up to {self.longest_s:.1f} s in a way "
+            "that no lease can prevent. That is no failure, but fence their work."
+        )
+
+
 class JobProblem(msgspec.Struct, omit_defaults=True):
     """Why a run is unknown, or what failed in the harness."""
 
@@ -128,6 +157,7 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
     """What the servers of a run on hosts themselves reported as wrong."""
     repeat: bool = False
     """The run is unknown because of its hosts, so it is to be repeated."""
+    limited: Limited = Limited()
 
     @property
     def runs(self) -> int:

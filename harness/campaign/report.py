@@ -52,6 +52,8 @@ class SystemView(NamedTuple):
     untried: list[str]
     longest_runs: dict[str, str]
     """For each field of `LongestTimes`, the folder of the run on hosts that had that time, if it was kept."""
+    limited_run: str
+    """The same for the longest overlap that no lease can prevent."""
 
 
 def write(campaign: Path) -> None:
@@ -125,6 +127,7 @@ def _system(
         figures.by_state(covered, words),
         figures.untried(covered, msgspec.structs.replace(plan, targets=targets).kinds(), words),
         _longest_runs(campaign, results, system),
+        failure_details.kept(campaign, system.counts.limited.folder),
     )
 
 

@@ -25,7 +25,7 @@ class Highlights(NamedTuple):
     target: str
     slowest_ms: list[float]
     longest_s: tuple[float | None, ...]
-    """The fields of `LongestTimes`."""
+    """The fields of `LongestTimes`, and the longest overlap that no lease can prevent."""
     errors: set[str]
     """The signatures of the errors that its servers reported."""
 
@@ -33,7 +33,7 @@ class Highlights(NamedTuple):
     def of(cls, target: str, outcome: JobOutcome) -> Highlights:
         slowest_ms = [election.ms for election in outcome.coverage.slowest[:SLOWEST]]
         errors = {error.signature for error in outcome.reported_errors}
-        return cls(target, slowest_ms, msgspec.structs.astuple(outcome.longest), errors)
+        return cls(target, slowest_ms, (*msgspec.structs.astuple(outcome.longest), outcome.limited.longest_s), errors)
 
 
 def next_to_remove(runs: Mapping[str, Highlights]) -> str:

@@ -85,6 +85,7 @@ def system_fields(system: SystemResult) -> dict[str, Any]:
         **_counts(system.counts),
         "checked": system.counts.checked,
         "longest": msgspec.to_builtins(system.counts.longest),
+        **({"limits": msgspec.structs.asdict(system.counts.limited)} if system.counts.limited.runs else {}),
     }
 
 

@@ -16,7 +16,7 @@ from onethrone.checker.summary import LongestTimes
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.journal import HOSTS, Amount, Job, Measure, RunsOfJob, UnixTime, job_of
-from onethrone.harness.campaign.outcome import Failure
+from onethrone.harness.campaign.outcome import Failure, Limited
 from onethrone.harness.systems import registry
 
 GROUPS_MAX = 200
@@ -54,6 +54,7 @@ class RunCounts(msgspec.Struct, omit_defaults=True):
     """Of a run on hosts, with its version."""
     checked: dict[str, RunsOfJob] = {}
     """Promise -> number of valid runs that judged and tested it.  Earlier versions did not record it."""
+    limited: Limited = Limited()
 
     @property
     def runs(self) -> int:
@@ -68,6 +69,7 @@ class RunCounts(msgspec.Struct, omit_defaults=True):
         for name in ("valid", "invalid", "unknown", "aborted", "harness", "with_errors", "seconds", "ops", "bytes"):
             setattr(self, name, getattr(self, name) + getattr(other, name))
         self.longest |= other.longest
+        self.limited += other.limited
         self.checked = self.checked | {name: self.checked.get(name, 0) + n for name, n in other.checked.items()}
 
 

@@ -10,6 +10,8 @@ fail every time. So:
 4.  Of several broken promises, the search aims at the worst one that breaks again. If its smallest case keeps more
     than half of the faults, and a case with at most half broke a lesser promise, that case is the result.
 5.  Each trial is saved in `tried.jsonl` at once. A search that resumes in the same folder repeats none.
+6.  With a lease, a case must show the same code of violation, and faults are only removed. Every bug of a candidate
+    ends in an overlap, so a fault of another kind may well show another bug: refusals find one, and silence the next.
 
     schedule.json   plan.toml    the smallest case: `onethrone run --schedule FOLDER` runs it again
     search.json                  the result so far (`harness.results.shrink_file`)
@@ -28,15 +30,17 @@ from typing import NamedTuple
 
 import msgspec
 
+from onethrone.checker.catalog import CODES
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.verdict import Verdict
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.progress import Progress, working
 from onethrone.harness.experiments.bisect.bisection import Outcome, outcome_of
 from onethrone.harness.experiments.suspects import Suspects, condensed
 from onethrone.harness.plan.file import save
-from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import ShrunkOnHosts
 from onethrone.harness.runs.run import execute
@@ -102,6 +106,8 @@ class HostSearch:
         """See `shrink_on_hosts`.  Raises UsageError for a folder that holds something else."""
         self._plan, self._original, self._promises, self._folder = plan, schedule, promises, folder
         self._effort, self._log, self._started = effort, log, time.monotonic()
+        self._lease = system_of(plan).profile().lease
+        self._codes = suspects.codes if self._lease else frozenset()
         cut = [] if suspects.before is None else [self._reduced(suspects.before)]
         self._reruns = [*cut, schedule]
         self._guesses = [self._reduced(guess) for guess in suspects.guesses]
@@ -131,7 +137,7 @@ class HostSearch:
         promise = next((promise for promise in self._promises if self._smallest(promise)), "")
         if not promise:
             return
-        self._shrink(promise, lambda schedule: self._fails(condensed(schedule), promise, quick))
+        self._shrink(promise, lambda schedule: self._fails(condensed(schedule, self._lease), promise, quick))
         self._shrink(promise, lambda schedule: self._fails(schedule, promise, thorough))
         reported, smallest = self._best()
         while smallest and len(self._results(smallest, reported)) < CONFIRMATIONS:
@@ -142,12 +148,12 @@ class HostSearch:
         assert smallest is not None
         # Hosts have no seeds, so 0 stands for a failure.
         search = Search(_case(smallest), lambda case: (0,) * fails(case.schedule), servers_min=smallest.servers)
-        search.run(passes.choose(slow=True))
+        search.run(passes.removal_only() if self._lease else passes.choose(slow=True))
         if not search.complete:
             raise BudgetSpent
 
     def _reduced(self, ids: Collection[str]) -> Schedule:
-        return condensed(self._original.only(fault for fault in self._original.faults if fault.id in ids))
+        return condensed(self._original.only(fault for fault in self._original.faults if fault.id in ids), self._lease)
 
     # ---- trials ------------------------------------------------------------------------------------------------------
 
@@ -181,7 +187,7 @@ class HostSearch:
             raise HarnessError(outcome.repair)
         if outcome.interrupted:
             raise KeyboardInterrupt(outcome.failure)
-        run, broken = str(outcome.folder.path.relative_to(self._folder)), tuple(outcome.verdict.broken)
+        run, broken = str(outcome.folder.path.relative_to(self._folder)), broken_alike(outcome.verdict, self._codes)
         damage = next((damage.text for damage in outcome.verdict.damage), "")
         trial = Trial(
             schedule.to_json(), promise, outcome_of(outcome.verdict, promise), run, self._program, broken, damage
@@ -190,6 +196,8 @@ class HostSearch:
         files.write_atomically(self._folder / TRIED, b"".join(msgspec.json.encode(t) + b"\n" for t in self._trials))
         self.save()
         messages = {"broken": f"{promise} is broken", "held": f"{promise} holds", "unknown": "unknown"}
+        if promise not in broken:
+            messages["broken"] = f"{promise} is broken, but in another way"
         others = [name for name in broken if name != promise]
         self._log(f"{label}: {messages[trial.outcome]}" + (f"; it broke {join_with_and(others)}" if others else ""))
 
@@ -289,6 +297,13 @@ def shrink_on_hosts(
             remedy="To continue, give the same --out with more --tries, more --runs or a larger --budget.",
         )
     return result
+
+
+def broken_alike(verdict: Verdict, codes: Collection[str]) -> tuple[str, ...]:
+    """The promises that a run broke.  One that has some of these codes counts only if it broke with one of them."""
+    constrained = {CODES[code].promise for code in codes}
+    alike = {violation.promise for violation in verdict.violations if violation.code in codes}
+    return tuple(promise for promise in verdict.broken if promise in alike or promise not in constrained)
 
 
 def _case(schedule: Schedule) -> Case:

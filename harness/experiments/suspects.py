@@ -8,6 +8,9 @@ A run on hosts takes up to minutes, so `harness.experiments.shrink` tries these 
 4.  The last burst before each of the two, and then everything before the first.
 
 A *burst* here is a chain of faults that overlap.  `condensed` then removes the idle time from a schedule.
+
+With a lease, not all time without a fault is idle.  A candidate that has stopped renewing acts alone, and looks healthy,
+until its lease runs out.  So a condensed schedule keeps enough time for a takeover after each burst.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from msgspec.structs import replace
 
 from onethrone.checker import history
 from onethrone.checker.results import Violation
+from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.story import story_of
 from onethrone.harness.shrink.passes import replaced
@@ -31,12 +35,14 @@ GAP_S = 1.0
 
 
 class Suspects(NamedTuple):
-    """Sets of fault ids."""
+    """What the failing run suggests.  `before` and `guesses` are sets of fault ids."""
 
     before: frozenset[str] | None = None
     """The faults that began before the promise broke; None if that is not known."""
     guesses: tuple[frozenset[str], ...] = ()
     """The likeliest first."""
+    codes: frozenset[str] = frozenset()
+    """For each broken promise, the code of its worst violation."""
 
 
 def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, promise: str) -> Suspects:
@@ -59,7 +65,8 @@ def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, promise: str)
     guesses.append(_with_their_bursts(schedule, frozenset().union(*blamed)))
     guesses += [_with_their_bursts(schedule, before(violation)[-1:]) for violation in (first, worst)]
     guesses.append(frozenset(before(first)))
-    return Suspects(frozenset(before(worst)), tuple(dict.fromkeys(filter(None, guesses))))
+    codes = {violation.promise: violation.code for violation in reversed(verdict.worst_first)}
+    return Suspects(frozenset(before(worst)), tuple(dict.fromkeys(filter(None, guesses))), frozenset(codes.values()))
 
 
 def _with_their_bursts(schedule: Schedule, ids: Collection[str]) -> frozenset[str]:
@@ -78,13 +85,15 @@ def _bursts(schedule: Schedule) -> Iterator[list[Fault]]:
         yield burst
 
 
-def condensed(schedule: Schedule) -> Schedule:
+def condensed(schedule: Schedule, lease: LeaseTerms | None = None) -> Schedule:
     """The same faults without idle time: instead, the next burst and each recovery phase wait for the cluster."""
     faults: list[Fault] = []
-    calm_s = min(schedule.calm_s, GAP_S)
+    gap_s = GAP_S if lease is None else max(GAP_S, 2 * lease.duration_s, lease.takeover_s)
+    majority_s = gap_s if any(fault.for_s is None for fault in schedule.faults) else GAP_S
+    calm_s = min(schedule.calm_s, gap_s)
     end_s, saved_s = calm_s, 0.0
     for burst in _bursts(schedule):
-        idle_s = max(0.0, burst[0].at_s - saved_s - end_s - (GAP_S if faults else 0.0))
+        idle_s = max(0.0, burst[0].at_s - saved_s - end_s - (gap_s if faults else 0.0))
         saved_s += idle_s
         moved = [replace(fault, at_s=round(fault.at_s - saved_s, 3)) for fault in burst]
         faults += [replace(moved[0], after=CONVERGED) if idle_s else moved[0], *moved[1:]]
@@ -94,8 +103,8 @@ def condensed(schedule: Schedule) -> Schedule:
         faults=tuple(faults),
         calm_s=calm_s,
         majority_at_s=end_s,
-        everyone_at_s=round(end_s + GAP_S, 3),
-        duration_s=round(end_s + 2 * GAP_S, 3),
+        everyone_at_s=round(end_s + majority_s, 3),
+        duration_s=round(end_s + majority_s + gap_s, 3),
         until=CONVERGED,
         limit_s=0.0,
     )

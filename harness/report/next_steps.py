@@ -49,13 +49,16 @@ class KnownFinding(NamedTuple):
     """Its section, such as `docs/findings.md#nats-forgets-votes-within-a-term`."""
     broke_promise: bool
     """False if it shows only in the errors that the servers reported."""
+    unless: str = ""
+    """A mistake in the user's program that has the same symptom."""
 
     @property
     def sentence(self) -> str:
         """The finding and its fix, for a reader."""
         fix = f"Release {self.fixed_in} fixes it." if self.fixed_in else "We know of no fix."
         subject = "This looks" if self.broke_promise else "The errors that the servers reported look"
-        return f'{subject} like a known bug: "{self.title}". {fix}'
+        doubt = f" It looks the same if {self.unless}." if self.unless else ""
+        return f'{subject} like a known bug: "{self.title}". {fix}{doubt}'
 
 
 def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
@@ -63,8 +66,8 @@ def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
     finding = findings.match(verdict, timeline)
     if finding is None:
         return None
-    fixed_in = finding.fix_for(timeline.version)
-    return KnownFinding(finding.title, fixed_in, finding.url, finding.page, verdict.valid is False)
+    fixed_in = finding.fix_for(finding.version_in(timeline))
+    return KnownFinding(finding.title, fixed_in, finding.url, finding.page, verdict.valid is False, finding.unless)
 
 
 def next_steps(path: Path, verdict: Verdict, timeline: Timeline) -> list[NextStep]:
@@ -103,11 +106,12 @@ def _draws_faults(plan: Path) -> bool:
 def _after_failure(folder: Path, verdict: Verdict, timeline: Timeline, again: NextStep) -> Iterator[NextStep]:
     name, system, version = str(folder), verdict.run.get("system", ""), timeline.version
     worst = ["--promise", verdict.worst_first[0].promise] if len(verdict.broken) > 1 else []
-    has_releases = bool(version) and registry.has_releases(system)
-    if has_releases and (finding := known_finding(verdict, timeline)) and finding.fixed_in:
-        yield _step(
-            "Try the release with the fix", "run", "--schedule", name, "--system", f"{system}@{finding.fixed_in}"
-        )
+    of_library = bool(version) and timeline.run is not None and version in timeline.run.libraries.values()
+    has_releases = of_library or (bool(version) and registry.has_releases(system))
+    finding = findings.match(verdict, timeline) if has_releases else None
+    if finding and finding.version_in(timeline) == version and (fix := finding.fix_for(version)):
+        release = ("--set", f"version={fix}") if of_library else ("--system", f"{system}@{fix}")
+        yield _step("Try the release with the fix", "run", "--schedule", name, *release)
     if verdict.counts.get("faults_verified") and not is_shrunk(folder):
         yield _step("Find the fewest faults that break it", "shrink", name, *worst)
     yield again

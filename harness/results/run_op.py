@@ -80,6 +80,7 @@ def run_value(
         **({"leader_reads": True} if profile.leader_reads else {}),
         **({} if profile.standing_leader else {"standing_leader": False}),
         **({"lease": msgspec.to_builtins(profile.lease)} if profile.lease else {}),
+        **({"libraries": dict(profile.libraries)} if profile.libraries else {}),
         "unjudged": [promise for promise in reported if promise not in OPT_IN],
         **({"claimed": claimed} if claimed else {}),
         "why": {claim.promise: claim.formula for bound, claim in bounded.items() if bound not in overrides} | reported,

@@ -68,6 +68,11 @@ def choose(
     return [partial(_fixed_times, recovery_s), *first, *last]
 
 
+def removal_only() -> list[Callable[[Search], None]]:
+    """The passes that remove faults, and leave the others as they are."""
+    return [_fewer_faults]
+
+
 def _fixed_times(recovery_s: float, search: Search) -> None:
     """Replace conditions with the times that they took, so that the other passes change one thing at a time.
 

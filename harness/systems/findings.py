@@ -4,6 +4,9 @@ A run matches a finding if it tested that system, in a release that is not known
 finding's symptom.  A symptom is more than a broken promise: lost writes alone may be any bug.  Even so, a match is a
 resemblance and no proof, and reports say so.
 
+With a lease, the bug is in a library of the candidates.  Nearly every such bug ends in an overlap, so the symptom also
+says which fault came before it, and when the old candidate stopped.
+
 >>> [finding.fixed_in for finding in FINDINGS if finding.system == "pysyncobj"]
 [('0.3.16',)]
 """
@@ -11,23 +14,27 @@ resemblance and no proof, and reports say so.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import pairwise
 from typing import NamedTuple
 
+from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.common.timeline import Timeline, Transition
+from onethrone.harness.common.timeline import InjectedFault, Timeline, Transition
 
 LONG_PARTITION_NS = 10 * 10**9
 """After this long without an answer, TCP's next retry may be as far away again."""
 JUST_AFTER_NS = 3 * 10**9
 """Maximum time between the end of a partition and the start of a wait that is put down to it."""
+SLACK_NS = 10**9
+"""A candidate whose last act is this close to a moment still acted then."""
 
 
 class Finding(NamedTuple):
     """A bug that Onethrone has found in another project."""
 
     system: str
+    """The system under test; with a lease, the candidates' library."""
     title: str
     """Its heading in docs/findings.md."""
     shows: Callable[[Verdict, Timeline], bool]
@@ -36,6 +43,14 @@ class Finding(NamedTuple):
     """The first release with the fix on each branch, oldest first.  Empty if we know of none."""
     url: str = ""
     """The project's own issue or fix."""
+    store: str = ""
+    """The store that the library talks to; empty for a system without a lease."""
+    unless: str = ""
+    """A mistake in the user's program that has the same symptom."""
+
+    def version_in(self, timeline: Timeline) -> str:
+        """The release of the system or library that a run tested; empty if that is not known."""
+        return timeline.run.libraries.get(self.system, "") if self.store and timeline.run else timeline.version
 
     @property
     def page(self) -> str:
@@ -60,8 +75,11 @@ class Finding(NamedTuple):
 
 def match(verdict: Verdict, timeline: Timeline) -> Finding | None:
     """The worst finding that a run resembles."""
-    candidates = (finding for finding in FINDINGS if finding.system == verdict.run.get("system"))
-    return next((f for f in candidates if not f.is_fixed(timeline.version) and f.shows(verdict, timeline)), None)
+    tested = {("", verdict.run.get("system"))}
+    if timeline.run and timeline.run.lease:
+        tested = {(timeline.run.lease.store, library) for library in timeline.run.libraries}
+    possible = (finding for finding in FINDINGS if (finding.store, finding.system) in tested)
+    return next((f for f in possible if not f.is_fixed(f.version_in(timeline)) and f.shows(verdict, timeline)), None)
 
 
 def _numbers(version: str) -> tuple[int, ...]:
@@ -117,6 +135,61 @@ def _logs_out_of_order(verdict: Verdict, timeline: Timeline) -> bool:
     return verdict.valid is not False and any("out of order" in error.signature for error in verdict.reported_errors)
 
 
+def _cuts_off(fault: InjectedFault, host: str, timeline: Timeline) -> bool:
+    """Whether a fault keeps a candidate from talking to every server of the store."""
+    cut = all(host in fault.links.get(store, ()) or store in fault.links.get(host, ()) for store in timeline.voters)
+    return fault.happened and cut
+
+
+def _overlaps(verdict: Verdict, timeline: Timeline) -> Iterator[tuple[Violation, InjectedFault, int]]:
+    """Each overlap with the last fault that cut its older candidate off, and that tenure's last act."""
+    for overlap in verdict.violations:
+        older = next((host for host in overlap.servers if host != overlap.leader), "")
+        since = overlap.since or 0
+        tenures = [tenure for tenure in timeline.tenures.of(older) if tenure.since <= since]
+        if overlap.code != "overlap" or overlap.excuse or not tenures:
+            continue
+        during = (fault for fault in timeline.faults.values() if tenures[-1].since <= fault.since <= since)
+        cuts = [fault for fault in during if _cuts_off(fault, older, timeline)]
+        if cuts:
+            yield overlap, max(cuts, key=lambda fault: fault.since), tenures[-1].until
+
+
+def _is_unaware(overlap: Violation, cut: InjectedFault, last_act: int) -> bool:
+    """Whether the overlap began during a silent cut, and lasted until its end."""
+    healed = cut.stop_requested
+    return cut.kind == "partition" and healed is not None and (overlap.since or 0) <= healed <= last_act + SLACK_NS
+
+
+def _acts_through_cut(verdict: Verdict, timeline: Timeline) -> bool:
+    return any(_is_unaware(*overlap) for overlap in _overlaps(verdict, timeline))
+
+
+def _stops_only_after_cut(verdict: Verdict, timeline: Timeline) -> bool:
+    """A candidate that never stops does not listen to its library at all."""
+    return any(
+        _is_unaware(overlap, cut, last_act) and last_act < timeline.shutdown - SLACK_NS
+        for overlap, cut, last_act in _overlaps(verdict, timeline)
+    )
+
+
+def _acts_after_refusal(verdict: Verdict, timeline: Timeline) -> bool:
+    return any(cut.kind == "refuse" for _, cut, _ in _overlaps(verdict, timeline))
+
+
+def _expired_waiter_wins(verdict: Verdict, timeline: Timeline) -> bool:
+    """Two tenures share a token, and one of them had been cut off while it waited."""
+    return any(
+        fault.since < reuse.time
+        and _cuts_off(fault, host, timeline)
+        and not any(tenure.since <= fault.since <= tenure.until for tenure in timeline.tenures.of(host))
+        for reuse in verdict.violations
+        if reuse.code == "token-reused" and len(reuse.servers) > 1
+        for host in reuse.servers
+        for fault in timeline.faults.values()
+    )
+
+
 FINDINGS = (
     Finding("zookeeper", "A follower with a stale zxid wins, and values are lost", _stale_follower_wins),
     Finding("zookeeper", "The election stalls after a long partition", _waits_after_partition),
@@ -136,5 +209,34 @@ FINDINGS = (
         "https://github.com/nats-io/nats-server/pull/7698",
     ),
     Finding("pysyncobj", "A library forgets its term, and loses acknowledged values", _forgets_term, ("0.3.16",)),
+    Finding(
+        "kubernetes",
+        "A refused request ends the election, but not the work",
+        _acts_after_refusal,
+        ("36.0.3",),
+        "https://github.com/kubernetes-client/python/issues/1914",
+        store="kubernetes",
+    ),
+    Finding(
+        "kubernetes",
+        "The Python Kubernetes client waits past its renew deadline",
+        _acts_through_cut,
+        store="kubernetes",
+    ),
+    Finding(
+        "kazoo",
+        "A busy kazoo client does not notice a lost connection",
+        _stops_only_after_cut,
+        store="zookeeper",
+        unless="your candidate keeps working while its connection is SUSPENDED",
+    ),
+    Finding(
+        "etcdctl",
+        "etcd gives a lock to a waiter whose lease has expired",
+        _expired_waiter_wins,
+        ("3.5.0",),
+        "https://github.com/etcd-io/etcd/issues/11456",
+        store="etcd",
+    ),
 )
 """For each system, the worst first."""

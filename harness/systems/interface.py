@@ -519,6 +519,7 @@ class Profile:
         candidates: By the host of each candidate, the hosts of the store whose addresses it has.
         first_act_s: Maximum seconds from the start of the candidates to the first act.
         prints_acts: Whether they print the word ACT.  If not, a pattern or a probe finds their acts.
+        libraries: The candidates' programs and packages, each with its release or "".
     """
 
     name: str
@@ -554,6 +555,7 @@ class Profile:
     candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
     first_act_s: float = 0.0
     prints_acts: bool = True
+    libraries: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def words(self) -> Vocabulary:

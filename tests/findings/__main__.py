@@ -54,6 +54,16 @@ def forgets_term(verdict: Verdict) -> bool:
     return {"epochs", "durability"} <= set(verdict.broken)
 
 
+def overlap(verdict: Verdict) -> bool:
+    """Two candidates acted at once, and no pause or clock explains it."""
+    return "mutual-exclusion" in verdict.broken
+
+
+def same_token(verdict: Verdict) -> bool:
+    """Two tenures had the same fencing token."""
+    return any(violation.code == "token-reused" for violation in verdict.violations)
+
+
 FINDINGS: dict[str, Callable[[Verdict], bool]] = {
     "p4394": p4394,
     "backoff": backoff,
@@ -62,6 +72,10 @@ FINDINGS: dict[str, Callable[[Verdict], bool]] = {
     "stale-voter": forgets_term,
     "nats-votes": nats_votes,
     "nats-two-leaders": nats_two_leaders,
+    "kubernetes-cut": overlap,
+    "kubernetes-refused": overlap,
+    "kazoo-busy": overlap,
+    "etcdctl-waiter": same_token,
 }
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.file import load
+from onethrone.harness.plan.schema import host_names
 from onethrone.nemesis import schedule
 from tests.findings import failover
 from tests.findings.__main__ import FINDINGS, HERE, PAGE, note
@@ -15,8 +16,8 @@ from tests.support.failover_results import measured, row
 @pytest.mark.system  # checking a plan looks for its system's release
 @pytest.mark.parametrize("name", FINDINGS)
 def test_a_finding_has_a_plan_a_schedule_and_a_row(name: str) -> None:
-    checks.check(load(HERE / f"{name}.toml"), name)
-    assert schedule.load(HERE / f"{name}.json").servers == 3
+    plan = checks.check(load(HERE / f"{name}.toml"), name)
+    assert schedule.load(HERE / f"{name}.json").servers == len(host_names(plan))
     page = PAGE.read_text(encoding="utf-8")
     changed = note(page, name, 1, 7, "2030-01-02")
     assert "| 1 of 7 | 2030-01-02 |\n" in changed

@@ -26,7 +26,7 @@ FILE = "failover.json"
 ROUNDS_FOR_P99 = 200
 """Minimum number of rounds for a 99th percentile.  With fewer, it would depend on a single round."""
 
-Metric = Literal["without_leader", "without_writes", "failures"]
+Metric = Literal["without_leader", "without_writes", "takeover", "overlap", "failures"]
 
 
 class Distribution(msgspec.Struct, frozen=True):
@@ -70,15 +70,24 @@ class FailoverRow(msgspec.Struct, frozen=True, kw_only=True):
     without_writes: Distribution | None
     quiet_ms: float | None
     """The longest time without a write in a second without a fault: the median of all rounds."""
+    lease: bool = False
+    """Whether its candidates compete for a lease.  If so, it has the next two distributions instead."""
+    takeover: Distribution | None = None
+    overlap: Distribution | None = None
+
+    @property
+    def distributions(self) -> list[tuple[Metric, Distribution | None]]:
+        """The two that it has, the main one first."""
+        if self.lease:
+            return [("takeover", self.takeover), ("overlap", self.overlap)]
+        return [("without_leader", self.without_leader), ("without_writes", self.without_writes)]
 
 
 def sample(rounds: Iterable[Round], metric: Metric) -> list[float]:
     """The duration in ms of each round that had a leader; for "failures", 1 for a failed round and 0 for others."""
     if metric == "failures":
         return [float(r.outcome == "no leader") for r in rounds if r.outcome in ("led", "no leader")]
-    durations = [
-        r.without_leader_ms if metric == "without_leader" else r.without_writes_ms for r in rounds if r.outcome == "led"
-    ]
+    durations = [getattr(r, f"{metric}_ms") for r in rounds if r.outcome == "led"]
     return [ms for ms in durations if ms is not None]
 
 
@@ -165,10 +174,12 @@ def row_of(rounds: Sequence[Round], **fields: Any) -> FailoverRow:
     return FailoverRow(
         rounds=list(rounds),
         counts={outcome: counts[outcome] for outcome in get_args(Outcome) if counts[outcome]},
-        leader_kept=sum(r.without_leader_ms == 0 for r in rounds),
+        leader_kept=sum(r.without_leader_ms == 0 or (r.overlap_ms is not None and r.takeover_ms is None) for r in rounds),
         quiet_ms=median(quiet) if quiet else None,
         without_leader=Distribution.of(sample(rounds, "without_leader")),
         without_writes=Distribution.of(sample(rounds, "without_writes")),
+        takeover=Distribution.of(sample(rounds, "takeover")),
+        overlap=Distribution.of(sample(rounds, "overlap")),
         **fields,
     )
 

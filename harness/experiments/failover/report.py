@@ -23,6 +23,8 @@ from onethrone.nemesis.grudges import SHAPES
 NAMES: dict[Metric, str] = {
     "without_leader": "without a leader",
     "without_writes": "without writes",
+    "takeover": "until a takeover",
+    "overlap": "two act at once",
     "failures": "rounds without a leader in time",
 }
 
@@ -33,6 +35,7 @@ _OUTCOMES: dict[Outcome, str] = {
     "no leader": "without a leader in time",
     "not verified": "whose fault was not verified",
     "starved": "on overloaded hosts, left out",
+    "contested": "in which two were already acting, left out",
     "unknown": "unknown, repeated",
 }
 
@@ -48,11 +51,12 @@ def headline(failover: Failover) -> str:
         if worse:
             return f"{worse} of {plural(len(failover.compared.samples), 'sample')} got worse since the baseline"
         return f"{plural(few, 'sample has', 'samples have')} too few rounds to decide" if few else "Nothing got worse"
-    medians = [(row.without_leader.median_ms, row.system, row.fault) for row in failover.rows if row.without_leader]
+    main = [(row, *row.distributions[0]) for row in failover.rows]
+    medians = [(times.median_ms, row.system, row.fault, metric) for row, metric, times in main if times]
     if not medians:
-        return "No time without a leader could be measured"
-    slowest, system, fault = max(medians)
-    return f"The longest median time without a leader is {duration(slowest)}: {system}, {fault}"
+        return f"No time {NAMES[main[0][1] if main else 'without_leader']} could be measured"
+    slowest, system, fault, metric = max(medians)
+    return f"The longest median time {NAMES[metric]} is {duration(slowest)}: {system}, {fault}"
 
 
 def systems(failover: Failover) -> dict[str, str]:
@@ -71,7 +75,8 @@ def notes(row: FailoverRow) -> str:
     others = [
         f"{plural(row.counts[outcome], 'round')} {text}" for outcome, text in _OUTCOMES.items() if outcome in row.counts
     ]
-    return "; ".join(leader_kept + others)
+    overlaps = sum(map(bool, sample(row.rounds, "overlap")))
+    return "; ".join([f"overlap in {plural(overlaps, 'round')}"] * bool(overlaps) + leader_kept + others)
 
 
 def duration(ms: float | None) -> str:
@@ -103,8 +108,9 @@ def _rows(failover: Failover) -> Iterator[tuple[str, ...]]:
     for fault in failover.faults:
         for row in failover.rows:
             if row.fault == fault:
-                yield fault, row.system, NAMES["without_leader"], *_numbers(row.without_leader), notes(row)
-                yield "", "", NAMES["without_writes"], *_numbers(row.without_writes), ""
+                (main, main_times), (other, other_times) = row.distributions
+                yield fault, row.system, NAMES[main], *_numbers(main_times), notes(row)
+                yield "", "", NAMES[other], *_numbers(other_times), ""
 
 
 def _numbers(distribution: Distribution | None) -> tuple[str, ...]:
@@ -146,6 +152,10 @@ def render(failover: Failover) -> str:
             "failover": failover,
             "headline": headline(failover),
             "systems": systems(failover),
+            "legend": [
+                " or ".join(dict.fromkeys(NAMES[row.distributions[place][0]] for row in failover.rows))
+                for place in (0, 1)
+            ],
             "sections": [
                 {
                     "fault": fault,
@@ -161,12 +171,7 @@ def render(failover: Failover) -> str:
 
 def _right_edge(failover: Failover) -> float:
     """The power of ten, in milliseconds, that is above every length."""
-    distributions = [
-        distribution
-        for row in failover.rows
-        for distribution in (row.without_leader, row.without_writes)
-        if distribution
-    ]
+    distributions = [distribution for row in failover.rows for _, distribution in row.distributions if distribution]
     longest = max((distribution.max_ms for distribution in distributions), default=0.0)
     return max(1000.0, 10.0 ** math.ceil(math.log10(max(longest, 1.0))))
 
@@ -189,13 +194,9 @@ def _row(row: FailoverRow, high: float) -> dict[str, Any]:
                 "positions": [_position(ms, high) for ms in sample(row.rounds, metric)],
                 "median": _position(distribution.median_ms, high) if distribution else None,
             }
-            for metric, distribution in _distributions(row)
+            for metric, distribution in row.distributions
         ],
     }
-
-
-def _distributions(row: FailoverRow) -> list[tuple[Metric, Distribution | None]]:
-    return [("without_leader", row.without_leader), ("without_writes", row.without_writes)]
 
 
 def _position(ms: float, high: float) -> float:

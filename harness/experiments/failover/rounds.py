@@ -40,11 +40,12 @@ from onethrone.harness.results.groups import of_measured_group
 QUIET_NS = 1_000_000_000
 """The time before a fault in which writes show how often they come."""
 
-Outcome = Literal["led", "no leader", "not verified", "starved", "unknown"]
+Outcome = Literal["led", "no leader", "not verified", "starved", "contested", "unknown"]
 """led           there was a leader again within the bound, or all the time
 no leader     there was none within the bound of `convergence`
 not verified  no host confirmed the fault, so nothing was measured
 starved       a host was short of CPU time, so the durations say nothing about the system
+contested     two candidates for a lease were acting when the fault began
 unknown       reports are missing, or the round ended too early to tell"""
 
 Milliseconds = Annotated[float, msgspec.Meta(ge=-1e15, le=1e15)]
@@ -65,6 +66,9 @@ class Round(msgspec.Struct, frozen=True):
     """The longest time between two writes in the second before the fault."""
     fault: str = ""
     """Its id in the schedule."""
+    takeover_ms: Milliseconds | None = None
+    overlap_ms: Milliseconds | None = None
+    """With a lease, these two take the place of the other durations (`lease_rounds`)."""
 
 
 class RunRounds(NamedTuple):
@@ -162,7 +166,7 @@ class _RoundsReader:
         elif type(value) is Started:
             self._version = str(raw.get("version") or self._version)
         elif type(value) is End:
-            self._complete = _all_arrived(value, self._cluster.run)
+            self._complete = all_arrived(value, self._cluster.run)
 
     def _update_round(self, round_: _CurrentRound, op: Op, raw: dict[str, Any]) -> None:
         """Apply an op to the round in progress."""
@@ -198,7 +202,7 @@ class _RoundsReader:
             outcome,
             self._name,
             at_s,
-            None if open_ns else _ms(longest_ns),
+            None if open_ns else to_ms(longest_ns),
             _longest_ms([before[-1], *during, end_ns]) if before else None,
             _longest_ms(before) if len(before) > 1 else None,
             round_.name,
@@ -216,15 +220,16 @@ class _RoundsReader:
         return "unknown" if open_ns else "led"  # on a busy machine, the next fault may come too early
 
 
-def _all_arrived(end: End, run: RunOp) -> bool:
+def all_arrived(end: End, run: RunOp) -> bool:
     """Whether every report that the hosts wrote is in the history."""
     streams = [end.streams.get(host) for host in run.ensemble]
     return all(s is not None and s.sent is not None and s.sent == s.received for s in streams)
 
 
 def _longest_ms(times: list[int]) -> float:
-    return _ms(max(after - before for before, after in pairwise(times)))
+    return to_ms(max(after - before for before, after in pairwise(times)))
 
 
-def _ms(ns: int) -> float:
+def to_ms(ns: int) -> float:
+    """Nanoseconds as milliseconds, to the microsecond."""
     return round(ns / 1e6, 3)

@@ -6,6 +6,9 @@ fixed intervals, and a fault must not always meet them at the same point.  So a 
 and each shows whether a leader came within the bound.
 
 The faults of a run are shuffled, so none of them always follows the same other one.
+
+With a lease, a fault hits the acting candidate.  It outlasts the lease, and is held until another candidate acts or the
+bound has passed.  The next one waits for two leases, in which the old candidate can stop, and compete again.
 """
 
 from __future__ import annotations
@@ -16,11 +19,12 @@ from functools import cache
 
 import msgspec
 
+from onethrone.checker.schema import LeaseTerms
 from onethrone.harness import UsageError
 from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.plan.schema import MAX_WORKERS, Plan, WorkloadPlan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.run_schedule import over_limits, run_op_value
-from onethrone.nemesis.faults import KINDS, Fault
+from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
 from onethrone.nemesis.grudges import SHAPES
 from onethrone.nemesis.schedule import Schedule
 
@@ -32,6 +36,12 @@ WARM_UP_S, RECOVERY_S = 2.0, 1.0
 
 REST_S, JITTER_S = 1.5, 1.0
 """Seconds from a settled ensemble to the next fault: at least, and at random beyond that.  Clients are back by then."""
+
+FAULT_LEASES, REST_LEASES, JITTER_LEASES = 1.5, 2.0, 0.5
+"""With a lease: the least length of a fault, and the rest and the jitter after it.  Renewals are at most half a lease
+apart, so a fault may come at any point between two."""
+LEASE_RUN_S = 300.0
+"""About how long a run with a lease takes."""
 
 CLIENTS_PER_SERVER = 3
 OPERATIONS_PER_S = 100.0
@@ -67,6 +77,8 @@ def check_faults(plan: Plan, names: Sequence[str]) -> None:
 def run_of(plan: Plan, rounds: Mapping[str, int], number: int) -> tuple[Plan, Schedule]:
     """The plan's next run, its `number`th, with at most the given number of rounds of each fault."""
     system, servers = system_of(plan), len(host_names(plan))
+    if (lease := system.profile().lease) is not None:
+        return plan.replace(seed=number), _lease_schedule(_next_rounds(rounds), number, servers, lease)
     bound_s = run_op_value(plan, system, ensemble_of(plan))["bounds"]["convergence_s"]
     nemesis = msgspec.structs.replace(plan.nemesis, settle_s=bound_s + 1)
     schedule = _schedule(_next_rounds(rounds), number, servers, for_s=2 * system.profile().detect_s + 1)
@@ -86,6 +98,21 @@ def _next_rounds(rounds: Mapping[str, int]) -> list[str]:
     """As many rounds as one run has, of each fault about as many."""
     turns = range(ROUNDS_PER_RUN)
     return [fault for turn in turns for fault, count in rounds.items() if turn < count][:ROUNDS_PER_RUN]
+
+
+def _lease_schedule(names: list[str], number: int, servers: int, lease: LeaseTerms) -> Schedule:
+    for_s, rest_s = (round(leases * lease.duration_s, 3) for leases in (FAULT_LEASES, REST_LEASES))
+    names = names[: max(len(set(names)), int(LEASE_RUN_S / (for_s + rest_s)))]
+    rng = random.Random(number)
+    rng.shuffle(names)
+    hits, at_s = [], lease.duration_s
+    for index, name in enumerate(names, 1):
+        at_s = round(at_s + rng.uniform(0, JITTER_LEASES * lease.duration_s), 3)
+        times = {"at_s": at_s, "for_s": for_s, "after": CONVERGED, "until": CONVERGED}
+        hits.append(msgspec.structs.replace(faults()[name], id=f"f{index}", **times))
+        at_s = round(at_s + for_s + rest_s, 3)
+    phases_s = (lease.duration_s, at_s, at_s + RECOVERY_S)
+    return Schedule(number, servers, at_s + 2 * RECOVERY_S, *phases_s, tuple(hits), until=CONVERGED)
 
 
 def _schedule(names: list[str], number: int, servers: int, for_s: float) -> Schedule:
