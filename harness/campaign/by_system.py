@@ -18,7 +18,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
-from onethrone.checker.catalog import CODES, LIVENESS, SAFETY, Severity
+from onethrone.checker.catalog import CODES, LEASE_PROMISES, LIVENESS, SAFETY, Severity
 from onethrone.checker.damage import damage_rank
 from onethrone.checker.plural import join_with_and
 from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
@@ -103,7 +103,8 @@ class SystemResult(NamedTuple):
     @property
     def checked(self) -> str:
         """For a valid system, the promises that held and those that no run checked; empty if that was not recorded."""
-        runs = {name: self.counts.checked.get(name, 0) for name in (*SAFETY, *LIVENESS)}
+        promises = LEASE_PROMISES if self.checked_lease else (*SAFETY, *LIVENESS)
+        runs = {name: self.counts.checked.get(name, 0) for name in promises}
         if self.word != "valid" or not (most := max(runs.values())):
             return ""
         held = [name if n == most else f"{name} (tested in {n:,} of {most:,} runs)" for name, n in runs.items() if n]
@@ -111,9 +112,14 @@ class SystemResult(NamedTuple):
         return f"Held: {join_with_and(held)}." + (f" Not checked: {unchecked}." if unchecked else "")
 
     @property
+    def checked_lease(self) -> bool:
+        """Whether its valid runs had a lease."""
+        return not self.counts.checked.keys().isdisjoint(LEASE_PROMISES)
+
+    @property
     def writes_unchecked(self) -> bool:
         """Whether it is valid although no run looked for lost writes."""
-        return bool(self.checked) and "durability" not in self.counts.checked
+        return bool(self.checked) and not self.checked_lease and "durability" not in self.counts.checked
 
     @property
     def label(self) -> str:

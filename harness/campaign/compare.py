@@ -3,7 +3,8 @@
 The rules:
 
 1.  Everything is compared system by system, and backend by backend. Targets are the same system if their
-    program and planted bug are, so a campaign of one release can be compared with one of the next. Where a plan has
+    program and planted bug are, so a campaign of one release can be compared with one of the next. A system file
+    counts by its name, wherever it is. Where a plan has
     several such targets, their names must match too. A failure is the same if its code is. Versions before 0.3 had no
     codes, so against their campaigns the promise stands for the code.
 2.  The p-value of a failure that only one campaign shows is the probability that all its runs fall into that campaign
@@ -23,7 +24,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from pathlib import Path
+from pathlib import Path, PurePath
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -166,7 +167,7 @@ class _Campaign:
         totals = self.metrics.totals
         self.verdict = decide(self.plan, totals)
         self.programs = {
-            target.name: (target.system_name, totals.planted.get(target.name, target.ensemble.bug))
+            target.name: (PurePath(target.system_name).name, totals.planted.get(target.name, target.ensemble.bug))
             for target in self.plan.targets
         }
         for _, target, _ in totals.by_target:
@@ -371,7 +372,7 @@ def _doubts(earlier: dict[_Key, _Side], new: _Campaign) -> Iterator[str]:
 def _differ(old: CampaignPlan, new: CampaignPlan) -> bool:
     """Whether the plans test in different ways.  Another release or name of a system is what people compare."""
     earlier, later = (
-        [msgspec.structs.replace(target, name="", system=target.system_name) for target in plan.targets]
+        [msgspec.structs.replace(target, name="", system=PurePath(target.system_name).name) for target in plan.targets]
         for plan in (old, new)
     )
     return (earlier, old.fault_sets) != (later, new.fault_sets)

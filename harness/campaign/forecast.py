@@ -16,7 +16,7 @@ from itertools import accumulate
 
 import msgspec
 
-from onethrone.checker.catalog import MEASURED_ONLY, OPT_IN, PROMISE_NAMES, promises_of
+from onethrone.checker.catalog import MEASURED_ONLY, OPT_IN, promises_of, promises_of
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import plan as plans
@@ -27,6 +27,7 @@ from onethrone.harness.common import durations
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.run_schedule import OVERHEAD_S, run_op_value, usable_capabilities
 from onethrone.harness.systems import registry
+from onethrone.nemesis import lease_storm
 from onethrone.nemesis.faults import KINDS, default_kinds
 
 
@@ -50,6 +51,8 @@ class TargetForecast(msgspec.Struct, frozen=True):
     judged: list[str]
     unjudged: dict[str, str]
     """The promises that cannot make one of its runs fail, each with the reason."""
+    stores: int | None = None
+    """With a lease, how many of its servers are the store.  The others are candidates."""
 
 
 class Forecast(msgspec.Struct, frozen=True):
@@ -99,8 +102,10 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
     simulated = SIMULATOR in target.on and plan.simulator.processes > 0
     run = plans.any_run(plan, target)
     unsupported = plans.unsupported_faults(plan, target) | (_impossible(run) if run else {})
-    unjudged = _unjudged(run) if run else {}
-    fault_sets = {name: plan.fault_sets[name] or default_kinds() for name in plans.fault_sets_of(plan, target)}
+    has_lease = registry.is_lease(target.system)
+    unjudged = {name: why for name, why in (_unjudged(run) if run else {}).items() if name in promises_of(has_lease)}
+    usual = [*default_kinds(), *(lease_storm.ALSO_BY_DEFAULT if has_lease else ())]
+    fault_sets = {name: plan.fault_sets[name] or usual for name in plans.fault_sets_of(plan, target)}
     wanted = {kind for kinds in fault_sets.values() for kind in kinds}
     return TargetForecast(
         target.name,
@@ -112,15 +117,20 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
         fault_sets={name: [kind for kind in kinds if kind not in unsupported] for name, kinds in fault_sets.items()},
         left_out={kind: why for kind, why in unsupported.items() if kind in wanted},
         simulated=simulated,
-        judged=[promise for promise in PROMISE_NAMES if promise not in (*unjudged, *MEASURED_ONLY)],
+        judged=[promise for promise in promises_of(has_lease) if promise not in (*unjudged, *MEASURED_ONLY)],
         unjudged=unjudged,
+        stores=len(host_names(run)) - len(system_of(run).profile().candidates) if run and has_lease else None,
     )
 
 
 def _impossible(run: Plan) -> dict[str, str]:
     """The kinds of fault that need something that the system lacks, each with the reason."""
-    capabilities = usable_capabilities({host: {} for host in host_names(run)}, system_of(run))
-    return {name: why for own in capabilities.values() for name, kind in KINDS.items() if (why := own.get(kind.needs))}
+    system = system_of(run)
+    impossible = {
+        host: {name: why for name, kind in KINDS.items() if (why := own.get(kind.needs))}
+        for host, own in usable_capabilities({host: {} for host in host_names(run)}, system).items()
+    }
+    return plans.in_every_role(system, impossible)
 
 
 def _unjudged(run: Plan) -> dict[str, str]:
@@ -166,7 +176,8 @@ def describe(expected: Forecast) -> Iterator[str]:
     for target in expected.targets:
         yield ""
         yield summary(target)
-        yield f"  servers: {' or '.join(map(str, target.servers))}"
+        sizes = " or ".join(str(size - (target.stores or 0)) for size in target.servers)
+        yield f"  servers: {sizes}" if target.stores is None else f"  candidates: {sizes}; stores: {target.stores}"
         for name, kinds in target.fault_sets.items():
             yield f"  fault set {name}: {', '.join(kinds)}"
         yield from (f"  without {line}" for line in _by_reason(target.left_out))

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, count
@@ -58,6 +58,7 @@ from onethrone.harness.plan.schema import (
     host_names,
     system_of,
     time_limit_s,
+    usual_hosts,
 )
 from onethrone.harness.runs import run_schedule
 from onethrone.harness.simulator.parameters import SimulationParameters
@@ -65,6 +66,7 @@ from onethrone.harness.simulator.run import draw_schedule, run_value
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import mixed, registry
+from onethrone.harness.systems.interface import System
 from onethrone.nemesis.faults import KINDS, default_kinds
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import ScheduleError
@@ -83,6 +85,8 @@ COMBINATIONS_MAX = 5000
 """Maximum combinations of ensemble, target, size and fault set: each is checked before the campaign starts."""
 RECOVERIES_PER_RUN = 4
 """A run's default length is at least this many recovery phases, so that half of it is left for faults."""
+REFUSALS = {"refusals": ("refuse",)}
+"""A default fault set for candidates.  Among other faults, an overlap after a silent cut would hide one after these."""
 
 Deadline = Annotated[float, Meta(ge=0.1, le=DAY_S)]
 
@@ -139,7 +143,8 @@ class Target(msgspec.Struct, frozen=True):
     on: tuple[str, ...] = BACKENDS
     """In a file, the default is every backend that can run the system."""
     servers: tuple[Annotated[int, Meta(ge=checks.MIN_PARTICIPANTS, le=HOSTS_MAX)], ...] = (5, 3)
-    """Sizes of the ensemble; on hosts, those that an ensemble of hosts is large enough for."""
+    """Sizes of the ensemble; on hosts, those that an ensemble of hosts is large enough for.  With a lease they count
+    the store and the candidates, and the default in a file has room for three candidates."""
     fault_sets: tuple[str, ...] = ()
     """Names of fault sets; empty is all of them.  Kinds that the system cannot have are left out of each."""
     limit_s: Annotated[float, Meta(gt=0, le=WEEK_S)] | None = None
@@ -407,8 +412,21 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
     reasons = {} if run.hosts.simulated else dict.fromkeys(plan.hosts.unsupported_faults, "the hosts cannot do it")
     with suppress(UsageError):  # `checks.problems` names it
         system = system_of(run)
-        reasons |= {kind: why for host in host_names(run) for kind, why in system.unsupported_faults(host).items()}
+        reasons |= in_every_role(system, {host: system.unsupported_faults(host) for host in host_names(run)})
     return reasons
+
+
+def in_every_role(system: System, impossible: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
+    """From the kinds of fault that each host cannot have, those that the run cannot.
+
+    With a lease, it is enough that the store can have a fault, or the candidates.
+    """
+    candidates = system.profile().candidates
+    by_role: dict[bool, dict[str, str]] = {}
+    for host, reasons in impossible.items():
+        by_role.setdefault(host in candidates, {}).update(reasons)
+    roles = list(by_role.values())
+    return {kind: why for role in roles for kind, why in role.items() if all(kind in other for other in roles)}
 
 
 def any_run(plan: CampaignPlan, target: Target) -> Plan | None:
@@ -466,12 +484,34 @@ def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
     for index, (target, table) in enumerate(zip(plan.targets, tables, strict=False)):
         name = _default_name(target, targets) if "system" in table and "name" not in table else target.name
         on = target.on if "on" in table or registry.is_simulated(target.system_name) else (HOSTS,)
-        targets[index] = msgspec.structs.replace(target, name=name, on=on)
+        servers = target.servers if "servers" in table else _default_sizes(plan, target)
+        targets[index] = msgspec.structs.replace(target, name=name, on=on, servers=servers)
     simulator, given = plan.simulator, document.get("simulator")
     if not (isinstance(given, dict) and "processes" in given) and all(SIMULATOR not in t.on for t in targets):
         simulator = msgspec.structs.replace(simulator, processes=0)
+    if "fault_sets" not in document and any(registry.is_lease(target.system) for target in targets):
+        plan, targets = _with_lease_fault_sets(plan, targets)
     fitted = tuple(_with_useful_fault_sets(plan, target) for target in targets)
     return msgspec.structs.replace(plan, targets=fitted, simulator=simulator)
+
+
+def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
+    """With a lease: the store and three candidates, or as many as each ensemble has room for."""
+    with suppress(UsageError):  # `_problems` names it
+        if usual := usual_hosts(target.system, target.system_settings):
+            sizes = {min(usual, capacity(plan, ensemble)) for ensemble in plan.hosts.ensembles}
+            return tuple(sorted(size for size in sizes if size >= usual - 1)) or (usual,)
+    return target.servers
+
+
+def _with_lease_fault_sets(plan: CampaignPlan, targets: list[Target]) -> tuple[CampaignPlan, list[Target]]:
+    """The default fault sets, and one more for the targets with a lease."""
+    usual = tuple(plan.fault_sets)
+    plan = msgspec.structs.replace(plan, fault_sets=plan.fault_sets | REFUSALS)
+    return plan, [
+        each if each.fault_sets or registry.is_lease(each.system) else msgspec.structs.replace(each, fault_sets=usual)
+        for each in targets
+    ]
 
 
 def system_label(system: str) -> str:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from onethrone.checker.catalog import LIVENESS, SAFETY, current_names
+from onethrone.checker.catalog import LEASE_PROMISES, LIVENESS, SAFETY, current_names
 from onethrone.harness import UsageError
 from onethrone.harness.cli import system_option
 from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath
@@ -30,7 +30,7 @@ from onethrone.harness.results import folder as folders
 from onethrone.harness.results import version
 from onethrone.harness.runs import consent
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import System, Versioned
+from onethrone.harness.systems.interface import Profile, System, Versioned
 
 if TYPE_CHECKING:
     from onethrone.harness.experiments.bisect.bisection import Bisection
@@ -196,8 +196,9 @@ def _new_bisection(
     if not promise and not broken:
         raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --promise.")
     (promise, *_) = current_names([promise or broken[0]])
-    if promise not in SAFETY + LIVENESS:
-        raise UsageError(f"there is no {promise!r}{did_you_mean(promise, SAFETY + LIVENESS)}", where="--promise")
+    profile = under_test.profile()
+    if promise not in (promises := LEASE_PROMISES if profile.lease else SAFETY + LIVENESS):
+        raise UsageError(f"there is no {promise!r}{did_you_mean(promise, promises)}", where="--promise")
     load_schedule(plan)
     if not install:
         for name in (names[0], names[-1]):
@@ -208,7 +209,7 @@ def _new_bisection(
         onethrone=version.full(),
         started=datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC"),
         source=str(run),
-        system=under_test.profile().name,
+        system=_subject(profile),
         promise=promise,
         hosts=host_spec(plan.hosts).text,
         runs_per_release=RUNS,
@@ -216,6 +217,12 @@ def _new_bisection(
         failed=getattr(settings, "version", "") if has_failed else "",
         installer=Installer(install, str(Path.cwd())) if install else None,
     )
+
+
+def _subject(profile: Profile) -> str:
+    """Whose releases are searched: the system's, or with a lease those of the candidates' library."""
+    release = profile.settings.get("version")
+    return next((library for library, used in profile.libraries.items() if used == release), profile.name)
 
 
 def _with_limits(plan: Plan, max_down: int | None, never: tuple[str, ...]) -> Plan:
@@ -246,7 +253,11 @@ def _versions(text: str, system: System, install: str | None) -> list[str]:
             return select_releases(text, system.releases())
     except UsageError as error:
         raise UsageError(error.message, where="--versions") from None
-    raise UsageError(f"{system.profile().name} has no releases to fetch: give --install, or another --system")
+    remedy = 'Give its library with --pypi, or with version = "{version}" under [programs] in its file.'
+    raise UsageError(
+        f"{system.profile().name} has no releases to fetch: give --install, or another --system",
+        remedy=remedy if system.profile().lease else "",
+    )
 
 
 def _unsafe_values(bisection: Bisection) -> list[trust.UnsafeValue]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import os
 import random
@@ -35,7 +36,8 @@ from onethrone.harness.common.toml import Document
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.checks import MIN_PARTICIPANTS
-from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.file import own_copy
+from onethrone.harness.plan.schema import Plan, usual_hosts
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.systems import registry
@@ -110,7 +112,7 @@ class _Options:
     metavar="lab:N|containers:N|A,B,C",
     multiple=True,
     help="Create N throwaway hosts, or use existing hosts. Several sets of hosts run in parallel. Default: the plan's, "
-    "or clusters of 3 and 5 in a lab.",
+    "or in a lab: clusters of 3 and 5, or a store and three candidates.",
 )
 @SSH_CONFIG
 @click.option(
@@ -144,6 +146,7 @@ def campaign(**values: Any) -> int:
     \b
       onethrone campaign --system etcd --for 8h
       onethrone campaign --system etcd --system ./thing.toml --dry-run
+      onethrone campaign --store etcd --candidate ./my-operator --for 1h
       onethrone campaign --init nightly.toml --system etcd
       onethrone campaign nightly.toml
       onethrone campaign --resume           after a kill, a reboot, or Ctrl-C
@@ -203,7 +206,7 @@ def _start(options: _Options) -> int:
     if plan.hosts.ensembles:
         with progress.as_current():
             plan = _checked_on_hosts(plan, options.results, progress.log)
-    folder = _create_folder(plan, options.results)
+    folder, plan = _create_folder(plan, options.results)
     return _run_session(folder, plan, plan.length_s, False, options.as_json, options.quiet)
 
 
@@ -272,7 +275,8 @@ def _document(options: _Options) -> Document:
     specs = [provisioners.parse(hosts) for hosts in options.hosts]
     seed = random.SystemRandom().randrange(0, SEED_MAX // 2, 1000)  # each night tries other schedules
     keys = options.plan_keys()
-    hosts = {"ensembles": ["lab:5"]} | keys.pop("hosts", {})
+    largest = max(usual_hosts(run.system, run.system_settings) or 5 for run in runs)
+    hosts = {"ensembles": [f"lab:{largest}"]} | keys.pop("hosts", {})
     if options.own_hosts and (allowed := [name for spec in specs if not spec.provisioned for name in spec.names]):
         hosts["allowed"] = allowed
     label = "-".join(dict.fromkeys(plans.system_label(run.system) for run in runs))
@@ -289,24 +293,38 @@ def _target_table(run: Plan, sizes: list[int]) -> Document:
     table: Document = {"system": {run.system: settings} if settings else run.system}
     if run.hosts.systems:
         table["systems"] = run.hosts.systems
+    if usual := usual_hosts(run.system, run.system_settings):
+        return table | {"servers": sizes or [usual]}
     three_suffice = set(run.hosts.systems) <= set(provisioners.parse("lab:3").names)
     return table | {"servers": sizes or ([3, 5] if three_suffice else [5])}
 
 
-def _create_folder(plan: plans.CampaignPlan, results: Path) -> Path:
-    """Create the folder of a new campaign, with its complete plan."""
+def _create_folder(plan: plans.CampaignPlan, results: Path) -> tuple[Path, plans.CampaignPlan]:
+    """Create the folder of a new campaign, with its complete plan.  That names its own copies of candidates."""
     from onethrone.harness.results import folder as folders
 
     run_folder = folders.create(results.resolve(), plan.name)
     try:
         (run_folder.path / "runs").mkdir()
+        targets = tuple(_with_copy(target, run_folder.path / "systems" / target.name) for target in plan.targets)
+        plan = msgspec.structs.replace(plan, targets=targets)
         trust.write(run_folder.path / PLAN, plan.to_toml())
         (run_folder.path / journal.FILE).touch()  # whoever follows a link to a campaign finds its journal
         run_folder.begin()
     except OSError as error:
         run_folder.discard()
         raise UsageError(f"{run_folder.path}: cannot create the campaign there: {error.strerror}") from None
-    return run_folder.path
+    return run_folder.path, plan
+
+
+def _with_copy(target: plans.Target, folder: Path) -> plans.Target:
+    """Raises OSError."""
+    copy = own_copy(target.system, target.system_settings, folder)
+    if copy == target.system:
+        return target
+    return msgspec.structs.replace(
+        target, system=copy, system_settings=registry.convert_settings(target.system_settings, copy)
+    )
 
 
 def _run_session(
@@ -383,6 +401,8 @@ def _init(options: _Options) -> int:
     path = options.path or DEFAULT
     text = TEMPLATE.format(path=path)
     if options.systems:
+        if click.get_current_context().params["candidate"]:
+            options = dataclasses.replace(options, systems=(_keep_beside(options.systems[0], path),))
         document = _document(options)
         plan = plans.from_document(document, limit_is_option=bool(options.time_limit_s))
         forecast.refuse_if_too_short(forecast.forecast(plan, plan.length_s))
@@ -400,6 +420,19 @@ def _init(options: _Options) -> int:
         lines.append("It tests Onethrone's own server. For a plan that tests yours, add --system NAME.")
     click.echo(json.dumps({"plan": str(path)}) if options.as_json else "\n".join(lines))
     return 0
+
+
+def _keep_beside(system: str, plan: Path) -> str:
+    """Copy the temporary file of --candidate beside a new plan, and return the copy.  Raises UsageError."""
+    copy = plan.parent / Path(system).name
+    for path in (plan, copy):
+        if os.path.lexists(path) or copy == plan:
+            raise UsageError(f"{path}: there is a file already", remedy="Write the plan into another folder.")
+    try:
+        copy.write_bytes(Path(system).read_bytes())
+    except OSError as error:
+        raise UsageError(f"{copy}: no file can be written there: {error.strerror}") from None
+    return str(copy)
 
 
 def _folder(path: Path | None, results: Path) -> Path:

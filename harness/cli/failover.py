@@ -17,8 +17,9 @@ from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, S
 from onethrone.harness.common import exit_codes
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.plan.file import own_copy
 from onethrone.harness.plan.hosts import HostsPlan, on_hosts
-from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.plan.schema import Plan, system_of, usual_hosts
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.plan.trust import Trust
 from onethrone.harness.results import folder as folders
@@ -35,6 +36,9 @@ NAME = "failover"
 
 ROUNDS, ROUNDS_MAX = 20, 10_000
 """The default of --rounds, and its maximum."""
+
+FAULTS, LEASE_FAULTS = "kill,pause,isolate,one-way", "kill,stop,pause,isolate,refuse"
+HOSTS = 3
 
 _FIXED_OPTIONS = ("system", "faults", "hosts", "ssh_config", "ssh")
 """Options that cannot change when a measurement is resumed."""
@@ -54,12 +58,14 @@ _GIVEN = click.core.ParameterSource.COMMANDLINE
 @click.option(
     "--faults",
     metavar="A,B",
-    default="kill,pause,isolate,one-way",
-    help="Hit the leader with these kinds of fault, or shapes of partition.",
+    help=f"Hit the leader with these kinds of fault, or shapes of partition. Default: {FAULTS}, or with a lease "
+    f"{LEASE_FAULTS}.",
 )
 @click.option("--rounds", type=click.IntRange(1, ROUNDS_MAX), help="Repeat each fault this many times. Default: 20.")
 @click.option(
-    "--hosts", metavar="lab:N|A,B,C", default="lab:3", help="Create N throwaway hosts (lab:N), or use existing hosts."
+    "--hosts",
+    metavar="lab:N|A,B,C",
+    help="Create N throwaway hosts (lab:N), or use existing hosts. Default: lab:3, or a store and three candidates.",
 )
 @SSH_CONFIG
 @SSH
@@ -82,9 +88,9 @@ def failover(
     ctx: click.Context,
     folder: Path | None,
     system: str,
-    faults: str,
+    faults: str | None,
     rounds: int | None,
-    hosts: str,
+    hosts: str | None,
     ssh_config: Path | None,
     ssh: SshTransport | None,
     own_hosts: bool,
@@ -99,10 +105,13 @@ def failover(
 ) -> int:
     """Measure how long a cluster has no leader, and accepts no writes, after a fault on its leader.
 
+    With a lease, measure how long another candidate needs to take over, and how long the two overlap.
+
     \b
       onethrone failover --hosts lab:3 --system onethrone,zookeeper,etcd
       onethrone failover --hosts lab:3 --system etcd,etcd/election_ms=500
       onethrone failover --hosts lab:3 --baseline results/failover/latest
+      onethrone failover --store etcd --candidate ./my-operator
       onethrone failover --resume             after a kill, a reboot, or Ctrl-C
     """
     from onethrone.harness.common.progress import Progress
@@ -128,9 +137,10 @@ def failover(
     elif folder is not None:
         raise UsageError(f"{folder}: a folder is given without --resume")
     else:
-        on = on_hosts(HostsPlan(), provisioners.parse(hosts, ssh_config))
+        on = on_hosts(HostsPlan(), provisioners.parse(f"lab:{HOSTS}" if hosts is None else hosts, ssh_config))
         on = msgspec.structs.replace(on, ssh=ssh or on.ssh)
-        plan = _new_plan(system, faults.split(","), rounds or ROUNDS, Plan(hosts=on))
+        plan = _new_plan(system, (faults or "").split(","), rounds or ROUNDS, Plan(hosts=on))
+        plan = _with_defaults(plan, hosts is None, faults is None, bool(ctx.params["candidate"]))
     plan = plan._replace(
         systems=tuple(MeasuredSystem(name, run_plan.limited(max_down, never)) for name, run_plan in plan.systems)
     )
@@ -142,6 +152,7 @@ def failover(
         )
     )
     run_folder = folders.reopen(path) if resume else folders.create(results.resolve(), NAME)
+    plan = plan if resume else _with_copies(plan, run_folder)
     progress = Progress(quiet=quiet)
     progress.log(f"this measurement is saved in {run_folder.path}")
     try:
@@ -167,10 +178,41 @@ def _new_plan(system: str, faults: list[str], rounds: int, plan: Plan) -> Failov
     by_name = {str(ensemble): ensemble for ensemble in system_option.ensembles(system)}
     for number, (name, ensemble) in enumerate(by_name.items(), 1):
         run_plan = _plan(plan, ensemble)
-        of_runs = f"{number}-{system_of(run_plan).profile().name}"  # `run_plan.system` may be a path
+        of_runs = f"{number}-{_profile_name(run_plan)}"
         measured.append(MeasuredSystem(name, run_plan.replace(name=of_runs)))
     started = datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC")
     return FailoverPlan(tuple(measured), tuple(dict.fromkeys(fault.strip() for fault in faults)), rounds, started)
+
+
+def _profile_name(plan: Plan) -> str:
+    """`plan.system` may be a path.  With a lease, the hosts may still be too few."""
+    return system_of(plan, Ensemble({}) if registry.is_lease(plan.system) else None).profile().name
+
+
+def _with_defaults(plan: FailoverPlan, default_hosts: bool, default_faults: bool, is_temporary: bool) -> FailoverPlan:
+    """The plan with the defaults that depend on its systems.  The folder of a temporary file is no part of its name."""
+    systems, sizes = [], [usual_hosts(run.system, run.system_settings) for _, run in plan.systems]
+    for measured, size in zip(plan.systems, sizes, strict=True):
+        hosts = measured.plan.hosts
+        hosts = on_hosts(hosts, provisioners.parse(f"lab:{size}")) if size and default_hosts else hosts
+        name = Path(measured.system).name if is_temporary else measured.system
+        systems.append(measured._replace(system=name, plan=measured.plan.replace(hosts=hosts)))
+    faults = tuple((LEASE_FAULTS if all(sizes) else FAULTS).split(",")) if default_faults else plan.faults
+    return plan._replace(systems=tuple(systems), faults=faults)
+
+
+def _with_copies(plan: FailoverPlan, folder: folders.RunFolder) -> FailoverPlan:
+    """The plan with its own copies of the files of candidates.  Raises UsageError."""
+    systems = []
+    for number, measured in enumerate(plan.systems, 1):
+        run = measured.plan
+        try:
+            copy = own_copy(run.system, run.system_settings, folder.path / "plans" / str(number))
+        except OSError as error:
+            raise UsageError(f"{folder.path}: {run.system} cannot be copied there: {error.strerror}") from None
+        settings = registry.convert_settings(run.system_settings, copy) if copy != run.system else run.system_settings
+        systems.append(measured._replace(plan=run.replace(system=copy, system_settings=settings)))
+    return plan._replace(systems=tuple(systems))
 
 
 def _plan(plan: Plan, ensemble: EnsembleSpec) -> Plan:

@@ -87,6 +87,20 @@ def save(plan: Plan, path: Path) -> None:
     trust.write(path, plan.to_toml())
 
 
+def own_copy(system: str, settings: msgspec.Struct | None, folder: Path) -> str:
+    """Copy the file of an election through a lease into a folder, and return the copy.  Any other system stays.
+
+    The file of `--candidate` is gone when the command ends, and you may edit a candidate while it is being tested.
+    Raises OSError.
+    """
+    if not registry.is_lease(system):
+        return system
+    folder.mkdir(parents=True, exist_ok=True)
+    copy = folder.resolve() / Path(system).name
+    system_file.copy(Path(system), copy, msgspec.structs.asdict(settings or registry.load(system).Settings()))
+    return str(copy)
+
+
 def independent(unreadable: Iterable[Problem], others: Iterable[Problem]) -> Iterator[Problem]:
     """Those of the `others` that do not merely follow from keys that could not be read.
 

@@ -164,6 +164,11 @@ def system_of(plan: Plan, ensemble: Ensemble | None = None) -> System:
     return mixed.create(plan.system, plan.hosts.systems, plan.system_settings, ensemble or ensemble_of(plan))
 
 
+def usual_hosts(system: str, settings: msgspec.Struct | None) -> int:
+    """The number of hosts for a store and its candidates; 0 for a system without a lease.  Raises UsageError."""
+    return registry.create(system, settings, Ensemble({})).profile().usual_hosts if registry.is_lease(system) else 0
+
+
 def time_limit_s(plan: Plan, system: System) -> float:
     """The length of a drawn schedule: the plan's, or else the system's default."""
     return plan.time.limit_s or system.profile().run_s

@@ -39,6 +39,15 @@ _CONTRACT = "A candidate must print the line ACT, or ACT and a fencing token, se
 class NoAct(UsageError):
     """No candidate acted in a way that can be judged, so there is nothing to test."""
 
+    last_line = ""
+    """What a candidate printed last."""
+
+    @property
+    def brief(self) -> str:
+        """The problem on one line."""
+        problem = self.message.partition("\n")[0]
+        return f"{problem}; it last printed: {self.last_line}" if self.last_line else problem
+
 
 def await_first_act(deployment: Deployment, monitor: ClusterMonitor, profile: Profile, logs: str) -> None:
     """Wait until a candidate acts, and the others have lined up.  `logs` is the run's folder.  Raises NoAct."""
@@ -112,4 +121,6 @@ def _error(problem: str, host: str, lines: Sequence[str], remedy: str, logs: str
     quoted = [f"  | {printable(line)}" for line in reversed(last)]
     heading = f"The end of the output of {host}:" if quoted else "The candidates printed nothing."
     remedy = f"{remedy}\n  {_LOGS.format(logs)}"
-    return NoAct("\n".join([problem, heading, *quoted]), remedy=remedy)
+    error = NoAct("\n".join([problem, heading, *quoted]), remedy=remedy)
+    error.last_line = printable(lines[-1]) if lines else ""
+    return error

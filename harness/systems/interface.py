@@ -520,6 +520,7 @@ class Profile:
         first_act_s: Maximum seconds from the start of the candidates to the first act.
         prints_acts: Whether they print the word ACT.  If not, a pattern or a probe finds their acts.
         libraries: The candidates' programs and packages, each with its release or "".
+        usual_hosts: The number of hosts for the store and the candidates, if the user names none.
     """
 
     name: str
@@ -556,6 +557,7 @@ class Profile:
     first_act_s: float = 0.0
     prints_acts: bool = True
     libraries: Mapping[str, str] = field(default_factory=dict)
+    usual_hosts: int = 0
 
     @property
     def words(self) -> Vocabulary:

@@ -11,8 +11,10 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
+from onethrone.checker.catalog import LEASE_PROMISES
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.checker.plural import plural
+from onethrone.checker.results import NOT_TESTED
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
@@ -21,6 +23,8 @@ from onethrone.harness.experiments.bisect.versions import Installer
 
 FILE = "bisect.json"
 Outcome = Literal["broken", "held", "unknown"]
+TOO_GENTLE = ("no-long-fault", "lead-never-moved")
+"""Reasons which say that a schedule put a lease to little test."""
 
 
 class ReleaseRun(msgspec.Struct, frozen=True):
@@ -158,12 +162,20 @@ class Bisection(msgspec.Struct, kw_only=True):
 
 
 def outcome_of(verdict: Verdict, promise: str) -> Outcome:
-    """What a run shows about one promise.  Doubts about other promises do not matter."""
+    """What a run shows about one promise.  Doubts about other promises do not matter.
+
+    Nor does it matter that the faults were too gentle to test a lease, if all of them took effect.  The question is
+    whether this schedule breaks the promise, and a correct candidate may well keep its lease through it.
+    """
     if promise in verdict.broken:
         return "broken"
-    general = [reason for reason in verdict.unknown if reason.promise is None]
-    held = any(result.name == promise and result.judged and result.valid is True for result in verdict.results)
-    return "held" if held and not general else "unknown"
+    general = {reason.code for reason in verdict.unknown if reason.promise is None}
+    result = next((result for result in verdict.results if result.name == promise and result.judged), None)
+    if result is None:
+        return "unknown"
+    if promise in LEASE_PROMISES and verdict.counts["faults"] == verdict.counts["faults_verified"]:
+        return "unknown" if (general | {reason.code for reason in result.unknown}) - {*TOO_GENTLE, NOT_TESTED} else "held"
+    return "held" if result.valid is True and not general else "unknown"
 
 
 def load(folder: Path) -> Bisection:

@@ -6,6 +6,7 @@
 
 An interrupted run counts only if it broke the promise. Otherwise it is repeated when the bisection resumes.
 A release that cannot be fetched, or does not start, is unknown: the search continues with its neighbors.
+So is a library's release with which no candidate acts. It gets no second run.
 """
 
 from __future__ import annotations
@@ -23,10 +24,11 @@ from onethrone.harness.common import files
 from onethrone.harness.common.progress import Progress, Work
 from onethrone.harness.experiments.bisect.bisection import FILE, Bisection, Release, ReleaseRun, outcome_of
 from onethrone.harness.plan import checks
-from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.harness.results.best_effort import warn_on_error
+from onethrone.harness.runs.candidates import NoAct
 from onethrone.harness.runs.run import execute
 from onethrone.harness.runs.run_schedule import OVERHEAD_S, load_schedule
 from onethrone.harness.systems import registry
@@ -65,9 +67,9 @@ class BisectRunner:
             while (release := self.bisection.next()) is not None:
                 try:
                     self._try(release, work)
-                except UnavailableProgram as error:
-                    release.skipped = error.message
-                    self._log(f"{release.version} is skipped: {error.message}")
+                except (UnavailableProgram, NoAct) as error:
+                    release.skipped = error.brief if isinstance(error, NoAct) else error.message
+                    self._log(f"{release.version} is skipped: {release.skipped}")
                     self._write()
         return self.bisection
 
@@ -99,7 +101,8 @@ class BisectRunner:
 
     def _run(self, release: Release, plan: Plan) -> None:
         # A release whose log is not understood is unknown, and the search skips it.
-        outcome = execute(plan, self.folder / "runs", Progress(quiet=True), refuse_logs=False)
+        has_lease = system_of(plan).profile().lease is not None
+        outcome = execute(plan, self.folder / "runs", Progress(quiet=True), refuse_logs=has_lease)
         result = outcome_of(outcome.verdict, self.bisection.promise)
         if outcome.failure and not outcome.verdict.counts.get("faults_verified") and self.bisection.promise in LIVENESS:
             result = "unknown"  # servers that never came up say nothing about what the schedule does to them

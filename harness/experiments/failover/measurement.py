@@ -180,7 +180,7 @@ class Measurement:
         failover = Failover(
             onethrone=version.full(),
             started=self._plan.started,
-            hosts=host_spec(self._plan.systems[0].plan.hosts).text,
+            hosts=" and ".join(dict.fromkeys(host_spec(measured.plan.hosts).text for measured in self._plan.systems)),
             cores=os.cpu_count() or 1,
             load=round(os.getloadavg()[2], 1),
             systems=[measured.system for measured in self._plan.systems],

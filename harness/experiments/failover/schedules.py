@@ -61,12 +61,12 @@ def faults() -> Mapping[str, Fault]:
 
 def check_faults(plan: Plan, names: Sequence[str]) -> None:
     """Refuse faults that do not exist, make no sense for the system, or exceed the limits.  Raises UsageError."""
-    if not (profile := system_of(plan).profile()).standing_leader:
+    if not (profile := system_of(plan).profile()).standing_leader and not profile.lease:
         raise UsageError(f"{profile.name} has no standing leader, so there is no time without one to measure")
     for name in names:
         if name not in faults():
             raise UsageError(f"there is no {name!r}{did_you_mean(name, faults())}", where="--faults")
-        for host in host_names(plan):
+        for host in profile.candidates or host_names(plan):
             if reason := system_of(plan).unsupported_faults(host).get(faults()[name].kind):
                 raise UsageError(f"{name}: {reason}", where="--faults")
         for reason in over_limits(plan, _schedule([name], 0, len(host_names(plan)), for_s=1.0)).values():

@@ -130,6 +130,11 @@ class LeaseSystem:
             title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
             run_s=lease_storm.default_s(terms.duration_s, file.store_count),
             lease=terms,
+            libraries={
+                program.pypi.partition("[")[0].lower() or program.name: program.version
+                for program in programs.needed(file.programs.values(), file.start, file.user)
+            },
+            usual_hosts=file.store_count + CANDIDATES,
             candidates={host: self.store.uses(index) for index, host in enumerate(self._nodes)},
             prints_acts=not (terms.probed or file.patterns.act),
             first_act_s=file.boot_s or max(FIRST_PROBED_ACT_S if terms.probed else FIRST_ACT_S, 2 * terms.duration_s),
