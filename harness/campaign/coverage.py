@@ -142,6 +142,8 @@ class Coverage(msgspec.Struct):
     slowest: list[SlowElection] = []
     epochs: Amount = 0
     """Leaders that were established."""
+    lease: bool = False
+    """Whether candidates competed for a lease (`harness.campaign.lease_coverage`)."""
 
     def add(self, other: Coverage) -> None:
         for name in ("faults", "victims", "partitions"):
@@ -155,6 +157,13 @@ class Coverage(msgspec.Struct):
             self.elections.setdefault(after, Histogram()).add(histogram)
         self.slowest = sorted(self.slowest + other.slowest, key=lambda s: -s.ms)[:SLOWEST]
         self.epochs += other.epochs
+        self.lease |= other.lease
+
+    def record_election(self, ms: float, after: str, at_s: float) -> None:
+        self.elections.setdefault(after, Histogram()).record(ms)
+        self.slowest.append(SlowElection(round(ms, 3), after, round(at_s, 3)))
+        self.slowest.sort(key=lambda election: -election.ms)
+        del self.slowest[SLOWEST:]
 
     def enter(self, state: str, count: int = 1) -> None:
         if state not in self.states and len(self.states) >= STATES_MAX:
@@ -284,11 +293,11 @@ class _CoverageReader:
             self.coverage.refused[op.f] = self.coverage.refused.get(op.f, 0) + 1
             return
         target = str(raw.get("reason") or LINKS)
-        _count(self.coverage.faults, op.f, target if target in TARGETS or target == LINKS else SUBSTITUTE)
+        count_in(self.coverage.faults, op.f, target if target in TARGETS or target == LINKS else SUBSTITUTE)
         for state in states:
-            _count(self.coverage.victims, op.f, state)
+            count_in(self.coverage.victims, op.f, state)
         if side and _cuts(op.f):
-            _count(self.coverage.partitions, str(raw.get("shape")), side)
+            count_in(self.coverage.partitions, str(raw.get("shape")), side)
 
     # ---- the ensemble ----------------------------------------------------------------------------------------------
 
@@ -335,16 +344,10 @@ class _CoverageReader:
         if account.elections:
             since, until, elected = account.elections.pop()
             if elected:  # a majority that was broken up before it had a leader says nothing about election times
-                self._record_election((until - since) / 1e6, self._election_after, since / 1e9)
+                self.coverage.record_election((until - since) / 1e6, self._election_after, since / 1e9)
         if account.electing_since is not None and not self._electing:
             self._election_after = self._after
         self._electing = account.electing_since is not None
-
-    def _record_election(self, ms: float, after: str, at_s: float) -> None:
-        self.coverage.elections.setdefault(after, Histogram()).record(ms)
-        self.coverage.slowest.append(SlowElection(round(ms, 3), after, round(at_s, 3)))
-        self.coverage.slowest.sort(key=lambda election: -election.ms)
-        del self.coverage.slowest[SLOWEST:]
 
 
 # ---- links -----------------------------------------------------------------------------------------------------------
@@ -419,7 +422,8 @@ def unreached(covered: Coverage, kinds: Collection[str]) -> dict[str, list[str]]
     }
 
 
-def _count(table: Table, row: str, column: str) -> None:
+def count_in(table: Table, row: str, column: str) -> None:
+    """Add one to a cell."""
     counts = table.setdefault(row, {})
     counts[column] = counts.get(column, 0) + 1
 

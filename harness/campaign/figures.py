@@ -31,6 +31,10 @@ _TARGETS = {
     "random": "a random server",
     "all": "all servers",
     "elected": "newly elected leader",
+    "acting": "acting candidate",
+    "waiting": "waiting candidate",
+    "store": "the whole store",
+    "store-leader": "the store's leader",
     "oldest": "each server in turn",
 }
 _SHAPES = {
@@ -164,6 +168,8 @@ def untried(covered: Coverage, kinds: Collection[str], words: Vocabulary) -> lis
     A kind that never happened may be impossible: only the system knows, and a report loads none.
     """
     possible, _, shapes = coverage.reachable(kinds)
+    if covered.lease:  # its storm has other targets, and shapes mean less
+        possible, shapes = {kind: {} for kind in kinds}, []
     missing = {
         kind: [t for t in targets if t not in covered.faults.get(kind, {})] for kind, targets in possible.items()
     }

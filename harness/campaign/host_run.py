@@ -8,16 +8,18 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.history import HistoryError
+from onethrone.checker.catalog import LEASE_PROMISES
+from onethrone.checker.history import HistoryError, read
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import Verdict, check
-from onethrone.harness.campaign import coverage, follow_up
+from onethrone.harness.campaign import coverage, follow_up, lease_coverage
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.journal import Job, read_spec
 from onethrone.harness.campaign.outcome import JobOutcome, JobProblem, Limited, failure_of
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.common.exit_codes import HOSTS_FAILED
+from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 
@@ -26,7 +28,7 @@ COMPACT_FILES = ("results.json", "report.html", "schedule.json", "history.jsonl.
 
 HOST_REASONS = frozenset({"starved", "hindered", "events-missing", "late-ops", "clock-error", "in-doubt"})
 """Codes of the reasons for which a run's hosts make it unknown."""
-SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-inferred"})
+SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-inferred", "too-few-acts"})
 """Codes of the reasons that point at the system under test.  A repeat that goes well must not hide them."""
 
 
@@ -99,7 +101,8 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome) -> N
     with warn_on_error(f"{run}: its coverage cannot be counted"):
         outcome.system = system_and_version(run)
         if not job.bug:
-            outcome.coverage = coverage.read_history(run)
+            has_lease = any(result.name in LEASE_PROMISES for result in verdict.results)
+            outcome.coverage = lease_coverage.of(Timeline.of(read(run))) if has_lease else coverage.read_history(run)
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder
     if not (run / "report.html").exists():
