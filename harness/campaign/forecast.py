@@ -16,7 +16,7 @@ from itertools import accumulate
 
 import msgspec
 
-from onethrone.checker.catalog import MEASURED_ONLY, OPT_IN, promises_of, promises_of
+from onethrone.checker.catalog import MEASURED_ONLY, OPT_IN, promises_of
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import plan as plans

@@ -12,6 +12,7 @@ fail every time. So:
 5.  Each trial is saved in `tried.jsonl` at once. A search that resumes in the same folder repeats none.
 6.  With a lease, a case must show the same code of violation, and faults are only removed. Every bug of a candidate
     ends in an overlap, so a fault of another kind may well show another bug: refusals find one, and silence the next.
+    The suspects come first, since such bugs show nearly every time, and the whole schedule takes many leases.
 
     schedule.json   plan.toml    the smallest case: `onethrone run --schedule FOLDER` runs it again
     search.json                  the result so far (`harness.results.shrink_file`)
@@ -49,6 +50,7 @@ from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.run import NotReproduced
 from onethrone.harness.shrink.search import BudgetSpent, Case, Search, size
 from onethrone.harness.simulator.parameters import SimulationParameters
+from onethrone.harness.systems import registry
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 
 PLAN, SCHEDULE, TRYING = "plan.toml", "schedule.json", "trying.json"
@@ -104,9 +106,10 @@ class HostSearch:
         log: Callable[[str], None],
     ) -> None:
         """See `shrink_on_hosts`.  Raises UsageError for a folder that holds something else."""
+        self._lease = system_of(plan).profile().lease if registry.is_lease(plan.system) else None
+        schedule = schedule.for_lease(self._lease.duration_s) if self._lease else schedule
         self._plan, self._original, self._promises, self._folder = plan, schedule, promises, folder
         self._effort, self._log, self._started = effort, log, time.monotonic()
-        self._lease = system_of(plan).profile().lease
         self._codes = suspects.codes if self._lease else frozenset()
         cut = [] if suspects.before is None else [self._reduced(suspects.before)]
         self._reruns = [*cut, schedule]
@@ -127,7 +130,8 @@ class HostSearch:
     def run(self) -> None:
         """Search until nothing smaller fails, or nothing fails at all.  Raises BudgetSpent and HarnessError."""
         worst, quick, thorough = self._promises[0], self._effort.failures, self._effort.tries
-        self._fails(self._reruns[0], worst, quick)
+        if not self._lease:
+            self._fails(self._reruns[0], worst, quick)
         for guess in self._guesses:
             if self._fails(guess, worst, quick):
                 break

@@ -9,8 +9,8 @@ A run on hosts takes up to minutes, so `harness.experiments.shrink` tries these 
 
 A *burst* here is a chain of faults that overlap.  `condensed` then removes the idle time from a schedule.
 
-With a lease, not all time without a fault is idle.  A candidate that has stopped renewing acts alone, and looks healthy,
-until its lease runs out.  So a condensed schedule keeps enough time for a takeover after each burst.
+With a lease, not all time without a fault is idle.  A candidate that has stopped renewing acts alone, and looks
+healthy, until its lease runs out.  So a condensed schedule keeps enough time for a takeover after each burst.
 """
 
 from __future__ import annotations

@@ -48,7 +48,8 @@ class ShrunkOnHosts(msgspec.Struct, frozen=True):
         if not self.failing or self.faults == self.faults_before:
             return again
         runs = plural(self.case_runs, "run")
-        return f"{again} The smallest case broke the same promise in {self.case_failures} of {runs}."
+        of_case = f"The smallest case broke the same promise in {self.case_failures} of {runs}."
+        return f"{again} {of_case}" if self.reruns else of_case
 
 
 def save(result: ShrunkOnHosts, folder: Path) -> None:

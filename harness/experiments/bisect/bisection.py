@@ -174,7 +174,9 @@ def outcome_of(verdict: Verdict, promise: str) -> Outcome:
     if result is None:
         return "unknown"
     if promise in LEASE_PROMISES and verdict.counts["faults"] == verdict.counts["faults_verified"]:
-        return "unknown" if (general | {reason.code for reason in result.unknown}) - {*TOO_GENTLE, NOT_TESTED} else "held"
+        return (
+            "unknown" if (general | {reason.code for reason in result.unknown}) - {*TOO_GENTLE, NOT_TESTED} else "held"
+        )
     return "held" if result.valid is True and not general else "unknown"
 
 

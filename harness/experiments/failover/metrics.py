@@ -174,7 +174,9 @@ def row_of(rounds: Sequence[Round], **fields: Any) -> FailoverRow:
     return FailoverRow(
         rounds=list(rounds),
         counts={outcome: counts[outcome] for outcome in get_args(Outcome) if counts[outcome]},
-        leader_kept=sum(r.without_leader_ms == 0 or (r.overlap_ms is not None and r.takeover_ms is None) for r in rounds),
+        leader_kept=sum(
+            r.without_leader_ms == 0 or (r.overlap_ms is not None and r.takeover_ms is None) for r in rounds
+        ),
         quiet_ms=median(quiet) if quiet else None,
         without_leader=Distribution.of(sample(rounds, "without_leader")),
         without_writes=Distribution.of(sample(rounds, "without_writes")),
