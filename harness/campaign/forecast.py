@@ -24,6 +24,7 @@ from onethrone.harness.campaign import rotation
 from onethrone.harness.campaign.journal import SIMULATOR
 from onethrone.harness.campaign.plan import CampaignPlan, Target
 from onethrone.harness.common import durations
+from onethrone.harness.plan.checks import in_every_role
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.run_schedule import OVERHEAD_S, run_op_value, usable_capabilities
 from onethrone.harness.systems import registry
@@ -130,7 +131,7 @@ def _impossible(run: Plan) -> dict[str, str]:
         host: {name: why for name, kind in KINDS.items() if (why := own.get(kind.needs))}
         for host, own in usable_capabilities({host: {} for host in host_names(run)}, system).items()
     }
-    return plans.in_every_role(system, impossible)
+    return in_every_role(system, impossible)
 
 
 def _unjudged(run: Plan) -> dict[str, str]:

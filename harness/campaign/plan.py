@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, count
@@ -66,7 +66,6 @@ from onethrone.harness.simulator.run import draw_schedule, run_value
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import mixed, registry
-from onethrone.harness.systems.interface import System
 from onethrone.nemesis.faults import KINDS, default_kinds
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import ScheduleError
@@ -412,21 +411,8 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
     reasons = {} if run.hosts.simulated else dict.fromkeys(plan.hosts.unsupported_faults, "the hosts cannot do it")
     with suppress(UsageError):  # `checks.problems` names it
         system = system_of(run)
-        reasons |= in_every_role(system, {host: system.unsupported_faults(host) for host in host_names(run)})
+        reasons |= checks.in_every_role(system, {host: system.unsupported_faults(host) for host in host_names(run)})
     return reasons
-
-
-def in_every_role(system: System, impossible: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
-    """From the kinds of fault that each host cannot have, those that the run cannot.
-
-    With a lease, it is enough that the store can have a fault, or the candidates.
-    """
-    candidates = system.profile().candidates
-    by_role: dict[bool, dict[str, str]] = {}
-    for host, reasons in impossible.items():
-        by_role.setdefault(host in candidates, {}).update(reasons)
-    roles = list(by_role.values())
-    return {kind: why for role in roles for kind, why in role.items() if all(kind in other for other in roles)}
 
 
 def any_run(plan: CampaignPlan, target: Target) -> Plan | None:
@@ -550,7 +536,7 @@ def _with_useful_fault_sets(plan: CampaignPlan, target: Target) -> Target:
 def _fitted(plan: CampaignPlan, target: Target) -> Target:
     """Give a target longer runs if the plan sets no length, and the system's default is too short for its bounds."""
     run = any_run(plan, target)
-    if run is None or run.time.limit_s:
+    if run is None or run.time.limit_s or registry.is_lease(target.system):  # whose default counts in leases
         return target
     system = system_of(run)
     recovery_s = generator.recovery_phase_s(run_schedule.run_op_value(run, system, ensemble_of(run)))

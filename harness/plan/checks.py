@@ -194,6 +194,19 @@ def _settings_problems(plan: Plan) -> list[Problem]:
     ]
 
 
+def in_every_role(system: System, impossible: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
+    """From the kinds of fault that each host cannot have, those that the run cannot.
+
+    With a lease, it is enough that the store can have a fault, or the candidates.
+    """
+    candidates = system.profile().candidates
+    by_role: dict[bool, dict[str, str]] = {}
+    for host, reasons in impossible.items():
+        by_role.setdefault(host in candidates, {}).update(reasons)
+    roles = list(by_role.values())
+    return {kind: why for role in roles for kind, why in role.items() if all(kind in other for other in roles)}
+
+
 def _system_problems(system: System, plan: Plan) -> list[Problem]:
     """What this system cannot be or do."""
     result, profile, bug = [], system.profile(), plan.ensemble.bug
@@ -201,7 +214,7 @@ def _system_problems(system: System, plan: Plan) -> list[Problem]:
         result.append(Problem("ensemble", "observers", f"{profile.name} has none"))
     if plan.ensemble.groups and not profile.groups:
         result.append(Problem("ensemble", "groups", f"{profile.name} counts majorities only"))
-    refused = {kind: why for host in host_names(plan) for kind, why in system.unsupported_faults(host).items()}
+    refused = in_every_role(system, {host: system.unsupported_faults(host) for host in host_names(plan)})
     result += [
         Problem("nemesis", "kinds", f"{kind}: {refused[kind]}") for kind in plan.nemesis.kinds if kind in refused
     ]

@@ -192,7 +192,7 @@ def test_the_suspects_of_a_real_run_are_few_and_began_before_the_violation(
     monkeypatch.chdir(tmp_path)
     run = unpack("real-system")
     verdict, whole = check(run), schedules.load(run / "schedule.json")
-    before, guesses = find_suspects(run, verdict, whole, verdict.violations[0].promise)
+    before, guesses, _ = find_suspects(run, verdict, whole, verdict.violations[0].promise)
     assert before is not None
     assert guesses
     assert all(guess <= before for guess in guesses[:1])
