@@ -1,0 +1,127 @@
+"""The examples under drawn schedules: the bugs of docs/findings.md are found, and correct candidates are not accused."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.verdict import Verdict, check
+from onethrone.nemesis.schedule import Schedule
+from tests.support.lab_runs import faults, latest_run, onethrone
+from tests.support.paths import ROOT
+
+pytestmark = [pytest.mark.lab, pytest.mark.leases, pytest.mark.timeout(3600)]
+
+EXAMPLES = ROOT / "examples/leases"
+SEEDS = (1, 2, 3)
+BUSY_SEED = 3
+BUSY_LOOPS = 4
+
+
+def judge(results: Path, example: str, *options: object) -> Verdict:
+    """Run an example, which may name a release."""
+    arguments = ["--system", EXAMPLES / example, "--results", results, *options]
+    process = onethrone("run", *map(str, arguments), timeout_s=1200)
+    assert process.returncode in (0, 1, 2), process.stdout + process.stderr
+    return check(latest_run(results))
+
+
+def codes(verdict: Verdict) -> set[str]:
+    return {violation.code for violation in verdict.violations}
+
+
+@pytest.fixture(params=SEEDS)
+def seed(request: pytest.FixtureRequest) -> Iterator[int]:
+    """Each of three seeds.  With one of them, the machine is busy.  The loops end with their parent."""
+    spin = "import os; parent = os.getppid()\nwhile os.getppid() == parent: pass"
+    loops = [subprocess.Popen([sys.executable, "-c", spin]) for _ in range(BUSY_LOOPS * (request.param == BUSY_SEED))]
+    yield request.param
+    for loop in loops:
+        loop.kill()
+        loop.wait()
+
+
+# ---- true bugs -------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("example", "code"), [("kubernetes.toml", "overlap"), ("kazoo.toml", "overlap"), ("etcdctl.toml", "token-reused")]
+)
+def test_two_of_three_drawn_runs_find_the_bug(example: str, code: str, tmp_path: Path) -> None:
+    found = 0
+    for seed in SEEDS:
+        found += code in codes(judge(tmp_path, example, "--seed", seed))
+        if found == 2:
+            break
+    assert found == 2
+
+
+def test_the_request_without_a_timeout_shrinks_to_two_faults_or_fewer(tmp_path: Path) -> None:
+    assert "overlap" in codes(judge(tmp_path, "kubernetes.toml", "--seed", 1))
+    process = onethrone("shrink", latest_run(tmp_path), "--hosts", "lab:4", "--results", tmp_path, timeout_s=3000)
+    assert process.returncode == 0, process.stdout + process.stderr
+    assert "overlap" in codes(check(latest_run(tmp_path)))
+    assert len(Schedule.load(latest_run(tmp_path) / "schedule.json").faults) <= 2
+
+
+def test_bisect_names_the_release_whose_work_ends_with_its_election(tmp_path: Path) -> None:
+    options = ["--seed", 1, "--kinds", "refuse", "--set", "lock=configmap", "--time-limit", 60]
+    assert "overlap" in codes(judge(tmp_path, "kubernetes.toml@36.0.2", *options))
+    arguments = [latest_run(tmp_path), "--versions", "36.0.0..36.0.3", "--results", tmp_path, "--json"]
+    process = onethrone("bisect", *map(str, arguments), timeout_s=3000)
+    assert json.loads(process.stdout)["first_good"] == "36.0.3", process.stderr
+
+
+# ---- no false accusation ---------------------------------------------------------------------------------------------
+
+
+def assert_not_accused(verdict: Verdict, seed: int) -> None:
+    """Only a run on a busy machine may be unknown."""
+    assert verdict.violations == []
+    assert verdict.reasons == [] or seed == BUSY_SEED
+
+
+@pytest.mark.parametrize("example", ["kubernetes-corrected.toml", "kazoo-corrected.toml"])
+def test_a_corrected_candidate_is_not_accused(example: str, seed: int, tmp_path: Path) -> None:
+    assert_not_accused(judge(tmp_path, example, "--seed", seed), seed)
+    assert {"pause", "kill"} <= {op.f for op in faults(latest_run(tmp_path), "ok")}
+
+
+def test_patroni_is_not_accused_under_partitions(seed: int, tmp_path: Path) -> None:
+    verdict = judge(tmp_path, "patroni.toml", "--seed", seed, "--kinds", "partition", "--time-limit", 300)
+    assert_not_accused(verdict, seed)
+    assert verdict.limits == []
+
+
+@pytest.mark.parametrize(
+    ("example", "excuse"),
+    [("kube-scheduler.toml", None), ("patroni.toml", "outlived"), ("keepalived.toml", "no-store")],
+)
+def test_an_unchanged_program_shows_only_limits(example: str, excuse: str | None, tmp_path: Path) -> None:
+    verdict = judge(tmp_path, example, "--seed", 1)
+    assert_not_accused(verdict, 1)
+    assert excuse is None or excuse in {limit.excuse for limit in verdict.limits}
+
+
+@pytest.mark.parametrize(
+    ("example", "kind", "targets", "violations"),
+    [
+        ("kazoo.toml", "partition", "acting", {"overlap"}),  # no epoch has two leaders, and still both act
+        ("kazoo-corrected.toml", "kill", "followers", set()),  # candidates need no quorum
+        ("kazoo-corrected.toml", "kill", "store", set()),  # nobody may act without the store
+    ],
+)
+def test_hosts_are_judged_by_their_roles(
+    example: str, kind: str, targets: str, violations: set[str], tmp_path: Path
+) -> None:
+    fault = {"id": "f1", "kind": kind, "targets": targets, "at_s": 1, "for_s": 30}
+    fault |= {"shape": "isolate"} if kind == "partition" else {}
+    times = {"calm_s": 1, "majority_at_s": 32, "everyone_at_s": 33, "duration_s": 34, "until": "converged"}
+    schedule = tmp_path / "schedule.json"
+    schedule.write_text(json.dumps({"schema": 3, "seed": 1, "servers": 4, "faults": [fault], **times}))
+    assert codes(judge(tmp_path, example, "--schedule", schedule)) == violations
