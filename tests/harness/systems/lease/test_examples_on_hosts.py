@@ -1,4 +1,4 @@
-"""The examples under drawn schedules: the bugs of docs/findings.md are found, and correct candidates are not accused."""
+"""The examples under drawn schedules: true bugs are found, and correct candidates are not accused."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.verdict import Verdict, check
-from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis import schedule as schedules
 from tests.support.lab_runs import faults, latest_run, onethrone
 from tests.support.paths import ROOT
 
@@ -66,7 +66,7 @@ def test_the_request_without_a_timeout_shrinks_to_two_faults_or_fewer(tmp_path: 
     process = onethrone("shrink", latest_run(tmp_path), "--hosts", "lab:4", "--results", tmp_path, timeout_s=3000)
     assert process.returncode == 0, process.stdout + process.stderr
     assert "overlap" in codes(check(latest_run(tmp_path)))
-    assert len(Schedule.load(latest_run(tmp_path) / "schedule.json").faults) <= 2
+    assert len(schedules.load(latest_run(tmp_path) / "schedule.json").faults) <= 2
 
 
 def test_bisect_names_the_release_whose_work_ends_with_its_election(tmp_path: Path) -> None:
