@@ -14,8 +14,8 @@ The rules:
 2.  A run of `default_s` has time for the first pass.  The holder is cut off once more during majority recovery, so
     even the shortest run has that fault.
 3.  A fault that is meant to depose the holder is held until a rival has taken over, and somewhat longer.
-4.  A candidate that lost its place in the queue shows that only when its turn comes.  So the fault of a waiting
-    candidate is followed by two handovers, and by nothing that would restart it.
+4.  A candidate that lost its place in the queue shows that only when its turn comes.  So the fault of the waiting
+    candidates is followed by two handovers, and by nothing that would restart them.
 5.  An earlier fault may have left a candidate that acts for good, and so no longer competes.  The scene of rule 4 first
     kills all candidates but the holder, which brings them back into the queue.
 6.  Where a kind is not available, a scene takes the next one that will do, or leaves the fault out.
@@ -41,6 +41,7 @@ from onethrone.nemesis import storm, targets
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.grudges import FROM_STORE
 from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, Params, When
+from onethrone.nemesis.limits import NO_LIMITS, Limits
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.storm import Round
 from onethrone.nemesis.targets import ACTING, CANDIDATE, STORE, STORE_LEADER, WAITING
@@ -51,6 +52,8 @@ JITTER = 1.2
 """A fault lasts up to this many times its length."""
 CALM, CALM_MIN_S = 0.5, 1.5
 """The least time after a fault: in leases, and in seconds.  The wait before the next fault adds what is needed."""
+WAITER_CALM = 1.25
+"""The calm after a waiting candidate was cut off, in leases.  It has to reconnect before its turn comes."""
 MAJORITY, EVERYONE = 2.0, 1.0
 """The least lengths of the recovery phases, in leases."""
 SHORTEST, DEFAULT, DEFAULT_EXTRA_S = 8, 30, 30.0
@@ -99,6 +102,16 @@ def default_s(lease_s: float, stores: int = 1) -> float:
     return float(math.ceil((DEFAULT + (4 if stores > 1 else 0)) * lease_s + DEFAULT_EXTRA_S))
 
 
+def cut_shape(limits: Limits) -> str:
+    """How to cut a host off.  Isolating it takes rules on every host, and making it deaf only on its own."""
+    return "deaf" if limits.never else "isolate"
+
+
+def waiters(roles: Roles, limits: Limits) -> str:
+    """The target for all waiting candidates, which covers every place in a queue; or for one, if only one may fail."""
+    return "followers" if limits.max_down is None or limits.max_down >= roles.candidates - 1 else WAITING
+
+
 def draw(
     seed: int,
     roles: Roles,
@@ -107,7 +120,7 @@ def draw(
     *,
     triggers: float = 0.0,
     events: Sequence[str] = (),
-    cut_shape: str = "isolate",
+    limits: Limits = NO_LIMITS,
 ) -> Schedule:
     """Draw a schedule.
 
@@ -118,7 +131,7 @@ def draw(
         duration_s: The time limit of the whole schedule.
         triggers: The probability that the second fault of a pair waits for one of the `events`.
         events: The events that the system under test reports.
-        cut_shape: How the basic scenes cut a host off.  "deaf" needs rules on that host alone.
+        limits: The basic scenes choose faults that can keep to them.  `nemesis.limits.within` enforces them.
 
     Raises:
         ScheduleError: The time is too short, or none of the kinds can hit these hosts.
@@ -126,7 +139,7 @@ def draw(
     least_s = max(storm.MIN_DURATION_S, math.ceil(SHORTEST * lease_s))
     if duration_s < least_s:
         raise TooShort(f"{duration_s:g} s is too short for faults that outlast the lease; use {least_s:g} s or more")
-    drawer = _Drawer(random.Random(f"lease {seed}"), roles, lease_s, cut_shape)
+    drawer = _Drawer(random.Random(f"lease {seed}"), roles, lease_s, limits)
     last = drawer.fault_of(_Step(CUT + REFUSE + PAUSE + KILL + STOP, ACTING))
     recovery_s = storm.PERMANENT_APART_S + (MAJORITY + EVERYONE) * lease_s
     warm_up_s = round(max(CALM_MIN_S, CALM * lease_s), 3)
@@ -148,19 +161,19 @@ def draw(
     )
 
 
-def _basic_scenes(rng: random.Random, stores: int, first: bool) -> list[list[_Step]]:
+def _basic_scenes(rng: random.Random, stores: int, waiting: str, first: bool) -> list[list[_Step]]:
     """The scenes of one pass, in a random order.  Later passes vary what the first keeps to the usual."""
-    waiters, separate = WAITING, CUT + PAUSE + REFUSE
+    separated, separate = waiting, CUT + PAUSE + REFUSE
     if not first:
-        waiters, separate = rng.choice((WAITING, "followers")), rng.choice((CUT, PAUSE, REFUSE)) + separate
+        separated, separate = rng.choice((WAITING, WAITING, waiting)), rng.choice((CUT, PAUSE, REFUSE)) + separate
     scenes = [
         [_Step(CUT, ACTING, held=True)],
         [_Step(REFUSE, ACTING, BRIEF)],
         [_Step(REFUSE, ACTING, held=True)],
         [_Step(PAUSE, ACTING, held=True)],
         [
-            _Step(KILL + STOP, "followers", BRIEF if first else OUTLASTING, calm=1.0),
-            _Step(separate, waiters, calm=1.25),
+            _Step(KILL + STOP, waiting, BRIEF if first else OUTLASTING, calm=1.0),
+            _Step(separate, separated, calm=WAITER_CALM),
             _Step(STOP + KILL + REFUSE + CUT + PAUSE, ACTING, BRIEF, held=True),
             _Step(KILL + STOP + REFUSE + CUT + PAUSE, ACTING, BRIEF, held=True),
         ],
@@ -187,17 +200,18 @@ def _other_templates(roles: Roles) -> list[FaultTemplate]:
 class _Drawer:
     """Draws the faults of one schedule."""
 
-    def __init__(self, rng: random.Random, roles: Roles, lease_s: float, cut_shape: str) -> None:
+    def __init__(self, rng: random.Random, roles: Roles, lease_s: float, limits: Limits) -> None:
         self._rng = rng
         self._roles = roles
         self._lease_s = lease_s
-        self._cut_shape = cut_shape
+        self._cut_shape = cut_shape(limits)
+        self._waiters = waiters(roles, limits)
         self._others = storm.TemplatePool(rng, _other_templates(roles), KINDS)
 
     def rounds(self, triggers: float, events: Sequence[str]) -> Iterator[Round]:
         """Rounds without end."""
         for number in itertools.count():
-            for scene in _basic_scenes(self._rng, self._roles.stores, first=number == 0):
+            for scene in _basic_scenes(self._rng, self._roles.stores, self._waiters, first=number == 0):
                 faults = [(self.fault_of(step), step.calm) for step in scene]
                 yield from (self._round([fault], calm) for fault, calm in faults if fault)
             for paired in (False, False, True) * 3:
@@ -217,12 +231,15 @@ class _Drawer:
         template = self._others.next()
         if template is None:
             raise ScheduleError("none of these kinds of fault can hit the candidates or their store")
-        return self._timed(template, self._rng.choice((BRIEF, OUTLASTING, OUTLASTING, LONG)))
+        fault = self._timed(template, self._rng.choice((BRIEF, OUTLASTING, OUTLASTING, LONG)))
+        parts = len(KINDS[fault.kind].parts(fault, self._roles.stores + self._roles.candidates))
+        return fault if parts == 1 else replace(fault, for_s=round(max(LONG, parts) * self._lease_s, 3))
 
     def _on_top_of(self, first: Fault, triggers: float, events: Sequence[str]) -> Fault:
         """A fault that starts while the first is in force, or at an event during it or the takeover after it."""
         second, first_s = self._other(), first.for_s or 0.0
         may_wait = second.targets in (ACTING, WAITING) and second.shape in ("", *storm.SHAPES_THAT_WAIT)
+        may_wait &= len(KINDS[second.kind].parts(second, 3)) == 1
         if events and may_wait and self._roles.allow(second.kind, targets.REPORTER) and self._rng.random() < triggers:
             when = When(self._rng.choice(events), within_s=round(min(storm.WAIT_MAX_S, first_s + self._lease_s), 3))
             return replace(second, at_s=storm.PERMANENT_APART_S, targets=targets.REPORTER, when=when)

@@ -79,7 +79,7 @@ def preflight(
 
     The result says which promises held, and how long the cluster had no leader.  The faults: kill, pause and cut off
     the leader; cut off a follower; drop the leader's packets to one follower; kill all servers at once.  It takes a few
-    minutes.
+    minutes.  Candidates for a lease get seven steps of their own, which take about 25 leases.
     """
     from onethrone.harness.common.progress import Progress
     from onethrone.harness.experiments import preflight as experiment

@@ -6,6 +6,8 @@ with all servers.  It is an ordinary run, judged by the same checkers.
 
 The answer is "yes" only if every fault was verified and no promise that the system makes was broken or left in doubt.
 A promise that no fault put to the test is "not tested", and the first line names it.
+
+Candidates for a lease get seven steps of their own (`harness.experiments.lease_preflight`).
 """
 
 from __future__ import annotations
@@ -17,26 +19,33 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from onethrone.checker.catalog import MEASURED_ONLY
+from onethrone.checker.plural import plural
 from onethrone.checker.results import Result, Valid
+from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.summary import LongestTimes
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.experiments import lease_preflight
 from onethrone.harness.experiments.failover import report
 from onethrone.harness.experiments.failover.rounds import Outcome, Round, read_rounds
 from onethrone.harness.experiments.failover.schedules import workload
+from onethrone.harness.experiments.lease_preflight import STEPS, StepCost
 from onethrone.harness.plan import generator
 from onethrone.harness.plan.schema import Plan, host_names
 from onethrone.harness.report.violations import statement_of
 from onethrone.harness.runs.dry_run import RUN, locate_system
 from onethrone.harness.runs.run import RunOutcome, execute
 from onethrone.harness.runs.run_schedule import limits_of, run_op_value
+from onethrone.harness.systems.interface import System
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.lease_storm import Roles
 from onethrone.nemesis.limits import within
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.targets import STORE
 
 FILE = "preflight.json"
 COLD_START, LEADER_CUT = "cold_start", "leader"
@@ -78,6 +87,8 @@ class FaultCost(msgspec.Struct, frozen=True):
     without_leader_ms: float | None = None
     without_writes_ms: float | None = None
     why: str = ""
+    overlap_ms: float | None = None
+    """With a lease: the longest overlap of two candidates that began in this step."""
 
 
 class Preflight(msgspec.Struct, frozen=True, kw_only=True):
@@ -92,6 +103,8 @@ class Preflight(msgspec.Struct, frozen=True, kw_only=True):
     run: str
     """The folder of the run."""
     longest: LongestTimes = LongestTimes()
+    candidates: int = 0
+    """How many of the hosts compete for a lease."""
 
 
 class PreparedRun(NamedTuple):
@@ -105,6 +118,7 @@ class PreparedRun(NamedTuple):
     """Faults that make no sense here, or that the plan does not allow, and why."""
     standing_leader: bool = True
     """Without one, the faults still test the promises, but what they cost is not measured."""
+    candidates: int = 0
 
 
 def prepare(plan: Plan, *, cold_start: bool) -> PreparedRun:
@@ -114,6 +128,8 @@ def prepare(plan: Plan, *, cold_start: bool) -> PreparedRun:
     """
     system, ensemble = locate_system(plan, f"{plan.hosts.directory}/{RUN}")
     profile, names, kinds = system.profile(), host_names(plan), plan.nemesis.kinds
+    if profile.lease is not None:
+        return _prepare_for_lease(plan, system, profile.lease)
     run = run_op_value(plan, system, ensemble)
     left_out = {} if cold_start else {COLD_START: "not asked for: --cold-start"}
     for name, (_, fault) in FAULTS.items():
@@ -132,6 +148,32 @@ def prepare(plan: Plan, *, cold_start: bool) -> PreparedRun:
         nemesis = msgspec.structs.replace(nemesis, settle_s=None)
     prepared = plan.replace(nemesis=nemesis, workload=workload(len(names)))
     return PreparedRun(prepared, profile.title or profile.name, schedule, left_out | refused, profile.standing_leader)
+
+
+def _prepare_for_lease(plan: Plan, system: System, lease: LeaseTerms) -> PreparedRun:
+    profile, names, limits = system.profile(), host_names(plan), limits_of(plan)
+    candidates = tuple(profile.candidates)
+    stores = [name for name in names if name not in candidates]
+    roles = Roles(len(stores), len(candidates), (), ())
+    _, refused = within(lease_preflight.schedule_of(STEPS, roles, lease.duration_s, limits), limits, names, candidates)
+    left_out: dict[str, str] = {}
+    for name, fault in ((name, fault) for name, (_, faults) in STEPS.items() for fault in faults):
+        hosts = stores if fault.targets == STORE else candidates
+        reasons = [
+            "" if hosts else "there is no store",
+            *(system.unsupported_faults(host).get(fault.kind, "") for host in hosts),
+            "not among the plan's kinds" if plan.nemesis.kinds and fault.kind not in plan.nemesis.kinds else "",
+            refused.get(fault.id, ""),
+        ]
+        if any(reasons):
+            left_out[name] = next(filter(None, reasons))
+    if len(left_out) == len(STEPS):
+        reasons = [f"{STEPS[name][0]}: {reason}" for name, reason in left_out.items()]
+        raise UsageError("\n".join(["none of the faults is possible here", *reasons]))
+    steps = [name for name in STEPS if name not in left_out]
+    schedule = lease_preflight.schedule_of(steps, roles, lease.duration_s, limits)
+    prepared = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, kinds=(), triggers=0.0))
+    return PreparedRun(prepared, profile.title or profile.name, schedule, left_out, candidates=len(candidates))
 
 
 def _schedule(faults: Iterable[Fault], servers: int, for_s: float, past_bounds_s: float) -> Schedule:
@@ -153,8 +195,12 @@ def run_preflight(prepared: PreparedRun, folder: Path, progress: Progress) -> tu
     prepared.schedule.save(file)
     nemesis = msgspec.structs.replace(prepared.plan.nemesis, schedule=str(file))
     outcome = execute(prepared.plan.replace(nemesis=nemesis), folder / "runs", progress)
-    rounds = [round_ for of_fault in read_rounds(outcome.folder.path).by_fault.values() for round_ in of_fault]
-    preflight = answer(prepared, outcome.verdict, rounds, str(outcome.folder.path))
+    run, verdict = outcome.folder.path, outcome.verdict
+    if prepared.candidates:
+        preflight = answer_for_lease(prepared, verdict, lease_preflight.read_costs(run, verdict), str(run))
+    else:
+        rounds = [round_ for of_fault in read_rounds(run).by_fault.values() for round_ in of_fault]
+        preflight = answer(prepared, verdict, rounds, str(run))
     files.write_atomically(folder / FILE, msgspec.json.format(msgspec.json.encode(preflight), indent=1) + b"\n")
     return preflight, outcome
 
@@ -165,6 +211,30 @@ def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run
     costs = [_cost(name, by_fault.get(name), prepared.left_out.get(name, "")) for name in FAULTS]
     if not prepared.standing_leader:
         costs = [_unmeasured(cost) for cost in costs]
+    return _answer(prepared, verdict, costs, run)
+
+
+def answer_for_lease(
+    prepared: PreparedRun, verdict: Verdict, steps: Mapping[str, StepCost], run: str = ""
+) -> Preflight:
+    """Like `answer`.  The checker alone says whether somebody took over in time."""
+    costs = [_step_cost(name, steps.get(name), prepared.left_out.get(name, "")) for name in STEPS]
+    return _answer(prepared, verdict, costs, run)
+
+
+def _step_cost(name: str, step: StepCost | None, left_out: str) -> FaultCost:
+    if left_out or step is None:
+        return _cost(name, None, left_out)
+    if not step.verified:
+        return FaultCost(name, "not verified")
+    return FaultCost(name, "led", step.without_leader_ms, why=step.remark, overlap_ms=step.overlap_ms)
+
+
+def _describe(fault: str, candidates: int) -> str:
+    return STEPS[fault][0] if candidates else FAULTS[fault][0]
+
+
+def _answer(prepared: PreparedRun, verdict: Verdict, costs: list[FaultCost], run: str) -> Preflight:
     doubtful = [cost for cost in costs if cost.outcome not in ("led", "left out", "not measured")]
     valid: Valid = "unknown" if verdict.valid is True and doubtful else verdict.valid
     promises = [_held(result, verdict.words) for result in verdict.results if result.name not in MEASURED_ONLY]
@@ -176,8 +246,10 @@ def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run
     elif valid is False:
         summary = f"No: {join_names(verdict.broken)} did not hold"
     else:
-        remarks = [f"{FAULTS[cost.fault][0]}: {_remark(cost)}" for cost in doubtful]
+        remarks = [f"{_describe(cost.fault, prepared.candidates)}: {_remark(cost)}" for cost in doubtful]
         summary = f"Unknown: {[*verdict.reasons, *remarks][0]}"
+    if valid is True and verdict.limits:
+        summary += f", apart from {plural(len(verdict.limits), 'overlap')} that no lease can prevent"
     return Preflight(
         valid=valid,
         summary=summary,
@@ -187,6 +259,7 @@ def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run
         faults=costs,
         run=run,
         longest=verdict.longest,
+        candidates=prepared.candidates,
     )
 
 
@@ -227,21 +300,23 @@ def table(preflight: Preflight) -> str:
     promises = [(promise.promise, promise.held, promise.why) for promise in preflight.promises]
     faults = [
         (
-            FAULTS[cost.fault][0],
+            _describe(cost.fault, preflight.candidates),
             report.duration(cost.without_leader_ms),
-            report.duration(cost.without_writes_ms),
+            report.duration(cost.overlap_ms or None if preflight.candidates else cost.without_writes_ms),
             _remark(cost),
         )
         for cost in preflight.faults
     ]
-    headline = f"{preflight.summary}.  {preflight.system}, {preflight.hosts} servers.  {preflight.longest.sentence}"
+    hosts = f"{preflight.candidates} candidates" if preflight.candidates else f"{preflight.hosts} servers"
+    columns = ("nobody acts", "two act at once") if preflight.candidates else ("without a leader", "without writes")
+    headline = f"{preflight.summary}.  {preflight.system}, {hosts}.  {preflight.longest.sentence}"
     return "\n".join(
         [
             headline.rstrip(),
             "",
             *_aligned([("promise", "held", ""), *promises]),
             "",
-            *_aligned([("fault", "without a leader", "without writes", ""), *faults]),
+            *_aligned([("fault", *columns, ""), *faults]),
         ]
     )
 

@@ -12,6 +12,7 @@ from onethrone.checker.convergence_watch import longest_clock_ns
 from onethrone.harness import UsageError
 from onethrone.nemesis import lease_storm, storm
 from onethrone.nemesis.faults import KINDS, default_kinds
+from onethrone.nemesis.limits import NO_LIMITS, Limits
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.timeline import timed
 
@@ -66,7 +67,7 @@ def draw_for_lease(
     kinds: Collection[str] = (),
     triggers: float = 0.0,
     events: Collection[str] = (),
-    cut_shape: str = "isolate",
+    limits: Limits = NO_LIMITS,
 ) -> Schedule:
     """Like `draw`, for candidates that compete for a lease.  `possible` are the kinds that each host can do."""
     run_op = msgspec.convert(run, schema.RunOp)
@@ -85,7 +86,7 @@ def draw_for_lease(
     roles = lease_storm.Roles(len(stores), len(candidates), kinds_of(stores), of_candidates)
     lease_s = run_op.lease.duration_s
     return lease_storm.draw(
-        run["seed"], roles, lease_s, duration_s, triggers=triggers, events=tuple(events), cut_shape=cut_shape
+        run["seed"], roles, lease_s, duration_s, triggers=triggers, events=tuple(events), limits=limits
     )
 
 

@@ -52,8 +52,8 @@ class ActingCandidates:
         self._gaps_ns: dict[str, deque[int]] = {}
         self._paused: set[str] = set()
         """The candidates that were paused since their last silence."""
-        self._together: set[str] = set()
-        """The candidates that were last announced to act together."""
+        self._together: set[tuple[str, int]] = set()
+        """The host and the beginning of the streaks that were last announced together."""
         self._waiting_since_ns: dict[str, int] = {}
         self.acted: dict[str, int] = {}
         """When the latest streak of each candidate began, whether or not its process still runs."""
@@ -100,10 +100,10 @@ class ActingCandidates:
 
     def _news_of_overlap(self, now_ns: int) -> list[str]:
         newest, *older = self.streaks(now_ns)
-        together = {newest.host, *(one.host for one in older if one.last_ns > newest.since_ns + LAG_NS)}
+        together = {newest[:2], *(one[:2] for one in older if one.last_ns > newest.since_ns + LAG_NS)}
         if len(together) > 1 and not together <= self._together:
             self._together = together
-            return [f"{join_names(sorted(together))} {'both' if len(together) == 2 else 'all'} act"]
+            return [f"{join_names(sorted(host for host, _ in together))} {'both' if len(together) == 2 else 'all'} act"]
         if self._together and not older:
             self._together = set()
             return [f"only {newest.host} acts"]

@@ -35,7 +35,7 @@ from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.lease_watch import LeaseWatch
-from onethrone.harness.watch.status import PHASES
+from onethrone.harness.watch.status import LEASE_PHASES, PHASES
 from onethrone.nemesis.faults import Fault, Request, ResolvedFault, When
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
@@ -299,7 +299,7 @@ class NemesisDriver:
             self._track_pauses(ops)
             for op in ops:
                 self._recorder.note(op.process, op.type, op.f, op.value, error=op.error, at=op.at)
-        for line in filter(None, (_progress_line(op, HELD_WITH_A_LEASE if self._candidates else HELD) for op in ops)):
+        for line in filter(None, (_progress_line(op, bool(self._candidates)) for op in ops)):
             self._progress.log(line)
         for failure in given_up:
             self._progress.log(f"{failure.message}; no more faults are injected")
@@ -407,11 +407,12 @@ class NemesisDriver:
         self.errors.append(f"{context}: {describe_unexpected(error)}")
 
 
-def _progress_line(op: RecordOp, held: Mapping[str, str]) -> str:
+def _progress_line(op: RecordOp, leased: bool) -> str:
     """The op as a line of progress; "" if it needs none."""
     resolved, step = op.resolved, op.value.get("step")
+    phases, held = (PHASES | LEASE_PHASES, HELD_WITH_A_LEASE) if leased else (PHASES, HELD)
     if resolved is None:
-        return _arm_progress_line(op) if step == ARM else PHASES.get(str(op.value["phase"]), str(op.value["phase"]))
+        return _arm_progress_line(op) if step == ARM else phases.get(str(op.value["phase"]), str(op.value["phase"]))
     short = f"{resolved.fault.id} {resolved.fault.kind}"
     if op.type == "invoke":
         return ""

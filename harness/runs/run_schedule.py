@@ -225,13 +225,8 @@ def _generate_for_lease(
         kinds=plan.nemesis.kinds,
         triggers=plan.nemesis.triggers,
         events=events_of(system),
-        cut_shape=cut_shape(plan),
+        limits=limits_of(plan),
     )
-
-
-def cut_shape(plan: Plan) -> str:
-    """How to cut a candidate off.  Isolating it takes rules on every host, and making it deaf only on its own."""
-    return "deaf" if plan.nemesis.never else "isolate"
 
 
 def over_limits(plan: Plan, schedule: Schedule) -> dict[str, str]:

@@ -8,6 +8,7 @@ from itertools import groupby, pairwise
 
 import pytest
 
+from onethrone.harness.hosts.ssh.process import RemoteProcess
 from onethrone.nemesis.faults import Fault, resolve
 from onethrone.nemesis.targets import ClusterView
 from tests.support.documented_fault import registered_kind
@@ -250,6 +251,49 @@ def test_a_host_that_dies_sends_nothing_any_more_not_even_a_reset(three: Ensembl
     three.ask("n1", "stop")
 
 
+ECHO = (
+    "import socket, threading; s = socket.create_server(('', 7000)); print('up', flush=True)\n"
+    "def echo(c):\n"
+    "    while data := c.recv(1): c.sendall(data)\n"
+    "while True: threading.Thread(target=echo, args=s.accept()[:1]).start()"
+)
+ECHO_CLIENT = (
+    "import socket\n"
+    "while True:\n"
+    "    try:\n"
+    "        if input() == 'connect': s = socket.create_connection(('10.42.0.1', 7000), timeout=10)\n"
+    "        s.sendall(b'x'); print(s.recv(1).decode())\n"
+    "    except OSError as error: print(type(error).__name__)"
+)
+
+
+@pytest.mark.parametrize("refusing", [["n1"], ["n2"], ["n1", "n2"]], ids=["server", "client", "both"])
+def test_a_refusal_resets_old_and_new_connections_at_once(
+    three: Ensemble, packets: Packets, refusing: list[str]
+) -> None:
+    three.start("n1", ECHO)
+    wait_for(lambda: "up" in three.sh("n1", "cat /run/onethrone/out"), "the server listens")
+    client, bystander = (three.remotes[host].spawn(["python3", "-u", "-c", ECHO_CLIENT]) for host in ("n2", "n3"))
+
+    def ask(process: RemoteProcess, line: bytes) -> bytes | None:
+        process.send_line(line)
+        return process.read_line(DEADLINE_S)
+
+    assert ask(client, b"connect") == b"x"
+    for host in refusing:
+        links = from_(three, "n2" if host == "n1" else "n1", refuse=True)
+        assert three.ask(host, "net", fault="f1", links=links) == {"rules": 3}
+    assert (ask(client, b"send"), ask(client, b"connect")) == (b"ConnectionResetError", b"ConnectionRefusedError")
+    assert packets.received("n2" if refusing[0] == "n1" else "n1", refusing[0]) == [], "UDP is dropped"
+    assert ask(bystander, b"connect") == b"x"
+    assert sum(three.ask(host, "undo", fault="f1")["packets"] for host in refusing) >= 2
+    assert (ask(client, b"connect"), three.table("n1"), three.table("n2")) == (b"x", "", "")
+    client.close()
+    bystander.close()
+    three.ask("n1", "stop")
+    three.sh("n1", "rm /run/onethrone/out")
+
+
 def test_rules_of_somebody_else_are_as_they_were(three: Ensemble) -> None:
     three.sh("n1", "nft add table inet theirs; nft add chain inet theirs c '{ type filter hook input priority 0; }'")
     three.sh("n1", "nft add rule inet theirs c ip saddr 10.42.0.9 counter drop; nft add table ip onethrone_too")
@@ -292,6 +336,9 @@ def test_the_control_path_is_never_cut(three: Ensemble) -> None:
     three.ask("n1", "net", fault="f1", links=from_(three, "n2", drop=True))
     assert through() == [True, False]
     three.ask("n1", "undo", fault="f1")
+    three.ask("n1", "net", fault="f3", links=from_(three, "n2", refuse=True))
+    assert through() == [True, False]
+    three.ask("n1", "undo", fault="f3")
     assert through() == [True, True]
     three.start("n1", "import time; time.sleep(60)")
     three.ask("n1", "kill", fault="f2", isolate=True)

@@ -1,0 +1,223 @@
+"""Who acts, and when a wait is over, where candidates compete for a lease.  The clock is the test's."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from onethrone.checker.schema import LeaseTerms, RunOp
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.lease_watch import LeaseWatch
+from onethrone.nemesis.faults import Fault, resolve
+
+LEASE = LeaseTerms("etcd", duration_s=3, takeover_s=6, grace_s=3)
+HOSTS, CANDIDATES = ("s", "a", "b", "c"), ("a", "b", "c")
+FOREVER = math.inf
+
+
+class Lines(Progress):
+    def __init__(self) -> None:
+        super().__init__(quiet=True)
+        self.lines: list[str] = []
+
+    def log(self, message: str) -> None:
+        self.lines.append(message)
+
+
+class World(Recorder):
+    """A store and three candidates.  `a` has held the lease for a while, and the time is 0 s."""
+
+    def __init__(self, path: Path) -> None:
+        super().__init__(path)
+        self.tick = -100
+        """Tenths of a second."""
+        ensemble = {host: {"sid": sid, "role": "candidate"} for sid, host in enumerate(CANDIDATES, 2)}
+        value = {"settings": {}, "ensemble": {"s": {"sid": 1}} | ensemble, "bounds": {"convergence_s": 6, "boot_s": 3}}
+        run = msgspec.convert(value, RunOp)
+        self.progress = Lines()
+        self.monitor = ClusterMonitor(self, HOSTS, (), self.progress, candidates=CANDIDATES, lease=LEASE)
+        self.watch = LeaseWatch(self, self.monitor, run, LEASE)
+        self.acts: dict[str, tuple[float, float]] = {"a": (-5, FOREVER)}
+        """From when to when each candidate acts, five times a second."""
+        for host in HOSTS:
+            self.report(host, "started")
+        self.serve()
+        self.until(0)
+
+    def now(self) -> int:
+        return (self.tick + 100) * 10**8
+
+    def report(self, host: str, f: str, **value: Any) -> None:
+        self.monitor.report(host, f, value, controller_ns=self.origin_ns + self.now())
+
+    def serve(self) -> None:
+        self.report("s", "state", role="LEADING", established=True, epoch=1)
+
+    def until(self, at_s: float) -> None:
+        while self.tick < round(at_s * 10):
+            self.tick += 1
+            for host, (since_s, until_s) in self.acts.items():
+                if self.tick % 2 == 0 and since_s <= self.tick / 10 <= until_s:
+                    self.monitor.saw_act(host)
+
+    def start(self, kind: str, targets: str) -> None:
+        fault = Fault("f1", kind, 0, 1, targets, "isolate" if kind in ("partition", "refuse") else "")
+        self.fault = resolve(fault, self.monitor.view(), 1)
+        self.step("start")
+
+    def step(self, step: str, **more: Any) -> None:
+        self.note("nemesis", "invoke", "fault", self.fault.value(step))
+        self.note("nemesis", "ok", "fault", self.fault.value(step) | more)
+
+    def wait(self) -> tuple[str, int]:
+        """How a wait ends, and in which second."""
+        while not (outcome := self.watch.outcome()):
+            assert self.tick < 2000, "it waits for ever"
+            self.until((self.tick + 1) / 10)
+        return outcome, round(self.tick / 10)
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> Iterator[World]:
+    world = World(tmp_path / "history.jsonl")
+    yield world
+    world.close()
+
+
+@pytest.mark.parametrize(
+    ("old_stops_s", "new_begins_s", "end"),
+    [
+        (2, 4, ("converged", 5)),
+        (FOREVER, 4, ("bound", 7)),
+        (FOREVER, FOREVER, ("bound", 6)),
+        (2, FOREVER, ("bound", 11)),
+    ],
+    ids=["takeover", "overlap", "failsafe", "no takeover"],
+)
+def test_a_cut_is_held_until_it_has_shown_what_it_can(
+    world: World, old_stops_s: float, new_begins_s: float, end: tuple[str, int]
+) -> None:
+    world.acts = {"a": (0, old_stops_s), "b": (new_begins_s, FOREVER)}
+    world.start("partition", "acting")
+    assert world.wait() == end
+
+
+@pytest.mark.parametrize(("targets", "end_s"), [("waiting", 2), ("acting", 6), ("store", 6)])
+def test_a_holder_that_sat_out_a_fault_is_watched_until_a_rival_would_act(
+    world: World, targets: str, end_s: int
+) -> None:
+    world.start("refuse", targets)
+    world.until(1)
+    world.step("stop")
+    assert world.wait() == ("converged", end_s)
+
+
+def test_a_healed_waiter_gets_the_time_that_tcp_stays_silent(world: World) -> None:
+    world.start("partition", "waiting")
+    world.step("stop", evidence={"b": {"silent_ms": {"10.0.0.1:2379": 8000}}})
+    assert world.wait() == ("converged", 8)
+
+
+def test_an_overlap_for_good_is_waited_out_only_once(world: World) -> None:
+    world.acts["b"] = (0, FOREVER)
+    world.until(1)
+    assert world.wait() == ("bound", 5)
+    assert world.wait() == ("converged", 5)
+    world.acts["c"] = (5, FOREVER)
+    world.until(6)
+    assert world.wait() == ("bound", 10), "a new one counts"
+
+
+@pytest.mark.parametrize(("stops_s", "end_s"), [(1, 2), (FOREVER, 5)])
+def test_without_a_store_the_wait_is_only_for_the_lease_to_expire(world: World, stops_s: float, end_s: int) -> None:
+    world.acts["a"] = (0, stops_s)
+    world.start("kill", "store")
+    assert world.wait() == ("converged", end_s)
+
+
+@pytest.mark.parametrize(("back_s", "end"), [(None, ("bound", 16)), (6, ("bound", 21))])
+def test_the_takeover_is_awaited_from_the_return_of_the_store_and_a_back_off(
+    world: World, back_s: int | None, end: tuple[str, int]
+) -> None:
+    world.acts = {}
+    world.start("kill", "store")
+    world.report("s", "stopped")
+    world.until(4)
+    world.step("stop")
+    world.report("s", "started")
+    if back_s is not None:
+        world.until(back_s)
+        assert not world.watch.outcome()
+        world.serve()
+    assert world.wait() == end
+
+
+def test_candidates_in_a_crash_loop_do_not_prolong_a_wait_for_ever(world: World) -> None:
+    world.acts = {}
+    world.until(2)
+    while not world.watch.outcome():
+        for host in CANDIDATES:
+            world.report(host, "started")
+        world.until(world.tick / 10 + 1)
+    assert world.tick / 10 == 6 + 3 + 9
+
+
+def test_the_progress_says_who_acts(world: World) -> None:
+    world.acts = {"a": (0, 3), "b": (1, FOREVER)}
+    world.until(2)
+    assert world.monitor.view().acting == ("b", "a")
+    assert world.monitor.describe(HOSTS) == "s leads, a acts, b acts, c runs, and does not act"
+    world.until(3)
+    world.report("a", "stopped", how="exit", code=1)
+    world.monitor.saw_act("a")  # a line that came late
+    world.until(4)
+    assert world.progress.lines == [
+        "s serves as the store", "a acts", "b acts", "a and b both act", "a exited with code 1", "only b acts",
+    ]  # fmt: skip
+    assert (world.monitor.acting(), world.monitor.absent()) == (("b",), {"a"})
+
+
+def test_a_prompt_handover_is_no_overlap(world: World) -> None:
+    world.acts = {"a": (0, 1), "b": (1.2, FOREVER)}
+    world.until(4)
+    assert world.progress.lines[1:] == ["a acts", "b acts"]
+    assert world.monitor.view().waiting == ("c", "a")
+
+
+@pytest.mark.parametrize(("paused", "acting"), [(True, ("b", "a")), (False, ("a", "b"))])
+def test_a_candidate_that_only_resumes_has_not_won_the_lease(
+    world: World, paused: bool, acting: tuple[str, ...]
+) -> None:
+    world.monitor.set_paused("f1", ["a"] if paused else [])
+    world.acts = {"a": (6, FOREVER), "b": (4, FOREVER)}
+    world.until(7)
+    assert world.monitor.acting() == acting
+
+
+def test_a_slow_candidate_acts_between_its_lines(world: World) -> None:
+    world.acts = {}
+    for at_s in (2, 7, 12, 17):
+        world.until(at_s)
+        world.monitor.saw_act("b")
+    world.until(22)
+    assert world.monitor.acting() == ("b",)
+    world.until(33)
+    assert world.monitor.acting() == ()
+
+
+def test_the_cluster_has_converged_when_the_store_serves_and_somebody_acts(world: World) -> None:
+    monitor = world.monitor
+    assert (monitor.converged(HOSTS), monitor.has_leader(HOSTS), monitor.silent(HOSTS)) == (True, True, [])
+    world.report("s", "started")
+    assert (monitor.converged(HOSTS), monitor.converged(CANDIDATES)) == (False, True)
+    world.serve()
+    world.acts = {}
+    world.until(2)
+    assert (monitor.converged(HOSTS), monitor.has_leader(HOSTS), monitor.converged(["s"])) == (False, False, True)

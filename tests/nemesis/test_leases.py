@@ -1,0 +1,188 @@
+"""Targets, shapes, limits and schedules where candidates compete for a lease."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from onethrone.nemesis import lease_storm
+from onethrone.nemesis.faults import KINDS, Fault, default_kinds, resolve
+from onethrone.nemesis.lease_storm import Roles, default_s, draw
+from onethrone.nemesis.limits import Limits, within
+from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort, parse
+from onethrone.nemesis.targets import CANDIDATE, STORE, ClusterView, pick, rng_of, role_of
+from onethrone.nemesis.timeline import WAIT, Timeline
+
+STORES, CANDIDATES = ("s1", "s2", "s3"), ("c1", "c2", "c3", "c4")
+VIEW = ClusterView(
+    STORES + CANDIDATES,
+    leader="s2",
+    candidates=CANDIDATES,
+    acting=("c3", "c1"),
+    acted=("c3", "c1"),
+    waiting=("c4", "c2"),
+)
+"""c1 has lost the lease to c3, and acts all the same."""
+USUAL = (*default_kinds(), *lease_storm.ALSO_BY_DEFAULT)
+LEASE_S = 4.0
+
+
+def hit(target: str, view: ClusterView = VIEW, seed: int = 1) -> tuple[str, ...]:
+    return pick(target, view, rng_of(seed, "f1")).hosts
+
+
+def drawn(seed: int, stores: int = 1, kinds: tuple[str, ...] = USUAL, duration_s: float = 0.0) -> Schedule:
+    return draw(seed, Roles(stores, 3, kinds, kinds), LEASE_S, duration_s or default_s(LEASE_S, stores))
+
+
+@pytest.mark.parametrize(
+    ("targets", "hosts"),
+    [
+        (["acting", "leader", "elected"], ("c3",)),
+        (["waiting", "follower"], ("c4",)),
+        (["followers"], ("c1", "c2", "c4")),
+        (["previous-leader"], ("c1",)),
+        (["candidates"], CANDIDATES),
+        (["store"], STORES),
+        (["store-leader"], ("s2",)),
+        (["all"], STORES + CANDIDATES),
+    ],
+)
+def test_targets_choose_by_role(targets: list[str], hosts: tuple[str, ...]) -> None:
+    assert {hit(target) for target in targets} == {hosts}
+
+
+def test_only_the_store_has_a_quorum() -> None:
+    for seed in range(10):
+        assert hit("majority-without-leader", seed=seed) == ("s1", "s3")
+        assert "s2" in hit("majority-with-leader", seed=seed)
+        for target, count in (("majority", 2), ("minority", 1), ("voter", 1)):
+            assert [host[0] for host in hit(target, seed=seed)] == ["s"] * count
+
+
+def test_a_target_falls_back_within_its_role_and_says_so() -> None:
+    idle = replace(VIEW, acting=(), waiting=(), down=frozenset({"c3"}), leader=None)
+    assert pick("acting", idle, rng_of(1, "f")) == (("c1",), "acting (nobody acts: the one that acted last)")
+    for seed in range(10):
+        assert hit("waiting", replace(VIEW, waiting=()), seed)[0] in ("c1", "c2", "c4")
+        assert hit("store-leader", idle, seed)[0] in STORES
+
+
+def test_a_protected_holder_is_not_replaced_by_another_candidate() -> None:
+    view = replace(VIEW, protected=frozenset({"c3", "c4"}))
+    assert (hit("acting", view), hit("leader", view), hit("waiting", view)) == ((), (), ("c2",))
+
+
+def test_shapes_of_few_links_hit_those_to_the_store() -> None:
+    def grudge(shape: str, seed: int = 1) -> dict[str, list[str]]:
+        return resolve(Fault("f1", "partition", 0, 1, "acting", shape), VIEW, seed).grudge
+
+    assert grudge("from-store") == {"c3": list(STORES)} | {store: ["c3"] for store in STORES}
+    assert len(grudge("isolate")["c3"]) == 6
+    assert set(grudge("majorities-ring")) == set(STORES)
+    assert {grudge("link", seed)["c3"][0] for seed in range(30)} == set(STORES)
+
+
+def test_max_down_counts_each_role_by_itself() -> None:
+    limits = Limits(max_down=1)
+    cut = [{"drops": {"s1": ["c1"], "c1": ["s1"]}}]
+    assert not limits.refuse(["s1", "c1"], cut, down={"s2"}, candidates=CANDIDATES), "the link counts against c1"
+    assert limits.refuse(["c1"], cut, down={"c2"}, candidates=CANDIDATES).startswith("c1 and c2 would be broken")
+    faults = [Fault(f"f{n}", "kill", 1, 1, target) for n, target in enumerate(["acting", "store-leader", "waiting"])]
+    _, refused = within(Schedule(1, 7, 9, 1, 5, 7, tuple(faults)), limits, VIEW.servers, CANDIDATES)
+    assert list(refused) == ["f2"]
+
+
+def test_a_target_needs_the_role_that_it_names() -> None:
+    targets = ["acting", "store", "majority", "leader"]
+    schedule = Schedule(1, 4, 9, 1, 5, 7, tuple(Fault(f"f{n}", "kill", 1, 1, word) for n, word in enumerate(targets)))
+    assert schedule.misfits(1, 3) == []
+    assert [problem.split(" needs")[0] for problem in schedule.misfits(4, 0)] == ["f0: acting", "f1: store"]
+    assert [problem.split(" needs")[0] for problem in schedule.misfits(0, 4)] == ["f1: store", "f2: majority"]
+
+
+def test_a_host_need_not_support_a_fault_that_cannot_hit_it() -> None:
+    capabilities = {"s1": {"faketime": "no library"}, "c1": {"faketime": ""}, "c2": {"faketime": ""}}
+    for target, refused in (("acting", False), ("random", True), ("store", True)):
+        schedule = Schedule(1, 3, 9, 1, 5, 7, (Fault("f1", "clock", 1, 1, target, params={"change": "freeze"}),))
+        assert bool(schedule.refusals(capabilities, ("c1", "c2"))) == refused
+
+
+def test_times_in_leases_are_scaled_once() -> None:
+    head = '"schema": 2, "seed": 1, "servers": 2, "duration_s": 9, "calm_s": 1, "majority_at_s": 4, "everyone_at_s": 6'
+    fault = '{"id": "f1", "kind": "kill", "at_s": 1, "for_s": 3, "targets": "acting"}'
+    scaled = parse(f'{{{head}, "lease_time_s": 1, "faults": [{fault}]}}').for_lease(2.3)
+    assert (scaled.faults[0].at_s, scaled.faults[0].for_s, scaled.duration_s) == (2.3, 6.9, 20.7)
+    assert parse(scaled.to_json()).for_lease(2.3) == scaled
+    assert replace(scaled, lease_time_s=0.0).for_lease(10).faults == scaled.faults
+
+
+def as_it_runs(schedule: Schedule) -> list[Fault]:
+    """The faults that get their turn if takeovers are slow, and the store needs 12 s to come back."""
+    timeline, previous = Timeline(schedule), ""
+    while (entry := timeline.next) is not None:
+        waited_s = 0.0
+        if entry.step == WAIT and entry.fault is not None:
+            brief = (entry.fault.for_s or 0) < LEASE_S
+            waited_s = (1.6 if brief else 0.5) * LEASE_S if entry.holds else 12.0 if previous == STORE else 1.5
+            previous = entry.fault.targets
+        timeline.advance(waited_s)
+    return [fault for fault in timeline.recorded().faults if fault.for_s is not None]
+
+
+@pytest.mark.parametrize("stores", [0, 1, 3])
+def test_a_default_run_has_every_basic_scene_in_an_order_of_its_seed(stores: int) -> None:
+    firsts = set()
+    for seed in range(20):
+        faults = as_it_runs(drawn(seed, stores))
+        names = [(fault.kind, fault.targets, (fault.for_s or 0) >= 1.5 * LEASE_S) for fault in faults]
+        assert {(kind, "acting", True) for kind in ("partition", "refuse", "pause")} <= set(names)
+        assert ("refuse", "acting", False) in names
+        waiters = [("kill", "followers", False), ("partition", "followers", True)]
+        at = names.index(waiters[0])
+        assert names[at : at + 4] == [*waiters, ("stop", "acting", False), ("kill", "acting", False)]
+        assert bool({("kill", "store", True), ("pause", "store", True)} & set(names)) == (stores > 0)
+        assert stores < 3 or {("kill", "store-leader", True), ("partition", "store-leader", True)} & set(names)
+        firsts.add(names[0])
+    assert len(firsts) >= 5
+
+
+@pytest.mark.parametrize("stores", [0, 1, 3])
+def test_a_long_run_has_every_kind_and_pairs_and_is_a_valid_file(stores: int) -> None:
+    roles = Roles(stores, 3, USUAL, USUAL)
+    schedule = draw(1, roles, LEASE_S, 1500.0, triggers=0.5, events=["leads"])
+    assert parse(schedule.to_json()) == schedule
+    assert parse(schedule.for_lease(0.7).to_json()).lease_time_s == 0.7
+    assert schedule.misfits(stores, 3) == []
+    assert {fault.kind for fault in schedule.faults} == set(USUAL)
+    assert any(fault.when for fault in schedule.faults)
+    assert any(not (fault.after or fault.when) for fault in schedule.faults), "one starts on top of another"
+
+
+@pytest.mark.parametrize("kind", list(KINDS))
+def test_each_kind_makes_a_schedule_by_itself(kind: str) -> None:
+    schedule = drawn(1, kinds=(kind,), duration_s=300.0)
+    assert parse(schedule.to_json()) == schedule
+    assert {fault.kind for fault in schedule.faults} == {kind}
+    assert any((fault.for_s or 0) > LEASE_S for fault in schedule.faults)
+
+
+def test_a_kind_hits_only_the_role_that_supports_it() -> None:
+    faults = draw(1, Roles(3, 3, ("disk-slow",), ("clock",)), LEASE_S, 900.0).faults
+    assert {(fault.kind, role_of(fault.targets)) for fault in faults} == {("disk-slow", STORE), ("clock", CANDIDATE)}
+    with pytest.raises(ScheduleError, match="none of these kinds"):
+        draw(1, Roles(0, 3, ("disk-slow",), ()), LEASE_S, 900.0)
+
+
+@pytest.mark.parametrize("limits", [Limits(max_down=1), Limits(never=("s1",))])
+def test_the_basic_scenes_of_candidates_keep_to_the_limits(limits: Limits) -> None:
+    schedule = draw(1, Roles(1, 3, USUAL, USUAL), LEASE_S, 75.0, limits=limits)
+    _, refused = within(schedule, limits, ("s1", "c1", "c2", "c3"), ("c1", "c2", "c3"))
+    assert {fault.targets for fault in schedule.faults if fault.id in refused} <= {"store"}
+
+
+def test_the_shortest_run_still_cuts_off_the_holder() -> None:
+    last = drawn(1, duration_s=32.0).faults[-1]
+    assert (last.kind, last.targets, last.for_s) == ("partition", "acting", None)
+    with pytest.raises(TooShort, match="use 32 s or more"):
+        drawn(1, duration_s=31.0)
