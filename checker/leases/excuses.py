@@ -148,6 +148,8 @@ class Excuses:
     def _other_excuses(self, hosts: tuple[str, ...]) -> dict[str, Spans]:
         record, lease = self._record, self._lease
         downs = [span for host in hosts for span in record.spans("down", host)] if lease.probed else []
+        if lease.probed and record.ended is not None:  # the run itself stops the managers
+            downs.append((record.ended, FOREVER))
         apart = [(since, until + min(until - since, BACKOFF_MAX_NS)) for since, until in record.spans("apart", *hosts)]
         return {
             "outlived": Spans(downs).extended(record.cluster.run.boot_ns + self._tail_ns),

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Sequence
+from itertools import accumulate
 
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER
@@ -56,6 +57,10 @@ class _Acts:
     def __init__(self, acts: Sequence[Op]) -> None:
         self._acts = acts
         self._by_time = sorted(acts, key=lambda act: act.time)
+        self._by_latest = sorted(acts, key=lambda act: act.latest)
+        self._surest = list(accumulate(self._by_latest, lambda best, act: max(best, act, key=earliest)))
+        """For each of `_by_latest`, the act with the greatest earliest time up to it."""
+        self._reached = list(accumulate((act.latest for act in acts), max))
 
     def led_at(self, time: int, lease_ns: int) -> bool:
         """Whether it acted at this time, in ns, or within a lease before."""
@@ -66,9 +71,10 @@ class _Acts:
 
     def acted_until(self, end: int) -> tuple[int, Op | None]:
         """Returns the last time, in ns, at which it surely acted before `end`, and the op that shows it."""
-        shown = [(earliest(act), act) for act in self._acts if act.latest <= end]
-        following = next((act for act in self._acts if act.latest > end), None)
-        if following is not None and following.value.folded and following is not self._acts[0]:
+        before = bisect_right(self._by_latest, end, key=lambda act: act.latest)
+        shown = [(earliest(act), act) for act in self._surest[max(0, before - 1) : before]]
+        position = bisect_right(self._reached, end)
+        if 0 < position < len(self._acts) and (following := self._acts[position]).value.folded:
             unsure_ns = 2 * following.value.gap_ns + 2 * (following.time_error or 0)
             shown.append((min(end, earliest(following)) - unsure_ns, following))
         return max(shown, key=lambda pair: pair[0]) if shown else (-FOREVER, None)

@@ -100,9 +100,9 @@ def judge(record: LeaseRecord, tenures: Sequence[Tenure], excuses: Excuses, find
 def _describe(overlap: Overlap, judgment: Judgment, findings: Findings) -> Violation:
     older, newer, span = overlap.older, overlap.newer, (overlap.since, overlap.until)
     overlap_s, excused_s = seconds(overlap.until - overlap.since), seconds(judgment.covered_ns)
-    message = f"{older.host} still acted {describe_overlap(overlap_s)} after {newer.host} had begun to"
+    message = f"{newer.host} began to act while {older.host} still did, and both acted {describe_overlap(overlap_s)}"
     if judgment.excuse is not None:
-        message += f", because {EXCUSES[judgment.excuse]}"
+        message += f" after {EXCUSES[judgment.excuse]}"
     elif excused_s:
         message += f" (only {format_age(excused_s)} of that is excused)"
     acts = [older.acts[0], newer.acts[0], older.acts[-1]]

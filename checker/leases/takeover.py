@@ -130,7 +130,7 @@ class _Takeover:
     def _accuse(self, wait: Wait, period: Period, idle_since: int) -> None:
         assert wait.overdue_at is not None
         record = self._record
-        could = "could reach the store" if self._cluster.voters else "could have"
+        could = "could reach the store" if self._cluster.voters else "could have taken over"
         message = (
             f"nobody acted for {seconds(wait.until - wait.since)} s starting at {seconds(wait.since)} s "
             f"({wait.describe_bound(self._bound_ns)}), although {join_with_and(period.able)} {could}"

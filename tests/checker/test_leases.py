@@ -1,0 +1,592 @@
+"""The promises of an election through a lease (docs/history.md, "Leases"), each rule from both sides.
+
+Unless a test says otherwise, the lease and the grace are 10 s, the bound of a takeover is 15 s, and a boot takes 3 s.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.catalog import LEASE_PROMISES
+from onethrone.checker.history import HistoryError
+from onethrone.checker.leases import record
+from onethrone.harness.cli.check import render
+from tests.checker.lease_story import LeaseStory, handover
+from tests.checker.story import cut, good
+
+Judge = Callable[[LeaseStory], str]
+
+
+@pytest.fixture
+def judge(tmp_path: Path) -> Judge:
+    """The verdict in a few words: the codes of its violations, or else those of its doubts, or else its limits."""
+
+    def outcome(story: LeaseStory) -> str:
+        verdict = story.check(tmp_path)
+        if verdict.valid is False:
+            return " ".join(sorted({violation.code for violation in verdict.violations}))
+        if verdict.valid == "unknown":
+            return f"unknown: {' '.join(sorted({reason.code for reason in verdict.unknown}))}"
+        return " ".join(["valid", *sorted({str(limit.excuse) for limit in verdict.limits})])
+
+    return outcome
+
+
+# ---- the verdict ----
+
+
+def test_a_clean_handover_is_valid_and_measured(tmp_path: Path) -> None:
+    verdict = handover().check(tmp_path)
+    assert verdict.headline == "Valid: no two candidates acted at once in 2 tenures"
+    assert tuple(result.name for result in verdict.results) == LEASE_PROMISES
+    assert verdict.longest.leaderless_s == 3
+    assert verdict.account_s == {"led": 86, "waiting": 3, "faulted": 0, "excused": 0, "unobserved": 0}
+    assert verdict.results[-1].stats["takeover_times_s"] == [3]
+
+
+def test_a_leader_that_is_cut_off_and_goes_on_is_invalid(tmp_path: Path) -> None:
+    story = handover(stops_at=61.4)
+    verdict = story.check(tmp_path)
+    assert verdict.headline == "Invalid: n2 and n3 both acted for 41.2 s."
+    (overlap,) = verdict.violations
+    assert (overlap.servers, overlap.leader, overlap.since) == (["n2", "n3"], "n3", 20 * 10**9)
+    assert [story.ops[index].process for index in overlap.ops] == ["n2", "n3", "n2"]
+    assert [fault["f"] for fault in overlap.faults] == ["partition"]
+
+
+def test_dead_waiting_candidates_accuse_nobody_and_test_nothing(judge: Judge) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 60)
+    story.kill("n3", 10, 30)
+    story.kill("n4", 10, 30)
+    assert judge(story.finish(60)) == "unknown: lead-never-moved"
+
+
+def test_a_handover_while_the_run_ends_is_no_move(judge: Judge) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 60)
+    story.kill("n4", 10, 30)
+    story.acts("n3", 60.2, 60.8)
+    assert judge(story.finish(60)) == "unknown: lead-never-moved"
+
+
+@pytest.mark.parametrize(("length_s", "stops_at", "expected"), [
+    (9, 17, "unknown: no-long-fault"), (11, 17, "valid"), (9, 25, "overlap"),
+])  # fmt: skip
+def test_some_fault_has_to_outlast_the_lease(length_s: float, stops_at: float, expected: str, judge: Judge) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, stops_at)
+    story.cut_off("n2", 10, 10 + length_s)
+    story.acts("n3", 20, 60)
+    assert judge(story.finish(60)) == expected
+
+
+def test_a_run_in_which_nobody_acts_is_unknown(judge: Judge) -> None:
+    story = LeaseStory()
+    story.cut_off("n2", 10, 40)
+    assert judge(story.finish(90)) == "unknown: no-leader-ever"
+
+
+def test_a_candidate_that_exits_has_not_crashed(tmp_path: Path) -> None:
+    story = handover()
+    story.restart("n2", 18)
+    verdict = story.check(tmp_path)
+    assert (verdict.valid, verdict.notes) == (True, [])
+
+
+def test_a_limit_is_shown_with_its_length_and_the_advice_to_fence(tmp_path: Path) -> None:
+    verdict = paused_leader(stops_at=45).check(tmp_path)
+    assert "n2 and n3 both acted for 4.8 s after a candidate was paused. If that can do harm, fence" in verdict.summary
+    assert json.loads(verdict.to_json())["limits"][0]["excuse"] == "paused"
+    assert "both acted for 4.8 s" in render(verdict).split("which are not violations:")[1]
+
+
+def test_an_overlap_that_is_only_reported_is_still_named(tmp_path: Path) -> None:
+    verdict = handover(stops_at=60, run={"unjudged": ["mutual-exclusion"]}).check(tmp_path)
+    assert verdict.valid is True
+    assert verdict.headline.startswith("Valid only in part: mutual-exclusion broke")
+
+
+@pytest.mark.parametrize(("host", "expected"), [("n2", "unknown: events-missing"), ("n4", "overlap")])
+def test_a_missing_line_may_have_been_a_lead(host: str, expected: str, judge: Judge) -> None:
+    story = handover(stops_at=60)
+    story.add(host, "info", "unreadable", {"line": "LE", "why": "truncated"}, at=30)
+    assert judge(story) == expected
+
+
+def test_memory_is_bounded(judge: Judge, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(record, "RECORDS_MAX", 9)
+    assert judge(handover()) == "unknown: too-many"
+
+
+@pytest.mark.parametrize(("change", "error"), [
+    (lambda run: run.pop("lease"), 'n2 is a candidate, but the run op has no "lease"'),
+    (lambda run: run["lease"].update(duration_s=0), "duration_s has to be more than 0"),
+    (lambda run: run["lease"].update(store="none"), "but the ensemble has participants"),
+    (lambda run: run["ensemble"]["n2"].update(uses=["n3"]), "n2 uses 'n3', which is not a participant"),
+    (lambda run: run["ensemble"]["n2"].update(role="observer"), "n2 reports 'act', but it is not a candidate"),
+    (lambda run: run.update(groups={}), 'cannot have "groups"'),
+])  # fmt: skip
+def test_a_malformed_lease_is_refused(change: Callable[[Any], None], error: str, tmp_path: Path) -> None:
+    story = handover()
+    change(story.ops[0].value)
+    with pytest.raises(HistoryError, match=error):
+        story.check(tmp_path)
+
+
+def test_a_run_without_a_lease_has_no_trace_of_one(tmp_path: Path) -> None:
+    verdict = good().check(tmp_path).to_dict()
+    assert "limits" not in verdict
+    assert verdict["results"].keys().isdisjoint(LEASE_PROMISES)
+
+
+# ---- dating and tenures ----
+
+
+@pytest.mark.parametrize(("late_acts", "expected"), [(1, "valid"), (2, "overlap")])
+def test_one_late_line_may_be_of_an_early_act(late_acts: int, expected: str, judge: Judge) -> None:
+    story = handover()
+    story.acts("n2", 25, 25 + (late_acts - 1) * 0.2)
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize(("error_s", "expected"), [(0.4, "overlap"), (0.6, "valid")])
+def test_clock_errors_accuse_nobody(error_s: float, expected: str, judge: Judge) -> None:
+    story = handover()
+    story.act("n2", 20.7, time_error=round(error_s * 1e9))
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize(("tolerance_s", "expected"), [(1, "valid"), (0.7, "overlap")])
+def test_the_tolerance_allows_a_short_overlap(tolerance_s: float, expected: str, judge: Judge) -> None:
+    assert judge(handover(stops_at=21, tolerance_s=tolerance_s)) == expected
+
+
+@pytest.mark.parametrize(("back_at", "first", "second", "expected"), [
+    (40, {}, {}, "valid"),
+    (24, {}, {}, "unknown: tenure-unclear"),
+    (24, {"lead": True}, {"lead": True}, "valid"),
+    (24, {"token": 1}, {"token": 3}, "valid"),
+    (40, {"lead": True}, {}, "overlap"),
+    (40, {"token": 1}, {"token": 1}, "overlap"),
+])  # fmt: skip
+def test_the_lead_moves_away_and_back(back_at: float, first: Any, second: Any, expected: str, judge: Judge) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 17, **first)
+    story.cut_off("n2", 10, 22)
+    story.acts("n3", 20, back_at - 1)
+    story.acts("n2", back_at, 60, **second)
+    assert judge(story.finish(60)) == expected
+
+
+@pytest.mark.parametrize("announce", [LeaseStory.restart, LeaseStory.want])
+def test_a_restart_or_a_want_begins_a_tenure(announce: Callable[[LeaseStory, str, float], None], judge: Judge) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 17)
+    story.cut_off("n2", 10, 22)
+    announce(story, "n2", 18)
+    story.acts("n3", 20, 23)
+    story.acts("n2", 24, 60)
+    assert judge(story.finish(60)) == "valid"
+
+
+def test_slow_candidates_that_take_turns_overlap(judge: Judge) -> None:
+    story = LeaseStory()
+    story.cut_off("n2", 10, 40)
+    for at in range(2, 60, 2):
+        story.act("n2", at, window_s=2)
+        if at > 20:
+            story.act("n3", at + 1, window_s=2)
+    assert judge(story.finish(60)) == "overlap"
+
+
+def test_a_token_that_keeps_changing_makes_one_overlap(tmp_path: Path) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 40, token=1)
+    story.cut_off("n2", 10, 40)
+    for at in range(20, 60, 2):
+        story.acts("n3", at, at + 1.8, token=at)
+    assert [violation.numbers["overlap_s"] for violation in story.finish(60).check(tmp_path).violations] == [19.6]
+
+
+def test_tenures_of_one_act_each_show_too_little(judge: Judge) -> None:
+    story = LeaseStory()
+    story.cut_off("n2", 10, 40)
+    for at in range(1, 60):
+        story.act(f"n{2 + at % 2}", at, window_s=2, token=at)
+    assert judge(story.finish(60)) == "unknown: too-few-acts"
+
+
+# ---- excuses ----
+
+
+def paused_leader(stops_at: float, **terms: Any) -> LeaseStory:
+    """n2 is paused from 10 to 40 s, and then acts until `stops_at`.  n3 acts from 20 s on."""
+    story = LeaseStory(**terms)
+    story.acts("n2", 1, 10)
+    story.pause("n2", 10.1, 40)
+    story.acts("n2", 40, stops_at)
+    story.acts("n3", 20, 90)
+    return story.finish(90)
+
+
+@pytest.mark.parametrize(("stops_at", "terms", "expected"), [
+    (40, {}, "valid"),
+    (50, {}, "valid paused"),
+    (51, {}, "overlap"),
+    (43, {"grace_s": 2}, "overlap"),
+    (41, {"strict": True}, "overlap"),
+    (50, {"assumed": True}, "valid paused"),
+    (51, {"assumed": True}, "unknown: lease-assumed"),
+])  # fmt: skip
+def test_a_long_pause_earns_a_grace(stops_at: float, terms: Any, expected: str, judge: Judge) -> None:
+    assert judge(paused_leader(stops_at, **terms)) == expected
+
+
+def test_an_assumed_lease_still_accuses_where_its_length_does_not_matter(judge: Judge) -> None:
+    story = handover(stops_at=60, assumed=True)
+    story.pause("n2", 30, 50)
+    assert judge(story) == "overlap"
+
+
+@pytest.mark.parametrize(("stops_at", "expected"), [(50, "valid paused"), (60, "overlap")])
+def test_a_cut_after_a_pause_adds_nothing(stops_at: float, expected: str, judge: Judge) -> None:
+    story = paused_leader(stops_at)
+    story.cut_off("n2", 40, 80)
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize(("stops_at", "expected"), [(63, "valid paused"), (68, "overlap")])
+def test_a_second_pause_earns_no_second_grace(stops_at: float, expected: str, judge: Judge) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 10, lead=True)
+    story.pause("n2", 10.1, 40)
+    story.acts("n2", 40, 46)
+    story.pause("n2", 46.1, 60)
+    story.acts("n2", 60, stops_at)
+    story.acts("n3", 20, 90)
+    assert judge(story.finish(90)) == expected
+
+
+def test_a_pause_does_not_excuse_what_came_before_it(judge: Judge) -> None:
+    story = handover(stops_at=45)
+    story.pause("n2", 25, 40)
+    assert judge(story) == "overlap"
+
+
+def test_the_newer_candidate_can_be_the_stale_one(judge: Judge) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 5)
+    story.pause("n3", 6, 30)  # between winning and its first line
+    story.acts("n4", 17, 60)
+    story.acts("n3", 30, 33, lead=True)
+    assert judge(story.finish(60)) == "valid paused"
+
+
+@pytest.mark.parametrize(("pauses", "stops_at", "expected"), [
+    ([(16, 19)], 23, "valid stalled"),
+    ([(16, 19)], 24, "overlap"),
+    ([(2, 5)], 21, "overlap"),
+    ([(at, at + 4) for at in range(16, 60, 5)], 25, "valid stalled"),
+    ([(at, at + 4) for at in range(16, 60, 5)], 26, "overlap"),
+])  # fmt: skip
+def test_short_stalls_excuse_their_length_and_half_a_lease_at_most(
+    pauses: list[tuple[float, float]], stops_at: float, expected: str, judge: Judge
+) -> None:
+    story = handover(stops_at)
+    for begin, end in pauses:
+        story.pause("n2", begin, end)
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize(("late_s", "stops_at", "expected"), [
+    (0.5, 20.6, "valid stalled"), (0.5, 22, "overlap"), (8, 35, "valid paused"), (8, 60, "unknown: starved"),
+])  # fmt: skip
+def test_a_busy_machine_excuses_only_its_delay(late_s: float, stops_at: float, expected: str, judge: Judge) -> None:
+    story = handover(stops_at)
+    story.starve("n2", 5, 80, late_s)
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize(("fault", "stops_at", "expected"), [
+    (LeaseStory.kill, 52, "valid outlived"),
+    (LeaseStory.kill, 55, "overlap"),
+    (LeaseStory.pause, 49, "valid outlived"),
+    (LeaseStory.pause, 52, "overlap"),
+    (LeaseStory.cut_off, 25, "overlap"),
+])  # fmt: skip
+def test_a_service_outlives_its_manager(fault: Any, stops_at: float, expected: str, judge: Judge) -> None:
+    story = LeaseStory(probed=True)
+    story.probes("n2", 1, stops_at)
+    fault(story, "n2", 10, 40)
+    story.probes("n3", 20, 90)
+    assert judge(story.finish(90)) == expected
+
+
+def test_a_probe_that_fails_ends_a_tenure(judge: Judge) -> None:
+    story = LeaseStory(probed=True)
+    story.probes("n2", 1, 17)
+    story.cut_off("n2", 10, 22)
+    story.probes("n3", 20, 23)
+    story.probes("n2", 23, 60)
+    assert judge(story.finish(60)) == "valid"
+
+
+@pytest.mark.parametrize(("host", "jump", "stops_at", "expected"), [
+    ("n2", False, 40, "valid clock"),
+    ("n2", False, 41, "overlap"),
+    ("n3", True, 25, "overlap"),
+    ("n1", True, 25, "valid clock"),
+])  # fmt: skip
+def test_a_wrong_clock_is_an_excuse(host: str, jump: bool, stops_at: float, expected: str, judge: Judge) -> None:
+    story = handover(stops_at)
+    story.effect("clock", [{"clock": [host]}], 12, 30, runs_ordinarily=jump)
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize(("volatile", "stops_at", "expected"), [
+    (True, 25, "valid store-lost-data"), (True, 30, "overlap"), (False, 25, "overlap"),
+])  # fmt: skip
+def test_only_a_store_that_forgets_excuses(volatile: bool, stops_at: float, expected: str, judge: Judge) -> None:
+    story = handover(stops_at, volatile=volatile)
+    story.kill("n1", 15, 18)
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize(("stops_at", "expected"), [(25, "valid store-lost-data"), (60, "unknown: disk-lied")])
+def test_a_lying_disk_never_accuses(stops_at: float, expected: str, judge: Judge) -> None:
+    story = handover(stops_at)
+    story.effect("disk-lying", [{"disk": ["n1"]}], 15, 18, forgets=True)
+    assert judge(story) == expected
+
+
+def test_a_fault_with_unknown_effects_never_accuses(judge: Judge) -> None:
+    story = handover(60)
+    story.effect("novel", None, 15, 18)
+    assert judge(story) == "unknown: in-doubt"
+
+
+@pytest.mark.parametrize(("stops_at", "expected"), [(48, "valid no-store"), (50, "overlap")])
+def test_without_a_store_there_is_one_again_after_the_heal(stops_at: float, expected: str, judge: Judge) -> None:
+    story = LeaseStory(stores=0)
+    story.acts("n1", 1, stops_at)
+    story.cut_off("n1", 10, 22)  # then 12 s of back-off, and the bound
+    story.acts("n2", 15, 90)
+    assert judge(story.finish(90)) == expected
+
+
+# ---- fencing-tokens ----
+
+
+def with_tokens(first: int, second: int, asks_at: float = 5, **terms: Any) -> LeaseStory:
+    story = LeaseStory(**terms)
+    story.acts("n2", 1, 17, first)
+    story.cut_off("n2", 10, 40)
+    story.want("n3", asks_at)
+    story.acts("n3", 20, 60, second)
+    return story.finish(60)
+
+
+@pytest.mark.parametrize(("second", "asks_at", "expected"), [
+    (8, 5, "valid"), (7, 0.5, "token-reused"), (6, 5, "token-decreased"), (6, 0.5, "valid"),
+])  # fmt: skip
+def test_tokens_are_unique_and_rise(second: int, asks_at: float, expected: str, judge: Judge) -> None:
+    assert judge(with_tokens(7, second, asks_at)) == expected
+
+
+def test_a_candidate_may_get_its_own_lease_back(judge: Judge) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 3, token=7, lead=True)
+    story.acts("n2", 4, 5, token=7, lead=True)
+    story.restart("n2", 5.5)
+    story.acts("n2", 7, 17, token=7, lead=True)
+    story.cut_off("n2", 10, 40)
+    story.acts("n3", 20, 60, token=8)
+    assert judge(story.finish(60)) == "valid"
+
+
+@pytest.mark.parametrize(("lead", "valid"), [(False, True), (True, False)])
+def test_a_late_act_is_fenced_but_a_new_tenure_needs_a_new_token(lead: bool, valid: bool, tmp_path: Path) -> None:
+    story = with_tokens(7, 8)
+    story.want("n2", 30)
+    story.acts("n2", 31, 33, token=7, lead=lead)
+    tokens = story.check(tmp_path).results[1]
+    assert (tokens.valid, tokens.stats["fenced_acts"]) == (valid, 11)
+
+
+@pytest.mark.parametrize(("strict", "expected"), [(False, "unknown: store-lost-data"), (True, "token-reused")])
+def test_a_store_that_forgets_may_forget_its_tokens(strict: bool, expected: str, judge: Judge) -> None:
+    story = with_tokens(1, 1, volatile=True, strict=strict)
+    story.kill("n1", 15, 18)
+    assert judge(story) == expected
+
+
+# ---- lease-expiry ----
+
+
+def cut_leader(stops_at: float, heals_at: float = 60, **terms: Any) -> LeaseStory:
+    """n2's lease expires at 20 s.  Its rivals are cut off too, so none takes over early."""
+    story = LeaseStory(run={"claimed": ["lease-expiry"]}, **terms)
+    story.acts("n2", 1, stops_at)
+    story.effect("partition", cut("n1", "n2 n3 n4"), 10, heals_at)
+    story.acts("n3", 70, 90)
+    return story.finish(90)
+
+
+@pytest.mark.parametrize(("stops_at", "heals_at", "terms", "expected"), [
+    (20, 60, {}, "valid"),
+    (20.4, 60, {}, "acted-after-expiry"),
+    (20.4, 60, {"tolerance_s": 1}, "valid"),
+    (20.4, 60, {"assumed": True}, "unknown: lease-assumed"),
+    (69, 22, {}, "acted-after-expiry"),  # only folded acts show it
+    (69, 20.2, {}, "valid"),
+])  # fmt: skip
+def test_a_leader_stops_before_its_lease_ends(
+    stops_at: float, heals_at: float, terms: Any, expected: str, judge: Judge
+) -> None:
+    assert judge(cut_leader(stops_at, heals_at, **terms)) == expected
+
+
+def test_a_pause_excuses_acts_after_the_expiry(judge: Judge) -> None:
+    story = cut_leader(30)
+    story.pause("n2", 12, 25)
+    assert judge(story) == "valid"
+
+
+def test_an_expiry_that_is_not_claimed_is_only_mentioned(tmp_path: Path) -> None:
+    story = cut_leader(25)
+    del story.ops[0].value["claimed"]
+    verdict = story.check(tmp_path)
+    assert verdict.summary.startswith("Valid: ")
+    assert "n2 acted 4.8 s after its lease had expired (lease-expiry is not claimed)." in verdict.summary
+
+
+# ---- takeover ----
+
+
+def dead_leader(taken_over_at: float, **options: Any) -> LeaseStory:
+    """The first candidate leads, and is killed for good at 10 s."""
+    story = LeaseStory(**options)
+    leader, heir, *_ = story.candidates
+    story.acts(leader, 1, 10)
+    story.kill(leader, 10)
+    story.acts(heir, taken_over_at, taken_over_at + 10)
+    return story.finish(taken_over_at + 10)
+
+
+@pytest.mark.parametrize(("at", "options", "expected"), [
+    (25, {}, "valid"),
+    (26, {}, "no-takeover"),
+    (26, {"stores": 0}, "no-takeover"),
+    (26, {"assumed": True}, "unknown: lease-assumed"),
+])  # fmt: skip
+def test_somebody_takes_over_within_the_bound(at: float, options: Any, expected: str, judge: Judge) -> None:
+    assert judge(dead_leader(at, **options)) == expected
+
+
+def test_a_holder_is_cut_off_and_nobody_ever_takes_over(judge: Judge) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 17)
+    story.cut_off("n2", 10, 40)
+    assert judge(story.finish(45)) == "no-takeover"
+
+
+def test_the_old_leader_may_be_the_one_who_acts(judge: Judge) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 70)
+    story.cut_off("n2", 10, 60)
+    story.acts("n3", 71, 90)
+    assert judge(story.finish(90)) == "valid"
+
+
+@pytest.mark.parametrize(("at", "expected"), [(66, "valid"), (68, "no-takeover")])
+def test_the_clock_waits_for_the_store_and_for_the_back_off(at: float, expected: str, judge: Judge) -> None:
+    story = dead_leader(at)
+    story.kill("n1", 10, 30)  # it serves from 31 s on, so clients may wait until 52 s
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize(("effects", "expected"), [
+    (cut("n1", "n3 n4"), "valid"),
+    (cut("n1", "n3"), "no-takeover"),
+    ([{"drops": {"n1": ["n3"], "n4": ["n1"]}}], "valid"),
+    ([{"paused": ["n3"]}, {"down": ["n4"]}], "valid"),
+    ([{"paused": ["n3"]}], "no-takeover"),
+    ([{"degraded": {"n1": ["n2"]}}], "valid"),
+    ([{"paused": ["n1"]}], "valid"),
+])  # fmt: skip
+def test_the_clock_runs_only_while_a_candidate_can_take_over(effects: Any, expected: str, judge: Judge) -> None:
+    story = dead_leader(60)
+    story.effect("fault", effects, 12, 50)
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize(("used", "expected"), [("n3", "valid"), ("n2", "no-takeover")])
+def test_a_candidate_needs_a_server_that_it_uses(used: str, expected: str, judge: Judge) -> None:
+    story = dead_leader(60, stores=3, candidates=2, uses={"n5": [used]})
+    story.pause("n3", 12, 50)
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize(("restarts", "at", "expected"), [
+    ([20], 38, "valid"), ([20], 40, "no-takeover"), (range(20, 58, 2), 60, "no-takeover"),
+])  # fmt: skip
+def test_one_restart_is_allowed_for_and_a_crash_loop_hides_nothing(
+    restarts: list[float], at: float, expected: str, judge: Judge
+) -> None:
+    story = dead_leader(at, candidates=2)
+    for time in restarts:
+        story.restart("n3", time)
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize(("at", "expected"), [(27, "valid"), (60, "unknown: starved")])
+def test_a_busy_machine_neither_accuses_nor_explains_an_outage(at: float, expected: str, judge: Judge) -> None:
+    story = dead_leader(at)
+    story.starve("n3", 12, at - 10, late_s=0.5)
+    assert judge(story) == expected
+
+
+def test_a_store_that_crashes_explains_nothing(judge: Judge) -> None:
+    story = dead_leader(40)
+    story.stopped("n1", 12)
+    story.started("n1", 25)
+    story.elect("n1", 2, at=26, voters="n1")
+    assert judge(story) == "unknown: crashed"
+
+
+@pytest.mark.parametrize(("boot_s", "expected"), [(20, "valid"), (30, "unknown: store-unavailable")])
+def test_a_store_that_stays_away_explains_nothing(boot_s: float, expected: str, judge: Judge) -> None:
+    story = dead_leader(60)
+    story.kill("n1", 12, 20, serves_after_s=boot_s)
+    assert judge(story) == expected
+
+
+def test_a_fault_that_was_not_verified_explains_nothing(judge: Judge) -> None:
+    story = dead_leader(60)
+    story.pause("n1", 12, 50)
+    next(op for op in story.ops if op.f == "pause" and op.type == "ok").type = "info"
+    assert judge(story) == "unknown: in-doubt"
+
+
+def test_a_run_that_ends_without_a_leader_is_unknown(judge: Judge) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 17)
+    story.cut_off("n2", 10, 40)
+    story.acts("n3", 20, 52)
+    story.cut_off("n1", 50, 80)
+    assert judge(story.finish(100)) == "unknown: no-recovery"
+
+
+def test_a_history_that_was_cut_off_may_lack_its_last_folded_acts(judge: Judge) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 17)
+    story.cut_off("n2", 10, 40)
+    story.acts("n3", 20, 50)
+    story.phase("everyone", 100)
+    assert judge(story) == "unknown: cut-off"
