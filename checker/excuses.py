@@ -25,7 +25,7 @@ from __future__ import annotations
 
 import operator
 from bisect import bisect_left
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import NamedTuple
 
 from onethrone.checker.history import Op
@@ -220,7 +220,7 @@ class Starvation:
             near += periods[first : bisect_left(periods, until + 1, key=operator.attrgetter("since"))]
         return near
 
-    def notes(self, now: int) -> list[str]:
+    def notes(self, now: int, candidates: Container[str] = ()) -> list[str]:
         """One sentence for each host that was starved; `now` is the end of the history, in ns."""
         notes = []
         for host, periods in sorted(self.periods.items()):
@@ -228,8 +228,9 @@ class Starvation:
             longest_ns = max(period.delay_ns or 0 for period in periods)
             late = f"; late by up to {seconds(longest_ns)} s" if longest_ns else ""
             frequency = "once" if len(periods) == 1 else plural(len(periods), "time")
+            excuse = "its delays are" if host in candidates else "that time is"
             notes.append(
                 f"{host} was starved of CPU time for {seconds(total_ns)} s ({frequency}{late}); "
-                "that time is not held against its server"
+                f"{excuse} not held against its {'candidate' if host in candidates else 'server'}"
             )
         return notes

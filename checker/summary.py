@@ -186,7 +186,8 @@ def summarize(
     untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
     longest = LongestTimes.of(results.values()).sentence
     if has_lease:
-        parts = [_describe_limits(results, limits), _describe_expiry(results["lease-expiry"]), longest]
+        expiry = "" if results["mutual-exclusion"].violations else _describe_expiry(results["lease-expiry"])
+        parts = [_describe_limits(results, limits), expiry, longest]
     else:
         parts = [longest, _describe_reads(results["linearizable-reads"], words)]
     parts.append(untested and f"Not tested: {untested}.")
@@ -341,7 +342,7 @@ def notes(history: History, cluster: ClusterState, unknown_f: Mapping[str, int])
     for host, index in cluster.fault_state.unexplained_stops:
         if host not in cluster.run.candidates:  # many exit when they lose the lease
             sentences.append(f"{host} stopped although no fault had taken it down (op {index})")
-    sentences += cluster.fault_state.starvation.notes(cluster.now)
+    sentences += cluster.fault_state.starvation.notes(cluster.now, cluster.run.candidates)
     for f, count in unknown_f.items():
         if f not in UNSORTED_REPORTS:
             sentences.append(f"{plural(count, 'op')} with f {f!r}, which the checkers ignore")

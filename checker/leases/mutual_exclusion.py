@@ -21,6 +21,7 @@ from onethrone.checker.leases.findings import NEVER_MOVED, Findings
 from onethrone.checker.leases.record import LeaseRecord
 from onethrone.checker.leases.tenures import Tenure
 from onethrone.checker.results import Reason, Result, Violation, format_age, seconds
+from onethrone.checker.schema import LeaseTerms
 
 
 @dataclass
@@ -69,11 +70,33 @@ def _pairs(tenures: Sequence[Tenure]) -> Iterator[Overlap]:
         lasting.append(newer)
 
 
+class _StalledOverlaps:
+    """Adds up the overlaps that short stalls excuse.  Stalls can break one long overlap into many such."""
+
+    def __init__(self, lease: LeaseTerms) -> None:
+        self._lease = lease
+        self._last: dict[tuple[str, ...], tuple[int, int]] = {}
+        """By hosts: when the last one ended, and the sum so far, in ns."""
+
+    def doubt(self, overlap: Overlap, judgment: Judgment) -> Reason | None:
+        """Takes the next overlap that is excused.  Returns why it cannot count as a limit, if so."""
+        if judgment.excuse != "stalled":
+            return judgment.doubt
+        lease = self._lease
+        ended, sum_ns = self._last.get(overlap.hosts, (overlap.since, 0))
+        sum_ns = sum_ns if overlap.since - ended <= lease.duration_ns else 0
+        sum_ns += overlap.until - overlap.since - lease.tolerance_ns
+        self._last[overlap.hosts] = (overlap.until, sum_ns)
+        if sum_ns > lease.duration_ns // 2:
+            return Reason("starved", "many short stalls may have broken up one long overlap")
+        return judgment.doubt
+
+
 def judge(record: LeaseRecord, tenures: Sequence[Tenure], excuses: Excuses, findings: Findings) -> Result:
     """Judges the promise.  The limits are left in `findings`."""
     lease = record.lease
     overlaps = overlaps_of(tenures, lease.pace_ns)
-    limits_ns = []
+    limits_ns, stalls = [], _StalledOverlaps(lease)
     for overlap in overlaps:
         if overlap.until - overlap.since <= lease.tolerance_ns:
             continue
@@ -83,7 +106,7 @@ def judge(record: LeaseRecord, tenures: Sequence[Tenure], excuses: Excuses, find
             findings.accuse(violation)
         elif judgment.excuse is None:
             findings.accuse(violation, judgment.doubt)
-        elif findings.excuse(violation, judgment.doubt):
+        elif findings.excuse(violation, stalls.doubt(overlap, judgment)):
             limits_ns.append(overlap.until - overlap.since)
     for reason in _doubts(tenures):
         findings.doubt(reason)
@@ -100,7 +123,10 @@ def judge(record: LeaseRecord, tenures: Sequence[Tenure], excuses: Excuses, find
 def _describe(overlap: Overlap, judgment: Judgment, findings: Findings) -> Violation:
     older, newer, span = overlap.older, overlap.newer, (overlap.since, overlap.until)
     overlap_s, excused_s = seconds(overlap.until - overlap.since), seconds(judgment.covered_ns)
-    message = f"{newer.host} began to act while {older.host} still did, and both acted {describe_overlap(overlap_s)}"
+    message = (
+        f"{older.host} (acting since {seconds(older.begun)} s) and {newer.host} (since {seconds(newer.begun)} s) "
+        f"both acted {describe_overlap(overlap_s)}"
+    )
     if judgment.excuse is not None:
         message += f" after {EXCUSES[judgment.excuse]}"
     elif excused_s:

@@ -328,6 +328,18 @@ def test_a_service_outlives_its_manager(fault: Any, stops_at: float, expected: s
     assert judge(story.finish(90)) == expected
 
 
+@pytest.mark.parametrize(("pieces", "expected"), [(2, "valid stalled"), (5, "unknown: starved")])
+def test_stalls_that_break_up_an_overlap_do_not_acquit(pieces: int, expected: str, judge: Judge) -> None:
+    story = LeaseStory(probed=True)
+    story.cut_off("n2", 10, 40)
+    story.starve("n2", 5, 80, late_s=2)
+    story.probes("n2", 1, 18)
+    for at in range(20, 20 + 4 * pieces, 4):
+        story.probes("n2", at, at + 2)
+    story.probes("n3", 19, 90)
+    assert judge(story.finish(90)) == expected
+
+
 def test_a_probe_that_fails_ends_a_tenure(judge: Judge) -> None:
     story = LeaseStory(probed=True)
     story.probes("n2", 1, 17)
