@@ -54,7 +54,7 @@ CALM, CALM_MIN_S = 0.5, 1.5
 """The least time after a fault: in leases, and in seconds.  The wait before the next fault adds what is needed."""
 WAITER_CALM = 1.25
 """The calm after a waiting candidate was cut off, in leases.  It has to reconnect before its turn comes."""
-MAJORITY, EVERYONE = 2.0, 1.0
+MAJORITY, EVERYONE = 2.0, 1.5
 """The least lengths of the recovery phases, in leases."""
 SHORTEST, DEFAULT, DEFAULT_EXTRA_S = 8, 30, 30.0
 """The shortest and the default time limit, in leases; and the seconds that are added to the default for restarts."""

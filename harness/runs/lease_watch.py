@@ -9,7 +9,8 @@ that has a quorum.  The first rule that applies says how long a wait lasts, coun
     so that it is proved.  The older ones then act for good, and later waits ignore them.
 3.  Nobody is eligible: until nobody acts, at most 4/3 of the lease.  That proves `lease-expiry`.
 4.  An eligible candidate acts: for a third of a lease.  If it has sat out a fault of its own or of the store, for up to
-    one and a half leases: it may have lost the lease without noticing, and its rival has yet to begin.
+    one and a half leases: it may have lost the lease without noticing, and its rival has yet to begin.  A rival
+    that was restarted gets as long to boot as the first act of the run took, at most two leases.
 5.  Another candidate acts, which may be right (a failsafe mode): until a rival would have taken over.
 6.  Nobody acts: for 4/3 of the bound of `takeover`, from when that promise's clock starts.  That is after
     a back-off as long as the last disruption, and after a candidate that was started has had time to boot.
@@ -39,8 +40,12 @@ from onethrone.nemesis.timeline import START, STOP
 
 UNNOTICED = 1.5
 """The longer time of rule 4, in leases."""
+BOOT_MAX = 2.0
+"""The longest time that rule 4 gives a candidate to boot, in leases."""
 MARGIN_S = 1.0
 """Added to a wait that has to prove something, for clock errors and late reports."""
+RESTART_S = 2.0
+"""Seconds after a step within which a candidate's start is put down to that step."""
 BACKOFF_MAX_S = 120.0
 """The longest time between two retransmissions of TCP."""
 
@@ -72,6 +77,8 @@ class LeaseWatch:
         self._disrupted_s: float | None = None
         """When the links or the store began to be disrupted, while they are."""
         self._started_s: dict[str, float] = {}
+        self._boot_s: float | None = None
+        """How long the first act of the run took.  0 with a probe, which may have waited for a new database."""
         self._waiting_s: float | None = None
         self._zombies: set[tuple[str, int]] = set()
         """The host and the beginning of each streak that goes on for good."""
@@ -84,6 +91,9 @@ class LeaseWatch:
                 self._on_step(op.type, op.value, op.time / 1e9)
             elif op.f == "started":
                 self._started_s[str(op.process)] = op.time / 1e9
+            elif op.f == "act" and self._boot_s is None:
+                took_s = op.time / 1e9 - self._started_s.get(str(op.process), op.time / 1e9)
+                self._boot_s = 0.0 if self._lease.probed else min(took_s, BOOT_MAX * self._lease.duration_s)
 
     def outcome(self) -> str:
         """Returns `CONVERGED` or `BOUND` if a wait is over now; otherwise ""."""
@@ -188,6 +198,9 @@ class LeaseWatch:
         if any(fault.targets & {streak.host, *self._run.voters} for fault in sat_out):
             needed_s = max(lease.duration_s, min(lease.takeover_s, UNNOTICED * lease.duration_s))
         if sat_out and last_s < self._silent_until_s:  # the hosts that were healed are not back yet
+            return ""
+        started_s = max(self._started_s.get(host, 0.0) for host in self._run.candidates)
+        if last_s < min(started_s, since_s + RESTART_S) + (self._boot_s or 0.0):
             return ""
         return _after(last_s - max(since_s, began_s), needed_s, CONVERGED)
 

@@ -125,6 +125,15 @@ def test_a_healed_waiter_gets_the_time_that_tcp_stays_silent(world: World) -> No
     assert world.wait() == ("converged", 8)
 
 
+@pytest.mark.parametrize(("first_act_s", "end_s"), [(-9.5, 1), (-6, 4), (-1, 6)])
+def test_a_restarted_rival_gets_as_long_as_the_first_act_took(world: World, first_act_s: float, end_s: int) -> None:
+    world.note("a", "info", "act", {}, at=round((first_act_s + 10) * 1e9))
+    world.start("kill", "waiting")
+    world.step("stop")
+    world.report("b", "started")
+    assert world.wait() == ("converged", end_s)
+
+
 def test_an_overlap_for_good_is_waited_out_only_once(world: World) -> None:
     world.acts["b"] = (0, FOREVER)
     world.until(1)
