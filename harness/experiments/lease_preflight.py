@@ -74,16 +74,16 @@ def read_costs(folder: Path, verdict: Verdict) -> dict[str, StepCost]:
     for op in ordered(read(folder)):
         timeline.feed(op)
     began = {name: timeline.faults[name].since for name in STEPS if name in timeline.faults}
-    violations = [violation for result in verdict.results for violation in result.violations]
+    violations = [violation for result in verdict.results if result.judged for violation in result.violations]
     findings = [*violations, *verdict.limits]
     costs = {}
     for (name, since), until in zip(began.items(), [*list(began.values())[1:], timeline.shutdown], strict=False):
         faults = [timeline.faults.get(fault.id) for fault in STEPS[name][1]]
-        gaps = [end - start for start, end in timeline.tenures.gaps(timeline.shutdown) if since < end and start < until]
+        idle = [min(end, until) - max(start, since) for start, end in timeline.tenures.gaps(timeline.shutdown)]
         own = [finding for finding in findings if since <= finding.time < until]
         costs[name] = StepCost(
             all(fault is not None and fault.outcome == "verified" for fault in faults),
-            round(max(gaps, default=0) / 1e6, 3),
+            round(max([0, *idle]) / 1e6, 3),
             1000.0 * max((finding.numbers.get("overlap_s", 0) for finding in own), default=0),
             _remark(own, _overlaps_at(findings, since)),
         )
