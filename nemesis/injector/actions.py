@@ -91,6 +91,7 @@ class NetAction(Action):
         yield from ()
         packet_queues.check_routes([address for address in links if address in request.get("routed", ())])
         verified = set_net(self.host, fault_id, net.NetFault(self._with_queues(fault_id, links)))
+        net.abort_refused(links, self.host.rules.control)
         if fault_id in self.host.queues.faults:
             verified["queues"] = len(self.host.queues.faults[fault_id])
         if flap is not None:

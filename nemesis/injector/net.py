@@ -37,6 +37,8 @@ from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
 
 Link = dict[str, Any]
+ABORT_S = 2.0
+"""Maximum seconds that aborting the connections of a refused link may take."""
 
 FAULT_ID = re.compile(r"[A-Za-z0-9_]{1,64}\Z")
 
@@ -376,6 +378,20 @@ def _refusals(family: str, address: str) -> list[tuple[str, str, str]]:
         ("output", "%s daddr %s tcp flags & rst == 0" % (family, address), "reset"),
         ("input", "%s saddr %s meta l4proto != tcp" % (family, address), "drop"),
     ]
+
+
+def abort_refused(links: dict[str, Link], control: list[ControlPath]) -> None:
+    """Abort the connections that exist on links that refuse, except for the control path.
+
+    A client that awaits an answer sends nothing, so no rule can reset it, and it would hang as in a partition.  It
+    still does on a kernel without CONFIG_INET_DIAG_DESTROY, or on a host without `ss`.
+    """
+    peers = " or ".join("dst [%s]" % address for address, link in links.items() if link.get("refuse"))
+    if peers:
+        spared = "".join(" and sport != :%d" % path.port for path in control)
+        with contextlib.suppress(OSError, subprocess.TimeoutExpired):
+            command = ["ss", "--kill", "--tcp", "--numeric", "( %s )%s" % (peers, spared)]
+            subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=ABORT_S, check=False)
 
 
 def _share(percent: float) -> str:

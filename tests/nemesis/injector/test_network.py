@@ -91,6 +91,37 @@ def test_of_two_faults_on_one_link_the_second_still_holds_when_the_first_is_over
     assert packets.received("n2", "n1", all_of_it=True)
 
 
+_AWAITS_AN_ANSWER = """
+import socket, sys
+if sys.argv[1] == "serve":
+    server = socket.create_server(("", 7123))
+    print("ready", flush=True)
+    sys.stdin.read()
+else:
+    client = socket.create_connection((sys.argv[1], 7123))
+    print("ready", flush=True)
+    try:
+        client.recv(1)
+    except ConnectionError:
+        print("failed", flush=True)
+"""
+
+
+def test_a_refusal_ends_the_wait_for_an_answer_on_its_own_links_only(three: Ensemble) -> None:
+    processes = {}
+    for name, host, argument in (("n2", "n2", "serve"), ("to n2", "n1", "10.42.0.2")):
+        processes[name] = three.remotes[host].spawn(f"exec python3 -c '{_AWAITS_AN_ANSWER}' {argument}")
+        assert processes[name].read_line(DEADLINE_S) == b"ready"
+    try:
+        three.ask("n1", "net", fault="f1", links=from_(three, "n3", refuse=True) | from_(three, "n2", drop=True))
+        assert "10.42.0.2:7123" in three.sh("n1", "ss -tn state established")
+        three.ask("n1", "net", fault="f2", links=from_(three, "n2", refuse=True))
+        assert processes["to n2"].read_line(DEADLINE_S) == b"failed"
+    finally:
+        for process in processes.values():
+            process.close()
+
+
 def test_loss_takes_about_its_share(three: Ensemble, packets: Packets) -> None:
     three.ask("n1", "net", fault="f1", links=from_(three, "n2", loss_percent=40))
     arrived = len(packets.received("n2", "n1", 1000, gap_s=0))

@@ -74,7 +74,8 @@ def test_bisect_names_the_release_whose_work_ends_with_its_election(tmp_path: Pa
     assert "overlap" in codes(judge(tmp_path, "kubernetes.toml@36.0.2", *options))
     arguments = [latest_run(tmp_path), "--versions", "36.0.0..36.0.3", "--results", tmp_path, "--json"]
     process = onethrone("bisect", *map(str, arguments), timeout_s=3000)
-    assert json.loads(process.stdout)["first_good"] == "36.0.3", process.stderr
+    answer = json.loads(process.stdout)["answer"]
+    assert (answer["kind"], answer["release"]) == ("first good", "36.0.3"), answer
 
 
 # ---- no false accusation ---------------------------------------------------------------------------------------------
