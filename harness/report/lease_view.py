@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from onethrone.checker.leases.excuses import EXCUSES
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import LeaseTerms
@@ -45,7 +46,7 @@ class LimitRow(NamedTuple):
     """An overlap that no lease can prevent."""
 
     limit: Violation
-    message: str
+    excuse: str
     story: Story
 
 
@@ -80,7 +81,7 @@ def lease_view(record: Record, violations: Sequence[Violation], limits: Sequence
     rows = [_row(timeline, takeover, [*overlaps, *((None, o) for o in limits)]) for takeover in takeovers_of(timeline)]
     ranked = sorted(rows, key=lambda row: (row.overlap is not None, row.takeover.gap_ns), reverse=True)
     longest = sorted(limits, key=_length_ns, reverse=True)[:LIMITS_MAX]
-    limit_rows = [LimitRow(limit, visible(limit.message), tell(record, limit)) for limit in longest]
+    limit_rows = [LimitRow(limit, _excuse(limit), tell(record, limit)) for limit in longest]
     story = story_from(takeover_cause(timeline, ranked[0].takeover), record) if ranked else NO_STORY
     worst = max([*(violation for _, violation in overlaps), *limits], key=_length_ns, default=None)
     return LeaseView(
@@ -125,12 +126,16 @@ def lease_data(timeline: Timeline, violations: Sequence[Violation], limits: Sequ
                     "b": span_of(overlap)[1] // US,
                     "hosts": [hosts.index(tenure.host) for tenure in overlapping(timeline, overlap)],
                     "isLimit": is_limit,
-                    "message": visible(overlap.message),
+                    "message": f"This is no violation, because {_excuse(overlap)}." if is_limit else "",
                 }
                 for is_limit, overlap in [*((True, limit) for limit in limits), *overlaps]
             ],
         },
     }
+
+
+def _excuse(limit: Violation) -> str:
+    return EXCUSES.get(limit.excuse or "", "no lease can prevent it")
 
 
 def _length_ns(overlap: Violation) -> int:

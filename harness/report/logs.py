@@ -38,7 +38,7 @@ CONTEXT_LINES = 3
 CONTEXT_NS = 500_000_000
 """Maximum number of lines that are quoted before the line of an op, and their maximum distance from it."""
 SCANNED_LINES_MAX = 50_000
-DISTINCT_LINES_MAX = 15
+FIRST_LINES, LAST_LINES = 10, 40
 """Maximum number of one server's lines that are read for a span, and that are quoted of it."""
 FILES_MAX = 8
 """Maximum number of logs of one server."""
@@ -123,13 +123,11 @@ class ServerLogs:
         return sorted(lines.values(), key=lambda line: (line.time, line.file, line.number))
 
     def during(self, hosts: Iterable[str], span: Span | None) -> list[LogLine]:
-        """What these servers logged in a span, in order of time.  Of lines that differ only in numbers, the first."""
+        """What these servers logged in a span, in order of time.  Of a long log, its beginning and its end."""
         lines: list[LogLine] = []
         for host in hosts if span else ():
-            distinct: dict[str, LogLine] = {}
-            for line in islice(self.between(host, *(span or (0, 0))), SCANNED_LINES_MAX):
-                distinct.setdefault(re.sub(r"\d+", "", line.message), line)
-            lines += islice(distinct.values(), DISTINCT_LINES_MAX)
+            distinct = list(_distinct(islice(self.between(host, *(span or (0, 0))), SCANNED_LINES_MAX)))
+            lines += distinct[:FIRST_LINES] + distinct[FIRST_LINES:][-LAST_LINES:]
         return sorted(lines, key=lambda line: (line.time, line.file, line.number))
 
     def cite(self, line: LogLine) -> LogLine:
@@ -213,6 +211,16 @@ class ServerLogs:
         if not windows:
             self.inferred.add(file)
         return Evidence({row: op.time for op, row in matches}, windows, skews, run, offset)
+
+
+def _distinct(lines: Iterable[LogLine]) -> Iterator[LogLine]:
+    """Leaves out lines without words, and repetitions that differ only in numbers.  Stack traces stay whole."""
+    seen: set[str] = set()
+    for line in lines:
+        gist = re.sub(r"[\W\d]+", "", line.message)
+        if gist and (gist not in seen or line.text[:1].isspace()):
+            seen.add(gist)
+            yield line
 
 
 def _recorded(file: LogFile, batches: Iterable[log_index.Batch]) -> tuple[list[Window], dict[int, int]]:

@@ -1,10 +1,10 @@
 """The causes of what goes wrong with a lease: an overlap, no takeover, a bad token, and acts after the expiry.
 
-    n2 lost its lease while it was cut off from the store, and still acted 26.60 s after n3 had taken over.
-    10.004 s  n2 is cut off from n1. [f1]
-    19.812 s  n3 takes over 9.81 s later, while n2 still acts.
-    40.010 s  The partition ends. [f1]
-    46.412 s  n2 acts for the last time, 26.60 s after the takeover.
+    n2 lost its lease when it was cut off from the store, and still acted 13.46 s after n3 had taken over.
+    19.669 s  n2 is cut off from n1, so it cannot reach the store. [f2]
+    24.225 s  n3 takes over with token 2, 4.56 s after the fault began; n2 still acts.
+    35.659 s  The partition ends after 15.99 s. [f2]
+    37.911 s  n2 acts until it exits.
 
 `harness.report.takeovers` finds the fault that cost a holder its lease.  If none did, the lease may have been granted
 twice.  The suspects are then the faults that outlasted a lease while one of the two waited for it, since its place in
@@ -53,7 +53,7 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Cause | None
     resumed = next((span for span in old.spans if span.since > new.since), None)
     is_acting = resumed is None or any(span.since <= new.since <= span.until for span in old.spans)
     lines = [
-        _takeover_line(old, new, obstacle, f", while {old.host} still acts" if is_acting else ""),
+        _takeover_line(old, new, obstacle, f"; {old.host} still acts" if is_acting else ""),
         ending,
         obstacle_line(timeline, obstacle, loss.inferred),
         _end_line(obstacle, end + SLACK_NS),
@@ -62,11 +62,11 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Cause | None
     ]
     after = f"still acted {length} after {new.host} had taken over"
     if resumed and not is_acting:
-        after = f"acted for another {duration(old.until - resumed.since)}, although {new.host} had taken over"
+        after = f"acted for another {duration(max(0, (violation.until or 0) - resumed.since))}, although {new.host} had taken over"
     if _acts_to_the_end(timeline, old):
         after = f"never stopped acting after {new.host} had taken over"
     since = obstacle.since if obstacle else new.since
-    return Cause(f"{_lost(timeline, old, loss)}, and {after}", lines, (since, end), loss.inferred, [old.host, new.host])
+    return Cause(f"{_lost(timeline, old, loss)}, and {after}", lines, (since, end), servers=[old.host, new.host])
 
 
 def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
@@ -94,8 +94,8 @@ def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Cause | 
         StoryLine(span.until, f"{old.host} acts for the last time", span.last_op, old.host),
         loss.exit and StoryLine(loss.exit.time, f"{old.host} exits", loss.exit.op, old.host),
     ]
-    why = f"{old.host} stopped acting{_when(timeline, loss)}, and nobody took over in time, although {could}"
-    return Cause(why, lines, (min(span.until, since), until), loss.inferred)
+    why = f"{old.host} stopped acting{_when(timeline, old.host, loss)}, and nobody took over in time, although {could}"
+    return Cause(why, lines, (min(span.until, since), until))
 
 
 def bad_token(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
@@ -226,19 +226,20 @@ def _state(timeline: Timeline, obstacle: Obstacle, holder: str, subject: str = "
         "stopped": f"{who} was stopped",
         "paused": f"{who} was paused",
         "cut off": f"{who} was cut off from {store}",
-        "refused": f"{'its' if who == 'it' else who + chr(39) + 's'} connections to {store} were refused",
+        "refused": f"{who} was refused by {store}",
         "store unavailable": "the store was unavailable",
     }.get(Loss(obstacle).cause, f"the {fault_name(obstacle.fault)} was in force")
 
 
-def _when(timeline: Timeline, loss: Loss) -> str:
+def _when(timeline: Timeline, holder: str, loss: Loss) -> str:
     if loss.obstacle is None:
         return " when it exited" if loss.exit else ""
-    return f" when {_state(timeline, loss.obstacle, loss.obstacle.host, 'it')}"
+    state = _state(timeline, loss.obstacle, holder, "it")
+    return f", probably because {state}" if loss.inferred else f" when {state}"
 
 
 def _lost(timeline: Timeline, tenure: Tenure, loss: Loss) -> str:
-    return f"{tenure.host} lost {'its lease' if timeline.voters else 'the lead'}{_when(timeline, loss)}"
+    return f"{tenure.host} lost {'its lease' if timeline.voters else 'the lead'}{_when(timeline, tenure.host, loss)}"
 
 
 def _fault_line(fault: InjectedFault, host: str | None = None, detail: str = "", inferred: bool = False) -> StoryLine:
@@ -277,7 +278,7 @@ def _first_act_line(tenure: Tenure, detail: str = "") -> StoryLine:
 
 
 def _takeover_line(old: Tenure, new: Tenure, obstacle: Obstacle | None, detail: str = "") -> StoryLine:
-    later = f" {duration(new.since - obstacle.since)} later" if obstacle else ""
+    later = f", {duration(new.since - obstacle.since)} after the fault began" if obstacle else ""
     verb = "gets the lease again" if new.host == old.host else "takes over"
     return StoryLine(new.since, f"{new.host} {verb}{_token(new)}{later}{detail}", new.spans[0].op, new.host)
 

@@ -10,6 +10,7 @@ import { DOWN, LEADING, PAUSED, run } from './run.js';
 import { xOf } from './view.js';
 
 const WIDTH_MIN = 3;
+const LAST_ACT = 1e6; // the sure overlap ends one act before the last one; that sliver gets its color too
 
 export const isCandidate = (lane) => lane.host.role === 'candidate';
 export const isStore = (lane) => Boolean(run.lease) && !isCandidate(lane);
@@ -47,8 +48,9 @@ export const drawOverlaps = (top) => {
     const color = isLimit ? colors.limit : colors.bad;
     const both = `${namesOf(hosts)} both act`;
     for (const r of run.leaderships.filter((other) => other.h === hosts[0] && other.a <= b && other.b >= a)) {
-      const [since, until] = [Math.max(a, r.a), Math.min(b, r.b)];
-      drawPart(since, until, top, color, [`${both} for ${duration(until - since)}`, both, 'both']);
+      const since = Math.max(a, r.a);
+      const until = r.b - b < LAST_ACT ? r.b : b;
+      drawPart(since, until, top, color, [`${both} for ${duration(Math.min(b, r.b) - since)}`, both, 'both']);
       const texts = [`still acting${tokenOf(r.e)}`, 'still acting'];
       if (drawPart(since, until, run.lanes[r.h].y, color, texts)) used.add(isLimit ? 'limit' : 'shared');
     }

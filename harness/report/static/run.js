@@ -95,7 +95,7 @@ const readLeaderships = ({ e, h, a, b }) => {
   leaderships.forEach((r, i) => {
     // Two lead at once, mostly because the old one has not noticed yet: until `joint`, and again from `rivaled` on.
     r.joint = Math.min(Math.max(until, r.a), r.b);
-    r.rivaled = Math.min(leaderships[i + 1]?.a ?? r.b, r.b);
+    r.rivaled = run.lease ? r.b : Math.min(leaderships[i + 1]?.a ?? r.b, r.b);
     until = Math.max(until, r.b);
     const held = holders.get(r.e);
     if (held === undefined) holders.set(r.e, r.h);
