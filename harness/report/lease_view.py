@@ -15,7 +15,7 @@ from onethrone.harness.report.causes.leases import describe_loss, takeover_cause
 from onethrone.harness.report.causes.record import Record
 from onethrone.harness.report.formatting import US, visible
 from onethrone.harness.report.story import NO_STORY, Story, story_from, tell
-from onethrone.harness.report.takeovers import Takeover, overlapping, takeovers_of
+from onethrone.harness.report.takeovers import Takeover, began_together, overlapping, takeovers_of
 from onethrone.harness.report.violations import span_of
 
 ROWS_MAX = 100
@@ -108,7 +108,6 @@ def lease_data(timeline: Timeline, violations: Sequence[Violation], limits: Sequ
     hosts, tenures = list(timeline.transitions), timeline.tenures
     number_of = {id(tenure): number for number, tenure in enumerate(tenures.all)}
     spans = tenures.spans()
-    overlaps = [(False, violation) for violation in violations if violation.code == "overlap"]
     return {
         "leaderships": {
             "e": [number_of[id(tenure)] for _, tenure in spans],
@@ -120,17 +119,23 @@ def lease_data(timeline: Timeline, violations: Sequence[Violation], limits: Sequ
         "lease": {
             "tokens": ["" if tenure.token is None else str(tenure.token) for tenure in tenures.all],  # may be 64 bits
             "acts": [span.acts for span, _ in spans],
-            "overlaps": [
-                {
-                    "a": span_of(overlap)[0] // US,
-                    "b": span_of(overlap)[1] // US,
-                    "hosts": [hosts.index(tenure.host) for tenure in overlapping(timeline, overlap)],
-                    "isLimit": is_limit,
-                    "message": f"This is no violation, because {_excuse(overlap)}." if is_limit else "",
-                }
-                for is_limit, overlap in [*((True, limit) for limit in limits), *overlaps]
-            ],
+            "overlaps": [_overlap_data(timeline, limit, is_limit=True) for limit in limits]
+            + [_overlap_data(timeline, v, is_limit=False) for v in violations if v.code == "overlap"],
         },
+    }
+
+
+def _overlap_data(timeline: Timeline, overlap: Violation, *, is_limit: bool) -> dict[str, Any]:
+    """`stale` is the lane of the old holder; it is null if the two began together, so that neither is older."""
+    hosts, tenures, (since, until) = list(timeline.transitions), overlapping(timeline, overlap), span_of(overlap)
+    has_older = len(tenures) == 2 and not began_together(timeline, *tenures)
+    return {
+        "a": since // US,
+        "b": until // US,
+        "hosts": [hosts.index(host) for host in overlap.servers if host in hosts],
+        "stale": hosts.index(tenures[0].host) if has_older else None,
+        "isLimit": is_limit,
+        "message": f"This is no violation, because {_excuse(overlap)}." if is_limit else "",
     }
 
 

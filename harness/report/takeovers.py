@@ -108,6 +108,11 @@ def overlapping(timeline: Timeline, overlap: Violation) -> list[Tenure]:
     return sorted(filter(None, tenures), key=lambda tenure: tenure.since)
 
 
+def began_together(timeline: Timeline, old: Tenure, new: Tenure) -> bool:
+    """Whether the new tenure began too soon for the old one's lease to have run out."""
+    return timeline.lease is not None and 2 * (new.since - old.since) < timeline.lease.duration_ns
+
+
 class Obstacles:
     """What the faults of a whole run did to its candidates."""
 

@@ -23,7 +23,7 @@ from onethrone.harness.report.causes.lines import Cause, StoryLine, fault_clause
 from onethrone.harness.report.causes.record import SLACK_NS, Group
 from onethrone.harness.report.faults import fault_name
 from onethrone.harness.report.formatting import duration
-from onethrone.harness.report.takeovers import Effect, Loss, Obstacle, Obstacles, Takeover, overlapping
+from onethrone.harness.report.takeovers import Effect, Loss, Obstacle, Obstacles, Takeover, began_together, overlapping
 from onethrone.nemesis.formatting import join_names
 
 _EXCUSED: dict[str, tuple[Effect, ...]] = {
@@ -31,6 +31,7 @@ _EXCUSED: dict[str, tuple[Effect, ...]] = {
     "outlived": ("down", "paused"),
     "clock": ("clock",),
     "store-lost-data": ("store",),
+    "no-store": ("cut",),
 }
 """The effects of a fault that are behind each excuse of a limit."""
 
@@ -47,8 +48,12 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Cause | None
     length = duration(round(violation.numbers.get("overlap_s", 0) * 1e9))
     ending = _ending_line(timeline, old, new)
     if (loss.obstacle is None or loss.inferred) and (twice := _granted_twice(timeline, obstacles, old, new, loss)):
-        why = f"{old.host} and {new.host} both got the lease{twice.why}, and acted together for {length}"
-        return twice._replace(why=why, lines=[*twice.lines[:3], ending, *twice.lines[3:]], moment=(old.since, end))
+        why = (
+            f"{join_names(sorted([old.host, new.host]))} both got the lease, and acted together for {length}{twice.why}"
+        )
+        return twice._replace(
+            why=why, lines=[*twice.lines[:3], ending, *twice.lines[3:]], moment=(twice.moment[0], end)
+        )
     obstacle = loss.obstacle
     resumed = next((span for span in old.spans if span.since > new.since), None)
     is_acting = resumed is None or any(span.since <= new.since <= span.until for span in old.spans)
@@ -108,10 +113,10 @@ def bad_token(group: Group, violation: Violation, proof: list[Op]) -> Cause | No
     loss = obstacles.loss(old, new.since, new.host)
     lines = [_first_act_line(old), _takeover_line(old, new, None), obstacle_line(timeline, loss.obstacle, True)]
     cause = _granted_twice(timeline, obstacles, old, new, Loss()) or Cause("", lines, (new.since, new.since))
-    what = f"token {new.token}, which {old.host} had had" if old.host != new.host else f"token {new.token} again"
+    what = f"the same token as {old.host}, {new.token}"
     if violation.code == "token-decreased":
-        what = f"token {new.token}, although {old.host} had acted with {old.token}"
-    why = f"{new.host} got {what}{cause.why}, so a fence cannot tell which tenure is the newer one"
+        what = f"token {new.token}, which is lower than {old.host}'s earlier {old.token}"
+    why = f"{new.host} got {what}{cause.why}"
     return cause._replace(why=why, servers=list(dict.fromkeys([old.host, new.host])))
 
 
@@ -126,7 +131,9 @@ def acted_after_expiry(group: Group, violation: Violation, proof: list[Op]) -> C
     loss = obstacles.loss(tenure, expiry, effects=("cut",))
     rival = next((other for other in timeline.tenures.all if other.since > tenure.since), None)
     lines = [
-        StoryLine(expiry, f"Its lease of {obstacles.lease_ns / 1e9:g} s has surely ended", host=tenure.host),
+        StoryLine(
+            expiry, f"{tenure.host}'s lease of {obstacles.lease_ns / 1e9:g} s has surely ended", host=tenure.host
+        ),
         StoryLine(tenure.until, _last_act(timeline, tenure), tenure.spans[-1].last_op, tenure.host),
         obstacle_line(timeline, loss.obstacle),
         _takeover_line(tenure, rival, loss.obstacle) if rival and rival.since <= tenure.until else None,
@@ -169,9 +176,9 @@ def describe_loss(timeline: Timeline, takeover: Takeover) -> str:
 
 
 def _granted_twice(timeline: Timeline, obstacles: Obstacles, old: Tenure, new: Tenure, loss: Loss) -> Cause | None:
-    """Its `why` is only the circumstance, such as " after n3 was cut off from the store while it waited"."""
+    """Its `why` is only the circumstance, to follow a sentence: ". Before that, n3 was paused while it waited"."""
     begins = [_first_act_line(old), _first_act_line(new, f", {duration(new.since - old.since)} after {old.host}")]
-    is_sudden = new.since - old.since < obstacles.lease_ns // 2
+    is_sudden = began_together(timeline, old, new)
     if loss.obstacle is not None and loss.obstacle.is_hard and not is_sudden:
         return None
     expired = [other for tenure in (old, new) for other in _while_waiting(timeline, obstacles, tenure)]
@@ -179,15 +186,16 @@ def _granted_twice(timeline: Timeline, obstacles: Obstacles, old: Tenure, new: T
     restarts = obstacles.on_store(old.since, new.since)
     if restarts and not (waited and is_sudden):
         lines = [*begins, _fault_line(restarts[-1], inferred=True)]
-        why = f" after the {fault_name(restarts[-1])}, which may have cost the store its data"
+        why = f". The {fault_name(restarts[-1])} may have cost the store its data"
         return Cause(why, lines, (restarts[-1].took_effect, new.since), True, [old.host, new.host])
     if waited is None:
         return None
     previous = [tenure for tenure in timeline.tenures.all if tenure.since < old.since][-1:] if is_sudden else []
     handovers = [obstacles.loss(tenure, old.since, old.host).obstacle for tenure in previous]
-    line = _fault_line(waited.fault, waited.host, f", while {waited.host} waits for the lease", inferred=True)
+    who = "it" if subjects(waited.fault) == [waited.host] else waited.host
+    line = _fault_line(waited.fault, waited.host, f" while {who} waits for the lease", inferred=True)
     lines = [*begins, line, *(obstacle_line(timeline, handover) for handover in handovers)]
-    why = f" after {_state(timeline, waited, '')} while {'it' if waited.effect != 'store' else waited.host} waited"
+    why = f". Before that, {_state(timeline, waited, '')} while {'it' if waited.effect != 'store' else waited.host} waited"
     return Cause(why, lines, (waited.since, new.since), True, [old.host, new.host])
 
 

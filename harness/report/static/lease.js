@@ -28,7 +28,8 @@ const namesOf = (hosts) => hosts.map((h) => run.hosts[h].name).join(' and ');
 
 /* Who acts at `t`, as a sentence. */
 export const describeActing = (t) => {
-  const hosts = [...new Set(run.leaderships.filter(({ a, b }) => a <= t && t <= b).map(({ h }) => h))];
+  const acts = (h) => run.leaderships.some((r) => r.h === h && r.a <= t && t <= r.b);
+  const hosts = [...run.hosts.keys()].filter(acts);
   return hosts.length ? `${namesOf(hosts)} ${hosts.length > 1 ? 'act' : 'acts'}.` : 'Nobody acts.';
 };
 
@@ -43,15 +44,17 @@ const drawPart = (a, b, y, color, texts) => {
 };
 /* The acts of the old holder within each overlap: on its lane, and on the row of who acts, which begins at `top`. */
 export const drawOverlaps = (top) => {
-  for (const { a, b, hosts, isLimit } of run.lease?.overlaps ?? []) {
+  for (const { a, b, hosts, stale, isLimit } of run.lease?.overlaps ?? []) {
     if (xOf(b) < size.gutter - WIDTH_MIN || xOf(a) > size.width) continue;
     const color = isLimit ? colors.limit : colors.bad;
     const both = `${namesOf(hosts)} both act`;
-    for (const r of run.leaderships.filter((other) => other.h === hosts[0] && other.a <= b && other.b >= a)) {
+    const marked = stale === null ? hosts : [stale];
+    const doing = stale === null ? 'acting' : 'still acting';
+    for (const r of run.leaderships.filter((other) => marked.includes(other.h) && other.a <= b && other.b >= a)) {
       const since = Math.max(a, r.a);
       const until = r.b - b < LAST_ACT ? r.b : b;
       drawPart(since, until, top, color, [`${both} for ${duration(Math.min(b, r.b) - since)}`, both, 'both']);
-      const texts = [`still acting${tokenOf(r.e)}`, 'still acting'];
+      const texts = [doing + tokenOf(r.e), doing];
       if (drawPart(since, until, run.lanes[r.h].y, color, texts)) used.add(isLimit ? 'limit' : 'shared');
     }
   }
