@@ -82,7 +82,11 @@ def _story(story: Story) -> Iterator[str]:
 def _contract(view: Mapping[str, Any]) -> Iterator[str]:
     """What "acts" means, for a reader who does not know Onethrone."""
     if lease := view.get("lease"):
-        seen = "a probe on its host succeeds" if lease.terms.probed else "its leader's work loop prints a line"
+        seen = (
+            "a probe on its host succeeds"
+            if lease.terms.probed
+            else "it prints a line from the loop that does the leader's work"
+        )
         yield text(f"The test has {lease.setup}. A candidate acts when {seen}. No clock of a candidate is used.")
 
 

@@ -94,8 +94,13 @@ class Takeover(NamedTuple):
 def takeovers_of(timeline: Timeline) -> list[Takeover]:
     """The takeovers of a whole run, by time, until it began to shut down."""
     obstacles = Obstacles(timeline)
-    pairs = pairwise(tenure for tenure in timeline.tenures.all if tenure.since < timeline.shutdown)
-    return [Takeover(old, new, obstacles.loss(old, new.since, new.host)) for old, new in pairs]
+    takeovers, lasting = [], None
+    for previous, new in pairwise(tenure for tenure in timeline.tenures.all if tenure.since < timeline.shutdown):
+        lasting = previous if lasting is None or previous.until >= lasting.until else lasting
+        # Without a store, the newer of two leaders may be the one that yields.
+        old = lasting if not timeline.voters and previous.until < new.since else previous
+        takeovers.append(Takeover(old, new, obstacles.loss(old, new.since, new.host)))
+    return takeovers
 
 
 def overlapping(timeline: Timeline, overlap: Violation) -> list[Tenure]:

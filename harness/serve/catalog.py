@@ -382,7 +382,8 @@ def _of_results(text: bytes) -> dict[str, Any]:
     broken = [result for result in results.results.values() if result.judged and result.valid is False]
     violations = [violation for result in broken for violation in result.violations]
     first = min(violations, key=lambda violation: violation.time, default=None)
-    unique = results.results.get("unique-leader")
+    unique, exclusive = (results.results.get(name) for name in ("unique-leader", "mutual-exclusion"))
+    elections = unique.stats.get("epochs") if unique else exclusive.stats.get("tenures") if exclusive else None
     verified = results.counts.get("faults_verified")
     numbers = verified.values() if isinstance(verified, dict) else ()
     named = {name: _text(results.run.get(name)) for name in ("system", "seed") if results.run.get(name) is not None}
@@ -391,7 +392,7 @@ def _of_results(text: bytes) -> dict[str, Any]:
         "sentence": results.summary,
         "length_s": _number(results.run.get("length_s")),
         "faults": sum(n for n in numbers if isinstance(n, int)) if verified is not None else None,
-        "epochs": _count(unique.stats.get("epochs")) if unique else None,
+        "epochs": _count(elections),
         "violations": sum(len(result.violations) + result.more_violations for result in broken),
         "damage": " ".join(damage.text for damage in results.damage[:2]),
         "first": first.message if first else "",

@@ -43,35 +43,46 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Cause | None
     if len(tenures) != 2:
         return None
     old, new = tenures
-    loss = obstacles.loss(old, new.since, new.host, _EXCUSED.get(violation.excuse or "", ()))
-    end = min(old.until, new.until)
-    length = duration(round(violation.numbers.get("overlap_s", 0) * 1e9))
-    ending = _ending_line(timeline, old, new)
-    if (loss.obstacle is None or loss.inferred) and (twice := _granted_twice(timeline, obstacles, old, new, loss)):
-        why = (
-            f"{join_names(sorted([old.host, new.host]))} both got the lease, and acted together for {length}{twice.why}"
-        )
-        return twice._replace(
-            why=why, lines=[*twice.lines[:3], ending, *twice.lines[3:]], moment=(twice.moment[0], end)
-        )
+    # An old holder that goes on overlaps with every later one, but lost its lease to the first.
+    later = (tenure for tenure in timeline.tenures.all if tenure.since > old.since and tenure.host != old.host)
+    first = next(later, new) if timeline.voters else new
+    loss = obstacles.loss(old, first.since, first.host, _EXCUSED.get(violation.excuse or "", ()))
+    end, ending = min(old.until, new.until), _ending_line(timeline, old, new)
+    both = f"{join_names(sorted([old.host, new.host]))} both acted for {_length(violation)}"
+    is_unclear = first is new and (loss.obstacle is None or loss.inferred)
+    if is_unclear and (twice := _granted_twice(timeline, obstacles, old, new, loss)):
+        lines = [*twice.lines[:3], ending, *twice.lines[3:]]
+        why = f"{both}, as if each had got the lease{twice.why}"
+        return twice._replace(why=why, lines=lines, moment=(twice.moment[0], end))
     obstacle = loss.obstacle
-    resumed = next((span for span in old.spans if span.since > new.since), None)
-    is_acting = resumed is None or any(span.since <= new.since <= span.until for span in old.spans)
+    is_acting = any(span.since <= first.since <= span.until for span in old.spans)
     lines = [
-        _takeover_line(old, new, obstacle, f"; {old.host} still acts" if is_acting else ""),
+        _takeover_line(old, first, obstacle, f"; {old.host} still acts" if is_acting else ""),
         ending,
         obstacle_line(timeline, obstacle, loss.inferred),
-        _end_line(obstacle, end + SLACK_NS),
+        None if first is new else _first_act_line(new),
         obstacle_line(timeline, loss.earlier, inferred=True),
+        _end_line(obstacle, end + SLACK_NS),
         _first_act_line(old),
     ]
-    after = f"still acted {length} after {new.host} had taken over"
-    if resumed and not is_acting:
-        after = f"acted for another {duration(max(0, (violation.until or 0) - resumed.since))}, although {new.host} had taken over"
+    why = f"{_lost(timeline, old, loss)}, and {_went_on(timeline, old, new, violation)}"
+    if not timeline.voters:  # nothing says which of the two is the rightful leader
+        why = both + _when(timeline, "", loss)
+    return Cause(why, lines, (obstacle.since if obstacle else first.since, end), servers=[old.host, new.host])
+
+
+def _length(overlap: Violation) -> str:
+    return duration(round(overlap.numbers.get("overlap_s", 0) * 1e9))
+
+
+def _went_on(timeline: Timeline, old: Tenure, new: Tenure, overlap: Violation) -> str:
     if _acts_to_the_end(timeline, old):
-        after = f"never stopped acting after {new.host} had taken over"
-    since = obstacle.since if obstacle else new.since
-    return Cause(f"{_lost(timeline, old, loss)}, and {after}", lines, (since, end), servers=[old.host, new.host])
+        return f"never stopped acting after {new.host} had taken over"
+    span = next((span for span in old.spans if span.until >= new.since), old.spans[-1])
+    if span.since > new.since:
+        length = duration(max(0, (overlap.until or 0) - span.since))
+        return f"acted for another {length}, although {new.host} had taken over"
+    return f"still acted {_length(overlap)} after {new.host} had taken over"
 
 
 def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
@@ -112,7 +123,8 @@ def bad_token(group: Group, violation: Violation, proof: list[Op]) -> Cause | No
     old, new = tenures[0], tenures[-1]
     loss = obstacles.loss(old, new.since, new.host)
     lines = [_first_act_line(old), _takeover_line(old, new, None), obstacle_line(timeline, loss.obstacle, True)]
-    cause = _granted_twice(timeline, obstacles, old, new, Loss()) or Cause("", lines, (new.since, new.since))
+    twice = _granted_twice(timeline, obstacles, old, new, Loss())
+    cause = twice if twice and twice.inferred else Cause("", lines, (new.since, new.since))
     what = f"the same token as {old.host}, {new.token}"
     if violation.code == "token-decreased":
         what = f"token {new.token}, which is lower than {old.host}'s earlier {old.token}"
@@ -189,7 +201,8 @@ def _granted_twice(timeline: Timeline, obstacles: Obstacles, old: Tenure, new: T
         why = f". The {fault_name(restarts[-1])} may have cost the store its data"
         return Cause(why, lines, (restarts[-1].took_effect, new.since), True, [old.host, new.host])
     if waited is None:
-        return None
+        advice = ". Check that they compete for the same one, and that only the leader acts"
+        return Cause(advice, begins, (old.since, new.since)) if is_sudden and loss.obstacle is None else None
     previous = [tenure for tenure in timeline.tenures.all if tenure.since < old.since][-1:] if is_sudden else []
     handovers = [obstacles.loss(tenure, old.since, old.host).obstacle for tenure in previous]
     who = "it" if subjects(waited.fault) == [waited.host] else waited.host
@@ -247,7 +260,7 @@ def _when(timeline: Timeline, holder: str, loss: Loss) -> str:
 
 
 def _lost(timeline: Timeline, tenure: Tenure, loss: Loss) -> str:
-    return f"{tenure.host} lost {'its lease' if timeline.voters else 'the lead'}{_when(timeline, tenure.host, loss)}"
+    return f"{tenure.host} lost its lease{_when(timeline, tenure.host, loss)}"
 
 
 def _fault_line(fault: InjectedFault, host: str | None = None, detail: str = "", inferred: bool = False) -> StoryLine:
@@ -313,6 +326,8 @@ def _ending_line(timeline: Timeline, old: Tenure, new: Tenure) -> StoryLine:
     if _acts_to_the_end(timeline, old) and _acts_to_the_end(timeline, new):
         last = min(old, new, key=lambda tenure: tenure.until)
         return StoryLine(last.until, "The run ends, and both still act", last.spans[-1].last_op, last.host)
+    if not timeline.voters and new.until < old.until:
+        return StoryLine(new.until, _last_act(timeline, new), new.spans[-1].last_op, new.host)
     text = _last_act(timeline, old)
     if new.until < old.until - SILENCE_NS:
         text += f"; {new.host} had stopped {duration(old.until - new.until)} earlier"
