@@ -94,6 +94,7 @@ class Tenures:
         self._beginning: dict[str, Lead | None] = {}
         """The candidates whose next act begins a tenure, each with its `lead`."""
         self._resumed: dict[str, int] = {}
+        self._down: set[str] = set()
         self._pace_ns: dict[str, int] = {}
 
     def of(self, host: str) -> list[Tenure]:
@@ -130,11 +131,13 @@ class Tenures:
     def restart(self, host: str) -> None:
         """Applies the start of a candidate's process."""
         if not self._lease.probed:
+            self._down.discard(host)
             self.announce(host)
 
     def stop(self, host: str) -> None:
         """Applies the end of a candidate's process.  Its last acts may still be on their way."""
         if not self._lease.probed:
+            self._down.add(host)
             self._silence(host)
 
     def resume(self, host: str, time: int) -> None:
@@ -153,7 +156,7 @@ class Tenures:
             self._extend(tenure, span, act)
         tenure.token = tenure.token if act.token is None else act.token
         tenure.is_announced |= tenure.token is not None
-        tenure.is_silent = is_last or host in self._beginning
+        tenure.is_silent = is_last or host in self._beginning or host in self._down
         return tenure
 
     def forget(self, oldest: int) -> None:

@@ -15,7 +15,7 @@ from onethrone.harness.report.causes.leases import describe_loss, takeover_cause
 from onethrone.harness.report.causes.record import Record
 from onethrone.harness.report.formatting import US, visible
 from onethrone.harness.report.story import NO_STORY, Story, story_from, tell
-from onethrone.harness.report.takeovers import Takeover, began_together, overlapping, takeovers_of
+from onethrone.harness.report.takeovers import SLACK_NS, Takeover, began_together, overlapping, takeovers_of
 from onethrone.harness.report.violations import span_of
 
 ROWS_MAX = 100
@@ -162,7 +162,9 @@ def _row(timeline: Timeline, takeover: Takeover, overlaps: Sequence[tuple[int | 
     own = (
         (number, overlap)
         for number, overlap in overlaps
-        if {old.host, new.host} == set(overlap.servers) and new.since <= span_of(overlap)[1] <= old.until
+        if {old.host, new.host} == set(overlap.servers)
+        and span_of(overlap)[0] <= min(old.until, new.until) + SLACK_NS
+        and new.since <= span_of(overlap)[1]
     )
     number, overlap = next(own, (None, None))
     why = describe_loss(timeline, takeover)

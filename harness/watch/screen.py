@@ -291,6 +291,9 @@ def _findings(watcher: HistoryWatcher, columns: int) -> list[list[Part]]:
     counts = f" · {leads} · {plural(status.verified, 'fault')} verified"
     if checker.error:
         return [[("so far   ", DIM), (checker.summary, YELLOW), (counts, "")]]
+    if status.timeline.lease and not violations:
+        style = YELLOW if status.overlaps or len(status.acting) > 1 else GREEN
+        return [[("so far   ", DIM), (status.overlaps_text, style), (counts, "")]]
     if not violations and not checker.suspected:
         return [[("so far   ", DIM), ("no violation found", GREEN), (counts, "")]]
     return [

@@ -25,7 +25,9 @@ from itertools import groupby
 from typing import NamedTuple
 
 from onethrone.checker.history import Op
+from onethrone.checker.plural import plural
 from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.common.tenures import SILENCE_NS, Tenure
 from onethrone.harness.common.timeline import (
     Acted,
     CandidateState,
@@ -142,6 +144,9 @@ class RunStatus:
         self.epochs: set[int] = set()
         self.tenures = 0
         """The number of tenures of the candidates for a lease."""
+        self.overlaps = 0
+        """The number of tenures that went on after a newer one had begun.  Only the verdict says if that is wrong."""
+        self._overlapped: dict[str, Tenure] = {}
         self.events: deque[LogEntry] = deque(maxlen=LOG_ENTRIES_MAX)
         self.duration_s: float | None = None
         """The length of the schedule, to be set by whoever knows it; 0 if it cannot be read."""
@@ -227,6 +232,12 @@ class RunStatus:
         return [host for host, server in self.servers.items() if server.role == "acting"]
 
     @property
+    def overlaps_text(self) -> str:
+        """What stands in place of the violations so far, since the promises of a lease are judged only at the end."""
+        count = max(self.overlaps, len(self.acting) - 1)
+        return f"{plural(count, 'overlap')} seen, to be judged at the end" if count else "no overlap seen"
+
+    @property
     def has_phases(self) -> bool:
         """Whether ZooKeeper's phases are worth a column."""
         return self.words.zab and self.timeline.lease is None
@@ -292,7 +303,9 @@ class RunStatus:
                 self._log(op, "phase", self.phase_text)
             case Transition(host=host, role="down"):
                 self._log(op, "server", f"{host} is down")
-            case Acted(tenure, is_first=True):
+            case Acted(tenure, is_first=False):
+                self._record_overlap(op, tenure)
+            case Acted(tenure):
                 self.tenures += 1
                 self._log(
                     op,
@@ -316,6 +329,15 @@ class RunStatus:
                     )
             case FaultStep():
                 self._record_fault(op, event)
+
+    def _record_overlap(self, op: Op, tenure: Tenure) -> None:
+        """Acts are folded, so an overlap shows only with the old holder's next op."""
+        newer = (other for other in self.timeline.tenures.all if other.host != tenure.host)
+        rival = next((other for other in newer if tenure.since < other.since < op.time - SILENCE_NS), None)
+        if rival is not None and self._overlapped.get(tenure.host) is not tenure:
+            self._overlapped[tenure.host] = tenure
+            self.overlaps += 1
+            self._log(op, "leader", f"{tenure.host} has acted after {rival.host} took over")
 
     def _record_fault(self, op: Op, event: FaultStep) -> None:
         fault, error = FaultStatus.of(event.fault), op.error or "no reason given"

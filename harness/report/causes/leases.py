@@ -60,7 +60,7 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Cause | None
         _takeover_line(old, first, obstacle, f"; {old.host} still acts" if is_acting else ""),
         ending,
         obstacle_line(timeline, obstacle, loss.inferred),
-        None if first is new else _first_act_line(new),
+        None if first is new else _first_act_line(new, f"; {old.host} has not stopped"),
         obstacle_line(timeline, loss.earlier, inferred=True),
         _end_line(obstacle, end + SLACK_NS),
         _first_act_line(old),
@@ -208,7 +208,8 @@ def _granted_twice(timeline: Timeline, obstacles: Obstacles, old: Tenure, new: T
     who = "it" if subjects(waited.fault) == [waited.host] else waited.host
     line = _fault_line(waited.fault, waited.host, f" while {who} waits for the lease", inferred=True)
     lines = [*begins, line, *(obstacle_line(timeline, handover) for handover in handovers)]
-    why = f". Before that, {_state(timeline, waited, '')} while {'it' if waited.effect != 'store' else waited.host} waited"
+    waiter = waited.host if waited.effect == "store" else "it"
+    why = f". Before that, {_state(timeline, waited, '')} while {waiter} waited"
     return Cause(why, lines, (waited.since, new.since), True, [old.host, new.host])
 
 

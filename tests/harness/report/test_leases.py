@@ -1,0 +1,216 @@
+"""The report of a run with a lease: who acted when, which fault is to blame, and what the page says."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.history import read
+from onethrone.checker.verdict import check
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.export.perfetto import perfetto
+from onethrone.harness.report.build import build
+from onethrone.harness.report.markdown import run_markdown
+from onethrone.harness.report.page import render
+from onethrone.harness.report.story import Story
+from onethrone.harness.report.takeovers import takeovers_of
+from onethrone.harness.watch.screen import frame
+from onethrone.harness.watch.watcher import HistoryWatcher
+from tests.harness.report.pages import drawn_labels, lane_point
+from tests.support import lease_scripts as scripts
+from tests.support.browser import Open, chromium, open_report  # noqa: F401
+from tests.support.lease_scripts import Script
+
+
+def timeline_of(script: Script, folder: Path) -> Timeline:
+    return Timeline.of(read(script.write(folder)))
+
+
+def opening(script: Script, folder: Path) -> Story:
+    story: Story = build(script.write(folder), check(folder))["opening"]
+    return story
+
+
+def twice(token: int | None = None, again_s: float = 22, **terms: bool) -> Script:
+    """n2 acts until 20 s, and again from `again_s`."""
+    return Script(**terms).acts("n2", 3, 20, token).acts("n2", again_s, 60, token)  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize(
+    ("script", "tenures", "spans"),
+    [
+        (twice(again_s=20.4), 1, 1),
+        (twice(), 1, 2),
+        (twice().add(21, "n2", "lead", {}), 2, 2),
+        (twice().add(21, "n2", "want", {}), 2, 2),
+        (twice().add(21, "n2", "started", {}), 2, 2),
+        (twice(again_s=20.4, probed=True).add(20.2, "n2", "started", {}), 1, 1),
+        (twice(probed=True), 2, 2),
+        (twice(again_s=40), 2, 2),
+        (twice(7, again_s=40), 1, 2),
+        (twice(again_s=40).pause("n2", 20.1, 39.9), 1, 2),
+        (twice(again_s=26).acts("n3", 22, 24), 2, 2),
+        (Script().acts("n2", 3, 20, 1).acts("n2", 20.2, 30, 2), 2, 2),
+    ],
+)
+def test_what_begins_a_tenure(tmp_path: Path, script: Script, tenures: int, spans: int) -> None:
+    of_n2 = timeline_of(script, tmp_path).tenures.of("n2")
+    assert (len(of_n2), sum(len(tenure.spans) for tenure in of_n2)) == (tenures, spans)
+
+
+def test_the_first_acts_of_a_slow_candidate_are_no_silences(tmp_path: Path) -> None:
+    script = Script().add(3, "n2", "act", {}).add(5, "n2", "act", {}).add(7, "n2", "act", {})
+    [tenure] = timeline_of(script.add(37, "n2", "act", {"folded": 14}), tmp_path).tenures.all
+    assert (len(tenure.spans), tenure.acts) == (1, 18)
+
+
+def test_the_states_of_a_candidate(tmp_path: Path) -> None:
+    states = timeline_of(scripts.limit().kill("n2", 70, 75), tmp_path).candidate_states("n2")
+    long_states = [(round(state.time / 1e9), state.doing) for state in states if state.doing != "waiting"]
+    assert long_states == [(3, "acting"), (20, "paused"), (50, "acting"), (70, "down")]
+
+
+def taken_over(stores: int = 1) -> Script:
+    """n3 takes over at 30 s, while n2 goes on."""
+    return Script(stores=stores).acts("n2", 3).acts("n3", 30)
+
+
+@pytest.mark.parametrize(
+    ("script", "cause", "fault", "inferred"),
+    [
+        pytest.param(taken_over().cut("n2", 20, 50).pause("n2", 28, 28.5), "cut off", "f1", False, id="not the latest"),
+        pytest.param(taken_over().cut("n2", 6, 7).cut("n2", 20, 50), "cut off", "f2", False, id="not the first"),
+        pytest.param(taken_over().cut("n2", 20, 22, "refuse").cut("n2", 27, 50), "refused", "f1", True, id="early"),
+        pytest.param(taken_over().cut("n4", 20, 50), "no fault", None, False, id="on another candidate"),
+        pytest.param(taken_over().cut("n2", 20, 50, peers=["n4"]), "no fault", None, False, id="not from the store"),
+        pytest.param(taken_over().cut("n2", 35, 50), "no fault", None, False, id="after the takeover"),
+        pytest.param(taken_over().kill("n1", 15, 28), "store unavailable", "f1", False, id="the only store"),
+        pytest.param(taken_over(3).pause("s2", 15, 28), "a lesser fault", "f1", True, id="one of three stores"),
+        pytest.param(taken_over(3).pause("s2", 15, 40).cut("n2", 20, 50), "cut off", "f2", False, id="all of them"),
+    ],
+)
+def test_the_fault_that_cost_the_lease(
+    tmp_path: Path, script: Script, cause: str, fault: str | None, inferred: bool
+) -> None:
+    [(_, _, loss)] = takeovers_of(timeline_of(script, tmp_path))
+    assert (loss.cause, loss.obstacle and loss.obstacle.fault.id, loss.inferred) == (cause, fault, inferred)
+
+
+def test_the_story_of_an_overlap(tmp_path: Path) -> None:
+    assert [line.strip() for line in str(opening(scripts.overlap(), tmp_path)).splitlines()] == [
+        "n2 lost its lease when it was cut off from the store, and still acted 24.80 s after n3 had taken over.",
+        "3.000 s  n2 begins to act with token 1.",
+        "20.000 s  n2 is cut off from n1, so it cannot reach the store. [f1]",
+        "30.000 s  n3 takes over with token 2, 10.00 s after the fault began; n2 still acts.",
+        "50.000 s  The partition ends after 30.00 s. [f1]",
+        "55.000 s  n2 acts for the last time.",
+    ]
+
+
+def stale_for_good() -> Script:
+    """n2's longest overlap is with n4, but it lost its lease to n3."""
+    script = Script().acts("n2", 3).cut("n2", 10, 25).acts("n3", 20, 30).kill("n3", 30.1, 32)
+    return script.cut("n2", 33, 45).acts("n4", 40)
+
+
+@pytest.mark.parametrize(
+    ("script", "words", "faults"),
+    [
+        (stale_for_good(), "never stopped acting after n4 had taken over", ["f1"]),
+        (scripts.limit(), "n2 lost its lease when it was paused, and acted for another 3.80 s", ["f1"]),
+        (scripts.granted_twice(), "n3 was cut off from the store while it waited", ["f1", "f3"]),
+        (scripts.no_takeover(), "n2 stopped acting when it was killed, and nobody took over", ["f1"]),
+        (scripts.without_store(), "when n2 was cut off from the other candidates", ["f1"]),
+        (Script().acts("n2", 3).acts("n3", 3.1), "Check that they compete for the same one", []),
+        (
+            Script().acts("n2", 3, 20, 7).kill("n1", 20, 32).add(21, "n3", "want", {}).acts("n3", 36, token=1),
+            "n3 got token 1, which is lower than n2's earlier 7. The kill of n1 may have cost the store its data",
+            ["f1"],
+        ),
+        (
+            Script(claimed=["lease-expiry"]).acts("n2", 3, 33).cut("n2", 20, 50).acts("n3", 34),
+            "still acted 2.79 s after the lease had ended",
+            ["f1"],
+        ),
+    ],
+)
+def test_each_story_names_its_cause(tmp_path: Path, script: Script, words: str, faults: list[str]) -> None:
+    story = opening(script, tmp_path)
+    assert words in story.why
+    assert story.faults == faults
+
+
+def test_the_page_has_takeovers_and_no_elections(tmp_path: Path) -> None:
+    page = render(build(scripts.valid().write(tmp_path), check(tmp_path)), "")
+    markup = re.sub(r"<(script|style)\b.*?</\1>", "", page, flags=re.DOTALL)
+    text = " ".join(re.sub(r"<[^>]*>", "", markup).split())
+    assert "n2 was cut off from the store. f1 n3, token&nbsp;2" in text
+    assert "nobody acted for 4.00 s" in text
+    assert not re.findall(r"(?i)\b(?:epoch|term|quorum|vote|client|elections)s?\b", text.replace("previous term", ""))
+
+
+def test_the_bug_report_quotes_the_old_holder_and_keeps_limits_apart(tmp_path: Path) -> None:
+    folder = scripts.overlap().write(tmp_path / "overlap")
+    (folder / "n2").mkdir()
+    (folder / "n2/server.log").write_text("".join(f"renewal {n} failed\n" for n in range(50)))
+    report = run_markdown(folder, check(folder))
+    assert "a lease of 10 s in zookeeper" in report
+    assert len(re.findall(r"renewal \d+ failed", report)) == 1
+    assert "To make it harmless, fence" not in report
+    assert "To make it harmless, fence" in run_markdown(scripts.limit().write(tmp_path), check(tmp_path))
+
+
+def test_a_trace_has_a_slice_for_each_span(tmp_path: Path) -> None:
+    events = json.loads("".join(perfetto(read(scripts.limit().write(tmp_path)))))["traceEvents"]
+    acting = sorted((event["ts"] / 1e6, event["dur"] / 1e6) for event in events if event["name"] == "acting")
+    assert acting == [(3, 16.8), (30, 70), (50.1, 4)]
+
+
+def live_view(script: Script, folder: Path, at_s: float) -> str:
+    script.ops = [op for op in script.ops if op["time"] <= at_s * 1e9]
+    watcher = HistoryWatcher(script.write(folder) / "history.jsonl")
+    watcher.read()
+    return " ".join(" ".join(text for line in frame(watcher, 100, 30) for text, _ in line).split())
+
+
+@pytest.mark.parametrize(
+    ("script", "at_s", "shown"),
+    [
+        (scripts.overlap(), 25, ["n2 acting token 1", "n3 waiting", "n1 store", "lease n2 acts", "no overlap seen"]),
+        (scripts.overlap(), 31, ["lease n2 and n3 act", "1 overlap seen"]),
+        (scripts.overlap(), 70, ["n2 waiting", "lease n3 acts", "1 overlap seen"]),
+        (scripts.valid(), 28, ["lease nobody acts"]),
+        (scripts.valid(), 80, ["lease n4 acts", "no overlap seen · 3 tenures"]),
+        (Script().acts("n2", 3, 9).kill("n2", 10, 20).add(10.1, "n2", "act", {}), 15, ["n2 down", "nobody acts"]),
+    ],
+)
+def test_the_live_view_shows_who_acts(tmp_path: Path, script: Script, at_s: float, shown: list[str]) -> None:
+    view = live_view(script, tmp_path, at_s)
+    assert [text for text in shown if text not in view] == []
+
+
+@pytest.mark.browser
+def test_an_overlap_is_red_and_a_limit_is_not(open_report: Open, tmp_path: Path) -> None:  # noqa: F811
+    def color(script: Script, second: float, label: str) -> list[int]:
+        page = open_report(script.write(tmp_path), check(tmp_path))
+        page.wait_for_function("() => performance.getEntriesByName('ready').length")
+        assert {label, "who acts", "serving", "waiting"} <= drawn_labels(page, "0")
+        x, y = lane_point(page, 0, second)
+        page.mouse.click(x, y)
+        assert "n2: acting" in page.locator("#pinned").inner_text()
+        pixel: list[int] = page.locator("#lanes").evaluate(
+            """(canvas, [x, y]) => {
+              const box = canvas.getBoundingClientRect();
+              return [...canvas.getContext('2d').getImageData(x - box.left + 4, y - box.top - 8, 1, 1).data];
+            }""",
+            [x, y],
+        )
+        return pixel
+
+    red, _, blue, _ = color(scripts.overlap(), 45, "still acting · token 1")
+    assert red > 3 * blue
+    red, green, blue, _ = color(scripts.limit(), 52, "paused")
+    assert blue > red > green
