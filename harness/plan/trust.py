@@ -32,7 +32,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.toml_document import TARGETS, read, system_tables, with_absolute_paths
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Program
-from onethrone.harness.systems.lease.file import STORE_COPY, store_file
+from onethrone.harness.systems.lease.file import STORE_COPY, store_file, store_of
 from onethrone.harness.systems.toml_system import programs, sources
 
 OPTION = "--trust"
@@ -110,7 +110,9 @@ class UnsafeValue(NamedTuple):
     @property
     def reaches_plug_in(self) -> bool:
         """Whether even making the system under test might execute it."""
-        return not self.is_description if self.is_system else _matches(self.key, ("system.*", "ensemble.*"))
+        if self.is_description:
+            return _configures_plug_in(Path(notation.file_in(self.value)))
+        return self.is_system or _matches(self.key, ("system.*", "ensemble.*"))
 
 
 class Trust(NamedTuple):
@@ -248,6 +250,15 @@ def _is_catalog_word(system: str, name: str, setting: Any) -> bool:
         return False
     is_word = isinstance(setting, str) and _WORD.fullmatch(setting) is not None
     return is_word and registry.in_catalog(system.partition("@")[0]) and "," not in system
+
+
+def _configures_plug_in(description: Path) -> bool:
+    """Whether a file gives its store, which is written in Python, a setting that is more than data."""
+    try:
+        store = store_of(toml.read(description, noun="system file"))
+    except UsageError:
+        return False
+    return bool(store) and not notation.is_file(notation.name_in(store)) and not _is_data(UnsafeValue("system", store))
 
 
 def _is_data(text: UnsafeValue) -> bool:

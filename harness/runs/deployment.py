@@ -97,6 +97,8 @@ class Deployment:
         self._monitor = monitor
         self._system = system
         self._candidates = run.candidates
+        self._unstarted = set(self._candidates)
+        """The candidates, until the store serves.  They have no logs yet."""
         self._lifecycle = system.lifecycle()
         self.still_broken: list[str] = []
         """After the block: what could not be undone, in sentences that name the host."""
@@ -212,6 +214,7 @@ class Deployment:
 
     def start_candidates(self, deadline_s: float) -> None:
         """Start the candidates for a lease, all at once.  Raises HostError."""
+        self._unstarted.clear()
         self._start(self._candidates, deadline_s)
 
     def _start(self, hosts: Sequence[str], deadline_s: float) -> None:
@@ -420,7 +423,7 @@ class Deployment:
 
         def fetch(host: str) -> None:
             self._folders[host].chown_to_login()
-            for log in self._lifecycle.logs(host):
+            for log in () if host in self._unstarted else self._lifecycle.logs(host):
                 remaining_s = max(1.0, deadline_s - (time.monotonic() - started) / self._injectors[host].slowness)
                 try:
                     self._cluster.remotes[host].get(

@@ -219,13 +219,19 @@ def _store_copy(path: Path, name: str) -> Path:
     return sources.folder_of(path) / STORE_COPY / Path(name).name
 
 
+def store_of(document: Document, settings: Mapping[str, placeholders.Value] | None = None) -> str:
+    """The key `store` of a document that may be invalid, with these settings.  Empty if it has none."""
+    defaults = placeholders.defaults(document.get("settings"), [])
+    text = placeholders.with_settings(document, {**defaults, **(settings or {})}).get("store")
+    return text if isinstance(text, str) else ""
+
+
 def store_file(
     document: Document, path: Path, settings: Mapping[str, placeholders.Value] | None = None
 ) -> notation.SystemSpec | None:
     """The store of a document that may be invalid, with an absolute path, if that store is a file."""
-    defaults = placeholders.defaults(document.get("settings"), [])
-    text = placeholders.with_settings(document, {**defaults, **(settings or {})}).get("store")
-    if not isinstance(text, str) or not notation.is_file(notation.name_in(text)):
+    text = store_of(document, settings)
+    if not notation.is_file(notation.name_in(text)):
         return None
     store = notation.parse(text)
     return store._replace(name=str(_find_store(path, store.name)))

@@ -6,11 +6,11 @@ import json
 import shutil
 import subprocess
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from onethrone.checker.history import read
+from onethrone.checker.verdict import check
 from onethrone.nemesis.faults import CONVERGED, Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.support.lab_runs import latest_run, onethrone
@@ -59,12 +59,8 @@ def run_kazoo(folder: Path, *faults: Fault, careful: bool = True) -> subprocess.
     return run(folder, *options, "--lease-time", "3s", faults=faults, hosts=4)
 
 
-def verdict(folder: Path) -> Any:
-    return json.loads((latest_run(folder) / "results.json").read_text())
-
-
 def codes(folder: Path) -> set[str]:
-    return {violation["code"] for result in verdict(folder)["results"] for violation in result.get("violations", ())}
+    return {violation.code for violation in check(latest_run(folder)).violations}
 
 
 def cut(leases: float) -> Fault:
@@ -91,7 +87,7 @@ def test_careful_candidates_on_zookeeper_pass_and_run_only_while_it_serves(tmp_p
 
 @pytest.mark.pypi
 def test_one_cut_makes_two_leaders_of_the_python_kubernetes_client_act_at_once(tmp_path: Path) -> None:
-    result = run(tmp_path, "--system", EXAMPLES / "kubernetes.toml", "--lease-time", "3s", faults=(cut(3),), hosts=3)
+    result = run(tmp_path, "--system", EXAMPLES / "kubernetes.toml", "--lease-time", "3s", faults=(cut(2.5),), hosts=3)
     assert (result.returncode, codes(tmp_path)) == (1, {"overlap"}), result.stdout + result.stderr
 
 

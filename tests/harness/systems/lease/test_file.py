@@ -144,3 +144,9 @@ def test_the_file_of_a_store_travels_with_a_run_and_is_sealed_with_it(tmp_path: 
     (run / "app.files/@store/db.files/stored.conf").write_text("changed")
     with pytest.raises(trust.Untrusted, match=r"(?s)the store: start = exec stored.*changed"):
         plan_file.load(run / "plan.toml", of_run=True)
+
+
+@pytest.mark.parametrize(("store", "reaches"), [("etcd/program=./evil", True), ("etcd@3.5.9/election_ms=500", False)])
+def test_a_dry_run_gives_a_foreign_store_only_numbers(tmp_path: Path, store: str, reaches: bool) -> None:
+    plan = plan_of(tmp_path, f'store = "{store}"\nstart = "x"')
+    assert trust.UnsafeValue("system", plan.system).reaches_plug_in is reaches

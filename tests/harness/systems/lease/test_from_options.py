@@ -18,6 +18,7 @@ PROJECT = {
     "unrelated.py": "",
     "pkg/lock.py": "",
     "data/big.txt": "",
+    "secret/.key": "",
     "conf.yaml": "",
     ".env": "SECRET=1",
     "web/app.js": "require('./util')",
@@ -49,6 +50,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("node ./web/app.js", {"web/app.js", "web/util.js", "package.json"}, {"node_modules"}),
         ("./bin/operator data --config=conf.yaml --url http://x/lib", {"conf.yaml"}, {"bin/operator"}),
         ("java -cp x.jar:lib/* Main /etc/passwd /tmp", set(), {"x.jar", "lib"}),
+        ("cat ./data ./secret", {"data/big.txt"}, {"secret"}),
         ("node . web/app.js", set(), {"."}),
     ],
 )
