@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
+from functools import partial
 from itertools import accumulate, pairwise
 
 from onethrone.checker.leases.findings import Findings
@@ -35,7 +36,7 @@ class _Fence:
 
     def __init__(self, tenures: Sequence[Tenure]) -> None:
         self._times = [tenure.begun for tenure in tenures]
-        self._greatest = list(accumulate(tenures, lambda best, tenure: max(best, tenure, key=_token)))
+        self._greatest: list[Tenure] = list(accumulate(tenures, partial(max, key=_token)))
 
     def refuses(self, tenure: Tenure, time: int) -> Tenure | None:
         """Returns a tenure with a greater token that had begun before this time, in ns, if there is one."""

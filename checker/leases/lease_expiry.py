@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Sequence
+from functools import partial
 from itertools import accumulate
 
 from onethrone.checker.history import Op
@@ -58,7 +59,7 @@ class _Acts:
         self._acts = acts
         self._by_time = sorted(acts, key=lambda act: act.time)
         self._by_latest = sorted(acts, key=lambda act: act.latest)
-        self._surest = list(accumulate(self._by_latest, lambda best, act: max(best, act, key=earliest)))
+        self._surest: list[Op] = list(accumulate(self._by_latest, partial(max, key=earliest)))
         """For each of `_by_latest`, the act with the greatest earliest time up to it."""
         self._reached = list(accumulate((act.latest for act in acts), max))
 

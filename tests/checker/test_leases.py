@@ -205,6 +205,24 @@ def test_slow_candidates_that_take_turns_overlap(judge: Judge) -> None:
     assert judge(story.finish(60)) == "overlap"
 
 
+def test_the_end_of_an_older_tenure_does_not_divide_a_slow_one(tmp_path: Path) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 21)
+    for at in (20, 22, 24):
+        story.act("n3", at, window_s=2)
+    assert story.finish(25).check(tmp_path).results[0].stats["tenures"] == 2
+
+
+def test_overlaps_of_other_tenures_are_not_joined(judge: Judge) -> None:
+    story = LeaseStory(tolerance_s=0.5)
+    story.cut_off("n4", 10, 40)
+    story.acts("n2", 1, 20.4, lead=True)
+    story.acts("n3", 20, 20.6, lead=True)
+    story.acts("n3", 20.7, 21.3, lead=True)
+    story.acts("n2", 20.9, 60.1, lead=True)
+    assert judge(story.finish(60)) == "valid"
+
+
 def test_a_token_that_keeps_changing_makes_one_overlap(tmp_path: Path) -> None:
     story = LeaseStory()
     story.acts("n2", 1, 40, token=1)
@@ -246,6 +264,13 @@ def paused_leader(stops_at: float, **terms: Any) -> LeaseStory:
 ])  # fmt: skip
 def test_a_long_pause_earns_a_grace(stops_at: float, terms: Any, expected: str, judge: Judge) -> None:
     assert judge(paused_leader(stops_at, **terms)) == expected
+
+
+@pytest.mark.parametrize(("assumed", "expected"), [(False, "overlap"), (True, "unknown: lease-assumed")])
+def test_a_short_pause_may_be_long_for_the_true_lease(assumed: bool, expected: str, judge: Judge) -> None:
+    story = handover(stops_at=28, assumed=assumed)
+    story.pause("n2", 17, 21)
+    assert judge(story) == expected
 
 
 def test_an_assumed_lease_still_accuses_where_its_length_does_not_matter(judge: Judge) -> None:
@@ -340,6 +365,15 @@ def test_stalls_that_break_up_an_overlap_do_not_acquit(pieces: int, expected: st
     assert judge(story.finish(90)) == expected
 
 
+def test_a_service_outlives_the_end_of_the_run(judge: Judge) -> None:
+    story = LeaseStory(probed=True)
+    story.probes("n2", 1, 17)
+    story.cut_off("n2", 10, 40)
+    story.probes("n3", 20, 61)
+    story.probes("n4", 60.2, 61)
+    assert judge(story.finish(60)) == "valid outlived"
+
+
 def test_a_probe_that_fails_ends_a_tenure(judge: Judge) -> None:
     story = LeaseStory(probed=True)
     story.probes("n2", 1, 17)
@@ -368,6 +402,13 @@ def test_only_a_store_that_forgets_excuses(volatile: bool, stops_at: float, expe
     story = handover(stops_at, volatile=volatile)
     story.kill("n1", 15, 18)
     assert judge(story) == expected
+
+
+def test_a_store_forgets_in_a_crash_too(judge: Judge) -> None:
+    story = handover(25, volatile=True)
+    story.restart("n1", 15)
+    story.elect("n1", 2, at=17, voters="n1")
+    assert judge(story) == "valid store-lost-data"
 
 
 @pytest.mark.parametrize(("stops_at", "expected"), [(25, "valid store-lost-data"), (60, "unknown: disk-lied")])
@@ -562,6 +603,18 @@ def test_a_busy_machine_neither_accuses_nor_explains_an_outage(at: float, expect
     story = dead_leader(at)
     story.starve("n3", 12, at - 10, late_s=0.5)
     assert judge(story) == expected
+
+
+def test_a_new_epoch_of_the_store_starts_the_clock_again(judge: Judge) -> None:
+    story = dead_leader(34)
+    story.state("n1", "LEADING", "broadcast", at=20, epoch=2, established=True)
+    assert judge(story) == "valid"
+
+
+def test_a_missing_line_of_any_host_may_have_been_an_act(judge: Judge) -> None:
+    story = dead_leader(34)
+    story.add("n2", "info", "unreadable", {"line": "AC", "why": "truncated"}, at=9)
+    assert judge(story) == "unknown: events-missing"
 
 
 def test_a_store_that_crashes_explains_nothing(judge: Judge) -> None:
