@@ -66,6 +66,7 @@ from onethrone.harness.simulator.run import draw_schedule, run_value
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import mixed, registry
+from onethrone.nemesis import lease_storm
 from onethrone.nemesis.faults import KINDS, default_kinds
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import ScheduleError
@@ -412,6 +413,9 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
     with suppress(UsageError):  # `checks.problems` names it
         system = system_of(run)
         reasons |= checks.in_every_role(system, {host: system.unsupported_faults(host) for host in host_names(run)})
+        if system.profile().lease and plan.fault_sets == CampaignPlan().fault_sets:
+            why = "not every candidate can have it; name it in [fault_sets] of your own to try"
+            reasons = dict.fromkeys(lease_storm.ON_REQUEST, why) | reasons
     return reasons
 
 

@@ -1,0 +1,47 @@
+"""What is decided about a candidate without a host: when its clock is skewed, and how soon it is restarted."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness.campaign import plan as campaigns
+from onethrone.harness.plan.file import load
+from onethrone.harness.plan.schema import system_of
+from onethrone.harness.runs import run_schedule
+from onethrone.nemesis.injector.processes import BRIEF_LIVES, RESTART_MAX_S, ServerProcess, check_definition
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Path:
+    (tmp_path / "app.toml").write_text("store = 'none'\nstart = 'true'\n[lease]\nduration_s = 1\n")
+    return tmp_path
+
+
+@pytest.mark.parametrize("kinds", [[], ["kill", "clock"]])
+def test_a_run_skews_the_clocks_of_candidates_only_on_request(folder: Path, kinds: list[str]) -> None:
+    (folder / "plan.toml").write_text(f"system.name = './app.toml'\ntime.limit_s = 900\nnemesis.kinds = {kinds}\n")
+    plan = load(folder / "plan.toml")
+    faults = run_schedule.draw(plan, system_of(plan), {"nft", "faketime"}).schedule.faults
+    assert any(fault.kind == "clock" for fault in faults) == bool(kinds)
+
+
+@pytest.mark.parametrize("fault_sets", ["", "fault_sets.mine = ['clock', 'kill']"])
+def test_a_campaign_skews_them_only_on_request(folder: Path, fault_sets: str) -> None:
+    (folder / "night.toml").write_text(f"{fault_sets}\ntargets = [{{system = './app.toml'}}]\n")
+    plan = campaigns.load(folder / "night.toml")
+    assert ("clock" in campaigns.unsupported_faults(plan, plan.targets[0])) == (not fault_sets)
+
+
+def test_a_crash_loop_backs_off_and_a_long_life_ends_that(tmp_path: Path) -> None:
+    server = ServerProcess(str(tmp_path), check_definition({"argv": ["false"], "restart_s": 1}), print)
+
+    def delay_s(life_s: float) -> int:
+        server._started_at = time.monotonic() - life_s
+        server.plan_restart()
+        return round((server.restart_at or 0) - time.monotonic())
+
+    assert [delay_s(0) for _ in range(BRIEF_LIVES + 5)] == [*[1] * BRIEF_LIVES, 2, 4, 8, RESTART_MAX_S, RESTART_MAX_S]
+    assert [delay_s(60), delay_s(0)] == [1, 1]
