@@ -413,7 +413,7 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
     with suppress(UsageError):  # `checks.problems` names it
         system = system_of(run)
         reasons |= checks.in_every_role(system, {host: system.unsupported_faults(host) for host in host_names(run)})
-        if system.profile().lease and plan.fault_sets == CampaignPlan().fault_sets:
+        if system.profile().lease and plan.fault_sets.items() <= (CampaignPlan().fault_sets | REFUSALS).items():
             why = "not every candidate can have it; name it in [fault_sets] of your own to try"
             reasons = dict.fromkeys(lease_storm.ON_REQUEST, why) | reasons
     return reasons

@@ -193,6 +193,7 @@ class Intake:
             return "a reported error without a time" if report.at is None else ("complaint", value, report.at)
         if isinstance(report, StateReport):
             return "state", report.value(self.sids[host], self.sid_by_identity), report.at
+        assert not isinstance(report, CandidateReport)
         return ("started" if isinstance(report, ProcessStarted) else "stopped"), dict(report.extra), report.at
 
     def _candidate_op(self, host: str, report: CandidateReport) -> tuple[str, dict[str, Any], HostTime]:

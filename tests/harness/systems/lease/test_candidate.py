@@ -22,7 +22,9 @@ def folder(tmp_path: Path) -> Path:
 
 @pytest.mark.parametrize("kinds", [[], ["kill", "clock"]])
 def test_a_run_skews_the_clocks_of_candidates_only_on_request(folder: Path, kinds: list[str]) -> None:
-    (folder / "plan.toml").write_text(f"system.name = './app.toml'\ntime.limit_s = 900\nnemesis.kinds = {kinds}\n")
+    (folder / "plan.toml").write_text(
+        f"system = './app.toml'\nhosts.make = 'lab:3'\ntime.limit_s = 900\nnemesis.kinds = {kinds}\n"
+    )
     plan = load(folder / "plan.toml")
     faults = run_schedule.draw(plan, system_of(plan), {"nft", "faketime"}).schedule.faults
     assert any(fault.kind == "clock" for fault in faults) == bool(kinds)
