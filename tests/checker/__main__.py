@@ -4,6 +4,7 @@
 
 prints how often each promise came out valid, invalid and unknown, and each disagreement with its seed and a minimal
 file.  The exit code is 1 if there is any.  The checkers are the compiled ones, if `onethrone compile` has made them.
+With `--histories leases`, the histories are those of candidates for a lease.
 
 The folder also has the counts so far: the same command with `--resume` goes on where the last one was stopped.
 """
@@ -14,13 +15,13 @@ import argparse
 import sys
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
 from onethrone.harness.simulator.worker import make_processes
-from tests.checker.comparison import Kind, compare_seeds, shrink, table
-from tests.checker.random_histories import random_history
+from tests.checker.comparison import GENERATORS, Kind, compare_seeds, shrink, table
 
 KEEP = Path("build/referee")
 CHUNK = 500
@@ -50,13 +51,14 @@ def chunks(first: int, end: int) -> Iterator[range]:
 def main() -> int:
     parser = argparse.ArgumentParser(description="Compare the checkers with the referee on random histories.")
     parser.add_argument("--seeds", type=int, default=1_000_000, help="Number of histories. Default: a million.")
+    parser.add_argument("--histories", choices=GENERATORS, default="servers", help="Their kind. Default: servers.")
     parser.add_argument("--first", type=int, default=0, help="The first seed. Default: 0.")
     parser.add_argument("--processes", type=int, default=2, help="Number of processes. Default: 2.")
     parser.add_argument("--keep", type=Path, default=KEEP, help=f"Folder for minimal histories. Default: {KEEP}.")
     parser.add_argument("--resume", action="store_true", help="Go on where the last run with this folder was stopped.")
     options = parser.parse_args()
     options.keep.mkdir(parents=True, exist_ok=True)
-    file = options.keep / "progress.json"
+    file = options.keep / f"progress-{options.histories}.json"
     progress = Progress(options.first)
     if options.resume and file.exists():
         progress = msgspec.json.decode(file.read_bytes(), type=Progress)
@@ -64,15 +66,16 @@ def main() -> int:
     counts = Counter({(promise, label): times for promise, label, times in progress.counts})
     times_seen = Counter(dict(progress.kinds))
     remaining = list(chunks(progress.next, options.first + options.seeds))
+    compare = partial(compare_seeds, histories=options.histories)
     with make_processes(options.processes) as pool:
-        for seeds, (more, disagreements) in zip(remaining, pool.map(compare_seeds, remaining), strict=True):
+        for seeds, (more, disagreements) in zip(remaining, pool.map(compare, remaining), strict=True):
             counts += more
             for seed, kind in disagreements:
                 times_seen[kind] += 1
                 where = ""
                 if times_seen[kind] <= KEPT_MAX:
                     path = options.keep / f"{kind.promise}-{kind.checker}-{kind.referee}-{seed}.jsonl".replace(" ", "-")
-                    smallest = shrink(random_history(seed), kind, path)
+                    smallest = shrink(GENERATORS[options.histories](seed), kind, path)
                     where = f": {path} ({len(smallest.ops)} ops)"
                 print(f"seed {seed}: {kind}{where}", flush=True)
             Progress(seeds.stop, [(*which, n) for which, n in counts.items()], list(times_seen.items())).write(file)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import tempfile
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -11,13 +12,17 @@ from onethrone.checker.history import HistoryError
 from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
+from tests.checker.random_leases import random_lease_history
 from tests.checker.referee.case import INVALID, NOT_TESTED, UNKNOWN, VALID
 from tests.checker.referee.client_reads import Reads
 from tests.checker.referee.cluster import read
-from tests.checker.referee.trial import JUDGED, PROMISES, Trial
+from tests.checker.referee.trial import LEASE_PROMISES, PROMISES, LeaseTrial, Trial, has_lease
 
 LABELS = {True: VALID, False: INVALID, "unknown": UNKNOWN}
 Verdicts = dict[str, str]
+ROWS = (*PROMISES, *LEASE_PROMISES, "verdict")
+GENERATORS: dict[str, Callable[[int], RandomHistory]] = {"servers": random_history, "leases": random_lease_history}
+"""By who holds the election."""
 
 
 def checked(path: Path) -> Verdicts:
@@ -31,7 +36,7 @@ def label(result: Result) -> str:
 
 def verdict_labels(verdict: Verdict) -> Verdicts:
     judged = {result.name: label(result) for result in verdict.results if result.judged}
-    return {name: judged[name] for name in PROMISES if name in judged} | {"verdict": LABELS[verdict.valid]}
+    return {name: judged[name] for name in ROWS if name in judged} | {"verdict": LABELS[verdict.valid]}
 
 
 @dataclass(frozen=True, order=True)
@@ -50,7 +55,7 @@ def differences(checkers: Verdicts, referee: Verdicts) -> list[Kind]:
     """Where they differ; on the verdict of the run only if they agree on every promise."""
     kinds = [
         Kind(name, checkers.get(name, "not judged"), referee.get(name, "not judged"))
-        for name in JUDGED
+        for name in ROWS
         if checkers.get(name) != referee.get(name)
     ]
     return [kind for kind in kinds if kind.promise != "verdict"] or kinds
@@ -64,13 +69,16 @@ def compare(history: RandomHistory, path: Path) -> tuple[Verdicts, list[Kind]]:
 
 def compare_file(path: Path) -> tuple[Verdicts, list[Kind]]:
     """The referee's verdicts on a history, and where the checkers' differ; what they refuse is a disagreement too."""
-    trial = Trial(read(path))
+    ops = read(path)
+    trial = LeaseTrial(ops) if has_lease(ops) else Trial(ops)
     referee = trial.verdicts()
     try:
         verdict = check(path)
     except HistoryError:
         return referee, [Kind("verdict", "no history", referee["verdict"])]
     kinds = differences(verdict_labels(verdict), referee)
+    if isinstance(trial, LeaseTrial):
+        return referee, kinds or lease_differences(verdict, trial)
     measured = next(result.stats for result in verdict.results if result.name == "partial-connectivity")
     if measured != trial.figures():
         kinds.append(Kind("partial-connectivity", "one figure", "another"))
@@ -81,6 +89,24 @@ def compare_file(path: Path) -> tuple[Verdicts, list[Kind]]:
     if stats and {**stats["account_s"], "longest_leaderless": stats["longest_leaderless_s"]} != trial.account():
         kinds.append(Kind("account", "one figure", "another"))
     return referee, kinds
+
+
+def lease_differences(verdict: Verdict, trial: LeaseTrial) -> list[Kind]:
+    """Where they differ on the code and time of a violation, on a limit, or on the account of time."""
+    results = {result.name: result for result in verdict.results}
+    kinds = [
+        Kind(name, "some violations", "others")
+        for name, judgment in trial.judgments.items()
+        if sorted((one.code, one.time) for one in results[name].violations) != sorted(judgment.violations)
+    ]
+    if exclusion := trial.judgments.get("mutual-exclusion"):
+        limits = sorted((limit.since or 0, limit.until or 0, limit.excuse or "") for limit in verdict.limits)
+        kinds += [Kind("mutual-exclusion", "some limits", "others")] if limits != sorted(exclusion.limits) else []
+    stats = results["takeover"].stats
+    figures = {**stats.get("account_s", {}), "longest_leaderless": stats.get("longest_leaderless_s", 0)}
+    if any(figures.get(name, 0) != seconds for name, seconds in trial.takeover.figures().items()):
+        kinds.append(Kind("account", "one figure", "another"))
+    return kinds
 
 
 def shrink(history: RandomHistory, kind: Kind, path: Path) -> RandomHistory:
@@ -98,13 +124,13 @@ def shrink(history: RandomHistory, kind: Kind, path: Path) -> RandomHistory:
 Counts = Counter[tuple[str, str]]
 
 
-def compare_seeds(seeds: range) -> tuple[Counts, list[tuple[int, Kind]]]:
+def compare_seeds(seeds: range, histories: str = "servers") -> tuple[Counts, list[tuple[int, Kind]]]:
     """How often each promise came out how, and the seeds on which the two disagree."""
     counts: Counts = Counter()
     disagreements: list[tuple[int, Kind]] = []
     with tempfile.TemporaryDirectory(prefix="referee-") as folder:
         for seed in seeds:
-            verdicts, kinds = compare(random_history(seed), Path(folder) / "history.jsonl")
+            verdicts, kinds = compare(GENERATORS[histories](seed), Path(folder) / "history.jsonl")
             counts.update(verdicts.items())
             disagreements += [(seed, kind) for kind in kinds]
     return counts, disagreements
@@ -112,5 +138,6 @@ def compare_seeds(seeds: range) -> tuple[Counts, list[tuple[int, Kind]]]:
 
 def table(counts: Counts) -> str:
     rows: list[tuple[str, ...]] = [("promise", VALID, INVALID, UNKNOWN, NOT_TESTED)]
-    rows += [(name, *(f"{counts[name, label]:,}" for label in rows[0][1:])) for name in JUDGED]
+    judged = [name for name in ROWS if any(name == counted for counted, _ in counts)]
+    rows += [(name, *(f"{counts[name, label]:,}" for label in rows[0][1:])) for name in judged]
     return "\n".join(f"{row[0]:18}" + "".join(f"{number:>12}" for number in row[1:]) for row in rows)

@@ -122,7 +122,7 @@ class Nemesis:
                 world.upset |= {host.name} if world.setup.outlives else set()
                 host.kills += 1
                 world.stop(host, "signal")
-            if wipes:
+            if wipes or (world.setup.volatile and hosts[0] in world.stores):
                 world.holder = world.expiry = 0
                 world.token = self.rng.choice((0, world.token))
                 world.upset |= set(world.hosts)

@@ -55,6 +55,8 @@ class Setup:
     outlives: bool = False
     """Whether what a candidate manages goes on while the candidate is dead or paused."""
     one_store_each: bool = False
+    volatile: bool = False
+    """Whether the store forgets the lease when it is killed."""
     on_grid: bool = True
 
     @property

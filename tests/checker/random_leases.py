@@ -11,6 +11,8 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 
+from onethrone.harness.systems.lease.acts_on_host import Event as Line
+from onethrone.harness.systems.lease.acts_on_host import Folder
 from tests.checker.lease_faults import KINDS, LENGTHS, TARGETS, Nemesis
 from tests.checker.lease_world import BUGS, SECOND, Event, Setup, Steps, Value, World
 from tests.checker.random_histories import RandomHistory, mutate
@@ -33,6 +35,7 @@ def random_setup(rng: random.Random) -> Setup:
         exits=rng.random() < 0.3,
         outlives=probed and rng.random() < 0.7,
         one_store_each=stores == 3 and rng.random() < 0.3,
+        volatile=stores == 1 and rng.random() < 0.25,
         on_grid=rng.random() < 0.8,
     )
 
@@ -64,6 +67,7 @@ class LeaseRun:
             "strict": rng.random() < 0.2,
             "assumed": rng.random() < 0.15,
             "probed": setup.probed,
+            "volatile": setup.volatile,
         }
 
     # What happens
@@ -140,7 +144,7 @@ class LeaseRun:
         rng = random.Random(f"{self.seed} clocks")
         arrivals = [(event.time, self.dated(event, rng)) for event in self.world.events]
         if folded:
-            arrivals = fold(arrivals, self.setup.lease_ns)
+            arrivals = fold(arrivals, self.setup.lease_ns, [host.name for host in self.world.candidates])
         lag = {host: rng.choice((0, 0, 1, 8)) * self.setup.step_ns for host in self.world.hosts}
         ops = [op for _, op in sorted(arrivals, key=lambda pair: pair[0] + lag.get(pair[1]["process"], 0))]
         streams = {host: {"sent": 9, "received": 9} for host in self.world.hosts}
@@ -158,7 +162,8 @@ class LeaseRun:
             ensemble[host.name]["role"] = "candidate"
             if self.setup.one_store_each:
                 ensemble[host.name]["uses"] = [store.name for store in world.uses(host)]
-        bounds = {"convergence_s": 30, "stepping_down_s": 30}
+        lease_s = self.terms["duration_s"]
+        bounds = {"convergence_s": lease_s / 2, "stepping_down_s": 30, "boot_s": lease_s / 2, "detection_s": lease_s / 2}
         return {"ensemble": ensemble, "settings": {}, "bounds": bounds, "lease": self.terms, "claimed": self.claimed}
 
     def dated(self, event: Event, rng: random.Random) -> Value:
@@ -173,8 +178,30 @@ class LeaseRun:
 Arrivals = list[tuple[int, Value]]
 
 
-def fold(arrivals: Arrivals, lease_ns: int) -> Arrivals:
-    return arrivals
+def fold(arrivals: Arrivals, lease_ns: int, hosts: list[str]) -> Arrivals:
+    """What is left of the ops when each candidate's lines go through the real `Folder`, by their true times."""
+    kept: Arrivals = []
+    now = 0
+
+    def keep(line: str = "", folded: int = 0, gap_ns: int = 0, **_: object) -> None:
+        if line:
+            op = arrivals[int(line)][1]
+            kept.append((now, op | {"value": op["value"] | {"folded": folded, "gap_ns": gap_ns}} if folded else op))
+
+    folders = {host: Folder(keep, lease_ns / SECOND) for host in hosts}
+    for position, (now, op) in enumerate(arrivals):
+        for folder in folders.values():
+            folder.tick(now)
+        if op["f"] in LINES:
+            since = now - op["value"].get("window_ns", 0)
+            folders[op["process"]].add(Line(op["f"], since, now, op["value"].get("token"), str(position)))
+        elif op["f"] in ("started", "stopped") and op["process"] in folders:
+            folders[op["process"]].interrupt()
+        if op["f"] != "act":
+            kept.append((now, op))
+    for folder in folders.values():
+        folder.interrupt()
+    return kept
 
 
 def random_lease_history(seed: int) -> RandomHistory:

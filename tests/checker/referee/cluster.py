@@ -76,7 +76,7 @@ def is_sorted(op: Value) -> bool:
         return True
     if op["process"] == "controller":
         return op["f"] in ("run", "phase", "end")
-    return op["f"] in (*REPORTS, "stored", "healed", "starved", "recovered")
+    return op["f"] in (*REPORTS, "stored", "healed", "starved", "recovered", "act", "lead", "want")
 
 
 def keys(ops: list[Value]) -> list[int]:

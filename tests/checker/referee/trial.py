@@ -9,9 +9,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.checker.referee import client_reads, client_values, liveness, safety
+from tests.checker.referee import client_reads, client_values, lease_safety, liveness, safety
 from tests.checker.referee.case import INVALID, NOT_JUDGED, NOT_TESTED, UNKNOWN, VALID, Case
 from tests.checker.referee.cluster import Value, in_order, read
+from tests.checker.referee.lease_case import Judgment, LeaseCase
+from tests.checker.referee.lease_takeover import Takeover
 from tests.checker.referee.time_account import STATES, Account
 
 JUDGES = {
@@ -28,17 +30,41 @@ JUDGES = {
 }
 PROMISES = tuple(JUDGES)
 JUDGED = (*PROMISES, "verdict")
+LEASE_PROMISES = ("mutual-exclusion", "fencing-tokens", "lease-expiry", "takeover")
 
 
 def judge(path: Path) -> dict[str, str]:
     """The verdict on each judged promise, and on the run as a whole ("verdict")."""
-    return Trial(read(path)).verdicts()
+    ops = read(path)
+    return (LeaseTrial(ops) if has_lease(ops) else Trial(ops)).verdicts()
+
+
+def has_lease(ops: list[Value]) -> bool:
+    return ops[0]["value"].get("lease") is not None
 
 
 def worst(name: str, verdicts: list[str]) -> str:
     """The verdict on a promise in several groups."""
     last = (NOT_TESTED, VALID) if name == "convergence" else (VALID, NOT_TESTED)
     return next((label for label in (INVALID, UNKNOWN, *last) if label in verdicts), NOT_JUDGED)
+
+
+def is_verified_start(op: Value) -> bool:
+    is_start = op["process"] == "nemesis" and (op["type"], op["value"]["step"]) == ("ok", "start")
+    return is_start and bool(op["value"].get("evidence"))
+
+
+def is_incomplete(run: Case) -> bool:
+    """Whether no fault was verified, or something is missing."""
+    return (
+        not any(map(is_verified_start, run.ops))
+        or run.end is None
+        or run.end.get("complete", True) is False
+        or bool(run.events_missing)
+        or bool(run.hindered)
+        or run.lines_missing
+        or bool(run.late)
+    )
 
 
 class Trial:
@@ -69,21 +95,9 @@ class Trial:
 
     def is_doubtful(self) -> bool:
         """Whether too little happened, or something is missing."""
-        run = self.run
-        verified = any(
-            op["type"] == "ok" and op["value"]["step"] == "start" and op["value"].get("evidence")
-            for op in run.ops
-            if op["process"] == "nemesis"
-        )
         return (
             not any(case.was_led() for case in self.cases)
-            or not verified
-            or run.end is None
-            or run.end.get("complete", True) is False
-            or bool(run.events_missing)
-            or bool(run.hindered)
-            or run.lines_missing
-            or bool(run.late)
+            or is_incomplete(self.run)
             or any(case.was_always_starved() for case in self.cases)
         )
 
@@ -100,3 +114,38 @@ class Trial:
             name: round((max if name.startswith("longest") else sum)([of[name] for of in by_group] or [0]), 3)
             for name in ("windows", "total_s", "without_leader_s", "longest_without_leader_s")
         }
+
+
+class LeaseTrial:
+    """The trial of a run with a lease."""
+
+    def __init__(self, ops: list[Value]) -> None:
+        run = self.run = LeaseCase(ops)
+        self.takeover = Takeover(run)
+        judgments = {
+            "mutual-exclusion": lease_safety.mutual_exclusion(run),
+            "fencing-tokens": lease_safety.fencing_tokens(run),
+            "lease-expiry": lease_safety.lease_expiry(run),
+            "takeover": self.takeover.judge(),
+        }
+        unjudged = run.value.get("unjudged") or ()
+        self.judgments: dict[str, Judgment] = {
+            name: judgment for name, judgment in judgments.items() if judgment and name not in unjudged
+        }
+
+    def verdicts(self) -> dict[str, str]:
+        judged = {name: judgment.label for name, judgment in self.judgments.items()}
+        if INVALID in judged.values():
+            return judged | {"verdict": INVALID}
+        too_little = not judged or not self.run.lead_moved or not self.has_long_fault()
+        unknown = UNKNOWN in judged.values() or too_little or is_incomplete(self.run)
+        return judged | {"verdict": UNKNOWN if unknown else VALID}
+
+    def has_long_fault(self) -> bool:
+        run = self.run
+        for n, start in enumerate(run.steps):
+            same = [op for op in run.steps[n:] if op["value"]["fault"] == start["value"]["fault"]]
+            end = next((op["time"] for op in same if op["value"]["step"] == "stop"), run.greatest_time)
+            if is_verified_start(start) and end - start["time"] >= run.lease:
+                return True
+        return False

@@ -1,0 +1,130 @@
+"""The referee on `mutual-exclusion`, `fencing-tokens` and `lease-expiry`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import combinations
+
+from tests.checker.referee.cluster import Interval, Value, latest
+from tests.checker.referee.lease_case import Judgment, LeaseCase, Suspect, Tenure, number, window_start
+
+
+@dataclass
+class Overlap:
+    since: int
+    until: int
+    tenures: set[Tenure]
+
+
+def overlaps(case: LeaseCase, hosts: tuple[str, str]) -> list[Overlap]:
+    each = [
+        Overlap(since, max(since + 1, min(one.lasted, two.lasted)), {one, two})
+        for one, two in combinations(case.tenures, 2)
+        if {one.host, two.host} == set(hosts) and one.begun < two.lasted and two.begun < one.lasted
+        for since in [max(one.begun, two.begun)]
+    ]
+    joined: list[Overlap] = []
+    for overlap in sorted(each, key=lambda overlap: (overlap.since, overlap.until)):
+        if joined and joined[-1].tenures & overlap.tenures and overlap.since <= joined[-1].until + case.pace:
+            joined[-1].until = max(joined[-1].until, overlap.until)
+            joined[-1].tenures |= overlap.tenures
+        else:
+            joined.append(overlap)
+    return joined
+
+
+def mutual_exclusion(case: LeaseCase) -> Judgment:
+    too_few_acts = bool(case.acts) and not any(tenure.lasted > tenure.begun for tenure in case.tenures)
+    judgment = Judgment(unknown=too_few_acts or case.has_unclear_tenure(), tested=case.lead_moved)
+    for hosts in combinations(case.candidates, 2):
+        for overlap in overlaps(case, hosts):
+            if overlap.until - overlap.since > case.tolerance:
+                judge_overlap(Suspect(case, hosts, overlap.since, overlap.until), judgment)
+    return judgment
+
+
+def judge_overlap(suspect: Suspect, judgment: Judgment) -> None:
+    case = suspect.case
+    missing = case.is_missing_events(suspect.hosts)
+    if case.strict or not suspect.is_excused():
+        doubted = not case.strict and (suspect.is_in_doubt() or suspect.depends_on_the_lease())
+        judgment.accuse("overlap", suspect.since, withdrawn=doubted or missing or case.after_a_lost_sync(suspect.until))
+    elif missing or suspect.is_only_starved():
+        judgment.unknown = True
+    else:
+        judgment.limits.append((suspect.since, suspect.until, suspect.excuse()))
+
+
+def is_merely_late(case: LeaseCase, tenure: Tenure) -> bool:
+    first = tenure.acts[0]
+    return any(
+        not case.between(other.acts[-1], first, "lead", *([] if case.probed else ["started"]))
+        for other in case.tenures
+        if (other.host, other.token) == (tenure.host, tenure.token) and case.place(other.acts[0]) < case.place(first)
+    )
+
+
+def token_violation(case: LeaseCase, tenure: Tenure) -> tuple[str, set[str]] | None:
+    """Its code, and the hosts of the tenures that show it."""
+    earlier = case.tenures[: case.tenures.index(tenure)]
+    if same := [other.host for other in earlier if other.host != tenure.host and other.token == tenure.token]:
+        return "token-reused", {tenure.host, same[0]}
+    asked = case.between(None, tenure.acts[0], "want", *([] if case.probed else ["started"]))
+    greater = [
+        other
+        for other in case.tenures
+        if asked and other.token is not None and other.token > (tenure.token or 0)
+        if other.begun < window_start(asked[-1])
+    ]
+    return ("token-decreased", {tenure.host, max(greater, key=lambda t: t.token or 0).host}) if greater else None
+
+
+def fencing_tokens(case: LeaseCase) -> Judgment | None:
+    with_tokens = [tenure for tenure in case.tenures if tenure.token is not None]
+    judgment = Judgment(tested=len({tenure.host for tenure in with_tokens}) > 1)
+    for tenure in with_tokens:
+        if not is_merely_late(case, tenure) and (violation := token_violation(case, tenure)):
+            lost = not case.strict and any(begin <= tenure.begun for begin, _ in case.data_losses)
+            withdrawn = lost or case.is_missing_events(violation[1]) or case.after_a_lost_sync(tenure.begun)
+            judgment.accuse(violation[0], tenure.begun, withdrawn=withdrawn)
+    return judgment if with_tokens else None
+
+
+def cuts(case: LeaseCase, host: str) -> list[Interval]:
+    return case.times_when(
+        [
+            bool(case.voters)
+            and all(snapshot.faults.sure & {("drops", host, voter), ("drops", voter, host)} for voter in case.voters)
+            for snapshot in case.snapshots
+        ]
+    )
+
+
+def times_acted_until(acts: list[Value], end: float) -> Iterator[float]:
+    yield from (window_start(act) for act in acts if latest(act) <= end)
+    other = next((act for act in acts if latest(act) > end), None)
+    if other is not None and number(other, "folded") and other is not acts[0]:
+        yield min(end, window_start(other)) - 2 * number(other, "gap_ns") - 2 * other.get("time_error", 0)
+
+
+def tests_expiry(case: LeaseCase, acts: list[Value], cut: Interval) -> bool:
+    before = [n for n, act in enumerate(acts) if act["time"] <= cut[0]]
+    if not before or cut[1] - cut[0] <= case.lease:
+        return False
+    last, *later = acts[before[-1] :]
+    return bool(cut[0] - last["time"] <= case.lease or (later and number(later[0], "folded")))
+
+
+def lease_expiry(case: LeaseCase) -> Judgment | None:
+    judgment = Judgment(tested=False)
+    for host in case.candidates:
+        acts = case.reported([host], "act")
+        for begin, end in cuts(case, host):
+            judgment.tested |= tests_expiry(case, acts, (begin, end))
+            expiry = begin + case.lease
+            until = max(times_acted_until(acts, end), default=expiry)
+            if until > expiry and not (suspect := Suspect(case, [host], expiry, until)).is_excused():
+                withdrawn = case.assumed or case.is_missing_events([host]) or case.after_a_lost_sync(until)
+                judgment.accuse("acted-after-expiry", expiry, withdrawn=withdrawn or suspect.is_in_doubt())
+    return judgment if "lease-expiry" in (case.value.get("claimed") or ()) else None

@@ -1,0 +1,176 @@
+"""The referee on `takeover`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import cached_property
+from itertools import accumulate
+
+from tests.checker.referee.cluster import Effects, Interval, Situation, Snapshot, Value, earliest, latest, leads
+from tests.checker.referee.lease_case import BACKOFF_MAX, SECOND, Judgment, LeaseCase, number, window_start
+from tests.checker.referee.time_account import Hosts, Stretch, explains, length, outside, waits_run_out
+
+
+def shared(one: Interval, two: Interval) -> float:
+    return max(0, min(one[1], two[1]) - max(one[0], two[0]))
+
+
+class Takeover:
+    def __init__(self, case: LeaseCase) -> None:
+        self.case = case
+        self.hosts = frozenset(case.ensemble.sids)
+        self.serving = [self.serving_majority(snapshot) for snapshot in case.snapshots]
+        self.states = [self.state_after(n) for n in range(len(case.sorted))]
+        self.greatest = list(accumulate((op["time"] for op in case.sorted), max))
+
+    # Idle times
+
+    def covered(self, host: str) -> list[Interval]:
+        covers: list[Interval] = []
+        for act in self.case.reported([host], "act"):
+            begin: float = window_start(act) if self.case.probed else earliest(act)
+            covers.append((min(begin, covers[-1][0]) if covers and number(act, "folded") else begin, latest(act)))
+        return covers
+
+    @cached_property
+    def idle_times(self) -> list[Interval]:
+        case = self.case
+        if not case.acts:
+            return []
+        end = min(case.last_phase["time"] if case.last_phase else case.greatest_time, case.known_until() - 30 * SECOND)
+        return outside((case.acts[0]["time"], end), [time for host in case.candidates for time in self.covered(host)])
+
+    # Periods
+
+    def serving_majority(self, snapshot: Snapshot) -> Hosts | None:
+        """None if the store does not serve.  The store `none` has no members."""
+        if not self.case.voters:
+            return frozenset()
+        majority = snapshot.situation.majority
+        return majority if majority is not None and snapshot.has_converged(majority) else None
+
+    def verified_majority(self, effects: Effects) -> Hosts | None:
+        if not self.case.voters:
+            return frozenset()
+        up = frozenset(voter for voter in self.case.voters if ("down", voter) not in effects)
+        return Situation(self.case.ensemble, effects, effects, {host: host in up for host in self.hosts}, up).majority
+
+    def able(self, effects: Effects, majority: Hosts | None) -> list[str]:
+        if majority is None or any(effect[0] in ("degraded", "clock", "disk", "anything") for effect in effects):
+            return []
+        awake = [host for host in self.case.candidates if not effects & {("down", host), ("paused", host)}]
+        return [host for host in awake if not self.case.voters or self.reaches(host, effects, majority)]
+
+    def reaches(self, host: str, effects: Effects, majority: Hosts) -> bool:
+        uses = self.case.value["ensemble"][host].get("uses")
+        used = majority if uses is None else majority.intersection(uses)
+        return bool(used) and not any(effects & {("drops", host, voter), ("drops", voter, host)} for voter in used)
+
+    def state_after(self, n: int) -> str:
+        faults = self.case.snapshots[n].faults
+        if self.able(faults.possible, self.serving[n]):
+            return "waiting"
+        if faults.under_way:
+            return "excused"
+        return "unobserved" if self.able(faults.verified, self.verified_majority(faults.verified)) else "faulted"
+
+    def has_crashed_voter(self, n: int) -> bool:
+        return bool(self.case.snapshots[n].crashed.intersection(self.case.voters))
+
+    def summary(self, n: int) -> object:
+        """What cannot change within a period."""
+        states = self.case.snapshots[n].states
+        leaders = {(host, (states[host] or {}).get("epoch")) for host in self.serving[n] or () if leads(states[host])}
+        return self.states[n], self.serving[n], leaders, self.has_crashed_voter(n)
+
+    @cached_property
+    def periods(self) -> list[tuple[int, int | None]]:
+        """The place of each one's first op, and that of the next one's."""
+        steps = set(map(self.case.place, self.case.steps))
+        firsts = [n for n in range(len(self.states)) if n == 0 or n in steps or self.summary(n) != self.summary(n - 1)]
+        return list(zip(firsts, [*firsts[1:], None], strict=True))
+
+    def lasts(self, first: int, over: int | None) -> Interval:
+        return self.greatest[first], self.greatest[-1 if over is None else over]
+
+    @cached_property
+    def backoffs(self) -> dict[int, float]:
+        """The end of each, by the place of the op that relieves a disruption."""
+        drops = [{e for e in snapshot.faults.possible if e[0] == "drops"} for snapshot in self.case.snapshots]
+        ends, began = {}, None
+        for n, op in enumerate(self.case.sorted):
+            serves = self.serving[n] is not None
+            if began is not None and (drops[n - 1] - drops[n] or (serves and self.serving[n - 1] is None)):
+                ends[n] = op["time"] + min(op["time"] - began, BACKOFF_MAX)
+            began = None if serves and not drops[n] else op["time"] if began is None else began
+        return ends
+
+    # Waits
+
+    def ready(self, host: str, since: float, t: float) -> float:
+        starts = [latest(op) for op in self.case.reported([host], "started")]
+        restarts = [start for start in starts if since < start <= t + self.case.takeover]
+        counted = restarts[:1] or [start for start in starts if start <= since][-1:]
+        return max([t, *(start + self.case.boot for start in counted)])
+
+    def measured(self) -> Iterator[Interval]:
+        case = self.case
+        for first, over in self.periods:
+            able = self.able(case.snapshots[first].faults.possible, self.serving[first])
+            for begin, end in self.idle_times if able else ():
+                since = max(begin, latest(case.sorted[first]))
+                t = max([since, *(until for n, until in self.backoffs.items() if n <= first)])
+                start = min(self.ready(host, since, t) for host in able)
+                yield start, end if over is None else min(end, earliest(case.sorted[over]))
+
+    # What must be explained
+
+    def is_doubtful(self, first: int) -> bool:
+        faults, op = self.case.snapshots[first].faults, self.case.sorted[first]
+        return (
+            self.states[first] not in ("excused", "faulted")
+            and not faults.under_way
+            and (self.has_crashed_voter(first) or bool(faults.possible - faults.verified) or op["type"] == "fail")
+        )
+
+    def is_explained(self, stretch: Interval) -> bool:
+        case, settings = self.case, self.case.value["settings"]
+        ticks = 3 * settings.get("init_limit", 0) + settings.get("sync_limit", 0)
+        convergence = case.bound("convergence_s", ticks, settings.get("max_notification_interval_ms", 60_000) + 1000)
+        overdue = (stretch[0] + case.boot + convergence, stretch[1])
+        return length([stretch]) <= case.takeover or not any(
+            (self.is_doubtful(first) and shared(stretch, self.lasts(first, over)))
+            or (self.states[first] == "unobserved" and shared(overdue, self.lasts(first, over)))
+            for first, over in self.periods
+        )
+
+    def has_no_recovery(self) -> bool:
+        case = self.case
+        if not case.acts or case.last_phase is None or self.states[case.place(case.last_phase) - 1] == "faulted":
+            return False
+        steps: list[Value] = [op for op in case.steps if case.place(op) < case.place(case.last_phase)]
+        due = max([case.last_phase["time"] - case.lease, *(op["time"] for op in steps[-1:])])
+        return not any(act["time"] >= due for act in case.acts)
+
+    def judge(self) -> Judgment:
+        case = self.case
+        judgment = Judgment(unknown=self.has_no_recovery(), tested=case.lead_moved)
+        withdrawn = case.assumed or bool(case.silent_hosts() or case.hindered)
+        for span in self.measured():
+            ran_out = waits_run_out(case, self.hosts, span, case.takeover, [], [])
+            for time in ran_out:
+                judgment.accuse("no-takeover", time, withdrawn=withdrawn or case.after_a_lost_sync(time))
+            judgment.unknown |= not ran_out and not explains(case, Stretch(self.hosts, span, []), case.takeover)
+        completions = [(op["time"], op["time"]) for op in case.steps if op["type"] == "ok"]
+        stretches = [stretch for idle in self.idle_times for stretch in outside(idle, completions)]
+        judgment.unknown |= not all(map(self.is_explained, stretches))
+        return judgment
+
+    def figures(self) -> dict[str, float]:
+        """The longest idle time, and the seconds in each state of the account but `led`, to the millisecond."""
+        long = [idle for idle in self.idle_times if length([idle]) > self.case.pace]
+        totals = dict.fromkeys(("waiting", "excused", "faulted", "unobserved"), 0.0)
+        for first, over in self.periods:
+            totals[self.states[first]] += sum(shared(idle, self.lasts(first, over)) for idle in long)
+        totals["longest_leaderless"] = max((length([idle]) for idle in self.idle_times), default=0)
+        return {name: round(ns / 1e9, 3) for name, ns in totals.items()}
