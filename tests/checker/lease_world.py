@@ -30,7 +30,7 @@ never-stops     acts for ever, once it has led
 stops-late      its deadline is after the end of the lease
 lingers         counts its lease in rounds of work, so it does not notice a pause
 steals          takes the lock with the holder's token, after it could not reach the store
-gives-up        competes no more, after it could not reach the store
+gives-up        competes no more, once it has found the lease taken
 counts-tokens   counts its own tenures, and prints that as its token
 repeats-tokens  every other tenure has the token of the one before
 """
@@ -299,7 +299,7 @@ class Candidate:
         while True:
             yield world.steps(self.setup.pace)
             free = world.acquire(self.host)
-            failed |= free is None and bool(world.acts)
+            failed |= bool(world.acts) and (free is None or self.bug == "gives-up")
             if free is False and failed and self.bug == "steals":
                 return
             if free and not (failed and self.bug == "gives-up"):

@@ -27,7 +27,7 @@ def random_setup(rng: random.Random) -> Setup:
         candidates=rng.choice((2, 2, 3, 3, 4)),
         lease_ns=rng.choice((2, 2, 2, 4, 4, 16)) * SECOND,
         pace=rng.choice((4, 6, 8, 8, 12)),
-        bug=rng.choice(BUGS) if rng.random() < 0.6 else None,
+        bug=rng.choice((*BUGS, "blocks", "gives-up")) if rng.random() < 0.75 else None,
         probed=probed,
         tokens=bool(stores) and rng.random() < 0.6,
         leads=not probed and rng.random() < 0.5,
@@ -52,8 +52,13 @@ class LeaseRun:
         self.error_steps = rng.choice((0, 0, 0, 1, 1, 2, 10))
         self.folds = rng.random() < 0.6
         self.terms = self.draw_terms()
-        self.claimed = ["lease-expiry"] if self.setup.stores and rng.random() < 0.7 else []
+        self.claimed = ["lease-expiry"] if self.setup.stores and rng.random() < 0.85 else []
         self.play()
+
+    @property
+    def safe_takeover_steps(self) -> int:
+        """The old lease, a few rounds of work, and a restart."""
+        return 50 + 3 * self.setup.pace + SECOND // self.setup.step_ns
 
     def draw_terms(self) -> Value:
         rng, setup = self.rng, self.setup
@@ -61,7 +66,7 @@ class LeaseRun:
         return {
             "store": "zookeeper" if setup.stores else "none",
             "duration_s": 40 * step_s,
-            "takeover_s": round(rng.choice((*[70 + 2 * setup.pace + 1 / step_s] * 4, 20, 30, 40)) * step_s, 3),
+            "takeover_s": round(rng.choice((*[self.safe_takeover_steps] * 4, 10, 20, 30, 40)) * step_s, 3),
             "grace_s": round(rng.choice((40, 40, 40, 0, 10, 20)) * step_s, 3),
             "tolerance_s": round(rng.choice((0, 0, 0, rng.randrange(30))) * step_s, 3),
             "strict": rng.random() < 0.2,
@@ -97,7 +102,11 @@ class LeaseRun:
     def storm(self) -> int:
         """Plans faults, some of them at once.  Returns the number of steps until all are over."""
         begin = end = 0
-        for _ in range(self.rng.choice((1, 1, 2, 2, 3, 4))):
+        if self.rng.random() < 0.5:
+            length = self.rng.choice((60, 80, 120, 200))
+            self.world.spawn(self.later(0, self.rng.choice(("cut", "cut", "refuse", "pause")), "acting", length))
+            end = length + 5
+        for _ in range(self.rng.choice((0, 1, 1, 2, 3) if end else (1, 1, 2, 2, 3, 4))):
             length = self.rng.choice(LENGTHS)
             begin = self.rng.choice((begin + self.rng.randrange(30), end + self.rng.randrange(60)))
             self.world.spawn(self.later(begin, self.rng.choice(KINDS), self.rng.choice(TARGETS), length))
@@ -238,7 +247,7 @@ def mutate_line(ops: list[Value], rng: random.Random) -> None:
 
 
 def with_losses(ops: list[Value], hosts: list[str], rng: random.Random) -> RandomHistory:
-    loss = rng.choice((*[None] * 24, "events", "events", "unreadable", "lines", "end", "early", "hindered"))
+    loss = rng.choice((*[None] * 20, "events", "events", "unreadable", "lines", "end", "early", "hindered"))
     host, end = rng.choice(hosts), ops[-1]["value"]
     if loss == "events":
         ops = [op for op in ops if op["process"] != host or rng.random() < 0.9]
