@@ -119,13 +119,11 @@ class Nemesis:
                 if kind == "stop" and world.is_awake(host) and host.tenure:
                     released = host.tenure == world.holder and world.reaches_store(host)
                     world.expiry, host.tenure = (world.now if released else world.expiry), 0
-                world.upset |= {host.name} if world.setup.outlives else set()
                 host.kills += 1
                 world.stop(host, "signal")
             if wipes or (world.setup.volatile and hosts[0] in world.stores):
                 world.holder = world.expiry = 0
                 world.token = self.rng.choice((0, world.token))
-                world.upset |= set(world.hosts)
 
         def undo() -> None:
             for host in hosts:
@@ -138,7 +136,6 @@ class Nemesis:
         def apply() -> None:
             for host in hosts:
                 host.pauses += 1
-                self.world.upset.add(host.name)
 
         def undo() -> None:
             for host in hosts:
@@ -156,7 +153,6 @@ class Nemesis:
         def slow_by(change: int) -> None:
             for host in hosts:
                 host.slow_clocks += change
-                self.world.upset.add(host.name)
 
         return Fault("clock", effects, lambda: slow_by(1), lambda: slow_by(-1))
 
@@ -166,7 +162,6 @@ class Nemesis:
         if self.rng.random() < 0.5:
             return Fault("disk", [{"disk": names}])
         pause = self.pause(hosts)
-        self.world.upset |= set(self.world.hosts)
         return Fault("plug-in", [{"hexed": names}], pause.apply, pause.undo)
 
     def starve(self, host: Host, stalls: list[tuple[int, int]]) -> Steps:
@@ -188,5 +183,4 @@ class Nemesis:
                     began = world.now
                     world.events.append(Event(world.now, host.name, "starved", {"late_ns": delay}))
                 longest, host.stalled_until = max(longest, delay), world.now + delay
-                world.upset |= {host.name} if stands > 10 else set()
                 yield delay

@@ -2,7 +2,7 @@
 
 Candidates are coroutines that yield how long their next step takes.  A pause or a stall holds back whichever step is
 next, so it may fall between a candidate's check of its lease and its act, or between the act and its line.  The world
-keeps what truly happened (`acts`, `upset`), and what a controller would learn of it (`events`), still with true times.
+keeps what truly happened (`acts`), and what a controller would learn of it (`events`), still with true times.
 `random_leases` makes a history of that.
 
 Times are multiples of a *step*, a fortieth of the lease, in most worlds.  So are all bounds and clock errors.  Values
@@ -125,8 +125,6 @@ class World:
         """The store's record: the tenure that holds the lease, until when, and the last token."""
         self.events: list[Event] = []
         self.acts: list[TrueAct] = []
-        self.upset: set[str] = set()
-        """The hosts to which something happened that no lease protects against."""
 
     # Time
 

@@ -2,7 +2,7 @@
 
 run = LeaseRun(17)              # the same one each time
 run.history()                   # as a controller would record it: with clock errors, and folded or not
-run.longest_plain_overlap_ns()  # what truly happened
+run.longest_overlap_ns()        # what truly happened
 random_lease_history(17)        # the history, perhaps damaged: for two judges to disagree about
 """
 
@@ -14,10 +14,12 @@ from dataclasses import replace
 from onethrone.harness.systems.lease.acts_on_host import Event as Line
 from onethrone.harness.systems.lease.acts_on_host import Folder
 from tests.checker.lease_faults import KINDS, LENGTHS, TARGETS, Nemesis
-from tests.checker.lease_world import BUGS, SECOND, Event, Setup, Steps, Value, World
+from tests.checker.lease_world import BUGS, SECOND, Setup, Steps, Value, World
 from tests.checker.random_histories import RandomHistory, mutate
 
 LINES = ("act", "lead", "want")
+Arrivals = list[tuple[int, Value]]
+"""Ops, each with the true time at which it is written."""
 
 
 def random_setup(rng: random.Random) -> Setup:
@@ -27,7 +29,7 @@ def random_setup(rng: random.Random) -> Setup:
         candidates=rng.choice((2, 2, 3, 3, 4)),
         lease_ns=rng.choice((2, 2, 2, 4, 4, 16)) * SECOND,
         pace=rng.choice((4, 6, 8, 8, 12)),
-        bug=rng.choice((*BUGS, "blocks", "gives-up")) if rng.random() < 0.75 else None,
+        bug=rng.choice((*BUGS, "blocks", "blocks", "gives-up")) if rng.random() < 0.75 else None,
         probed=probed,
         tokens=bool(stores) and rng.random() < 0.6,
         leads=not probed and rng.random() < 0.5,
@@ -70,7 +72,7 @@ class LeaseRun:
             "grace_s": round(rng.choice((40, 40, 40, 0, 10, 20)) * step_s, 3),
             "tolerance_s": round(rng.choice((0, 0, 0, rng.randrange(30))) * step_s, 3),
             "strict": rng.random() < 0.2,
-            "assumed": rng.random() < 0.15,
+            "assumed": rng.random() < 0.25,
             "probed": setup.probed,
             "volatile": setup.volatile,
         }
@@ -86,10 +88,7 @@ class LeaseRun:
             world.spawn(world.probe(host))
         world.run(world.steps(30 if world.stores else 70))
         self.phase("storm")
-        end = self.storm()
-        for host in rng.sample(list(world.hosts.values()), rng.choice((0, 0, 0, 1, 2))):
-            world.spawn(self.nemesis.starve(host, self.draw_stalls(end)))
-        world.run(world.now + world.steps(end))
+        world.run(world.now + world.steps(self.storm()))
         self.phase("everyone")
         world.run(world.now + world.steps(rng.choice((40, 90, 140))))
         self.phase("end")
@@ -111,24 +110,28 @@ class LeaseRun:
             begin = self.rng.choice((begin + self.rng.randrange(30), end + self.rng.randrange(60)))
             self.world.spawn(self.later(begin, self.rng.choice(KINDS), self.rng.choice(TARGETS), length))
             end = max(end, begin + length + 5)
+        for host in self.rng.sample(list(self.world.hosts.values()), self.rng.choice((0, 0, 0, 1, 2))):
+            stalls = self.short_stalls(end) if self.rng.random() < 0.5 else self.few_stalls(end)
+            self.world.spawn(self.nemesis.starve(host, stalls))
         return end
 
     def later(self, wait: int, kind: str, target: str, length: int) -> Steps:
         yield self.world.steps(wait)
         yield from self.nemesis.inject(kind, target, length)
 
-    def draw_stalls(self, end: int) -> list[tuple[int, int]]:
-        """A few stalls of any length, or short ones all the time."""
+    def few_stalls(self, end: int) -> list[tuple[int, int]]:
         rng = self.rng
-        if rng.random() < 0.5:
-            return [(rng.randrange(1, end), rng.choice((3, 8, *LENGTHS[:8]))) for _ in range(rng.choice((1, 2)))]
-        runs, stands = rng.choice((3, 8, 15, 30)), rng.choice((3, 4, 6))
+        return [(rng.randrange(1, end), rng.choice((3, 8, *LENGTHS[:8]))) for _ in range(rng.choice((1, 2)))]
+
+    def short_stalls(self, end: int) -> list[tuple[int, int]]:
+        """One after another, until the end."""
+        runs, stands = self.rng.choice((3, 8, 15, 30)), self.rng.choice((3, 4, 6, 10))
         return [(runs, stands)] * (end // (runs + stands) + 1)
 
     # What is true
 
-    def longest_plain_overlap_ns(self) -> int:
-        """The longest time in which two tenures acted side by side, and nothing but the older one was to blame."""
+    def longest_overlap_ns(self) -> int:
+        """The longest time in which two tenures acted side by side."""
         spans: dict[tuple[str, int], list[int]] = {}
         for act in self.world.acts:
             spans.setdefault((act.host, act.tenure), []).append(act.time)
@@ -137,7 +140,7 @@ class LeaseRun:
                 min(old[-1], new[-1]) - new[0]
                 for (host, _), old in spans.items()
                 for (other, _), new in spans.items()
-                if host != other and old[0] < new[0] and not {host, other} & self.world.upset and self.setup.stores
+                if host != other and old[0] < new[0]
             ),
             default=0,
         )
@@ -150,8 +153,8 @@ class LeaseRun:
 
     def recorded(self, *, folded: bool) -> list[Value]:
         """The ops in the order in which they arrive.  Folding changes neither the time nor the error of any."""
-        rng = random.Random(f"{self.seed} clocks")
-        arrivals = [(event.time, self.dated(event, rng)) for event in self.world.events]
+        rng = random.Random(f"{self.seed} lags")
+        arrivals = self.dated()
         if folded:
             arrivals = fold(arrivals, self.setup.lease_ns, [host.name for host in self.world.candidates])
         lag = {host: rng.choice((0, 0, 1, 8)) * self.setup.step_ns for host in self.world.hosts}
@@ -172,19 +175,36 @@ class LeaseRun:
             if self.setup.one_store_each:
                 ensemble[host.name]["uses"] = [store.name for store in world.uses(host)]
         lease_s = self.terms["duration_s"]
-        bounds = {"convergence_s": lease_s / 2, "stepping_down_s": 30, "boot_s": lease_s / 2, "detection_s": lease_s / 2}
+        bounds = dict.fromkeys(("convergence_s", "stepping_down_s", "boot_s", "detection_s"), lease_s / 2)
         return {"ensemble": ensemble, "settings": {}, "bounds": bounds, "lease": self.terms, "claimed": self.claimed}
 
-    def dated(self, event: Event, rng: random.Random) -> Value:
-        op = {"time": event.time, "process": event.process, "type": event.type, "f": event.f, "value": event.value}
-        if event.process in self.world.hosts:
-            error = rng.choice((self.error_steps, self.error_steps, self.error_steps // 2)) * self.setup.step_ns
-            op |= {"time": max(0, event.time + rng.choice((-error, 0, error))), "time_error": error}
-            op |= {} if event.f == "starved" else {"host_time": event.time}
-        return op
+    def dated(self) -> Arrivals:
+        """Each op with its true time.  A host's times are wrong, but keep their order, as the controller makes sure."""
+        rng = random.Random(f"{self.seed} clocks")
+        last = dict.fromkeys(self.world.hosts, 0)
+        arrivals: Arrivals = []
+        for event in self.world.events:
+            op = {"time": event.time, "process": event.process, "type": event.type, "f": event.f, "value": event.value}
+            if event.process in last:
+                error = rng.choice((self.error_steps, self.error_steps, self.error_steps // 2)) * self.setup.step_ns
+                time = last[event.process] = max(last[event.process], event.time + rng.choice((-error, 0, error)))
+                op |= {"time": time, "time_error": max(error, time - event.time)}
+                op |= {} if event.f == "starved" else {"host_time": event.time}
+            arrivals.append((event.time, op))
+        return arrivals
 
 
-Arrivals = list[tuple[int, Value]]
+class CutRun(LeaseRun):
+    """The leader is cut off for six leases.  Meanwhile candidates stall or are paused, always for less than half a lease."""
+
+    def storm(self) -> int:
+        self.nemesis.doubt = 0
+        self.world.spawn(self.later(0, "cut", "acting", 240))
+        for host in self.world.candidates:
+            self.world.spawn(self.nemesis.starve(host, self.short_stalls(240) if self.rng.random() < 0.7 else []))
+        for begin in range(10, 240, 24) if self.rng.random() < 0.5 else ():
+            self.world.spawn(self.later(begin, "pause", self.rng.choice(("acting", "waiting")), self.rng.randrange(12)))
+        return 245
 
 
 def fold(arrivals: Arrivals, lease_ns: int, hosts: list[str]) -> Arrivals:
@@ -247,7 +267,7 @@ def mutate_line(ops: list[Value], rng: random.Random) -> None:
 
 
 def with_losses(ops: list[Value], hosts: list[str], rng: random.Random) -> RandomHistory:
-    loss = rng.choice((*[None] * 20, "events", "events", "unreadable", "lines", "end", "early", "hindered"))
+    loss = rng.choice((*[None] * 17, "events", "events", "unreadable", "lines", "end", "early", "hindered"))
     host, end = rng.choice(hosts), ops[-1]["value"]
     if loss == "events":
         ops = [op for op in ops if op["process"] != host or rng.random() < 0.9]

@@ -15,12 +15,13 @@ from typing import Any, NoReturn
 from unittest.mock import patch
 
 from tests.checker.random_histories import random_history
+from tests.checker.random_leases import random_lease_history
 from tests.fuzz import saved
 from tests.fuzz.box import NODE_S, STARTED, Corpus, isolated
 from tests.support.paths import TESTS
 
 RANDOM_HISTORIES = 40
-"""Number of the referee's histories in the corpus.  They have kinds of op that the others lack."""
+"""Number of the referee's histories in the corpus, of each kind.  They have kinds of op that the others lack."""
 
 
 @contextlib.contextmanager
@@ -58,6 +59,8 @@ def prepared(folder: Path) -> Iterator[Corpus]:
     for seed in range(RANDOM_HISTORIES):
         histories.append(folder / f"random-{seed}.jsonl")
         random_history(seed).write(histories[-1])
+        histories.append(folder / f"lease-{seed}.jsonl")
+        random_lease_history(seed).write(histories[-1])
     try:
         with _stopping(), _harmless(folder), serving(folder / "served") as server:
             yield Corpus(

@@ -287,6 +287,8 @@ class Suspect:
             excuses += [("outlived" if case.probed else "paused", time) for time in (*pauses, *self.grace(pauses))]
         for host in self.hosts if case.probed else ():
             excuses += [("outlived", (a, b + case.boot + case.tail)) for a, b in case.possible(("down", host).__eq__)]
+        if case.probed and case.last_phase:
+            excuses.append(("outlived", (case.last_phase["time"], FOREVER)))
         excuses += [("clock", (a, b + case.tail)) for a, b in case.possible(lambda effect: effect[0] == "clock")]
         excuses += [("store-lost-data", (a, b + case.tail)) for a, b in case.data_losses]
         if not case.voters:
