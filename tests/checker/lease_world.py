@@ -260,6 +260,8 @@ class World:
             yield max(self.steps(self.setup.pace - 2), host.stalled_until - self.now)
             began = self.now
             yield self.steps(1)
+            while host.stalled_until > self.now:
+                yield host.stalled_until - self.now
             tenure, token = (host.tenure if self.setup.outlives or self.is_awake(host) else 0), host.token
             if tenure:
                 self.acts.append(TrueAct(self.now, host.name, tenure))

@@ -195,7 +195,7 @@ class LeaseRun:
 
 
 class CutRun(LeaseRun):
-    """The leader is cut off for six leases.  Meanwhile candidates stall or are paused, always for less than half a lease."""
+    """The leader is cut off for six leases.  Meanwhile candidates stall or are paused, each time only briefly."""
 
     def storm(self) -> int:
         self.nemesis.doubt = 0

@@ -307,6 +307,9 @@ class Suspect:
         covering = (name for name, time in self.excuses(self.long) if self.uncovered([time]) < self.uncovered([]))
         return next(covering, "stalled")
 
+    def is_stalled(self) -> bool:
+        return self.is_excused() and self.excuse() == "stalled"
+
     def is_in_doubt(self) -> bool:
         unknown = self.case.possible(lambda effect: effect in ANYTHING)
         return any(touch(time, (self.since - self.case.tail, self.until)) for time in unknown)

@@ -38,19 +38,30 @@ def mutual_exclusion(case: LeaseCase) -> Judgment:
     too_few_acts = bool(case.acts) and not any(tenure.lasted > tenure.begun for tenure in case.tenures)
     judgment = Judgment(unknown=too_few_acts or case.has_unclear_tenure(), tested=case.lead_moved)
     for hosts in combinations(case.candidates, 2):
-        for overlap in overlaps(case, hosts):
-            if overlap.until - overlap.since > case.tolerance:
-                judge_overlap(Suspect(case, hosts, overlap.since, overlap.until), judgment)
+        long = [overlap for overlap in overlaps(case, hosts) if overlap.until - overlap.since > case.tolerance]
+        suspects = [Suspect(case, hosts, overlap.since, overlap.until) for overlap in long]
+        for n, suspect in enumerate(suspects):
+            judge_overlap(suspect, suspects[:n], judgment)
     return judgment
 
 
-def judge_overlap(suspect: Suspect, judgment: Judgment) -> None:
+def stalled_sum(suspect: Suspect, earlier: list[Suspect]) -> float:
+    """How long this overlap and those just before it are, as far as only short stalls excuse them."""
+    if not suspect.is_stalled():
+        return 0
+    stalled = [other for other in earlier if other.is_stalled()]
+    follows = stalled and suspect.since <= stalled[-1].until + suspect.case.lease
+    before = stalled_sum(stalled[-1], stalled[:-1]) if follows else 0
+    return before + suspect.until - suspect.since - suspect.case.tolerance
+
+
+def judge_overlap(suspect: Suspect, earlier: list[Suspect], judgment: Judgment) -> None:
     case = suspect.case
     missing = case.is_missing_events(suspect.hosts)
     if case.strict or not suspect.is_excused():
         doubted = not case.strict and (suspect.is_in_doubt() or suspect.depends_on_the_lease())
         judgment.accuse("overlap", suspect.since, withdrawn=doubted or missing or case.after_a_lost_sync(suspect.until))
-    elif missing or suspect.is_only_starved():
+    elif missing or suspect.is_only_starved() or stalled_sum(suspect, earlier) > case.lease // 2:
         judgment.unknown = True
     else:
         judgment.limits.append((suspect.since, suspect.until, suspect.excuse()))

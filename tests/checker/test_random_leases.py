@@ -1,0 +1,121 @@
+"""The checkers of a lease on simulated runs: against the referee, and against what truly happened.
+
+The referee shows that the checkers follow the specification.  The true story shows that the specification is right.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+from collections import Counter
+from collections.abc import Iterable
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.history import HistoryError
+from onethrone.checker.verdict import check
+from tests.checker.comparison import Verdicts, checked, compare_seeds, table
+from tests.checker.lease_world import SECOND
+from tests.checker.random_histories import RandomHistory
+from tests.checker.random_leases import LINES, CutRun, LeaseRun, random_lease_history
+from tests.checker.referee.case import INVALID, UNKNOWN, VALID
+from tests.checker.referee.trial import LEASE_PROMISES
+from tests.fuzz.mutations import dumped, field_changed
+
+
+def tiers(first: int) -> pytest.MarkDecorator:
+    """`first` seeds for the first tier, four times as many more for the second, and 50 times for `make test-leases`."""
+    more = pytest.param(range(first, 5 * first), marks=pytest.mark.slow, id="more")
+    many = pytest.param(range(5 * first, 50 * first), marks=pytest.mark.leases, id="many")
+    return pytest.mark.parametrize("seeds", [pytest.param(range(first), id="few"), more, many])
+
+
+def verdicts(history: RandomHistory, folder: Path) -> Verdicts:
+    history.write(folder / "history.jsonl")
+    return checked(folder / "history.jsonl")
+
+
+@tiers(120)
+def test_the_checkers_judge_random_leases_as_the_referee_does(seeds: range) -> None:
+    counts, disagreements = compare_seeds(seeds, "leases")
+    assert disagreements == [], "for minimal histories: python -m tests.checker --histories leases --first N --seeds 1"
+    for name in LEASE_PROMISES:
+        assert min(counts[name, label] for label in (VALID, INVALID, UNKNOWN)) > 0, table(counts)
+
+
+@tiers(100)
+def test_a_correct_candidate_is_never_accused(seeds: range, tmp_path: Path) -> None:
+    """It checks its lease before each act.  Pauses fall anywhere, also between that check and its line."""
+    outcomes = {}
+    for seed in seeds:
+        run = LeaseRun(seed, bug=None)
+        takeover_s = run.safe_takeover_steps * run.setup.step_ns / SECOND
+        run.terms |= {"strict": False, "takeover_s": takeover_s, "grace_s": run.terms["duration_s"]}
+        outcomes[seed] = verdicts(run.history(), tmp_path)["verdict"]
+    assert [seed for seed in seeds if outcomes[seed] == INVALID] == []
+    assert Counter(outcomes.values())[VALID] > len(seeds) // 3
+
+
+@tiers(40)
+def test_a_long_overlap_under_a_cut_is_never_valid_whatever_the_short_stalls(seeds: range, tmp_path: Path) -> None:
+    outcomes = {}
+    for seed in seeds:
+        run = CutRun(seed, bug=("blocks", "never-stops")[seed % 2], stores=(1, 3)[seed // 2 % 2], volatile=False)
+        if run.longest_overlap_ns() >= 3 * run.setup.lease_ns:
+            outcomes[seed] = verdicts(run.history(folded=True), tmp_path)["mutual-exclusion"]
+    assert [seed for seed, outcome in outcomes.items() if outcome not in (INVALID, UNKNOWN)] == []
+    assert Counter(outcomes.values())[INVALID] > len(seeds) * 3 // 4
+
+
+@tiers(50)
+def test_folding_changes_no_verdict(seeds: range, tmp_path: Path) -> None:
+    """Candidates act at least ten times in a lease, and clocks are exact: an act's own error is folded away with it.
+
+    Folded acts are dated only to within two gaps, so `lease-expiry` may miss a leader that is late by less.
+    """
+    differences, saved = [], 0
+    for seed in seeds:
+        run = LeaseRun(seed, lease_ns=2 * SECOND, pace=4)
+        run.error_steps = 0
+        whole, folded = run.history(folded=False), run.history(folded=True)
+        saved += len(whole.ops) - len(folded.ops)
+        before, after = verdicts(whole, tmp_path), verdicts(folded, tmp_path)
+        if after.get("lease-expiry") == VALID and is_barely_late(whole, folded, tmp_path):
+            before |= {"lease-expiry": VALID, "verdict": after["verdict"]}
+        differences += [(seed, name) for name in before | after if before.get(name) != after.get(name)]
+    assert differences == []
+    assert saved > 20 * len(seeds)
+
+
+def is_barely_late(whole: RandomHistory, folded: RandomHistory, folder: Path) -> bool:
+    """Whether `lease-expiry` holds for the whole history if the lease is longer by two of the folded one's gaps."""
+    gap_ns = max(op["value"].get("gap_ns", 0) for op in folded.ops)
+    run = whole.ops[0]["value"]
+    terms = run["lease"] | {"tolerance_s": run["lease"]["tolerance_s"] + 2 * gap_ns / SECOND}
+    lenient = RandomHistory(({**whole.ops[0], "value": run | {"lease": terms}}, *whole.ops[1:]))
+    return verdicts(lenient, folder)["lease-expiry"] == VALID
+
+
+def damaged(seed: int) -> Iterable[bytes]:
+    """The lines of a history, with a hostile value in the terms of the lease, the ensemble, or a candidate's line."""
+    rng = random.Random(seed)
+    ops = json.loads(json.dumps(random_lease_history(seed % 20).ops))
+    lines = [op for op in ops if op["f"] in LINES]
+    for _ in range(rng.choice((1, 1, 3))):
+        target = rng.choice((ops[0]["value"]["lease"], ops[0]["value"]["ensemble"], *rng.sample(lines, len(lines))[:2]))
+        field_changed(rng, target)
+    return (dumped(op) + b"\n" for op in ops)
+
+
+@tiers(60)
+def test_a_damaged_history_is_judged_or_refused_in_one_line(seeds: range, tmp_path: Path) -> None:
+    path, refusals = tmp_path / "history.jsonl", []
+    for seed in seeds:
+        path.write_bytes(b"".join(damaged(seed)))
+        try:
+            json.loads(check(path).to_json())
+        except HistoryError as error:
+            refusals.append(str(error))
+    assert all(refusal.isprintable() for refusal in refusals)
+    assert len(seeds) // 10 < len(refusals) < len(seeds)
