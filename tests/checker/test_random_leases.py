@@ -89,7 +89,7 @@ def test_folding_changes_no_verdict(seeds: range, tmp_path: Path) -> None:
 
 
 def is_barely_late(whole: RandomHistory, folded: RandomHistory, folder: Path) -> bool:
-    """Whether `lease-expiry` holds for the whole history if the lease is longer by two of the folded one's gaps."""
+    """Whether `lease-expiry` holds for the whole history with two of the folded one's gaps as tolerance."""
     gap_ns = max(op["value"].get("gap_ns", 0) for op in folded.ops)
     run = whole.ops[0]["value"]
     terms = run["lease"] | {"tolerance_s": run["lease"]["tolerance_s"] + 2 * gap_ns / SECOND}
@@ -102,8 +102,8 @@ def damaged(seed: int) -> Iterable[bytes]:
     rng = random.Random(seed)
     ops = json.loads(json.dumps(random_lease_history(seed % 20).ops))
     lines = [op for op in ops if op["f"] in LINES]
-    for _ in range(rng.choice((1, 1, 3))):
-        target = rng.choice((ops[0]["value"]["lease"], ops[0]["value"]["ensemble"], *rng.sample(lines, len(lines))[:2]))
+    targets = [ops[0]["value"]["lease"], ops[0]["value"]["ensemble"], *rng.sample(lines, min(3, len(lines)))]
+    for target in rng.sample(targets, rng.choice((1, 1, 2))):
         field_changed(rng, target)
     return (dumped(op) + b"\n" for op in ops)
 
