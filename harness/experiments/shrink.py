@@ -165,6 +165,8 @@ class HostSearch:
         """Run a schedule until that is decided, unless earlier trials have decided it."""
         if over_limits(self._plan, schedule):
             return False  # a simpler fault may hit more servers
+        if self._lease and not schedule.faults:  # few bugs need no fault, and each try takes leases
+            schedule, tries = condensed(schedule, self._lease), self._effort.failures
         while (missing := self._effort.failures - sum(results := self._results(schedule, promise))) > 0:
             if len(results) + missing > tries:
                 return False

@@ -10,7 +10,7 @@ A run on hosts takes up to minutes, so `harness.experiments.shrink` tries these 
 A *burst* here is a chain of faults that overlap.  `condensed` then removes the idle time from a schedule.
 
 With a lease, not all time without a fault is idle.  A candidate that has stopped renewing acts alone, and looks
-healthy, until its lease runs out.  So a condensed schedule keeps enough time for a takeover after each burst.
+healthy, until its lease runs out.  So a condensed schedule keeps a little over two leases after each burst.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ def _bursts(schedule: Schedule) -> Iterator[list[Fault]]:
 def condensed(schedule: Schedule, lease: LeaseTerms | None = None) -> Schedule:
     """The same faults without idle time: instead, the next burst and each recovery phase wait for the cluster."""
     faults: list[Fault] = []
-    gap_s = GAP_S if lease is None else max(GAP_S, 2 * lease.duration_s, lease.takeover_s)
+    gap_s = GAP_S if lease is None else 2 * (lease.duration_s + GAP_S)
     majority_s = gap_s if any(fault.for_s is None for fault in schedule.faults) else GAP_S
     calm_s = min(schedule.calm_s, gap_s)
     end_s, saved_s = calm_s, 0.0

@@ -26,7 +26,10 @@ from onethrone.checker.history import Op, ordered, read
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import check
 from onethrone.harness.common.timeline import InjectedFault, Timeline
-from onethrone.harness.experiments.failover.rounds import Outcome, Round, RunRounds, all_arrived, to_ms
+from onethrone.harness.experiments.failover.rounds import Outcome, Round, RunRounds, all_arrived, fault_name, to_ms
+
+HARMLESS_LEASES = 0.1
+"""A host that was late by less than this does not spoil a round: takeovers vary by more."""
 
 
 def read_lease_rounds(folder: Path) -> RunRounds:
@@ -53,8 +56,11 @@ class _LeaseRounds:
         self._timeline.feed(op)
         if op.f == "starved":
             self._starved.setdefault(op.process, op.time)
-        elif op.f in ("recovered", "started") and op.process in self._starved:
-            self._stalls.append((self._starved.pop(op.process), op.time))
+        elif op.f == "recovered" and op.process in self._starved:
+            since, lease = self._starved.pop(op.process), self._timeline.lease
+            late_ns = op.value.get("longest_ns") if isinstance(op.value, dict) else None
+            if not (lease and isinstance(late_ns, int) and late_ns < HARMLESS_LEASES * lease.duration_ns):
+                self._stalls.append((since, op.time))
 
     def finish(self) -> RunRounds:
         timeline = self._timeline
@@ -63,7 +69,7 @@ class _LeaseRounds:
         times = [*(fault.took_effect for fault in faults), timeline.shutdown]
         by_fault: dict[str, list[Round]] = {}
         for fault, (start_ns, end_ns) in zip(faults, pairwise(times), strict=True):
-            by_fault.setdefault(fault.shape or fault.kind, []).append(self._round(fault, start_ns, end_ns))
+            by_fault.setdefault(fault_name(fault.kind, fault.shape), []).append(self._round(fault, start_ns, end_ns))
         return RunRounds(by_fault)
 
     def _round(self, fault: InjectedFault, start_ns: int, end_ns: int) -> Round:
@@ -72,7 +78,6 @@ class _LeaseRounds:
         outcome, at_s = self._outcome(fault, start_ns, end_ns, first_ns), round(start_ns / 1e9, 3)
         if outcome != "led":
             return Round(outcome, self._name, at_s, fault=fault.id)
-        # An overlap's `since` allows for the error of clocks, so it is never before the act that began it.
         overlaps_s = [found.numbers["overlap_s"] for found in self._overlaps if start_ns <= (found.since or 0) < end_ns]
         return Round(
             outcome,

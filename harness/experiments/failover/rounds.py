@@ -160,7 +160,7 @@ class _RoundsReader:
         value = op.value
         if type(value) is FaultOp and value.step == "start" and op.type == "invoke":
             self._close(op.time)
-            self._current = _CurrentRound(str(raw.get("shape") or op.f), str(raw.get("fault")), op.time)
+            self._current = _CurrentRound(fault_name(op.f, str(raw.get("shape") or "")), str(raw.get("fault")), op.time)
         elif type(value) is Phase and value.phase == "majority":
             self._close(op.time)
         elif type(value) is Started:
@@ -218,6 +218,11 @@ class _RoundsReader:
         if max(open_ns, longest_ns) > bound_ns(self._cluster.run):
             return "no leader"
         return "unknown" if open_ns else "led"  # on a busy machine, the next fault may come too early
+
+
+def fault_name(kind: str, shape: str) -> str:
+    """What `--faults` calls a fault."""
+    return shape if kind == "partition" and shape else kind
 
 
 def all_arrived(end: End, run: RunOp) -> bool:

@@ -52,10 +52,11 @@ WRITE_DEADLINE_S = 0.3
 
 @cache
 def faults() -> Mapping[str, Fault]:
-    """Every fault that can be measured, by its name: a kind without parameters, or the shape of a partition."""
+    """Every fault that can be measured, by its name: a kind, or the shape of a partition."""
     kinds = [name for name, kind in KINDS.items() if not (kind.shaped or kind.params)]
     by_name = {kind: Fault(id="f", kind=kind, at_s=0.0, targets="leader") for kind in kinds}
     by_name |= {shape: Fault(id="f", kind="partition", at_s=0.0, targets="leader", shape=shape) for shape in SHAPES}
+    by_name["refuse"] = Fault(id="f", kind="refuse", at_s=0.0, targets="leader", shape="isolate")
     return {name: fault for name, fault in by_name.items() if len(KINDS[fault.kind].parts(fault, 3)) == 1}
 
 
@@ -69,7 +70,11 @@ def check_faults(plan: Plan, names: Sequence[str]) -> None:
         for host in profile.candidates or host_names(plan):
             if reason := system_of(plan).unsupported_faults(host).get(faults()[name].kind):
                 raise UsageError(f"{name}: {reason}", where="--faults")
-        for reason in over_limits(plan, _schedule([name], 0, len(host_names(plan)), for_s=1.0)).values():
+        servers, candidates = len(host_names(plan)), len(profile.candidates)
+        schedule = _schedule([name], 0, servers, for_s=1.0)
+        for reason in schedule.misfits(servers - candidates, candidates):
+            raise UsageError(reason.removeprefix("f1: "), where="--faults")
+        for reason in over_limits(plan, schedule).values():
             remedy = "Leave this fault out, or change the limits (--max-down, --never)."
             raise UsageError(f"{name}: {reason}", where="--faults", remedy=remedy)
 
@@ -112,7 +117,8 @@ def _lease_schedule(names: list[str], number: int, servers: int, lease: LeaseTer
         hits.append(msgspec.structs.replace(faults()[name], id=f"f{index}", **times))
         at_s = round(at_s + for_s + rest_s, 3)
     phases_s = (lease.duration_s, at_s, at_s + RECOVERY_S)
-    return Schedule(number, servers, at_s + 2 * RECOVERY_S, *phases_s, tuple(hits), until=CONVERGED)
+    schedule = Schedule(number, servers, at_s + 2 * RECOVERY_S, *phases_s, tuple(hits), until=CONVERGED)
+    return msgspec.structs.replace(schedule, lease_time_s=lease.duration_s)
 
 
 def _schedule(names: list[str], number: int, servers: int, for_s: float) -> Schedule:

@@ -1,0 +1,254 @@
+"""Failover, shrinking, bisection, campaigns and known bugs, on hand-written histories of candidates."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from onethrone.checker.schema import LeaseTerms
+from onethrone.checker.verdict import Verdict, check
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import lease_coverage
+from onethrone.harness.campaign import plan as plans
+from onethrone.harness.campaign.outcome import Limited
+from onethrone.harness.cli.failover import _new_plan, _with_defaults
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.experiments.bisect.bisection import outcome_of
+from onethrone.harness.experiments.failover import measurement, metrics, report
+from onethrone.harness.experiments.failover.lease_rounds import read_lease_rounds
+from onethrone.harness.experiments.failover.rounds import Round
+from onethrone.harness.experiments.failover.schedules import run_of
+from onethrone.harness.experiments.shrink import broken_alike
+from onethrone.harness.experiments.suspects import condensed
+from onethrone.harness.plan.file import own_copy
+from onethrone.harness.plan.schema import HostsPlan, Plan
+from onethrone.harness.report.next_steps import known_finding, next_steps
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
+from tests.checker.story import Story, cut
+from tests.support.failover_results import measured
+
+LEASE = LeaseTerms("zookeeper", duration_s=4, takeover_s=10, grace_s=4)
+END_S = 40.0
+
+
+class Run(Story):
+    """The store n1, and three candidates."""
+
+    def __init__(self, store: str = "zookeeper", **run: Any) -> None:
+        ensemble = {f"n{sid}": {"sid": sid, "role": "candidate" if sid > 1 else "participant"} for sid in range(1, 5)}
+        super().__init__(4, ensemble=ensemble, lease=msgspec.to_builtins(LEASE) | {"store": store}, **run)
+        self.entries = [entry for entry in self.entries if entry[2].f != "state"]
+        self.lead("n1", epoch=1, at=0.5)
+
+    def acts(self, host: str, since: float, until: float = END_S, **token: int) -> Run:
+        for step in range(round((until - since) * 2) + 1):
+            self.add(host, "info", "act", {"window_ns": 500_000_000 if step else 0, **token}, at=since + step / 2)
+        return self
+
+    def cuts(self, host: str, since: float, until: float, kind: str = "partition") -> Run:
+        effects = cut(host, " ".join(other for other in self.hosts if other != host))
+        fields = {"targets": [host], "reason": "acting", "grudge": effects[0]["drops"]}
+        self.fault(f"f{since:g}", kind, effects, since, until, **fields)
+        return self
+
+    def judged(self, folder: Path) -> Verdict:
+        for phase, at in (("majority", END_S - 2), ("everyone", END_S - 1), ("end", END_S)):
+            self.phase(phase, at)
+        self.end(END_S + 1)
+        return check(self.write(folder / "history.jsonl"))
+
+    def rounds(self, folder: Path) -> list[Round]:
+        self.judged(folder)
+        return [round_ for rounds in read_lease_rounds(folder).by_fault.values() for round_ in rounds]
+
+
+def taken_over(last_act: float, at: float = 10.0, kind: str = "partition", **run: Any) -> Run:
+    """n2 is cut off from 5 to 20 s, and n3 takes over."""
+    return Run(**run).acts("n2", 1, last_act).cuts("n2", 5, 20, kind).acts("n3", at)
+
+
+def paused() -> Run:
+    """n2 acts for a second after a pause that cost it the lease."""
+    run = Run().acts("n2", 1, 5).acts("n3", 10).acts("n2", 15.5, 16.5)
+    run.fault("f1", "pause", [{"paused": ["n2"]}], 5.1, 15, targets=["n2"])
+    return run
+
+
+# ---- failover --------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("last_act", "overlap_s"), [(7, 0), (20, 9.5)])
+def test_a_round_has_the_time_until_another_acts_and_the_overlap(
+    tmp_path: Path, last_act: float, overlap_s: float
+) -> None:
+    (round_,) = taken_over(last_act).rounds(tmp_path)
+    assert (round_.outcome, round_.takeover_ms, round_.overlap_ms) == ("led", 5000, 1000 * overlap_s)
+
+
+def test_an_overlap_that_is_only_a_limit_is_measured_too(tmp_path: Path) -> None:
+    (round_,) = paused().rounds(tmp_path)
+    assert round_.overlap_ms
+
+
+def test_a_round_fails_if_nobody_acts_for_longer_than_the_bound(tmp_path: Path) -> None:
+    assert [taken_over(7, at).rounds(tmp_path)[0].outcome for at in (16.5, 17.5)] == ["led", "no leader"]
+
+
+def test_a_round_is_left_out_if_two_were_acting_already(tmp_path: Path) -> None:
+    assert [round_.outcome for round_ in taken_over(END_S).cuts("n3", 25, 35).rounds(tmp_path)] == ["led", "contested"]
+
+
+@pytest.mark.parametrize(("late_s", "outcome"), [(0.3, "led"), (0.5, "starved")])
+def test_only_a_stall_that_matters_beside_the_lease_spoils_a_round(tmp_path: Path, late_s: float, outcome: str) -> None:
+    run = taken_over(7)
+    run.add("n3", "info", "starved", {}, at=8)
+    run.add("n3", "info", "recovered", {"longest_ns": round(late_s * 1e9)}, at=9)
+    assert run.rounds(tmp_path)[0].outcome == outcome
+
+
+def test_the_table_of_a_lease_has_takeovers_overlaps_and_kept_leases(tmp_path: Path) -> None:
+    rounds = [*taken_over(20).rounds(tmp_path), *Run().acts("n2", 1).cuts("n2", 5, 6).rounds(tmp_path)]
+    result = measured(metrics.row_of(rounds, system="x", title="X", settings={}, servers=4, fault="kill", lease=True))
+    assert report.table(result).startswith("The longest median time until a takeover is 5.00 s")
+    for text in (report.table(result), report.render(result)):
+        assert "overlap in 1 round; leader kept in 1 round" in text
+        assert "without writes" not in text
+
+
+# ---- shrinking and bisecting -----------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("for_s", [1.0, None])
+def test_a_condensed_schedule_keeps_two_leases_after_each_fault(for_s: float | None) -> None:
+    first, last = (Fault(f"f{at_s:g}", "kill", at_s, length, "acting") for at_s, length in ((5.0, 1.0), (50.0, for_s)))
+    schedule = Schedule(1, 4, 120.0, 2.0, 80.0, 100.0, (first, last))
+    short = condensed(schedule, LEASE)
+    assert 8 <= short.faults[1].at_s - short.end_s(short.faults[0]) < 12
+    assert 8 <= short.duration_s - short.end_s(short.faults[1]) < 12
+    assert for_s or short.everyone_at_s - short.faults[1].at_s >= 8, "a permanent fault must outlast the lease"
+    assert condensed(schedule).duration_s < 8
+
+
+def test_a_smaller_case_must_break_its_promise_in_the_same_way(tmp_path: Path) -> None:
+    verdict = Run().acts("n2", 1, 20, token=7).cuts("n2", 5, 20).acts("n3", 10, token=7).judged(tmp_path)
+    assert broken_alike(verdict, {"token-reused"}) == broken_alike(verdict, ()) == tuple(verdict.broken)
+    assert broken_alike(verdict, {"token-decreased", "overlap"}) == ("mutual-exclusion",)
+
+
+def test_a_release_that_keeps_its_lease_through_a_short_fault_does_not_have_the_bug(tmp_path: Path) -> None:
+    verdict = Run().acts("n2", 1).cuts("n2", 5, 6, "refuse").judged(tmp_path)
+    assert verdict.valid == "unknown"
+    assert outcome_of(verdict, "mutual-exclusion") == "held"
+    assert outcome_of(verdict, "fencing-tokens") == "unknown", "it printed none"
+
+
+def test_a_run_whose_faults_did_not_all_take_effect_does_not_acquit_a_release(tmp_path: Path) -> None:
+    failed = Run().acts("n2", 1).cuts("n2", 5, 6)
+    for step in ("invoke", "fail"):
+        failed.add("nemesis", step, "refuse", {"fault": "f2", "step": "start", "hosts": [], "effects": []}, at=9)
+    for run in (failed, Run().acts("n2", 1), Run().cuts("n2", 5, 6)):
+        assert outcome_of(run.judged(tmp_path), "mutual-exclusion") == "unknown"
+
+
+# ---- known bugs ------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("store", "libraries", "kind", "last_act", "title"),
+    [
+        ("kubernetes", {"kubernetes": "37.0.3"}, "partition", 22, "waits past its renew deadline"),
+        ("kubernetes", {"kubernetes": "37.0.3"}, "partition", 12, None),
+        ("kubernetes", {"kubernetes": "36.0.2"}, "refuse", END_S, "A refused request"),
+        ("kubernetes", {"kubernetes": "36.0.3"}, "refuse", END_S, None),
+        ("kubernetes", {"my-operator": ""}, "partition", 22, None),
+        ("zookeeper", {"kazoo": "2.11.0"}, "partition", 22, "A busy kazoo client"),
+        ("zookeeper", {"kazoo": "2.11.0"}, "partition", END_S, None),
+        ("zookeeper", {"kazoo": "2.11.0"}, "refuse", 22, None),
+        ("redis", {"kazoo": "2.11.0"}, "partition", 22, None),
+        ("etcd", {"etcdctl": ""}, "partition", END_S, None),
+    ],
+)
+def test_an_overlap_is_a_known_bug_only_with_its_library_and_its_symptom(
+    tmp_path: Path, store: str, libraries: dict[str, str], kind: str, last_act: float, title: str | None
+) -> None:
+    run = taken_over(last_act, kind=kind, store=store, libraries=libraries)
+    verdict = run.judged(tmp_path)
+    finding = known_finding(verdict, Timeline.of(run.ops))
+    assert verdict.broken == ["mutual-exclusion"]
+    assert title in finding.title if finding and title else finding is title
+
+
+@pytest.mark.parametrize("cut_off", ["n2", "n3"])
+def test_equal_tokens_are_the_bug_of_etcd_only_after_a_waiter_was_cut_off(tmp_path: Path, cut_off: str) -> None:
+    run = Run("etcd", libraries={"etcdctl": ""}).acts("n2", 1, 20, token=1).cuts(cut_off, 5, 12)
+    verdict = run.acts("n3", 21, token=6).acts("n4", 21, token=6).judged(tmp_path)
+    assert (known_finding(verdict, Timeline.of(run.ops)) is not None) == (cut_off == "n3")
+
+
+def test_a_report_offers_the_fixed_release_of_the_library_and_a_bisection(tmp_path: Path) -> None:
+    about = {"store": "kubernetes", "libraries": {"kubernetes": "36.0.2"}}
+    run = taken_over(END_S, kind="refuse", **about)
+    run.ops[0].value["settings"] = run.ops[0].value["settings"] | {"version": "36.0.2"}
+    verdict = run.judged(tmp_path)
+    (tmp_path / "schedule.json").touch()
+    commands = [step.command for step in next_steps(tmp_path, verdict, Timeline.of(run.ops))]
+    assert commands[0] == f"onethrone run --schedule {tmp_path} --set version=36.0.3"
+    assert f"onethrone bisect {tmp_path} --versions 36.0.2.." in commands
+
+
+# ---- campaigns -------------------------------------------------------------------------------------------------------
+
+
+def test_a_campaign_counts_takeovers_by_the_fault_that_caused_them() -> None:
+    covered = lease_coverage.of(Timeline.of(taken_over(7).cuts("n4", 25, 26, "refuse").ops))
+    assert covered.victims == {"partition": {"acting": 1}, "refuse": {"waiting": 1}}
+    assert {after: times.max_ms for after, times in covered.elections.items()} == {"partition": 5000}
+    assert covered.epochs == 2
+
+
+def test_limits_add_up_over_runs_and_violations_are_none(tmp_path: Path) -> None:
+    limited = Limited.of(paused().judged(tmp_path), "runs/1")
+    total = Limited(1, 0.1, "runs/0") + limited + Limited.of(taken_over(20).judged(tmp_path), "runs/2")
+    assert (total.runs, total.longest_s, total.folder) == (2, limited.longest_s, "runs/1")
+    assert "fence" in total.sentence
+    assert not Limited().sentence
+
+
+@pytest.fixture
+def candidates(tmp_path: Path) -> Path:
+    (tmp_path / "job.sh").write_text("echo ACT\n")
+    file = tmp_path / "job.toml"
+    file.write_text('store = "none"\nstart = "sh job.sh"\n[files]\n"job.sh" = { from = "job.sh" }\n')
+    return file
+
+
+def test_a_plan_gives_candidates_their_own_size_and_refusals_and_other_systems_neither(candidates: Path) -> None:
+    plan = plans.from_document({"targets": [{"system": str(candidates)}, {"system": "onethrone"}]})
+    lease, own = plan.targets
+    assert (lease.servers, lease.on, own.servers) == ((3,), ("hosts",), (5, 3))
+    assert "refusals" in plans.fault_sets_of(plan, lease)
+    assert "refusals" not in plans.fault_sets_of(plan, own)
+
+
+def test_the_copy_of_a_candidate_outlives_its_files(candidates: Path, tmp_path: Path) -> None:
+    copy = own_copy(str(candidates), None, tmp_path / "campaign")
+    candidates.unlink()
+    (tmp_path / "job.sh").unlink()
+    assert plans.from_document({"targets": [{"system": copy}]}).targets[0].name == "job"
+    assert own_copy("etcd", None, tmp_path / "other") == "etcd"
+
+
+def test_failover_measures_candidates_with_their_own_hosts_and_faults(candidates: Path) -> None:
+    plan = _with_defaults(_new_plan(str(candidates), [""], 1, Plan(hosts=HostsPlan(make="lab:5"))), True, True, True)
+    measurement.check(plan, None)
+    ((name, run),) = plan.systems
+    _, schedule = run_of(run, dict.fromkeys(plan.faults, 1), 1)
+    assert (name, run.hosts.make) == ("job.toml", "lab:3")
+    assert {fault.kind for fault in schedule.faults} == {"kill", "stop", "pause", "partition", "refuse"}
+    assert all(fault.until and (fault.for_s or 0) > schedule.lease_time_s for fault in schedule.faults)
+    with pytest.raises(UsageError, match="--faults: from-store needs a store"):
+        measurement.check(plan._replace(faults=("from-store",)), None)
