@@ -81,7 +81,9 @@ def schedule_for(system: System, hosts: Sequence[str]) -> Schedule:
     for fault in (fault for fault in faults if fault.kind not in unsupported):
         timed.append(msgspec.structs.replace(fault, at_s=at_s, after=CONVERGED))
         at_s = round(at_s + (fault.for_s or 0) + GAP_S, 3)
-    return Schedule(0, len(hosts), at_s + 2 * GAP_S, WARM_UP_S, at_s, at_s + GAP_S, tuple(timed), until=CONVERGED)
+    schedule = Schedule(0, len(hosts), at_s + 2 * GAP_S, WARM_UP_S, at_s, at_s + GAP_S, tuple(timed), until=CONVERGED)
+    lease = system.profile().lease
+    return msgspec.structs.replace(schedule, lease_time_s=lease.duration_s) if lease else schedule
 
 
 def began(ops: Sequence[Op]) -> bool:

@@ -266,5 +266,5 @@ def default_hosts(system: str, changes: Iterable[str] = ()) -> str:
     document = toml.read(Path(path), noun="system file")
     defaults = parse(document, Path(path)).settings
     given = notation.settings_table([*notation.parse(system).settings, *changes])
-    fitting = {key: value for key, value in given.items() if type(value) is type(defaults.get(key))}
+    fitting: dict[str, Any] = {key: value for key, value in given.items() if type(value) is type(defaults.get(key))}
     return f"lab:{parse(document, Path(path), fitting).store_count + CANDIDATES}"

@@ -122,7 +122,8 @@ def _in_option(option: str, add: Callable[[str], Result], text: str) -> Result:
 
 def _sorted_out(paths: Mapping[str, Path]) -> tuple[dict[str, Path], dict[str, Path]]:
     """The scripts and the uploads, by their paths on the hosts.  What lies in an upload is left out."""
-    scripts, builds = {}, {}
+    scripts: dict[str, Path] = {}
+    builds: dict[str, Path] = {}
     for name, path in paths.items():
         inside = _small_folder(path) if path.is_dir() else [path] * is_script(path)
         if inside:

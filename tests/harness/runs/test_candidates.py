@@ -110,7 +110,7 @@ def test_candidates_that_all_act_from_the_start_are_invalid_and_builds_are_sent(
     for name in ("echo", "sleep"):
         Path(shutil.copy(f"/bin/{name}", tmp_path / "build")).chmod(0o700)
     candidate = f"while :; do {tmp_path}/build/echo ACT; build/sleep 0.1; done"
-    options = ["--store", "none", "--lease-time", "1s", "--candidate", candidate, "--upload", tmp_path / "build"]
+    options = ["--store", "none", "--lease-time", "1s", "--candidate", candidate, "--upload", f"{tmp_path}/build"]
     result = run(tmp_path, *options, hosts=2)
     assert (result.returncode, codes(tmp_path)) == (1, {"overlap"}), result.stdout + result.stderr
     assert "not found" not in (latest_run(tmp_path) / "n1/server.log").read_text()
