@@ -176,7 +176,7 @@ def check(
 
 def _system_to_check(name: str | None, candidates: CandidateOptions) -> str:
     if not name and candidates == CandidateOptions():
-        raise UsageError("nothing is named to check", remedy="Give a file, a system, or --store and --candidate.")
+        raise click.UsageError("Name a file or a system, or give --store and --candidate.", click.get_current_context())
     if name and os.path.isfile(name) and not notation.is_file(name):
         raise UsageError(f"{name}: the name of a system file has to end in {notation.FILE}")
     return lease_options.system_for(candidates, name or "")
