@@ -149,7 +149,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
     elections = election_view(timeline, account, run.logs, violations)
     lease = lease_view(run.record, violations, verdict.limits)
     opening = rows[0].story if rows else (lease or elections).story
-    view = {
+    view: dict[str, Any] = {
         "run": facts,
         "folder": str(folders.resolve(history)),
         "rerun": rerun_command(folders.resolve(history)),

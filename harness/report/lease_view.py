@@ -93,7 +93,7 @@ def lease_view(record: Record, violations: Sequence[Violation], limits: Sequence
         limit_rows,
         len(limits),
         max(gaps_of(timeline), key=lambda gap: gap[1] - gap[0], default=None),
-        worst and span_of(worst),
+        span_of(worst) if worst else None,
         limit_rows[0].story if limit_rows else story,
     )
 

@@ -108,7 +108,7 @@ def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Cause | 
         obstacle_line(timeline, loss.obstacle, loss.inferred),
         _end_line(last_healed, until),
         StoryLine(span.until, f"{old.host} acts for the last time", span.last_op, old.host),
-        loss.exit and StoryLine(loss.exit.time, f"{old.host} exits", loss.exit.op, old.host),
+        StoryLine(loss.exit.time, f"{old.host} exits", loss.exit.op, old.host) if loss.exit else None,
     ]
     why = f"{old.host} stopped acting{_when(timeline, old.host, loss)}, and nobody took over in time, although {could}"
     return Cause(why, lines, (min(span.until, since), until))
@@ -189,7 +189,10 @@ def describe_loss(timeline: Timeline, takeover: Takeover) -> str:
 
 def _granted_twice(timeline: Timeline, obstacles: Obstacles, old: Tenure, new: Tenure, loss: Loss) -> Cause | None:
     """Its `why` is only the circumstance, to follow a sentence: ". Before that, n3 was paused while it waited"."""
-    begins = [_first_act_line(old), _first_act_line(new, f", {duration(new.since - old.since)} after {old.host}")]
+    begins: list[StoryLine | None] = [
+        _first_act_line(old),
+        _first_act_line(new, f", {duration(new.since - old.since)} after {old.host}"),
+    ]
     is_sudden = began_together(timeline, old, new)
     if loss.obstacle is not None and loss.obstacle.is_hard and not is_sudden:
         return None

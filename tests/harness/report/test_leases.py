@@ -19,9 +19,10 @@ from onethrone.harness.report.story import Story
 from onethrone.harness.report.takeovers import takeovers_of
 from onethrone.harness.watch.screen import frame
 from onethrone.harness.watch.watcher import HistoryWatcher
+from tests.checker.random_leases import LeaseRun
 from tests.harness.report.pages import drawn_labels, lane_point
 from tests.support import lease_scripts as scripts
-from tests.support.browser import Open, chromium, open_report  # noqa: F401
+from tests.support.browser import Open
 from tests.support.lease_scripts import Script
 
 
@@ -65,6 +66,14 @@ def test_the_first_acts_of_a_slow_candidate_are_no_silences(tmp_path: Path) -> N
     script = Script().add(3, "n2", "act", {}).add(5, "n2", "act", {}).add(7, "n2", "act", {})
     [tenure] = timeline_of(script.add(37, "n2", "act", {"folded": 14}), tmp_path).tenures.all
     assert (len(tenure.spans), tenure.acts) == (1, 18)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_announced_tenures_are_the_checkers(tmp_path: Path, seed: int) -> None:
+    path = tmp_path / "history.jsonl"
+    LeaseRun(seed, leads=True, probed=False).history().write(path)
+    [exclusion] = [result for result in check(path).results if result.name == "mutual-exclusion"]
+    assert len(Timeline.of(read(path)).tenures.all) == exclusion.stats["tenures"]
 
 
 def test_the_states_of_a_candidate(tmp_path: Path) -> None:
@@ -193,7 +202,7 @@ def test_the_live_view_shows_who_acts(tmp_path: Path, script: Script, at_s: floa
 
 
 @pytest.mark.browser
-def test_an_overlap_is_red_and_a_limit_is_not(open_report: Open, tmp_path: Path) -> None:  # noqa: F811
+def test_an_overlap_is_red_and_a_limit_is_not(open_report: Open, tmp_path: Path) -> None:
     def color(script: Script, second: float, label: str) -> list[int]:
         page = open_report(script.write(tmp_path), check(tmp_path))
         page.wait_for_function("() => performance.getEntriesByName('ready').length")
