@@ -12,6 +12,7 @@ The rules (docs/history.md, "Leases", has the checker's):
 2.  Under a probe, every silence ends a tenure.  If a tenure has neither a `lead` nor a token, so does a silence that
     is longer than the lease, or in which a rival came and went.  The silence of a pause is an exception: the checker
     cannot be sure of it, but a candidate that acts as soon as it resumes has hardly won the lease again.
+    And a silence is longer here than for the checker, so that a slow probe is not a row of takeovers.
 3.  A *span* is a part of a tenure without a silence.  A silence lasts more than `SILENCE_NS`, and more than twice the
     candidate's usual time between two acts.
 4.  An act has the time of its op, which is the latest at which it may have happened.  So this shows what was seen,

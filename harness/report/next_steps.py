@@ -15,6 +15,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common import files
@@ -51,12 +53,15 @@ class KnownFinding(NamedTuple):
     """False if it shows only in the errors that the servers reported."""
     unless: str = ""
     """A mistake in the user's program that has the same symptom."""
+    other_promise: str = ""
+    """The broken promise that it shows in, if that is not the one whose story is told."""
 
     @property
     def sentence(self) -> str:
         """The finding and its fix, for a reader."""
         fix = f"Release {self.fixed_in} fixes it." if self.fixed_in else "We know of no fix."
         subject = "This looks" if self.broke_promise else "The errors that the servers reported look"
+        subject = f"The violation of {self.other_promise} looks" if self.other_promise else subject
         doubt = f" It looks the same if {self.unless}." if self.unless else ""
         return f'{subject} like a known bug: "{self.title}". {fix}{doubt}'
 
@@ -67,7 +72,14 @@ def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
     if finding is None:
         return None
     fixed_in = finding.fix_for(finding.version_in(timeline))
-    return KnownFinding(finding.title, fixed_in, finding.url, finding.page, verdict.valid is False, finding.unless)
+    known = KnownFinding(finding.title, fixed_in, finding.url, finding.page, verdict.valid is False, finding.unless)
+    if timeline.lease is None or not verdict.broken:
+        return known
+    # One library may have several bugs, and a fix for this one need not end the overlap.
+    alone = {result.name: replace(verdict, results=[result]) for result in verdict.results}
+    promises = list(dict.fromkeys(violation.promise for violation in verdict.worst_first))
+    shown_in = next((promise for promise in promises if finding.shows(alone[promise], timeline)), promises[0])
+    return known if shown_in == promises[0] else known._replace(other_promise=shown_in)
 
 
 def next_steps(path: Path, verdict: Verdict, timeline: Timeline) -> list[NextStep]:

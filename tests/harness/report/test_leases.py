@@ -172,6 +172,14 @@ def test_the_bug_report_quotes_the_old_holder_and_keeps_limits_apart(tmp_path: P
     assert "To make it harmless, fence" in run_markdown(scripts.limit().write(tmp_path), check(tmp_path))
 
 
+def test_a_known_bug_names_its_violation_if_the_story_is_of_another(tmp_path: Path) -> None:
+    script = scripts.granted_twice()
+    script.ops[0]["value"] |= {"libraries": {"etcdctl": "3.4.23"}}
+    script.ops[0]["value"]["lease"]["store"] = "etcd"
+    finding = build(script.write(tmp_path), check(tmp_path))["finding"]
+    assert finding.sentence.startswith("The violation of fencing-tokens looks like a known bug")
+
+
 def test_a_trace_has_a_slice_for_each_span(tmp_path: Path) -> None:
     events = json.loads("".join(perfetto(read(scripts.limit().write(tmp_path)))))["traceEvents"]
     acting = sorted((event["ts"] / 1e6, event["dur"] / 1e6) for event in events if event["name"] == "acting")
