@@ -151,7 +151,7 @@ class Tenures:
         span = ActingSpan(op.time, op.time, op.index, op.index)
         if tenure is None or (not act.folded and self._begins_tenure(tenure, op.time, act.token)):
             lead = self._beginning.pop(host, None)
-            tenure = self._latest[host] = Tenure(host, lead and lead.token, [span], lead is not None)
+            tenure = self._latest[host] = Tenure(host, lead.token if lead else None, [span], lead is not None)
             self.all.append(tenure)
         else:
             self._extend(tenure, span, act)

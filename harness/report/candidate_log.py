@@ -35,8 +35,9 @@ def in_words(line: str) -> str:
         return line
     if record.f == "act":
         act = record.line or "ACT" + ("" if record.token is None else f" {record.token}")
-        notes = [record.folded and f"after {plural(record.folded, 'more act')}", record.last and "the last for now"]
-        return f"{act}   ({'; '.join(filter(None, notes))})" if any(notes) else act
+        notes = [f"after {plural(record.folded, 'more act')}"] if record.folded else []
+        notes += ["the last for now"] if record.last else []
+        return f"{act}   ({'; '.join(notes)})" if notes else act
     events = {
         f"(the harness reads this as {record.f.upper()})": bool(record.f),
         f"(the process starts, with pid {record.started})": record.started is not None,
