@@ -12,10 +12,8 @@ Times are seconds of the run.  A fault is possible from its `begin`, and sure 20
 from __future__ import annotations
 
 from itertools import pairwise
-from pathlib import Path
 from typing import Any
 
-from onethrone.checker.verdict import Verdict, check
 from tests.checker.story import Story, cut
 
 LEASE_S = 10
@@ -112,9 +110,6 @@ class LeaseStory(Story):
         self.phase("end", at)
         self.end(at + 1, **fields)
         return self
-
-    def check(self, folder: Path) -> Verdict:
-        return check(self.write(folder / "history.jsonl"))
 
 
 def handover(stops_at: float = 17, **terms: Any) -> LeaseStory:

@@ -15,6 +15,7 @@ import pytest
 from onethrone.checker.catalog import LEASE_PROMISES
 from onethrone.checker.history import HistoryError
 from onethrone.checker.leases import record
+from onethrone.checker.verdict import check
 from onethrone.harness.cli.check import render
 from tests.checker.lease_story import LeaseStory, handover
 from tests.checker.story import cut, good
@@ -119,9 +120,10 @@ def test_a_missing_line_may_have_been_a_lead(host: str, expected: str, judge: Ju
     assert judge(story) == expected
 
 
-def test_memory_is_bounded(judge: Judge, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_memory_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(record, "RECORDS_MAX", 9)
-    assert judge(handover()) == "unknown: too-many"
+    verdict = check(handover().write(tmp_path / "history.jsonl"))  # without the referee, which has no such limit
+    assert (verdict.valid, [reason.code for reason in verdict.unknown]) == ("unknown", ["too-many"])
 
 
 @pytest.mark.parametrize(("change", "error"), [
