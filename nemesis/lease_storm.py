@@ -163,7 +163,8 @@ def draw(
 
 def _basic_scenes(rng: random.Random, stores: int, waiting: str, first: bool) -> list[list[_Step]]:
     """The scenes of one pass, in a random order.  Later passes vary what the first keeps to the usual."""
-    separated, separate = waiting, CUT + PAUSE + REFUSE
+    separated = waiting
+    separate: tuple[str, ...] = CUT + PAUSE + REFUSE
     if not first:
         separated, separate = rng.choice((WAITING, WAITING, waiting)), rng.choice((CUT, PAUSE, REFUSE)) + separate
     scenes = [

@@ -66,7 +66,7 @@ class Limits(msgspec.Struct, frozen=True):
         if self.max_down is None or not (hit := broken(effects, candidates)):
             return ""
         by_role = zip(_by_role(hit, candidates), _by_role(hit.union(down), candidates), strict=True)
-        all_broken = sorted(max((of_role for newly_hit, of_role in by_role if newly_hit), key=len))
+        all_broken = max((sorted(of_role) for newly_hit, of_role in by_role if newly_hit), key=len)
         if len(all_broken) <= self.max_down:
             return ""
         maximum = f"{self.max_down} server{'' if self.max_down == 1 else 's'}"

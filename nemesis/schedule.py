@@ -143,7 +143,7 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """Why faults of it make no sense with this many servers of a store, and candidates for a lease."""
         problems = []
         for fault in self.faults:
-            for word in filter(None, (fault.targets, fault.shape, fault.when and fault.when.server)):
+            for word in filter(None, (fault.targets, fault.shape, fault.when.server if fault.when else "")):
                 if not candidates and (word == FROM_STORE or word in LEASE_TARGETS):
                     problems.append(f"{fault.id}: {word} needs candidates for a lease, and this system has none")
                 elif candidates and not stores and (word == FROM_STORE or role_of(word) == STORE):
