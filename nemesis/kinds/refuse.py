@@ -14,7 +14,8 @@ class Refuse(OnLinks):
     noun = "refusal of connections"
     doc = (
         "Connections between servers are refused: each TCP packet is answered with a reset, so that clients fail at "
-        "once instead of timing out. Other packets are dropped."
+        "once instead of timing out. Open connections are aborted too, if the host has `ss`. "
+        "Other packets are dropped."
     )
     effect = "drops"
     deposing = (FaultTemplate(name, "leader", "isolate"),)
