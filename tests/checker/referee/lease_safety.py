@@ -120,6 +120,7 @@ def times_acted_until(acts: list[Value], end: float) -> Iterator[float]:
 
 
 def tests_expiry(case: LeaseCase, acts: list[Value], cut: Interval) -> bool:
+    acts = sorted(acts, key=lambda act: act["time"])
     before = [n for n, act in enumerate(acts) if act["time"] <= cut[0]]
     if not before or cut[1] - cut[0] <= case.lease:
         return False
