@@ -30,7 +30,6 @@ import contextlib
 import struct
 import time
 from dataclasses import dataclass
-from functools import lru_cache
 from types import TracebackType
 
 from onethrone.harness.workloads.connections import ClientSession, describe_error, disconnect
@@ -286,7 +285,6 @@ def _read_buffer(reply: bytes, offset: int) -> tuple[bytes, int]:
 ROOT = "/onethrone"
 
 
-@lru_cache(1024)
 def path_of(value: int) -> str:
     """The node that holds `value`."""
     return f"{ROOT}/{value:010d}"

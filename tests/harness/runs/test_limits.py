@@ -38,7 +38,7 @@ END
 START = "setsid python3 /run/toy.py >> /run/toy.log 2>&1 &"
 LISTENS = "grep -q ':1B59 0*:0000 0A' /proc/net/tcp"
 SYSTEM = rf"""
-start = ""
+start = "false"   # never runs, since the runs attach
 ready = "{LISTENS}"
 ports = [7001]
 detect_s = 0.1

@@ -105,7 +105,11 @@ def one_thing_after_the_other(ops: list[Op]) -> None:
         assert all(op.type != "info" for op in mine[:-1]), "a process ends with what it does not know"
 
 
-def test_stopping_does_not_wait_for_a_server_that_answers_nothing(zookeeper: Servers, tmp_path: Path) -> None:
+def test_stopping_does_not_wait_for_a_server_that_answers_nothing(
+    zookeeper: Servers, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The ensemble is shared.  A writer whose value exists already is refused, and leaves its session.
+    monkeypatch.setattr("onethrone.harness.workloads.zookeeper.ROOT", "/stopping")
     before = threading.active_count()
     path = tmp_path / "history.jsonl"
 
