@@ -10,7 +10,8 @@ that has a quorum.  The first rule that applies says how long a wait lasts, coun
 3.  Nobody is eligible: until nobody acts, at most 4/3 of the lease.  That proves `lease-expiry`.
 4.  An eligible candidate acts: for a third of a lease.  If it has sat out a fault of its own or of the store, for up to
     one and a half leases: it may have lost the lease without noticing, and its rival has yet to begin.  A rival
-    that was restarted gets as long to boot as the first act of the run took, at most two leases.
+    that was restarted gets as long to boot as the first act of the run took, at most two leases.  Candidates
+    that take turns, one short job each, are never steady.  So the wait also ends at a new turn after two leases.
 5.  Another candidate acts, which may be right (a failsafe mode): until a rival would have taken over.
 6.  Nobody acts: for 4/3 of the bound of `takeover`, from when that promise's clock starts.  That is after
     a back-off as long as the last disruption, and after a candidate that was started has had time to boot.
@@ -42,6 +43,8 @@ UNNOTICED = 1.5
 """The longer time of rule 4, in leases."""
 BOOT_MAX = 2.0
 """The longest time that rule 4 gives a candidate to boot, in leases."""
+TURNS = 2.0
+"""How long rule 4 watches candidates that take turns, in leases."""
 MARGIN_S = 1.0
 """Added to a wait that has to prove something, for clock errors and late reports."""
 RESTART_S = 2.0
@@ -80,6 +83,8 @@ class LeaseWatch:
         self._boot_s: float | None = None
         """How long the first act of the run took.  0 with a probe, which may have waited for a new database."""
         self._waiting_s: float | None = None
+        self._first_turn_s = -1.0
+        """When rule 4 first applied after the last step."""
         self._zombies: set[tuple[str, int]] = set()
         """The host and the beginning of each streak that goes on for good."""
         recorder.listener = self._ops.append
@@ -193,6 +198,10 @@ class LeaseWatch:
     def _await_steady(self, streak: Streak, since_s: float) -> str:
         """Rule 4.  It counts to the latest act: a candidate that has just gone silent is not steady."""
         lease, began_s, last_s = self._lease, streak.since_ns / 1e9, streak.last_ns / 1e9
+        if self._first_turn_s < since_s:
+            self._first_turn_s = last_s
+        if began_s - self._first_turn_s >= TURNS * lease.duration_s:
+            return CONVERGED
         sat_out = [fault for fault in self._recent if began_s < fault.began_s]
         needed_s = STABLE * lease.duration_s
         if any(fault.targets & {streak.host, *self._run.voters} for fault in sat_out):

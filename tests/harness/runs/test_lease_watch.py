@@ -119,6 +119,18 @@ def test_a_holder_that_sat_out_a_fault_is_watched_until_a_rival_would_act(
     assert world.wait() == ("converged", end_s)
 
 
+def test_candidates_that_take_short_turns_end_a_wait_after_two_leases(world: World) -> None:
+    world.acts = {}
+    world.start("kill", "acting")
+    world.step("stop")
+    outcomes = []
+    for turn in range(1, 5):
+        world.acts = {CANDIDATES[turn % 3]: (2 * turn, 2 * turn + 0.6)}
+        world.until(2 * turn + 0.6)
+        outcomes.append(world.watch.outcome())
+    assert outcomes == ["", "", "", "converged"]
+
+
 def test_a_healed_waiter_gets_the_time_that_tcp_stays_silent(world: World) -> None:
     world.start("partition", "waiting")
     world.step("stop", evidence={"b": {"silent_ms": {"10.0.0.1:2379": 8000}}})

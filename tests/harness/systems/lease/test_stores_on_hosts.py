@@ -55,7 +55,7 @@ def test_a_store_serves_again_after_a_kill(store: str, count: int, tmp_path: Pat
     schedule.write_text(json.dumps({"schema": 3, "seed": 1, "servers": count + 2, "faults": faults, **times}))
 
     arguments = ["--system", system, "--schedule", schedule, "--hosts", f"lab:{count + 2}", "--results", tmp_path]
-    process = onethrone("run", *map(str, arguments), timeout_s=500)
+    process = onethrone("run", *map(str, arguments), timeout_s=240)
 
     assert process.returncode in (0, 2), process.stdout + process.stderr
     ops = list(read(latest_run(tmp_path)))
