@@ -124,11 +124,11 @@ def test_candidates_that_take_short_turns_end_a_wait_after_two_leases(world: Wor
     world.start("kill", "acting")
     world.step("stop")
     outcomes = []
-    for turn in range(1, 5):
+    for turn in range(1, 6):
         world.acts = {CANDIDATES[turn % 3]: (2 * turn, 2 * turn + 0.6)}
         world.until(2 * turn + 0.6)
         outcomes.append(world.watch.outcome())
-    assert outcomes == ["", "", "", "converged"]
+    assert outcomes == ["", "", "", "", "converged"]
 
 
 def test_a_healed_waiter_gets_the_time_that_tcp_stays_silent(world: World) -> None:
