@@ -40,7 +40,7 @@ markdown_extensions:
 
 nav:
   - Home: index.md
-  - Tutorial: [tutorial.md]
+  - Tutorials: [tutorial.md, lease-tutorial.md]
   - How-to guides:
       - running.md
       - writing-a-system.md
