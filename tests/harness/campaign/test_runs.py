@@ -397,7 +397,7 @@ def test_hosts_that_are_gone_are_a_failure_of_the_harness_and_the_simulator_cont
     )
     (tmp_path / "nightly.toml").write_text(plan)
     # As if they went when they had been checked: a campaign that is resumed only warns of such workers.
-    campaign = _create_folder(load(tmp_path / "nightly.toml"), tmp_path / "results")
+    campaign, _ = _create_folder(load(tmp_path / "nightly.toml"), tmp_path / "results")
 
     def both(campaign: Path) -> bool:
         return len(list(campaign.glob("runs/h*/outcome.json"))) >= 2 and bool(counted_seeds(campaign))

@@ -179,7 +179,8 @@ def test_an_overlap_is_a_known_bug_only_with_its_library_and_its_symptom(
     verdict = run.judged(tmp_path)
     finding = known_finding(verdict, Timeline.of(run.ops))
     assert verdict.broken == ["mutual-exclusion"]
-    assert title in finding.title if finding and title else finding is title
+    assert (finding is None) == (title is None)
+    assert finding is None or str(title) in finding.title
 
 
 @pytest.mark.parametrize("cut_off", ["n2", "n3"])
@@ -190,7 +191,7 @@ def test_equal_tokens_are_the_bug_of_etcd_only_after_a_waiter_was_cut_off(tmp_pa
 
 
 def test_a_report_offers_the_fixed_release_of_the_library_and_a_bisection(tmp_path: Path) -> None:
-    about = {"store": "kubernetes", "libraries": {"kubernetes": "36.0.2"}}
+    about: dict[str, Any] = {"store": "kubernetes", "libraries": {"kubernetes": "36.0.2"}}
     run = taken_over(END_S, kind="refuse", **about)
     run.ops[0].value["settings"] = run.ops[0].value["settings"] | {"version": "36.0.2"}
     verdict = run.judged(tmp_path)

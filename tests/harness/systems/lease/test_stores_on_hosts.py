@@ -17,12 +17,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.leases]
 
 EXAMPLES = ROOT / "examples/leases"
 ACT = "for _ in 1 2 3 4 5; do echo ACT; sleep 0.2; done"
-ON_ZOOKEEPER = {
+ON_ZOOKEEPER: dict[str, object] = {
     "start": "exec python3 candidate.py",
     "programs": {"kazoo": {"pypi": "kazoo", "version": "2.11.0"}},
     "files": {"candidate.py": {"from": str(EXAMPLES / "kazoo_corrected.py")}},
 }
-ON_KUBERNETES = {
+ON_KUBERNETES: dict[str, object] = {
     "start": "exec python3 candidate.py",
     "programs": {"kubernetes": {"pypi": "kubernetes", "version": "37.0.3"}},
     "files": {"candidate.py": {"from": str(EXAMPLES / "kubernetes_corrected.py")}},
