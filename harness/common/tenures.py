@@ -4,23 +4,18 @@
           |-- span -|         |span |           |span |
           |-------- tenure ---------|     |-- tenure -|
 
-The rules (docs/history.md, "Leases", has the checker's):
+The rules:
 
-1.  A *tenure* is the acts of one candidate under one grant of the lease.  The next tenure begins with the first act
-    after a `lead`, a `want`, a start of its process, or a change of its token.  What a probe sees may outlive the
-    process, so there a start begins none.
-2.  Under a probe, every silence ends a tenure.  If a tenure has neither a `lead` nor a token, so does a silence that
-    is longer than the lease, or in which a rival came and went.  The silence of a pause is an exception: the checker
-    cannot be sure of it, but a candidate that acts as soon as it resumes has hardly won the lease again.
-    And a silence is longer here than for the checker, so that a slow probe is not a row of takeovers.
-3.  A *span* is a part of a tenure without a silence.  A silence lasts more than `SILENCE_NS`, and more than twice the
+1.  The checker says what a *tenure* is (`checker.leases.tenures`).  It may accuse nobody in doubt, so it also ends
+    one at a silence that has a likelier cause: the slow pace of a probe, or a pause.  Those parts are shown as one.
+2.  A *span* is a part of a tenure without a silence.  A silence lasts more than `SILENCE_NS`, and more than twice the
     candidate's usual time between two acts.
-4.  An act has the time of its op, which is the latest at which it may have happened.  So this shows what was seen,
+3.  An act has the time of its op, which is the latest at which it may have happened.  So this shows what was seen,
     and the checker says what is sure.
 
     >>> tenures = Tenures(LeaseTerms("etcd", duration_s=4, takeover_s=6, grace_s=4))
     >>> for index, (time_s, host, folded) in enumerate([(1, "n2", 0), (5, "n2", 19), (9, "n3", 0)]):
-    ...     _ = tenures.act(host, Op(index, time_s * 10**9, host, "info", "act"), Act(folded=folded))
+    ...     tenures.add(Op(index, time_s * 10**9, host, "info", "act", Act(folded=folded)))
     >>> [(tenure.host, tenure.since // 10**9, tenure.until // 10**9, tenure.acts) for tenure in tenures.all]
     [('n2', 1, 5, 21), ('n3', 9, 9, 1)]
     >>> [(since // 10**9, until // 10**9) for since, until in tenures.gaps(9 * 10**9)]
@@ -31,10 +26,14 @@ All times are nanoseconds of the run.
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right, insort
+from collections import defaultdict
+
 import msgspec
 
 from onethrone.checker.history import Op
-from onethrone.checker.schema import Act, Lead, LeaseTerms
+from onethrone.checker.leases import tenures as checker
+from onethrone.checker.schema import Act, LeaseTerms
 
 SILENCE_NS = 1_000_000_000
 FOLDED_NS = 35_000_000_000
@@ -58,9 +57,7 @@ class Tenure(msgspec.Struct):
     token: int | None
     spans: list[ActingSpan]
     """At least one, in the order of time."""
-    is_announced: bool = False
-    """Whether it has a `lead` or a token, so that the next one would show."""
-    is_silent: bool = False
+    is_silent: bool = True
     """Whether the history says that no act has followed the last one."""
 
     @property
@@ -84,19 +81,30 @@ class Tenure(msgspec.Struct):
 
 
 class Tenures:
-    """The tenures of a run, so far."""
+    """The tenures of a run, so far.  They are worked out anew at the first question after a change."""
 
     def __init__(self, lease: LeaseTerms) -> None:
-        self.all: list[Tenure] = []
-        """By their first act."""
         self._lease = lease
-        self._lease_ns = round(lease.duration_s * 1e9)
-        self._latest: dict[str, Tenure] = {}
-        self._beginning: dict[str, Lead | None] = {}
-        """The candidates whose next act begins a tenure, each with its `lead`."""
-        self._resumed: dict[str, int] = {}
+        self._ops: list[Op] = []
+        self._resumed: defaultdict[str, list[int]] = defaultdict(list)
         self._down: set[str] = set()
+        self._silent: set[str] = set()
+        self._all: list[Tenure] | None = None
         self._pace_ns: dict[str, int] = {}
+        self._acted_at: dict[str, int] = {}
+        self._forgotten = 0
+
+    @property
+    def all(self) -> list[Tenure]:
+        """By their first act."""
+        if self._all is None:
+            self._all = self._work_out()
+        return self._all
+
+    @property
+    def count(self) -> int:
+        """The number of tenures, including those that were forgotten."""
+        return self._forgotten + len(self.all)
 
     def of(self, host: str) -> list[Tenure]:
         """The tenures of one candidate."""
@@ -121,82 +129,76 @@ class Tenures:
             if last is not None and last < span.since <= until:
                 gaps.append((last, span.since))
             last = max(last or 0, span.until) if span.since <= until else last
-        silence_ns = max(map(self.silence_ns, self._latest), default=0)
+        silence_ns = max(map(self.silence_ns, self._acted_at), default=0)
         return gaps if last is None or until - last <= silence_ns else [*gaps, (last, until)]
 
-    def announce(self, host: str, lead: Lead | None = None) -> None:
-        """Applies a `lead`, or without one a `want`."""
-        self._beginning[host] = lead
-        self._silence(host)
-
-    def restart(self, host: str) -> None:
-        """Applies the start of a candidate's process."""
-        if not self._lease.probed:
+    def add(self, op: Op, is_last: bool = False) -> None:
+        """Applies a candidate's op, whose value has the checker's type.  `is_last` says that a silence followed."""
+        host, self._all = str(op.process), None
+        self._ops.append(op)
+        if isinstance(op.value, Act):
+            if op.value.folded and host in self._acted_at:
+                self._pace_ns[host] = (op.time - self._acted_at[host]) // (op.value.folded + 1)
+            self._acted_at[host] = op.time
+            (self._silent.add if is_last else self._silent.discard)(host)
+        elif op.f in ("lead", "want") or not self._lease.probed:
+            self._silent.add(host)
+        if op.f == "started":
             self._down.discard(host)
-            self.announce(host)
 
     def stop(self, host: str) -> None:
-        """Applies the end of a candidate's process.  Its last acts may still be on their way."""
+        """Applies the end of a candidate's process.  What a probe sees may outlive it."""
         if not self._lease.probed:
             self._down.add(host)
-            self._silence(host)
+            self._all = None
 
     def resume(self, host: str, time: int) -> None:
         """Applies the end of a pause or a stall."""
-        self._resumed[host] = time
-
-    def act(self, host: str, op: Op, act: Act, is_last: bool = False) -> Tenure:
-        """Applies an `act`, and returns its tenure.  `is_last` says that a silence followed it."""
-        tenure = self._latest.get(host)
-        span = ActingSpan(op.time, op.time, op.index, op.index)
-        if tenure is None or (not act.folded and self._begins_tenure(tenure, op.time, act.token)):
-            lead = self._beginning.pop(host, None)
-            tenure = self._latest[host] = Tenure(host, lead.token if lead else None, [span], lead is not None)
-            self.all.append(tenure)
-        else:
-            self._extend(tenure, span, act)
-        tenure.token = tenure.token if act.token is None else act.token
-        tenure.is_announced |= tenure.token is not None
-        tenure.is_silent = is_last or host in self._beginning or host in self._down
-        return tenure
+        insort(self._resumed[host], time)
+        self._all = None
 
     def forget(self, oldest: int) -> None:
-        """Drops what ended before this time, except for the last span of each candidate."""
-        self.all = [tenure for tenure in self.all if tenure.until >= oldest or self._latest[tenure.host] is tenure]
-        for tenure in self.all:
-            tenure.spans[:-1] = [span for span in tenure.spans[:-1] if span.until >= oldest]
+        """Drops the tenures that ended before this time, except for the last one of each candidate."""
+        latest = {tenure.host: tenure for tenure in self.all}
+        ended = [tenure for tenure in self.all if tenure.until < oldest and latest[tenure.host] is not tenure]
+        if ended:
+            until = {tenure.host: tenure.until for tenure in ended}
+            self._ops = [op for op in self._ops if op.time > until.get(str(op.process), op.time - 1)]
+            for host, time in until.items():
+                del self._resumed[host][: bisect_left(self._resumed[host], time)]
+            self._forgotten += len(ended)
+            self._all = None
 
-    def _silence(self, host: str) -> None:
-        if host in self._latest:
-            self._latest[host].is_silent = True
+    def _work_out(self) -> list[Tenure]:
+        tenures: list[Tenure] = []
+        latest: dict[str, Tenure] = {}
+        parts = checker.tenures_of(self._lease, sorted(self._ops, key=lambda op: op.time))
+        for part in sorted(parts, key=lambda part: part.position):
+            if part.host not in latest or not self._continues(latest[part.host], part):
+                latest[part.host] = Tenure(part.host, None, [])
+                tenures.append(latest[part.host])
+            tenure = latest[part.host]
+            tenure.token = tenure.token if part.token is None else part.token
+            for act in part.acts:
+                self._extend(tenure, act)
+        for host, tenure in latest.items():
+            tenure.is_silent = host in self._silent or host in self._down
+        return tenures
 
-    def _begins_tenure(self, latest: Tenure, time: int, token: int | None) -> bool:
-        host, silence_ns = latest.host, self.silence_ns(latest.host)
-        if host in self._beginning or (None not in (token, latest.token) and token != latest.token):
-            return True
-        # Until its pace is known, the first acts of a slow probe look like silences.
-        if time - latest.until <= (silence_ns if host in self._pace_ns else max(silence_ns, self._lease_ns // 2)):
+    def _continues(self, tenure: Tenure, part: checker.Tenure) -> bool:
+        """Rule 1: a candidate that acts as soon as it resumes has hardly won the lease again."""
+        has_asked = part.asked is not None and part.asked.time >= tenure.until
+        if part.lead is not None or has_asked or part.token not in (None, tenure.token):
             return False
-        if host in self._resumed and latest.until < self._resumed[host] and time - self._resumed[host] <= silence_ns:
-            return False
-        rivals = (other for other in self._latest.values() if other.since > latest.since and other.until > latest.until)
-        has_moved = time - latest.until > self._lease_ns or any(not rival.goes_on(time) for rival in rivals)
-        return self._lease.probed or (has_moved and not latest.is_announced)
+        time, resumed = part.acts[0].time, self._resumed[part.host]
+        before = bisect_right(resumed, time + SILENCE_NS)  # the end of a stall may be reported after the act
+        able_since = max(tenure.until, resumed[before - 1]) if before else tenure.until
+        return time - able_since <= self.silence_ns(part.host)
 
-    def _extend(self, tenure: Tenure, span: ActingSpan, act: Act) -> None:
-        spans = tenure.spans
-        span.until = span.since = max(span.since, spans[-1].until)
-        spans.append(span)
-        if act.folded:
-            self._pace_ns[tenure.host] = (span.since - spans[-2].until) // (act.folded + 1)
-            _join(spans, act.folded)
-        # The first acts of a slow candidate look like silences until its pace is known.
-        while len(spans) > 1 and spans[-1].since - spans[-2].until <= self.silence_ns(tenure.host):
-            _join(spans)
-
-
-def _join(spans: list[ActingSpan], between: int = 0) -> None:
-    """Makes one span of the last two, which have this many acts between them."""
-    last = spans.pop()
-    spans[-1].until, spans[-1].last_op = last.until, last.last_op
-    spans[-1].acts += between + last.acts
+    def _extend(self, tenure: Tenure, act: Op) -> None:
+        if not tenure.spans or not (act.value.folded or act.time - tenure.until <= self.silence_ns(tenure.host)):
+            tenure.spans.append(ActingSpan(act.time, act.time, act.index, act.index))
+            return
+        span = tenure.spans[-1]
+        span.until, span.last_op = act.time, act.index
+        span.acts += 1 + act.value.folded

@@ -55,13 +55,22 @@ from onethrone.checker.schema import (
     Role,
     RunOp,
     ServerPhase,
+    Started,
     State,
     Stopped,
+    Want,
 )
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.common.tenures import Tenure, Tenures
 
 VERSIONS_MAX = 4
+_CANDIDATE_OPS: dict[str, type[msgspec.Struct]] = {
+    "act": Act,
+    "lead": Lead,
+    "want": Want,
+    "started": Started,
+    "stopped": Stopped,
+}
 _VERSION = re.compile(r"\w[\w.+~-]{0,39}")
 
 PHASE_NAMES = {"calm": "warm-up", "majority": "majority recovery", "everyone": "full recovery"}
@@ -252,10 +261,9 @@ class LeadershipEnd(NamedTuple):
 
 
 class Acted(NamedTuple):
-    """A candidate did the leader's work.  The tenure is up to date."""
+    """A candidate did the leader's work."""
 
-    tenure: Tenure
-    is_first: bool
+    host: str
 
 
 class FaultStep(NamedTuple):
@@ -459,12 +467,11 @@ class Timeline:
         if op.f == "state":
             evidence = fields.get("evidence")
             return self._enter(_reported(host, op, fields), evidence if isinstance(evidence, dict) else {})
-        if op.f in ("act", "lead", "want"):
-            return self._feed_candidate(host, op, fields)
-        if op.f == "recovered":
+        if op.f in _CANDIDATE_OPS and host in self.candidates and (acted := self._feed_candidate(host, op, fields)):
+            return acted
+        if op.f == "recovered" and host in self.candidates:
             self.tenures.resume(host, op.time)
         if op.f == "started":
-            self.tenures.restart(host)
             return self._enter(Transition(host, op.time, op.index, "starting", "started", op.time_error or 0), {})
         if op.f == "stopped":
             stopped = _typed(fields, Stopped)
@@ -473,16 +480,9 @@ class Timeline:
         return []
 
     def _feed_candidate(self, host: str, op: Op, fields: dict[str, Any]) -> list[Event]:
-        if self.lease is None or host not in self.transitions:
-            return []
-        if op.f != "act":
-            self.tenures.announce(host, _typed(fields, Lead) if op.f == "lead" else None)
-            return []
-        count = len(self.tenures.all)
-        tenure = self.tenures.act(host, op, _typed(fields, Act), fields.get("last") is True)
-        event = Acted(tenure, len(self.tenures.all) > count)
-        self._forget()
-        return [event]
+        typed = msgspec.structs.replace(op, value=_typed(fields, _CANDIDATE_OPS[op.f]))
+        self.tenures.add(typed, fields.get("last") is True)
+        return [Acted(host)] if op.f == "act" else []
 
     def _enter(self, transition: Transition, evidence: dict[str, Any]) -> list[Event]:
         host, previous = transition.host, self._latest.get(transition.host)
@@ -492,7 +492,7 @@ class Timeline:
             # The conversion from a host's clock jitters within its error.
             transition.time = max(transition.time, previous.time)
         self._latest[host] = transition
-        if transition.role == "down":
+        if transition.role == "down" and host in self.candidates:
             self.tenures.stop(host)
         if self.group is None:
             self.group = transition.group
@@ -534,7 +534,6 @@ class Timeline:
             older = bisect_right(transitions, oldest, key=lambda transition: transition.time) - 1
             del transitions[: max(0, older, len(transitions) - WINDOW_TRANSITIONS_MAX)]
         self.leaderships = [span for span in self.leaderships if self.until(span) >= oldest]
-        self.tenures.forget(oldest)
         self.faults = {name: fault for name, fault in self.faults.items() if self.until(fault) >= oldest}
 
     # ---- faults --------------------------------------------------------------------------------------------------
@@ -554,7 +553,7 @@ class Timeline:
             _record_start(fault, op)
         elif value.step == "stop":
             _record_stop(fault, op, value)
-            for host in fault.affected("paused"):
+            for host in set(fault.affected("paused")).intersection(self.candidates):
                 self.tenures.resume(host, op.time)
         else:
             fault.changes += op.type == "ok"

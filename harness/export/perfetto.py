@@ -36,7 +36,7 @@ from onethrone.checker.history import Op, ordered
 from onethrone.checker.results import Violation
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.tenures import ActingSpan, Tenure
-from onethrone.harness.common.timeline import Acted, FaultStep, PhaseStart, Timeline, Transition
+from onethrone.harness.common.timeline import FaultStep, PhaseStart, Timeline, Transition
 from onethrone.harness.replay.messages import Message
 
 RUN, SERVERS, FAULTS, MESSAGES, CLIENTS = 1, 2, 3, 4, 5
@@ -140,8 +140,6 @@ class _Trace:
         self._timeline = Timeline(window_ns=0)
         self._groups: dict[str, dict[str, _Track]] = {}
         """By host and group."""
-        self._acts: dict[str, tuple[int, ActingSpan, Tenure]] = {}
-        """By candidate: the track of its acts, and its latest span."""
         self._tids = itertools.count(_FIRST_TID)
         self._phases = _Track(RUN, _PHASES)
         self._faults: dict[str, _Fault] = {}
@@ -158,8 +156,6 @@ class _Trace:
             match change:
                 case Transition():
                     yield from self._transition(change, op)
-                case Acted(tenure):
-                    yield from self._acted(tenure)
                 case FaultStep():
                     yield from self._fault_step(change, op)
                 case PhaseStart():
@@ -187,16 +183,12 @@ class _Trace:
         slices = ["running"] if runs else _slices(state, self._timeline.words)
         yield from track.show(state.time, slices, {"op": op.index, **(fields or {})})
 
-    def _acted(self, tenure: Tenure) -> Iterator[Event]:
-        host, span = tenure.host, tenure.spans[-1]
-        if host in self._acts:
-            tid, before, _ = self._acts[host]
-            if before.since < span.since:
-                yield _acting(*self._acts[host])
-        else:
+    def _acts(self) -> Iterator[Event]:
+        tenures = self._timeline.tenures
+        for host in dict.fromkeys(tenure.host for tenure in tenures.all):
             tid = next(self._tids)
             yield from _thread(SERVERS, tid, f"{host} acts")
-        self._acts[host] = tid, span, tenure
+            yield from (_acting(tid, span, tenure) for tenure in tenures.of(host) for span in tenure.spans)
 
     def _leave_groups(self, host: str, ns: int) -> Iterator[Event]:
         for track in self._groups.get(host, {}).values():
@@ -208,7 +200,7 @@ class _Trace:
         for host, track in self.servers.items():
             yield from self._leave_groups(host, self.now)
             yield from track.show(self.now, [])
-        yield from itertools.starmap(_acting, self._acts.values())
+        yield from self._acts()
         for fault in self._faults.values():
             yield from fault.end(self.now, 0)
         for process, invocation in self._pending.items():

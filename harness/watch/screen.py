@@ -286,7 +286,9 @@ def _findings(watcher: HistoryWatcher, columns: int) -> list[list[Part]]:
     status, checker = watcher.status, watcher.checker
     violations = checker.violations
     leads = (
-        plural(status.tenures, "tenure") if status.timeline.lease else plural(len(status.epochs), status.words.epoch)
+        plural(status.timeline.tenures.count, "tenure")
+        if status.timeline.lease
+        else plural(len(status.epochs), status.words.epoch)
     )
     counts = f" · {leads} · {plural(status.verified, 'fault')} verified"
     if checker.error:

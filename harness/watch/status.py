@@ -142,11 +142,10 @@ class RunStatus:
         self.clients: dict[str, Counter[str]] = {}
         """For each operation, the number of its ops of each type."""
         self.epochs: set[int] = set()
-        self.tenures = 0
-        """The number of tenures of the candidates for a lease."""
         self.overlaps = 0
         """The number of tenures that went on after a newer one had begun.  Only the verdict says if that is wrong."""
-        self._overlapped: dict[str, Tenure] = {}
+        self._overlapped: dict[str, int] = {}
+        """By candidate: when its latest such tenure began."""
         self.events: deque[LogEntry] = deque(maxlen=LOG_ENTRIES_MAX)
         self.duration_s: float | None = None
         """The length of the schedule, to be set by whoever knows it; 0 if it cannot be read."""
@@ -303,15 +302,9 @@ class RunStatus:
                 self._log(op, "phase", self.phase_text)
             case Transition(host=host, role="down"):
                 self._log(op, "server", f"{host} is down")
-            case Acted(tenure, is_first=False):
-                self._record_overlap(op, tenure)
-            case Acted(tenure):
-                self.tenures += 1
-                self._log(
-                    op,
-                    "leader",
-                    f"{tenure.host} acts" + ("" if tenure.token is None else f" with token {tenure.token}"),
-                )
+            case Acted(host):
+                self.timeline.tenures.forget(self.now - WINDOW_NS)
+                self._record_act(op, self.timeline.tenures.of(host)[-1])
             case LeadershipStart(leadership) if self.timeline.lease:
                 news = (
                     f"leads the store in {self.words.epoch} {leadership.epoch}"
@@ -330,12 +323,16 @@ class RunStatus:
             case FaultStep():
                 self._record_fault(op, event)
 
-    def _record_overlap(self, op: Op, tenure: Tenure) -> None:
+    def _record_act(self, op: Op, tenure: Tenure) -> None:
         """Acts are folded, so an overlap shows only with the old holder's next op."""
+        if tenure.spans[0].op == op.index:
+            token = "" if tenure.token is None else f" with token {tenure.token}"
+            self._log(op, "leader", f"{tenure.host} acts{token}")
+            return
         newer = (other for other in self.timeline.tenures.all if other.host != tenure.host)
         rival = next((other for other in newer if tenure.since < other.since < op.time - SILENCE_NS), None)
-        if rival is not None and self._overlapped.get(tenure.host) is not tenure:
-            self._overlapped[tenure.host] = tenure
+        if rival is not None and self._overlapped.get(tenure.host) != tenure.since:
+            self._overlapped[tenure.host] = tenure.since
             self.overlaps += 1
             self._log(op, "leader", f"{tenure.host} has acted after {rival.host} took over")
 

@@ -54,6 +54,7 @@ def twice(token: int | None = None, again_s: float = 22, **terms: bool) -> Scrip
         (twice(7, again_s=40), 1, 2),
         (twice(again_s=40).pause("n2", 20.1, 39.9), 1, 2),
         (twice(again_s=26).acts("n3", 22, 24), 2, 2),
+        (twice().add(20.5, "n3", "act", {}), 2, 2),
         (Script().acts("n2", 3, 20, 1).acts("n2", 20.2, 30, 2), 2, 2),
     ],
 )
@@ -74,6 +75,16 @@ def test_announced_tenures_are_the_checkers(tmp_path: Path, seed: int) -> None:
     LeaseRun(seed, leads=True, probed=False).history().write(path)
     [exclusion] = [result for result in check(path).results if result.name == "mutual-exclusion"]
     assert len(Timeline.of(read(path)).tenures.all) == exclusion.stats["tenures"]
+
+
+def test_forgotten_tenures_still_count(tmp_path: Path) -> None:
+    script = twice(again_s=40).acts("n3", 25, 35).acts("n3", 70, 80)
+    tenures = timeline_of(script, tmp_path).tenures
+    tenures.forget(30 * 10**9)
+    assert ([(tenure.host, tenure.since // 10**9) for tenure in tenures.all], tenures.count) == (
+        [("n3", 25), ("n2", 40), ("n3", 70)],
+        4,
+    )
 
 
 def test_the_states_of_a_candidate(tmp_path: Path) -> None:
