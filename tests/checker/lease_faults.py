@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from tests.checker.lease_world import SECOND, Event, Host, Steps, Value, World
+from tests.checker.lease_world import SECOND, Host, Steps, Value, World
 
 KINDS = ("cut", "cut", "cut", "refuse", "one-way", "degrade", "pause", "pause", "kill", "stop", "clock", "wipe", "odd")
 TARGETS = ("acting", "acting", "acting", "waiting", "store", "store-leader")
@@ -51,7 +51,8 @@ class Nemesis:
         evidence: Value = {host.name: {"rules": 1} for host in hosts}
         world.report("nemesis", fault.f, start, "invoke")
         yield world.steps(self.rng.randrange(2))
-        fault.apply() if happens else None
+        if happens:
+            fault.apply()
         yield world.steps(1)
         shown = {"evidence": evidence} if outcome == "ok" else {}
         world.report("nemesis", fault.f, start | shown, "ok" if outcome == "unverified" else outcome)
@@ -66,7 +67,8 @@ class Nemesis:
             yield world.steps(self.rng.choice(LENGTHS))
         world.report("nemesis", fault.f, stop, "invoke")
         yield world.steps(1)
-        fault.undo() if happens else None
+        if happens:
+            fault.undo()
         backoff = self.back_off(hosts) if kind == "cut" else {}
         yield world.steps(self.rng.randrange(2))
         world.report("nemesis", fault.f, stop | {"evidence": evidence | backoff}, "ok")
@@ -181,6 +183,6 @@ class Nemesis:
                 delay = world.steps(stands)
                 if not longest:
                     began = world.now
-                    world.events.append(Event(world.now, host.name, "starved", {"late_ns": delay}))
+                    world.report(host.name, "starved", {"late_ns": delay})
                 longest, host.stalled_until = max(longest, delay), world.now + delay
                 yield delay

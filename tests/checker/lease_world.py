@@ -22,7 +22,7 @@ Value = dict[str, Any]
 Steps = Iterator[int]
 SECOND = 10**9
 
-BUGS = ("blocks", "never-stops", "stops-late", "lingers", "steals", "gives-up", "counts-tokens", "repeats-tokens")
+BUGS = ("blocks", "never-stops", "stops-late", "lingers", "steals", "gives-up", "own-tokens", "repeats-tokens")
 """What a candidate may do wrong.
 
 blocks          acts until the store tells it to stop, so a cut keeps it acting
@@ -31,7 +31,7 @@ stops-late      its deadline is after the end of the lease
 lingers         counts its lease in rounds of work, so it does not notice a pause
 steals          takes the lock with the holder's token, after it could not reach the store
 gives-up        competes no more, once it has found the lease taken
-counts-tokens   counts its own tenures, and prints that as its token
+own-tokens      makes up its tokens, which are unique but do not rise
 repeats-tokens  every other tenure has the token of the one before
 """
 
@@ -277,7 +277,6 @@ class Candidate:
     def __init__(self, world: World, host: Host) -> None:
         self.world, self.host, self.setup = world, host, world.setup
         self.bug = world.setup.bug
-        self.tenures = 0
 
     def run(self) -> Steps:
         world = self.world
@@ -308,11 +307,11 @@ class Candidate:
 
     def lead(self) -> Steps:
         world, host = self.world, self.host
-        self.tenures += 1
         tenure = world.holder = next(world.numbers)
         world.expiry = world.now + self.setup.lease_ns
-        token = {"counts-tokens": self.tenures, "repeats-tokens": world.token // 2}.get(self.bug or "", world.token)
-        world.advertise(host) if not world.stores else None
+        token = {"own-tokens": 1000 - tenure, "repeats-tokens": world.token // 2}.get(self.bug or "", world.token)
+        if not world.stores:
+            world.advertise(host)
         patience = self.setup.step_ns * (world.rng.randrange(41, 70) if self.bug == "stops-late" else 28)
         age, last = 0, world.now
         yield world.steps(1)

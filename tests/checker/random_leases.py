@@ -28,10 +28,10 @@ def random_setup(rng: random.Random) -> Setup:
         stores=stores,
         candidates=rng.choice((2, 2, 3, 3, 4)),
         lease_ns=rng.choice((2, 2, 2, 4, 4, 16)) * SECOND,
-        pace=rng.choice((4, 6, 8, 8, 12)),
-        bug=rng.choice((*BUGS, "blocks", "blocks", "gives-up")) if rng.random() < 0.75 else None,
+        pace=rng.choice((4, 5, 8, 8, 10, 12)),
+        bug=rng.choice((*BUGS, "blocks", "blocks", "gives-up", "own-tokens")) if rng.random() < 0.75 else None,
         probed=probed,
-        tokens=bool(stores) and rng.random() < 0.6,
+        tokens=bool(stores) and rng.random() < 0.7,
         leads=not probed and rng.random() < 0.5,
         wants=not probed and rng.random() < 0.5,
         exits=rng.random() < 0.3,
@@ -69,7 +69,7 @@ class LeaseRun:
             "store": "zookeeper" if setup.stores else "none",
             "duration_s": 40 * step_s,
             "takeover_s": round(rng.choice((*[self.safe_takeover_steps] * 4, 10, 20, 30, 40)) * step_s, 3),
-            "grace_s": round(rng.choice((40, 40, 40, 0, 10, 20)) * step_s, 3),
+            "grace_s": round(rng.choice((40, 40, 40, 0, rng.randrange(40), rng.randrange(80))) * step_s, 3),
             "tolerance_s": round(rng.choice((0, 0, 0, rng.randrange(30))) * step_s, 3),
             "strict": rng.random() < 0.2,
             "assumed": rng.random() < 0.25,
@@ -110,7 +110,7 @@ class LeaseRun:
             begin = self.rng.choice((begin + self.rng.randrange(30), end + self.rng.randrange(60)))
             self.world.spawn(self.later(begin, self.rng.choice(KINDS), self.rng.choice(TARGETS), length))
             end = max(end, begin + length + 5)
-        for host in self.rng.sample(list(self.world.hosts.values()), self.rng.choice((0, 0, 0, 1, 2))):
+        for host in self.rng.sample(list(self.world.hosts.values()), self.rng.choice((0, 0, 0, 1, 2, 2))):
             stalls = self.short_stalls(end) if self.rng.random() < 0.5 else self.few_stalls(end)
             self.world.spawn(self.nemesis.starve(host, stalls))
         return end
@@ -120,8 +120,10 @@ class LeaseRun:
         yield from self.nemesis.inject(kind, target, length)
 
     def few_stalls(self, end: int) -> list[tuple[int, int]]:
+        """Of any length.  Short ones may follow, so that the host does not recover."""
         rng = self.rng
-        return [(rng.randrange(1, end), rng.choice((3, 8, *LENGTHS[:8]))) for _ in range(rng.choice((1, 2)))]
+        stalls = [(rng.randrange(1, end), rng.choice((3, 8, *LENGTHS[:8]))) for _ in range(rng.choice((1, 2)))]
+        return stalls if rng.random() < 0.5 else [(stalls[0][0] // 8, 20), *self.short_stalls(end)]
 
     def short_stalls(self, end: int) -> list[tuple[int, int]]:
         """One after another, until the end."""
@@ -235,9 +237,11 @@ def fold(arrivals: Arrivals, lease_ns: int, hosts: list[str]) -> Arrivals:
 
 def random_lease_history(seed: int) -> RandomHistory:
     """A run's history, in which lines may be lost, times may be off by 1 ns or by much, and the end may be missing."""
-    run = LeaseRun(seed)
     rng = random.Random(f"{seed} damage")
+    run = CutRun(seed, bug=rng.choice(("blocks", "stops-late"))) if rng.random() < 0.1 else LeaseRun(seed)
     ops = run.recorded(folded=run.folds)
+    if rng.random() < 0.2:
+        run.terms["tolerance_s"] = some_overlap_ns(ops, rng) / SECOND
     if rng.random() < 0.3:
         ops = [ops[0], *({**op, "time": max(0, op["time"] + rng.choice((-1, 0, 0, 1)))} for op in ops[1:])]
     if rng.random() < 0.25:
@@ -247,6 +251,15 @@ def random_lease_history(seed: int) -> RandomHistory:
         unjudged = rng.choice(("mutual-exclusion", "takeover", "fencing-tokens"))
         ops[0] = {**ops[0], "value": ops[0]["value"] | {"unjudged": [unjudged]}}
     return with_losses(ops, list(run.world.hosts), rng)
+
+
+def some_overlap_ns(ops: list[Value], rng: random.Random) -> int:
+    """The time from one host's first act to another's last, so that an overlap may be exactly as long."""
+    acts = [op for op in ops if op["f"] == "act"]
+    firsts = {op["process"]: op["time"] + op["time_error"] for op in reversed(acts)}
+    lasts = {op["process"]: op["time"] - op["time_error"] - op["value"]["window_ns"] for op in acts}
+    lengths = [lasts[a] - firsts[b] for a in lasts for b in firsts if firsts[a] < firsts[b] < lasts[a]]
+    return int(rng.choice(lengths or [0]))
 
 
 def mutate_line(ops: list[Value], rng: random.Random) -> None:
