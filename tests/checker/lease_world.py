@@ -63,11 +63,6 @@ class Setup:
     def step_ns(self) -> int:
         return self.lease_ns // 40
 
-    @property
-    def marks_tenures(self) -> bool:
-        """Whether the candidates keep the contract: one that leads again has printed LEAD or a token, or has exited."""
-        return self.leads or self.tokens or self.exits
-
 
 @dataclass(frozen=True)
 class Event:

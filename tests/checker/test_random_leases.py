@@ -46,12 +46,17 @@ def test_the_checkers_judge_random_leases_as_the_referee_does(seeds: range) -> N
 
 @tiers(100)
 def test_a_correct_candidate_is_never_accused(seeds: range, tmp_path: Path) -> None:
-    """It checks its lease before each act.  Pauses fall anywhere, also between that check and its line."""
+    """It checks its lease before each act.  Pauses fall anywhere, also between that check and its line.
+
+    Such a pause makes only one line late.  So where nothing else can defeat the lease, even `strict` does not accuse.
+    """
     outcomes = {}
     for seed in seeds:
         run = LeaseRun(seed, bug=None)
         takeover_s = run.safe_takeover_steps * run.setup.step_ns / SECOND
-        run.terms |= {"strict": False, "takeover_s": takeover_s, "grace_s": run.terms["duration_s"]}
+        setup, clocks = run.setup, any(event.f == "clock" for event in run.world.events)
+        strict = bool(setup.stores) and not (setup.probed or setup.volatile or clocks)
+        run.terms |= {"strict": strict, "takeover_s": takeover_s, "grace_s": run.terms["duration_s"]}
         outcomes[seed] = verdicts(run.history(), tmp_path)["verdict"]
     assert [seed for seed in seeds if outcomes[seed] == INVALID] == []
     assert Counter(outcomes.values())[VALID] > len(seeds) // 3
