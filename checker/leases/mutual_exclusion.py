@@ -71,23 +71,22 @@ def _pairs(tenures: Sequence[Tenure]) -> Iterator[Overlap]:
 
 
 class _StalledOverlaps:
-    """Adds up the overlaps that short stalls excuse.  Stalls can break one long overlap into many such."""
+    """Chains the overlaps that short stalls excuse.  Stalls can break one long overlap into many such."""
 
     def __init__(self, lease: LeaseTerms) -> None:
         self._lease = lease
         self._last: dict[tuple[str, ...], tuple[int, int]] = {}
-        """By hosts: when the last one ended, and the sum so far, in ns."""
+        """By hosts: when the present chain began, and when its last overlap ended, in ns."""
 
     def doubt(self, overlap: Overlap, judgment: Judgment) -> Reason | None:
         """Takes the next overlap that is excused.  Returns why it cannot count as a limit, if so."""
         if judgment.excuse != "stalled":
             return judgment.doubt
         lease = self._lease
-        ended, sum_ns = self._last.get(overlap.hosts, (overlap.since, 0))
-        sum_ns = sum_ns if overlap.since - ended <= lease.duration_ns else 0
-        sum_ns += overlap.until - overlap.since - lease.tolerance_ns
-        self._last[overlap.hosts] = (overlap.until, sum_ns)
-        if sum_ns > lease.duration_ns // 2:
+        began, ended = self._last.get(overlap.hosts, (overlap.since, overlap.since))
+        began = began if overlap.since - ended <= lease.duration_ns else overlap.since
+        self._last[overlap.hosts] = (began, overlap.until)
+        if overlap.until - began > lease.tolerance_ns + lease.duration_ns // 2:
             return Reason("starved", "many short stalls may have broken up one long overlap")
         return judgment.doubt
 

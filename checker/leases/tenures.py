@@ -141,7 +141,9 @@ class _Candidate:
         silence_ns = _silence_ns(tenure.acts[-1], act, self._lease)
         if self._lease.probed:
             return not silence_ns
-        return tenure.announced or silence_ns <= self._lease.duration_ns
+        # A store that forgets may issue the same token again, so its token does not show that a tenure goes on.
+        announced = tenure.lead is not None if self._lease.volatile else tenure.announced
+        return announced or silence_ns <= self._lease.duration_ns
 
 
 def _divide(tenure: Tenure, by_end: list[Tenure], positions: dict[int, int], lease: LeaseTerms) -> list[Tenure]:

@@ -355,7 +355,7 @@ def test_a_service_outlives_its_manager(fault: Any, stops_at: float, expected: s
     assert judge(story.finish(90)) == expected
 
 
-@pytest.mark.parametrize(("pieces", "expected"), [(2, "valid stalled"), (5, "unknown: starved")])
+@pytest.mark.parametrize(("pieces", "expected"), [(1, "valid stalled"), (2, "unknown: starved")])
 def test_stalls_that_break_up_an_overlap_do_not_acquit(pieces: int, expected: str, judge: Judge) -> None:
     story = LeaseStory(probed=True)
     story.cut_off("n2", 10, 40)
@@ -365,6 +365,18 @@ def test_stalls_that_break_up_an_overlap_do_not_acquit(pieces: int, expected: st
         story.probes("n2", at, at + 2)
     story.probes("n3", 19, 90)
     assert judge(story.finish(90)) == expected
+
+
+@pytest.mark.parametrize(("volatile", "tenures"), [(True, 3), (False, 2)])
+def test_a_store_that_forgets_may_issue_a_token_again(volatile: bool, tenures: int, tmp_path: Path) -> None:
+    story = LeaseStory(volatile=volatile)
+    story.acts("n2", 1, 17, token=1)
+    story.cut_off("n2", 10, 40)
+    story.acts("n3", 20, 55, token=2)
+    story.kill("n1", 50, 60)
+    story.acts("n2", 62, 90, token=1)
+    exclusion = story.finish(90).check(tmp_path).results[0]
+    assert (exclusion.valid, exclusion.stats["tenures"]) == (volatile, tenures)
 
 
 def test_a_service_outlives_the_end_of_the_run(judge: Judge) -> None:

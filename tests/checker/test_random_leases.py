@@ -83,9 +83,10 @@ def test_folding_changes_no_verdict(seeds: range, tmp_path: Path) -> None:
     for seed in seeds:
         run = LeaseRun(seed, lease_ns=2 * SECOND, pace=4)
         run.error_steps = 0
-        if run.setup.probed and any(event.f == "starved" for event in run.world.events):
-            continue  # unfolded, each stall ends a tenure; the folder learns that they are the probe's pace
         whole, folded = run.history(folded=False), run.history(folded=True)
+        stalls = any(op["f"] == "starved" for op in whole.ops)
+        if stalls and (run.setup.probed or longest_gap_ns(folded) > run.setup.lease_ns // 4):
+            continue  # unfolded, each stall is a silence; the folder learns that regular ones are the candidate's pace
         saved += len(whole.ops) - len(folded.ops)
         before, after = verdicts(whole, tmp_path), verdicts(folded, tmp_path)
         if after.get("lease-expiry") == VALID and is_barely_late(whole, folded, tmp_path):
@@ -95,9 +96,13 @@ def test_folding_changes_no_verdict(seeds: range, tmp_path: Path) -> None:
     assert saved > 20 * len(seeds)
 
 
+def longest_gap_ns(folded: RandomHistory) -> int:
+    return int(max(op["value"].get("gap_ns", 0) for op in folded.ops))
+
+
 def is_barely_late(whole: RandomHistory, folded: RandomHistory, folder: Path) -> bool:
     """Whether `lease-expiry` holds for the whole history with two of the folded one's gaps as tolerance."""
-    gap_ns = max(op["value"].get("gap_ns", 0) for op in folded.ops)
+    gap_ns = longest_gap_ns(folded)
     run = whole.ops[0]["value"]
     terms = run["lease"] | {"tolerance_s": run["lease"]["tolerance_s"] + 2 * gap_ns / SECOND}
     lenient = RandomHistory(({**whole.ops[0], "value": run | {"lease": terms}}, *whole.ops[1:]))

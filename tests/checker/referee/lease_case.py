@@ -159,12 +159,13 @@ class LeaseCase(Case):
 
     def begins_tenure(self, current: Tenure, act: Value) -> bool:
         previous, token = current.acts[-1], fields_of(act).get("token")
+        announced = current.lead is not None if self.terms.get("volatile") else current.announced
         return bool(
             self.between(previous, act, "lead", "want")
             or (not self.probed and self.between(previous, act, "started", "stopped"))
             or (token is not None and current.token not in (None, token))
             or (self.probed and self.silence(previous, act))
-            or (self.silence(previous, act) > self.lease and not current.announced)
+            or (self.silence(previous, act) > self.lease and not announced)
         )
 
     @cached_property

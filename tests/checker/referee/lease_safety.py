@@ -45,14 +45,14 @@ def mutual_exclusion(case: LeaseCase) -> Judgment:
     return judgment
 
 
-def stalled_sum(suspect: Suspect, earlier: list[Suspect]) -> float:
-    """How long this overlap and those just before it are, as far as only short stalls excuse them."""
-    if not suspect.is_stalled():
-        return 0
-    stalled = [other for other in earlier if other.is_stalled()]
-    follows = stalled and suspect.since <= stalled[-1].until + suspect.case.lease
-    before = stalled_sum(stalled[-1], stalled[:-1]) if follows else 0
-    return before + suspect.until - suspect.since - suspect.case.tolerance
+def ends_long_chain(suspect: Suspect, earlier: list[Suspect]) -> bool:
+    """Whether this overlap and those just before it, which only short stalls excuse, span too long a time."""
+    case, since = suspect.case, suspect.since
+    for other in reversed([other for other in earlier if other.is_stalled()]):
+        if since > other.until + case.lease:
+            break
+        since = other.since
+    return suspect.is_stalled() and suspect.until - since > case.tolerance + case.lease // 2
 
 
 def judge_overlap(suspect: Suspect, earlier: list[Suspect], judgment: Judgment) -> None:
@@ -61,7 +61,7 @@ def judge_overlap(suspect: Suspect, earlier: list[Suspect], judgment: Judgment) 
     if case.strict or not suspect.is_excused():
         doubted = not case.strict and (suspect.is_in_doubt() or suspect.depends_on_the_lease())
         judgment.accuse("overlap", suspect.since, withdrawn=doubted or missing or case.after_a_lost_sync(suspect.until))
-    elif missing or suspect.is_only_starved() or stalled_sum(suspect, earlier) > case.lease // 2:
+    elif missing or suspect.is_only_starved() or ends_long_chain(suspect, earlier):
         judgment.unknown = True
     else:
         judgment.limits.append((suspect.since, suspect.until, suspect.excuse()))
