@@ -69,6 +69,7 @@ STAT_LABELS = {
     },
     "mutual-exclusion": {
         "longest_overlap_s": "longest overlap",
+        "slow_pace_s": "usual time between two acts",
         "limits": "overlaps that no lease can prevent",
         "longest_limit_s": "the longest of those",
     },
@@ -187,7 +188,8 @@ def summarize(
     longest = LongestTimes.of(results.values()).sentence
     if has_lease:
         expiry = "" if results["mutual-exclusion"].violations else _describe_expiry(results["lease-expiry"])
-        parts = [_describe_limits(results, limits), expiry, longest]
+        pace = "" if valid is False else _describe_slow_pace(results["mutual-exclusion"])
+        parts = [_describe_limits(results, limits), pace, expiry, longest]
     else:
         parts = [longest, _describe_reads(results["linearizable-reads"], words)]
     parts.append(untested and f"Not tested: {untested}.")
@@ -287,6 +289,13 @@ def _describe_limits(results: Mapping[str, Result], limits: Sequence[Violation])
         f"{describe_overlap(longest.numbers['overlap_s'])} after {EXCUSES[longest.excuse or 'stalled']}"
         f"{f' (one of {count} such overlaps)' if count > 1 else ''}. {advice}"
     )
+
+
+def _describe_slow_pace(result: Result) -> str:
+    """A sentence on what the run could not see, if its acts were far apart; or nothing."""
+    if not (pace_s := result.stats.get("slow_pace_s")):
+        return ""
+    return f"Acts were {pace_s:.1f} s apart, so an overlap of up to {2 * pace_s:.1f} s could go unnoticed."
 
 
 def _describe_expiry(result: Result) -> str:

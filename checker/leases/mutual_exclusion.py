@@ -12,6 +12,7 @@ play no part: in most bugs of this kind, none comes in time.
 
 from __future__ import annotations
 
+import statistics
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
@@ -116,7 +117,15 @@ def judge(record: LeaseRecord, tenures: Sequence[Tenure], excuses: Excuses, find
         "longest_overlap_s": seconds(max((overlap.until - overlap.since for overlap in overlaps), default=0)),
         **({"limits": len(limits_ns), "longest_limit_s": seconds(max(limits_ns))} if limits_ns else {}),
     }
+    if (pace_ns := _usual_window_ns(tenures)) > lease.pace_ns:
+        stats["slow_pace_s"] = seconds(pace_ns)
     return findings.result(stats, "" if record.lead_moved else NEVER_MOVED)
+
+
+def _usual_window_ns(tenures: Sequence[Tenure]) -> int:
+    """How exactly acts are dated.  The first of a tenure does not count, since its window includes the wait."""
+    windows_ns: list[int] = [act.value.window_ns for tenure in tenures for act in tenure.acts[1:]]
+    return statistics.median_low(windows_ns or [0])
 
 
 def _describe(overlap: Overlap, judgment: Judgment, findings: Findings) -> Violation:

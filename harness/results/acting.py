@@ -40,6 +40,13 @@ class Streak(NamedTuple):
     host: str
     since_ns: int
     last_ns: int
+    pace_ns: int
+    """The usual time between two acts of this candidate."""
+
+    @property
+    def silence_ns(self) -> int:
+        """The time without an act that ends it."""
+        return max(SILENCE_MIN_NS, SILENCE_PACES * self.pace_ns)
 
 
 class ActingCandidates:
@@ -70,7 +77,7 @@ class ActingCandidates:
         elif before is not None and before.since_ns == before.last_ns:  # it may be slower than was assumed
             self._gaps_ns[host] = deque([now_ns - before.last_ns], maxlen=GAPS_KEPT)
         since_ns = self.acted[host] = before.since_ns if before is not None and resumes else now_ns
-        self._streaks[host] = Streak(host, since_ns, now_ns)
+        self._streaks[host] = Streak(host, since_ns, now_ns, self._pace_ns(host))
         self.last_act_ns = self._waiting_since_ns[host] = now_ns
         return ([] if resumes else [f"{host} acts"]) + self._news_of_overlap(now_ns)
 
@@ -85,7 +92,7 @@ class ActingCandidates:
 
     def streaks(self, now_ns: int) -> list[Streak]:
         """The streaks that go on, first the one that began last."""
-        alive = [one for one in self._streaks.values() if now_ns - one.last_ns <= self._silence_ns(one.host)]
+        alive = [one for one in self._streaks.values() if now_ns - one.last_ns <= one.silence_ns]
         return sorted(alive, key=lambda streak: -streak.since_ns)
 
     def waiting(self, hosts: Iterable[str], now_ns: int) -> list[str]:
@@ -94,9 +101,9 @@ class ActingCandidates:
         idle = [host for host in hosts if host not in acting]
         return sorted(idle, key=lambda host: self._waiting_since_ns.get(host, 0))
 
-    def _silence_ns(self, host: str) -> float:
+    def _pace_ns(self, host: str) -> int:
         gaps_ns = self._gaps_ns.get(host)
-        return max(SILENCE_MIN_NS, SILENCE_PACES * statistics.median_high(gaps_ns) if gaps_ns else self._lease_ns)
+        return statistics.median_high(gaps_ns) if gaps_ns else self._lease_ns // SILENCE_PACES
 
     def _news_of_overlap(self, now_ns: int) -> list[str]:
         newest, *older = self.streaks(now_ns)

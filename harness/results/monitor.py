@@ -211,13 +211,22 @@ class ClusterMonitor:
             if group is None:  # one of many is no news
                 self._progress.log(f"{host} {self._describe_rise(value)}")
         elif _leads(before) and not _leads(value) and group is None:
-            self._progress.log(f"{host} {_describe_fall(value)}")
+            self._progress.log(f"{host} {self._describe_fall(value)}")
 
     def _describe_rise(self, state: dict[str, Any]) -> str:
         epoch = "" if state.get("epoch") is None else f" {self.epoch_word} {state['epoch']}"
         if not self._candidates:
             return f"leads{epoch}"
         return "serves as the store" if len(self._electors) == 1 else f"leads the store{epoch and ' in' + epoch}"
+
+    def _describe_fall(self, state: dict[str, Any]) -> str:
+        """What the first state after a leadership says about its end."""
+        if state.get("role") == "LEADING":
+            return "no longer shows whether it leads"
+        what = "leading"
+        if self._candidates:
+            what = "serving as the store" if len(self._electors) == 1 else "leading the store"
+        return f"stopped {what}: {state['reason']}" if state.get("reason") else f"stopped {what}"
 
     def view(self, broken: Iterable[str] = ()) -> ClusterView:
         """What the nemesis may know now; `broken` are the servers that stay broken until full recovery."""
@@ -403,13 +412,6 @@ class ClusterMonitor:
         else:
             leader = "a leader that it does not name" if state.get("leader") is None else f"server {state['leader']}"
         return "leads" if state["role"] == "LEADING" else f"follows {leader}"
-
-
-def _describe_fall(state: dict[str, Any]) -> str:
-    """What the first state after a leadership says about its end."""
-    if state.get("role") == "LEADING":
-        return "no longer shows whether it leads"
-    return f"stopped leading: {state['reason']}" if state.get("reason") else "stopped leading"
 
 
 def _follow_one(states: Sequence[dict[str, Any]]) -> bool:

@@ -6,7 +6,8 @@ that has a quorum.  The first rule that applies says how long a wait lasts, coun
 
 1.  The store could serve, and does not: until it does, or its bounds have passed.
 2.  Several candidates act.  Under a fault: for a lease, so that the overlap shows.  Otherwise for 4/3 of the grace,
-    so that it is proved.  The older ones then act for good, and later waits ignore them.
+    so that it is proved.  The older ones then act for good, and later waits ignore them.  Both get two more of the
+    slowest one's rounds, since an act is dated back to the one before it.
 3.  Nobody is eligible: until nobody acts, at most 4/3 of the lease.  That proves `lease-expiry`.
 4.  An eligible candidate acts: for a third of a lease.  If it has sat out a fault of its own or of the store, for up to
     one and a half leases: it may have lost the lease without noticing, and its rival has yet to begin.  A rival
@@ -19,7 +20,7 @@ that has a quorum.  The first rule that applies says how long a wait lasts, coun
 Example: the holder is cut off, the lease is 3 s, and the bound of `takeover` is 6 s.
 
     0 s cut    2 s it stops    4 s a rival acts    5 s  CONVERGED
-    0 s cut    it goes on      4 s a rival acts    7 s  BOUND
+    0 s cut    it goes on      4 s a rival acts    8 s  BOUND
     0 s cut    2 s it stops    nobody acts        11 s  BOUND
 """
 
@@ -189,6 +190,7 @@ class LeaseWatch:
         if not self._run.voters:
             allowed_s = max(allowed_s, self._backoff_until_s - self._step_s + lease.takeover_s)
         needed_s = lease.duration_s if self._faults else PAST_BOUND * allowed_s + MARGIN_S
+        needed_s += 2 * max(streak.pace_ns for streak in streaks) / 1e9
         if now_s - max(self._step_s, newest.since_ns / 1e9) < needed_s + PAST_BOUND * lease.tolerance_s:
             return ""
         if not self._faults:

@@ -60,6 +60,19 @@ def test_a_leader_that_is_cut_off_and_goes_on_is_invalid(tmp_path: Path) -> None
     assert [fault["f"] for fault in overlap.faults] == ["partition"]
 
 
+@pytest.mark.parametrize(("pace_s", "warned"), [(1, False), (3, True)])
+def test_a_valid_run_says_what_slow_acts_could_hide(tmp_path: Path, pace_s: int, warned: bool) -> None:
+    story = LeaseStory()
+    story.cut_off("n2", 10, 40)
+    for host, begin, end in (("n2", 4, 17), ("n3", 20, 90)):
+        for at in range(begin, end, pace_s):
+            story.act(host, at, pace_s)
+    verdict = story.finish(90).check(tmp_path)
+    assert verdict.valid is True
+    assert ("Acts were 3.0 s apart, so an overlap of up to 6.0 s could go unnoticed." in verdict.summary) == warned
+    assert ("unnoticed" in verdict.summary) == warned
+
+
 def test_dead_waiting_candidates_accuse_nobody_and_test_nothing(judge: Judge) -> None:
     story = LeaseStory()
     story.acts("n2", 1, 60)

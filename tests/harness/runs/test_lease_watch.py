@@ -95,7 +95,7 @@ def world(tmp_path: Path) -> Iterator[World]:
     ("old_stops_s", "new_begins_s", "end"),
     [
         (2, 4, ("converged", 5)),
-        (FOREVER, 4, ("bound", 7)),
+        (FOREVER, 4, ("bound", 8)),
         (FOREVER, FOREVER, ("bound", 6)),
         (2, FOREVER, ("bound", 11)),
     ],
@@ -107,6 +107,21 @@ def test_a_cut_is_held_until_it_has_shown_what_it_can(
     world.acts = {"a": (0, old_stops_s), "b": (new_begins_s, FOREVER)}
     world.start("partition", "acting")
     assert world.wait() == end
+
+
+def test_a_cut_is_held_until_a_slow_leader_has_acted_twice_beside_its_rival(world: World) -> None:
+    world.acts = {}
+    old_acts_s = [2.5 * number for number in range(1, 12)]
+    for at_s in old_acts_s[:5]:
+        world.until(at_s)
+        world.monitor.saw_act("a")
+    world.start("partition", "acting")
+    world.acts = {"b": (15.2, FOREVER)}
+    for at_s in old_acts_s[5:8]:  # only the act at 20 s is surely later than the rival's first
+        world.until(at_s)
+        assert not world.watch.outcome()
+        world.monitor.saw_act("a")
+    assert world.wait() == ("bound", 23)
 
 
 @pytest.mark.parametrize(("targets", "end_s"), [("waiting", 2), ("acting", 6), ("store", 6)])
@@ -149,11 +164,11 @@ def test_a_restarted_rival_gets_as_long_as_the_first_act_took(world: World, firs
 def test_an_overlap_for_good_is_waited_out_only_once(world: World) -> None:
     world.acts["b"] = (0, FOREVER)
     world.until(1)
-    assert world.wait() == ("bound", 5)
-    assert world.wait() == ("converged", 5)
-    world.acts["c"] = (5, FOREVER)
-    world.until(6)
-    assert world.wait() == ("bound", 10), "a new one counts"
+    assert world.wait() == ("bound", 6)
+    assert world.wait() == ("converged", 6)
+    world.acts["c"] = (6, FOREVER)
+    world.until(7)
+    assert world.wait() == ("bound", 12), "a new one counts"
 
 
 @pytest.mark.parametrize(("stops_s", "end_s"), [(1, 2), (FOREVER, 5)])
@@ -203,6 +218,11 @@ def test_the_progress_says_who_acts(world: World) -> None:
         "s serves as the store", "a acts", "b acts", "a and b both act", "a exited with code 1", "only b acts",
     ]  # fmt: skip
     assert (world.monitor.acting(), world.monitor.absent()) == (("b",), {"a"})
+
+
+def test_the_progress_does_not_call_the_store_a_leader(world: World) -> None:
+    world.report("s", "state", role="LOOKING")
+    assert world.progress.lines[-1] == "s stopped serving as the store"
 
 
 def test_a_prompt_handover_is_no_overlap(world: World) -> None:
