@@ -6,7 +6,6 @@ They only write a system file, which lives as long as the command.  The command 
 from __future__ import annotations
 
 import functools
-import tempfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -15,7 +14,7 @@ import click
 
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import Duration
-from onethrone.harness.common import toml
+from onethrone.harness.common import files, toml
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.lease import file, from_options, stores
 from onethrone.harness.systems.lease.from_options import CandidateOptions
@@ -119,7 +118,7 @@ def system_for(options: CandidateOptions, named: str) -> str:
     require_both(options)
     ctx = click.get_current_context()
     document = from_options.document(options, Path.cwd())
-    path = Path(ctx.with_resource(tempfile.TemporaryDirectory(prefix="onethrone-")), f"{document['name']}.toml")
+    path = ctx.with_resource(files.temporary_folder()) / f"{document['name']}.toml"
     path.write_bytes(from_options.to_toml(document))
     sent = [*document.get("files", ()), *(entry.get("upload") for entry in document.get("programs", {}).values())]
     if (names := [Path(name).name for name in sent if name]) and not ctx.params.get("quiet"):

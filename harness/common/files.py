@@ -9,9 +9,12 @@ What we write in one piece is there as a whole or not at all (`write_atomically`
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import secrets
+import subprocess
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import IO
@@ -53,6 +56,19 @@ def walk(folder: Path) -> Iterator[Path]:
             yield path
             if not path.is_symlink() and path.is_dir():
                 pending.append(path)
+
+
+@contextlib.contextmanager
+def temporary_folder() -> Iterator[Path]:
+    """A folder that is removed after the block.  If we are killed, a shell that waits for our end removes it."""
+    with tempfile.TemporaryDirectory(prefix="onethrone-") as folder:
+        command = ["/bin/sh", "-c", 'read -r _; rm -rf -- "$1"', "sh", folder]
+        quiet = subprocess.DEVNULL
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=quiet, stderr=quiet, start_new_session=True) as sh:
+            try:
+                yield Path(folder)
+            finally:
+                sh.kill()
 
 
 def temporary_path(path: Path) -> Path:

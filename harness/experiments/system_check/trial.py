@@ -8,7 +8,6 @@ only until the cluster has converged.  The findings come from the history and th
 from __future__ import annotations
 
 import math
-import tempfile
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -20,6 +19,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict
+from onethrone.harness.common.files import temporary_folder
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.failover.rounds import Round
 from onethrone.harness.experiments.system_check.findings import Finding, Level
@@ -45,8 +45,8 @@ def run_trial(plan: Plan, results: Path, progress: Progress) -> RunOutcome:
     """Run the plan's system through the faults.  Raises UsageError as `execute` does."""
     check_default_run(plan)
     time = msgspec.structs.replace(plan.time, start_s=start_limit_s(plan), collect_s=COLLECT_S)
-    with tempfile.TemporaryDirectory(prefix="onethrone-") as folder:
-        file = Path(folder, "schedule.json")
+    with temporary_folder() as folder:
+        file = folder / "schedule.json"
         schedule_for(system_of(plan), host_names(plan)).save(file)
         nemesis = msgspec.structs.replace(plan.nemesis, schedule=str(file))
         return execute(plan.replace(time=time, nemesis=nemesis), results, progress, refuse_logs=False)
