@@ -1,11 +1,12 @@
 """Draws a schedule for candidates that compete for a lease.
 
 The model.  Nothing happens to a lease before it runs out, so these faults come one at a time, their lengths count in
-leases, and a calm follows each.  A *scene* is one or more faults that belong together.  A storm is a series of passes:
+leases, and a calm follows each.  A *scenario* is one or more faults that belong together.  A storm is a series of
+passes:
 
-    the basic scenes, shuffled | as many other faults | the basic scenes again | other faults | ...
+    the basic scenarios, shuffled | as many other faults | the basic scenarios again | other faults | ...
 
-The basic scenes are what every election through a lease has to survive.  The other faults come from the templates of
+The basic scenarios are what every election through a lease has to survive.  The other faults come from the templates of
 every kind (`nemesis.kinds`), and every third has a second one on top of it.
 
 The rules:
@@ -16,9 +17,9 @@ The rules:
 3.  A fault that is meant to depose the holder is held until a rival has taken over, and somewhat longer.
 4.  A candidate that lost its place in the queue shows that only when its turn comes.  So the fault of the waiting
     candidates is followed by two handovers, and by nothing that would restart them.
-5.  An earlier fault may have left a candidate that acts for good, and so no longer competes.  The scene of rule 4 first
-    kills all candidates but the holder, which brings them back into the queue.
-6.  Where a kind is not available, a scene takes the next one that will do, or leaves the fault out.
+5.  An earlier fault may have left a candidate that acts for good, and so no longer competes.  The scenario of rule 4
+    first kills all candidates but the holder, which brings them back into the queue.
+6.  Where a kind is not available, a scenario takes the next one that will do, or leaves the fault out.
 
 Example: the beginning of a schedule for one store and three candidates, with a lease of 4 s.
 
@@ -88,7 +89,7 @@ _NEED_THREE_STORES = ("minority", "majority-without-leader")
 
 
 class _Step(NamedTuple):
-    """A fault of a scene, of the first of `kinds` that is available.  `length` and `calm` count in leases."""
+    """A fault of a scenario, of the first of `kinds` that is available.  `length` and `calm` count in leases."""
 
     kinds: tuple[str, ...]
     target: str
@@ -98,7 +99,7 @@ class _Step(NamedTuple):
 
 
 def default_s(lease_s: float, stores: int = 1) -> float:
-    """The time limit in which the basic scenes fit.  A store of several servers has one more scene."""
+    """The time limit in which the basic scenarios fit.  A store of several servers has one more scenario."""
     return float(math.ceil((DEFAULT + (4 if stores > 1 else 0)) * lease_s + DEFAULT_EXTRA_S))
 
 
@@ -131,7 +132,7 @@ def draw(
         duration_s: The time limit of the whole schedule.
         triggers: The probability that the second fault of a pair waits for one of the `events`.
         events: The events that the system under test reports.
-        limits: The basic scenes choose faults that can keep to them.  `nemesis.limits.within` enforces them.
+        limits: The basic scenarios choose faults that can keep to them.  `nemesis.limits.within` enforces them.
 
     Raises:
         ScheduleError: The time is too short, or none of the kinds can hit these hosts.
@@ -161,13 +162,13 @@ def draw(
     )
 
 
-def _basic_scenes(rng: random.Random, stores: int, waiting: str, first: bool) -> list[list[_Step]]:
-    """The scenes of one pass, in a random order.  Later passes vary what the first keeps to the usual."""
+def _basic_scenarios(rng: random.Random, stores: int, waiting: str, first: bool) -> list[list[_Step]]:
+    """The scenarios of one pass, in a random order.  Later passes vary what the first keeps to the usual."""
     separated = waiting
     separate: tuple[str, ...] = CUT + PAUSE + REFUSE
     if not first:
         separated, separate = rng.choice((WAITING, WAITING, waiting)), rng.choice((CUT, PAUSE, REFUSE)) + separate
-    scenes = [
+    scenarios = [
         [_Step(CUT, ACTING, held=True)],
         [_Step(REFUSE, ACTING, BRIEF)],
         [_Step(REFUSE, ACTING, held=True)],
@@ -181,9 +182,9 @@ def _basic_scenes(rng: random.Random, stores: int, waiting: str, first: bool) ->
         [_Step(rng.choice((KILL, PAUSE)) + KILL + PAUSE + STOP + CUT + REFUSE, STORE)],
     ]
     if stores > 1:
-        scenes.append([_Step(rng.choice((KILL, CUT)) + KILL + CUT + PAUSE + STOP + REFUSE, STORE_LEADER, held=True)])
-    rng.shuffle(scenes)
-    return scenes
+        scenarios.append([_Step(rng.choice((KILL, CUT)) + KILL + CUT + PAUSE + STOP + REFUSE, STORE_LEADER, held=True)])
+    rng.shuffle(scenarios)
+    return scenarios
 
 
 def _other_templates(roles: Roles) -> list[FaultTemplate]:
@@ -212,8 +213,8 @@ class _Drawer:
     def rounds(self, triggers: float, events: Sequence[str]) -> Iterator[Round]:
         """Rounds without end."""
         for number in itertools.count():
-            for scene in _basic_scenes(self._rng, self._roles.stores, self._waiters, first=number == 0):
-                faults = [(self.fault_of(step), step.calm) for step in scene]
+            for scenario in _basic_scenarios(self._rng, self._roles.stores, self._waiters, first=number == 0):
+                faults = [(self.fault_of(step), step.calm) for step in scenario]
                 yield from (self._round([fault], calm) for fault, calm in faults if fault)
             for paired in (False, False, True) * 3:
                 first = self._other()
