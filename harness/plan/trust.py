@@ -351,13 +351,20 @@ def _commands(description: Path, *, is_store: bool = False) -> list[str]:
     harmless = ("patterns", "claims", "says")  # `says` is what 0.2 called the patterns
     shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in harmless}
     named = (sources.find(description, source) for source in sources.names(document))
-    store = None if is_store else store_file(document, description)
     return [
         *(f"{key} = {value}" for key, value in _strings(shown)),
-        *(f"the store: {line}" for line in (_commands(Path(store.name), is_store=True) if store else ())),
+        *(f"the store: {line}" for line in ([] if is_store else _store_commands(document, description))),
         *filter(None, map(_effect_of, programs.of_document(document, description))),
         *(f"{file}:\n{_text(file)}" for file in dict.fromkeys([*named, *_copies(description)])),
     ]
+
+
+def _store_commands(document: dict[str, Any], description: Path) -> list[str]:
+    """A run may name any TOML file of yours as its store, so that is shown only if it lies in a run, too."""
+    store = store_file(document, description)
+    if store and provenance.in_run(description) and not provenance.in_run(Path(os.path.realpath(store.name))):
+        return [f"{store.name}: NOT SHOWN (outside the run); its commands run on the store's hosts"]
+    return _commands(Path(store.name), is_store=True) if store else []
 
 
 def _effect_of(program: Program) -> str:

@@ -146,6 +146,17 @@ def test_the_file_of_a_store_travels_with_a_run_and_is_sealed_with_it(tmp_path: 
         plan_file.load(run / "plan.toml", of_run=True)
 
 
+def test_a_foreign_run_cannot_have_a_file_of_yours_shown_as_its_store(tmp_path: Path) -> None:
+    (tmp_path / "credentials.toml").write_text('token = "hunter2"')
+    (run := tmp_path / "run").mkdir()
+    (run / "history.jsonl").touch()
+    (run / "app.toml").write_text('store = "../credentials.toml"\nstart = "x"')
+    (run / "plan.toml").write_text('system = "app.toml"')
+    with pytest.raises(trust.Untrusted, match=r"credentials\.toml: NOT SHOWN") as refusal:
+        plan_file.load(run / "plan.toml", of_run=True)
+    assert "hunter2" not in refusal.value.message
+
+
 @pytest.mark.parametrize(("store", "reaches"), [("etcd/program=./evil", True), ("etcd@3.5.9/election_ms=500", False)])
 def test_a_dry_run_gives_a_foreign_store_only_numbers(tmp_path: Path, store: str, reaches: bool) -> None:
     plan = plan_of(tmp_path, f'store = "{store}"\nstart = "x"')
