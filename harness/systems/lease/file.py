@@ -201,6 +201,8 @@ def store_problem(text: str) -> str:
         if not os.path.isfile(name):
             return f"there is no file {name}"
         return f"{name} describes candidates, not a store" if registry.is_lease(name) else ""
+    if name == NO_STORE and text != name:
+        return f"{NO_STORE} has no releases and no settings"
     if name in (*stores.names(), *registry.names()):
         return ""
     known = ", ".join(stores.names())

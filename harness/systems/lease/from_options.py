@@ -1,7 +1,8 @@
 """Writes the file that `--store`, `--candidate` and their companions stand for.
 
-Small scripts go under `[files]`, so that a run's folder and its pack carry them.  Builds and folders are uploads, which
-`start` links into the working directory.  The first package of `--pypi` gets the setting `version`, for `bisect`.
+Small scripts go under `[files]`, so that a run's folder and its pack carry them.  Builds, folders and whatever may be
+a secret are uploads, which no pack carries; `start` links them into the working directory.  The first package of
+`--pypi` gets the setting `version`, for `bisect`.
 
 >>> from pathlib import Path
 >>> options = CandidateOptions("etcd", "python3 -m patroni", pypi=("patroni==4.1.5",))
@@ -28,7 +29,7 @@ from onethrone.harness.common.toml import Document
 from onethrone.harness.systems import notation, programs
 from onethrone.harness.systems.interface import Ensemble, Node, Program
 from onethrone.harness.systems.lease import file, stores
-from onethrone.harness.systems.lease.needs import Needs, is_script
+from onethrone.harness.systems.lease.needs import Needs, is_script, may_be_secret
 from onethrone.harness.systems.uploads import IGNORED
 
 Result = TypeVar("Result")
@@ -126,7 +127,8 @@ def _sorted_out(paths: Mapping[str, Path]) -> tuple[dict[str, Path], dict[str, P
     builds: dict[str, Path] = {}
     for name, path in paths.items():
         inside = _small_folder(path) if path.is_dir() else [path] * is_script(path)
-        if inside:
+        is_private = path.parent.name.startswith(".") or any(map(may_be_secret, [path, *inside]))  # ~/.kube/config
+        if inside and not is_private:
             scripts |= {str(PurePosixPath(name, script.relative_to(path))): script for script in inside}
         else:
             builds[name] = path
@@ -139,7 +141,7 @@ def _sorted_out(paths: Mapping[str, Path]) -> tuple[dict[str, Path], dict[str, P
 
 
 def _small_folder(folder: Path) -> list[Path]:
-    """The files of a folder if they are a few scripts.  Otherwise none: a hidden file must not get into a pack."""
+    """The files of a folder if they are a few scripts.  Otherwise none."""
     found = list(itertools.islice(_files_below(folder), SCRIPTS_MAX + 1))
     are_plain = not any(path.is_symlink() or "/." in f"/{path.relative_to(folder)}" for path in found)
     return found if len(found) <= SCRIPTS_MAX and are_plain and all(map(is_script, found)) else []
@@ -173,10 +175,16 @@ def _packages(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], d
     entries: dict[str, dict[str, str]] = {}
     settings: dict[str, str | float] = {}
     for requirement in requirements:
-        package, _, version = (part.strip() for part in requirement.partition("=="))
+        package, equals, version = (part.strip() for part in requirement.partition("=="))
         name = package.partition("[")[0]
-        if not package or any(programs.problems(Program(name, pypi=package, version=version))):
+        if (
+            not package
+            or (equals and not version)
+            or any(programs.problems(Program(name, pypi=package, version=version)))
+        ):
             raise UsageError(f"needs NAME or NAME==VERSION, not {requirement!r}", where="--pypi")
+        if name in entries:
+            raise UsageError(f"{name} is given twice", where="--pypi")
         if not entries:
             settings["version"], version = version, "{version}"
         entries[name] = {"pypi": package} | ({"version": version} if version else {})

@@ -7,8 +7,8 @@ The rules:
 
 1.  A word of the command is sent if it names a file, or a folder by a path.  So are the parts of `--config=a.yaml` and
     `a.jar:lib/*`, and the module after `-m`.  What the hosts have themselves, as below /usr, is not.
-2.  A script brings the files and folders beside it that it mentions, and so on.  Hidden ones stay here: they often hold
-    secrets.  JavaScript also brings `node_modules` and `package.json`.
+2.  A script brings the files and folders beside it that it mentions, and so on.  What `may_be_secret` stays
+    here.  JavaScript also brings `node_modules` and `package.json`.
 3.  A command that only you have, such as ~/go/bin/tool, is sent as well.
 
 >>> needs = Needs(Path("/nowhere"))
@@ -40,6 +40,24 @@ _SEPARATORS = re.compile(r"[=:,;<>|&()]")
 _JAVASCRIPT = (".js", ".mjs", ".cjs", ".ts", ".mts")
 _BESIDE_JAVASCRIPT = ("node_modules", "package.json")
 _BEFORE_A_FOLDER = ("-cp", "-classpath", "--class-path", "-I", "-C", "cd")
+_SECRET_NAME = re.compile(
+    r"^\.|^id_[a-z]+\d*$|\.(env|key|pem|p12|pfx|jks|keystore|keytab|tfvars|tfstate)$"
+    r"|secret|credential|passw(or)?d|token|api.?key|kubeconfig",
+    re.IGNORECASE,
+)
+_SOURCE_CODE = (".py", ".rb", ".sh", ".pl", ".php", ".lua", ".java", ".class", ".jar", *_JAVASCRIPT)
+_PRIVATE_KEY = re.compile(r"^-----BEGIN [A-Z ]*PRIVATE KEY|\"private_key\" *:|client-key-data *:", re.MULTILINE)
+
+
+def may_be_secret(path: Path) -> bool:
+    """A guess, from its name and from a private key in it.
+
+    >>> [may_be_secret(Path(name)) for name in (".env", "prod.env", "secrets", "token.txt", "tokens.py", "app.yaml")]
+    [True, True, True, True, False, False]
+    """
+    if path.suffix in _SOURCE_CODE:
+        return path.name.startswith(".")
+    return bool(_SECRET_NAME.search(path.name) or _PRIVATE_KEY.search(_text(path)))
 
 
 def is_script(path: Path) -> bool:
@@ -80,7 +98,7 @@ class Needs:
 
     def add_path(self, text: str) -> None:
         """Add a file or a folder that the user names.  Raises UsageError."""
-        if not os.path.exists(self._resolve(text)):
+        if not (os.path.isfile(self._resolve(text)) or os.path.isdir(self._resolve(text))):
             raise UsageError(f"there is no file or folder {text}")
         self._add_named(text)
 
@@ -106,7 +124,7 @@ class Needs:
             own = shutil.which(word)
             return self._add_program(own) if own and self._is_local(own) and not word.startswith("python") else word
         path = self._resolve(word)
-        if re.fullmatch(r"python[\d.]*", path.name) and os.path.isfile(path.parents[1] / "pyvenv.cfg"):
+        if re.fullmatch(r"python[\d.]*", path.name) and os.path.isfile(path.parent.parent / "pyvenv.cfg"):
             remedy = "Write python3 instead, and name the packages that the candidate imports with --pypi."
             raise UsageError(f"{word} belongs to a virtual environment, which works only here", remedy=remedy)
         if not word.startswith("/") and not os.path.isfile(path):
@@ -130,6 +148,9 @@ class Needs:
     def _add_named(self, text: str) -> str:
         """Add a path, and what it brings.  Returns what to write in its place."""
         path = self._resolve(text)
+        if Path(os.path.realpath(os.path.expanduser("~"))).is_relative_to(os.path.realpath(path)):
+            remedy = "Move the candidate's files into a folder of their own."
+            raise UsageError(f"{text} would send your whole home directory to the hosts", remedy=remedy)
         is_inside = path.is_relative_to(self._folder)
         name = str(path.relative_to(self._folder)) if is_inside else path.name
         if self.paths.get(name, path) != path:
@@ -144,7 +165,8 @@ class Needs:
             name = str(path.relative_to(root))
             if name not in self.paths and (path == named or len(self.paths) < PATHS_MAX):
                 self.paths[name] = path
-                pending += [*_mentioned(path, root), *_for_javascript(path, root)]
+                pending += [other for other in _mentioned(path, root) if not may_be_secret(other)]
+                pending += _for_javascript(path, root)
 
 
 def _mentioned(script: Path, root: Path) -> Iterator[Path]:
@@ -153,7 +175,7 @@ def _mentioned(script: Path, root: Path) -> Iterator[Path]:
     for folder in dict.fromkeys([script.parent, root]) if text else ():
         with contextlib.suppress(OSError):
             for path in sorted(folder.iterdir()):
-                if not path.name.startswith(".") and path.stem in text and _is_mentioned(path, script.suffix, text):
+                if path.stem in text and _is_mentioned(path, script.suffix, text):
                     yield path
 
 

@@ -100,8 +100,6 @@ class LeaseSystem:
             )
         of_store = Ensemble({node.host: node for node in nodes[:count]}, found_names=ensemble.found_names)
         self.store = stores.create(file.store, of_store)
-        if self.store.system and self.store.system.profile().many_leaders:
-            raise UsageError(f"{self.store.name} cannot be a store, because it has many leaders")
         self._nodes = {node.host: node for node in nodes[count:]}
         self._lease_s = file.lease.duration_s or self.store.default_lease_s
         self._candidates = {

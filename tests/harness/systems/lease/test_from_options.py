@@ -12,7 +12,7 @@ from onethrone.harness.systems.lease.from_options import CandidateOptions, docum
 from tests.support.outputs import command
 
 PROJECT = {
-    "app.py": "import os, helper\nfrom pkg.lock import x\nopen('conf.yaml'); open('.env')  # run the data",
+    "app.py": "import os, helper\nfrom pkg.lock import x\nopen('conf.yaml', '.env', 'a.env', 'sa.json')  # the data",
     "helper.py": "import deep",
     "deep.py": "",
     "unrelated.py": "",
@@ -21,6 +21,9 @@ PROJECT = {
     "secret/.key": "",
     "conf.yaml": "",
     ".env": "SECRET=1",
+    "a.env": "SECRET=1",
+    "sa.json": '{"private_key": "x"}',
+    "config/kubeconfig": "",
     "web/app.js": "require('./util')",
     "web/util.js": "",
     "package.json": "{}",
@@ -51,6 +54,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("./bin/operator data --config=conf.yaml --url http://x/lib", {"conf.yaml"}, {"bin/operator"}),
         ("java -cp x.jar:lib/* Main /etc/passwd /tmp", set(), {"x.jar", "lib"}),
         ("cat ./data ./secret", {"data/big.txt"}, {"secret"}),
+        ("cat .env sa.json ./config", set(), {".env", "sa.json", "config"}),
         ("node . web/app.js", set(), {"."}),
     ],
 )
@@ -111,6 +115,11 @@ def test_a_run_without_hosts_gets_three_candidates(project: Path, capsys: pytest
         ("run --store none --candidate ./missing", "--candidate: there is no file ./missing"),
         ("run --store none --candidate x --upload missing", "--upload: there is no file or folder missing"),
         ("run --store none --candidate x --pypi a>=1", "--pypi: needs NAME or NAME==VERSION"),
+        ("run --store none --candidate x --pypi a==", "--pypi: needs NAME or NAME==VERSION"),
+        ("run --store none --candidate x --pypi a==1 --pypi a==2", "--pypi: a is given twice"),
+        ("run --store none --candidate x --upload /dev/zero", "--upload: there is no file or folder"),
+        ("run --store none --candidate /python3 --upload ~", "--upload: ~ would send your whole home directory"),
+        ("run --store none@1 --candidate x", "--store: none has no releases"),
         ("run --store none --candidate x --stores 3", "--stores: has no effect"),
         ("run --store none --candidate 'x", "is not a shell command"),
     ],
