@@ -1,4 +1,4 @@
-"""Gives the scheduler work: one node, and a new pod every second.  It runs beside each candidate."""
+"""Gives the scheduler work: one node, and two new pods a second.  It runs beside each candidate."""
 
 import contextlib
 import http.client
@@ -32,5 +32,5 @@ send("POST", "nodes", NODE)
 send("POST", f"{NAMESPACE}/serviceaccounts", {"metadata": {"name": "default"}})
 while True:
     send("POST", f"{NAMESPACE}/pods", POD)
-    time.sleep(1)
+    time.sleep(0.5)
     send("DELETE", f"{NAMESPACE}/pods/{NAME}", {"gracePeriodSeconds": 0})
