@@ -71,6 +71,8 @@ KINDS: dict[str, Callable[[], Path]] = {
     "many groups": partial(unpack, "many-groups"),
     "TOML system": partial(unpack, "toml-system"),
     "TOML system, untrusted": partial(unpack, "toml-system"),
+    "lease": partial(unpack, "lease"),
+    "lease, untrusted": partial(unpack, "lease"),
     "attached": attached,
     "attached, untrusted": attached,
     "interrupted": partial(unpack, "interrupted"),

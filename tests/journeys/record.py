@@ -142,6 +142,11 @@ def toml_system() -> None:
     _run("--system usurper.toml --kinds kill --seed 1 --time-limit 20", 1)
 
 
+def lease() -> None:
+    shutil.copy(HERE.parents[1] / "examples/leases/etcdctl.toml", ".")
+    _onethrone("run --system etcdctl.toml --set lease_s=3 --kinds partition,stop --seed 1 --time-limit 30", 1)
+
+
 def attached() -> None:
     shutil.copy(USURPER, ".")
     with usurpers(Path.cwd()):
@@ -178,6 +183,7 @@ RECORDINGS = {
         real_system,
         many_groups,
         toml_system,
+        lease,
         attached,
         campaign,
         campaign_without_plan,
