@@ -11,9 +11,14 @@ import pytest
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import lease_coverage
+from onethrone.harness.campaign import lease_coverage, terminal
 from onethrone.harness.campaign import plan as plans
+from onethrone.harness.campaign import report as campaign_report
+from onethrone.harness.campaign.journal import CampaignJournal, Job
+from onethrone.harness.campaign.markdown import of_campaign
 from onethrone.harness.campaign.outcome import Limited
+from onethrone.harness.campaign.totals import RunCounts, read_totals
+from onethrone.harness.campaign.verdict import decide
 from onethrone.harness.cli.failover import _new_plan, _with_defaults
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.experiments.bisect.bisection import outcome_of
@@ -29,6 +34,7 @@ from onethrone.harness.report.next_steps import known_finding, next_steps
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.checker.story import Story, cut
+from tests.journeys.command import onethrone
 from tests.support.failover_results import measured
 
 LEASE = LeaseTerms("zookeeper", duration_s=4, takeover_s=10, grace_s=4)
@@ -253,3 +259,45 @@ def test_failover_measures_candidates_with_their_own_hosts_and_faults(candidates
     assert all(fault.until and (fault.for_s or 0) > schedule.lease_time_s for fault in schedule.faults)
     with pytest.raises(UsageError, match="--faults: from-store needs a store"):
         measurement.check(plan._replace(faults=("from-store",)), None)
+
+
+def test_limits_are_in_every_output_of_a_campaign_and_fail_none(tmp_path: Path) -> None:
+    plan = plans.CampaignPlan(
+        hosts=plans.HostsSection(("lab:4",)),
+        simulator=plans.SimulatorSection(processes=0),
+        targets=(plans.Target("job", system="etcd", on=("hosts",), servers=(4,)),),
+    )
+    (tmp_path / plans.PLAN).write_text(plan.to_toml())
+    runs = RunCounts(valid=1, checked={"mutual-exclusion": 1}, limited=Limited(1, 2.5, "runs/h00001"))
+    journal = CampaignJournal(tmp_path)
+    journal.write("session", pid=1, length_s=60)
+    journal.write("plan", job=msgspec.to_builtins(Job("h00001", "hosts", "lab:4", "job", 4, "all", 7, 1, "etcd")))
+    journal.write("count", id="h00001", runs=msgspec.to_builtins(runs))
+    campaign_report.write(tmp_path)
+    totals = read_totals(tmp_path)
+    page, junit = ((tmp_path / name).read_text() for name in ("report.html", "junit.xml"))
+    for text in (page, of_campaign(tmp_path), terminal.result(tmp_path, totals, decide(plan, totals))):
+        assert "two candidates acted at once for up to 2.5 s" in text
+        assert "Lost writes" not in text
+    assert "<system-out>In 1 run, two candidates" in junit
+    assert "<failure" not in junit
+    assert decide(plan, totals).valid is True
+
+
+@pytest.mark.lab
+@pytest.mark.slow
+def test_bisect_skips_a_release_with_which_no_candidate_acts(tmp_path: Path) -> None:
+    """Release 1 acts on every host, release 2 cannot start, and release 3 acts on one."""
+    (tmp_path / "toy.toml").write_text(
+        'store = "none"\n'
+        "start = '''\n"
+        'test {release} = 2 && echo "No module named toy" && exit 1\n'
+        "while sleep 0.2; do if test {release} = 1 -o {index} = 0; then echo ACT; fi; done'''\n"
+        "[settings]\nrelease = 1\n[lease]\nduration_s = 2\n"
+    )
+    Schedule(1, 3, 3.0, 1.0, 2.0, 2.5, (Fault("f1", "pause", 1.0, 0.3, "waiting"),)).save(tmp_path / "schedule.json")
+    options = ("--system", tmp_path / "toy.toml", "--hosts", "lab:3", "--promise", "mutual-exclusion", "--runs", 1)
+    releases = ("--versions", "1,2,3", "--install", "echo release={version}", "--results", tmp_path, "--json")
+    result = onethrone("bisect", tmp_path / "schedule.json", *options, *releases).expect(2).json
+    assert [release["state"] for release in result["releases"]] == ["bad", "unknown", "good"]
+    assert result["releases"][1]["skipped"].endswith("it last printed: No module named toy")
