@@ -285,7 +285,7 @@ def test_limits_are_in_every_output_of_a_campaign_and_fail_none(tmp_path: Path) 
 
 
 @pytest.mark.lab
-@pytest.mark.slow
+@pytest.mark.leases
 def test_bisect_skips_a_release_with_which_no_candidate_acts(tmp_path: Path) -> None:
     """Release 1 acts on every host, release 2 cannot start, and release 3 acts on one."""
     (tmp_path / "toy.toml").write_text(
