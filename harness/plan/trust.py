@@ -109,9 +109,10 @@ class UnsafeValue(NamedTuple):
 
     @property
     def reaches_plug_in(self) -> bool:
-        """Whether even making the system under test might execute it."""
+        """Whether even making the system under test might execute it, or read a file of yours."""
         if self.is_description:
-            return _configures_plug_in(Path(notation.file_in(self.value)))
+            description = Path(notation.file_in(self.value))
+            return _configures_plug_in(description) or _names_your_files(description)
         return self.is_system or _matches(self.key, ("system.*", "ensemble.*"))
 
 
@@ -261,6 +262,24 @@ def _configures_plug_in(description: Path) -> bool:
     return bool(store) and not notation.is_file(notation.name_in(store)) and not _is_data(UnsafeValue("system", store))
 
 
+def _names_your_files(description: Path, *, is_store: bool = False) -> bool:
+    """Whether a file in a run, or that of its store, names a file to read that lies outside any run."""
+    try:
+        document = toml.read(description, noun="system file")
+    except UsageError:
+        return False
+    store = None if is_store else store_file(document, description)
+    stores = [Path(store.name)] if store else []
+    named = [*stores, *(sources.find(description, source) for source in sources.names(document))]
+    if provenance.in_run(description) and not all(map(_is_in_run, named)):
+        return True
+    return any(_names_your_files(file, is_store=True) for file in stores)
+
+
+def _is_in_run(path: Path) -> bool:
+    return provenance.in_run(Path(os.path.realpath(path)))
+
+
 def _is_data(text: UnsafeValue) -> bool:
     pattern = next((pattern for key, pattern in _DATA.items() if fnmatchcase(text.key, key)), None)
     return pattern is not None and re.fullmatch(pattern, text.value, re.ASCII) is not None
@@ -362,7 +381,7 @@ def _commands(description: Path, *, is_store: bool = False) -> list[str]:
 def _store_commands(document: dict[str, Any], description: Path) -> list[str]:
     """A run may name any TOML file of yours as its store, so that is shown only if it lies in a run, too."""
     store = store_file(document, description)
-    if store and provenance.in_run(description) and not provenance.in_run(Path(os.path.realpath(store.name))):
+    if store and provenance.in_run(description) and not _is_in_run(Path(store.name)):
         return [f"{store.name}: NOT SHOWN (outside the run); its commands run on the store's hosts"]
     return _commands(Path(store.name), is_store=True) if store else []
 
@@ -376,7 +395,7 @@ def _effect_of(program: Program) -> str:
 
 def _text(file: Path) -> str:
     """The content of a file, unless it lies outside any run: then it may be a secret of yours, or never end."""
-    content = _content(file) if provenance.in_run(Path(os.path.realpath(file))) else b""
+    content = _content(file) if _is_in_run(file) else b""
     if not content or b"\0" in content:
         return "NOT SHOWN (outside the run, empty, unreadable, too large, or not text); it is sent to each host"
     return content.decode(errors="replace")

@@ -155,6 +155,7 @@ def test_a_foreign_run_cannot_have_a_file_of_yours_shown_as_its_store(tmp_path: 
     with pytest.raises(trust.Untrusted, match=r"credentials\.toml: NOT SHOWN") as refusal:
         plan_file.load(run / "plan.toml", of_run=True)
     assert "hunter2" not in refusal.value.message
+    assert [item.reaches_plug_in for item in refusal.value.unsafe] == [True]  # so a dry run does not load it
 
 
 @pytest.mark.parametrize(("store", "reaches"), [("etcd/program=./evil", True), ("etcd@3.5.9/election_ms=500", False)])
