@@ -343,7 +343,8 @@ class Timeline:
     @property
     def version(self) -> str:
         """The release under test, from the run's settings or else from its servers; empty if neither names one."""
-        return self._stated_version or "/".join(sorted(self._logged_versions))
+        logged = () if self.lease else self._logged_versions  # a store is not under test
+        return self._stated_version or "/".join(sorted(logged))
 
     @property
     def lease(self) -> LeaseTerms | None:

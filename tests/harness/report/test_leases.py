@@ -87,6 +87,10 @@ def test_forgotten_tenures_still_count(tmp_path: Path) -> None:
     )
 
 
+def test_the_release_of_the_store_is_not_the_candidates(tmp_path: Path) -> None:
+    assert timeline_of(Script().add(1.5, "n1", "started", {"version": "3.8.0"}), tmp_path).version == ""
+
+
 def test_the_states_of_a_candidate(tmp_path: Path) -> None:
     states = timeline_of(scripts.limit().kill("n2", 70, 75), tmp_path).candidate_states("n2")
     long_states = [(round(state.time / 1e9), state.doing) for state in states if state.doing != "waiting"]
