@@ -125,8 +125,8 @@ class Obstacles:
         self._timeline = timeline
         self._faults = faults or FaultIndex(timeline)
         self._stores = timeline.voters
-        self.lease_ns = round(timeline.lease.duration_s * 1e9) if timeline.lease else 0
-        self._takeover_ns = round(timeline.lease.takeover_s * 1e9) if timeline.lease else 0
+        self.lease_ns = timeline.lease.duration_ns if timeline.lease else 0
+        self._takeover_ns = timeline.lease.takeover_ns if timeline.lease else 0
 
     def of(self, host: str, since: int, until: int) -> list[Obstacle]:
         """A candidate's obstacles at some time from `since` to `until`, by their start."""

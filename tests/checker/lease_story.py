@@ -23,6 +23,17 @@ STEP_S = 0.2
 """Seconds between two acts."""
 
 
+def recorded_acts(begin: float, end: float) -> list[tuple[float, dict[str, Any]]]:
+    """The times of the steady acts that a host records, each with the fields that count those left out."""
+    last = round((end - begin) / STEP_S)
+    steps = sorted({0, *(step for step in (1, 2, *range(0, last, 150), last) if 0 < step <= last)})
+    folded = [step - previous - 1 for previous, step in pairwise([-1, *steps])]
+    return [
+        (begin + step * STEP_S, {"folded": count, "gap_ns": round(STEP_S * 1e9)} if count else {})
+        for step, count in zip(steps, folded, strict=True)
+    ]
+
+
 class LeaseStory(Story):
     """Keywords other than these replace terms of the lease."""
 
@@ -60,11 +71,8 @@ class LeaseStory(Story):
         if lead:
             self.add(host, "info", "lead", {"token": token}, at=begin - 0.01)
         self.act(host, begin, 0.01 if lead else begin - self._last_line.get(host, 0.1), token=token)
-        last = round((end - begin) / STEP_S)
-        recorded = sorted({step for step in (0, 1, 2, *range(0, last, 150), last) if step <= last})
-        for previous, step in pairwise(recorded):
-            folded = {"folded": step - previous - 1, "gap_ns": round(STEP_S * 1e9)} if step > previous + 1 else {}
-            self.act(host, begin + step * STEP_S, token=token, **folded)
+        for at, folded in recorded_acts(begin, end)[1:]:
+            self.act(host, at, token=token, **folded)
 
     def probes(self, host: str, begin: float, end: float, token: int | None = None) -> None:
         """As `acts`, but seen by a probe, whose window is always short."""

@@ -10,8 +10,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Self
 
+from tests.checker.lease_story import STEP_S, recorded_acts
+
 CANDIDATES = ("n2", "n3", "n4")
-PACE_S = 0.2
 
 
 class Script:
@@ -52,12 +53,10 @@ class Script:
 
     def acts(self, host: str, since_s: float, until_s: float | None = None, token: int | None = None) -> Self:
         """Five acts a second, folded as a host folds them; by default to the end."""
-        count = round(((until_s or self.end_s) - since_s) / PACE_S)
-        recorded, pace_ns = sorted({*range(min(3, count)), *range(0, count, 150), count}), round(PACE_S * 1e9)
-        for before, number in zip([-1, *recorded], recorded, strict=False):
-            folded = {"folded": number - before - 1, "gap_ns": pace_ns} if number > before + 1 else {}
-            last = {"last": True} if number == count and until_s else {}
-            self.add(since_s + number * PACE_S, host, "act", {"window_ns": pace_ns, "token": token, **folded, **last})
+        recorded = recorded_acts(since_s, until_s or self.end_s)
+        for at_s, folded in recorded:
+            last = {"last": True} if until_s and at_s == recorded[-1][0] else {}
+            self.add(at_s, host, "act", {"window_ns": round(STEP_S * 1e9), "token": token, **folded, **last})
         return self
 
     def fault(self, kind: str, hosts: list[str], since_s: float, until_s: float, effect: dict[str, Any]) -> Self:

@@ -99,6 +99,6 @@ class _LeaseRounds:
         if first_ns is not None and first_ns < start_ns:
             return "contested"
         gaps = [(max(since, start_ns), until) for since, until in self._timeline.tenures.gaps(end_ns)]
-        if any(until - since > run.lease.takeover_s * 1e9 for since, until in gaps):
+        if any(until - since > run.lease.takeover_ns for since, until in gaps):
             return "no leader"
         return "unknown" if first_ns is None and gaps and gaps[-1][1] == end_ns else "led"

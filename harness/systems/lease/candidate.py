@@ -100,10 +100,6 @@ class Candidate:
     def log_parser(self) -> acts.CandidateLogParser:
         return acts.CandidateLogParser(self.spec.patterns.get("error", ()), probed=bool(self.spec.probe))
 
-    def unsupported_faults(self) -> Mapping[str, str]:
-        """None.  Whether its clock can be skewed shows only once it runs (`clocks_on_host`)."""
-        return {}
-
 
 def _text(content: str | bytes) -> str:
     """Bytes that are not UTF-8 are escaped, so that JSON can carry them."""

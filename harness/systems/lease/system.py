@@ -256,8 +256,9 @@ class LeaseSystem:
         return status_of(self.store_on(host), host, connect, deadline_s)
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
+        """Whether a candidate's clock can be skewed shows only once it runs (`clocks_on_host`)."""
         store = self.store_on(host)
-        return store.unsupported_faults(host) if store else self._candidates[host].unsupported_faults()
+        return store.unsupported_faults(host) if store else {}
 
     def lifecycle(self) -> LeaseSystem:
         if self.store.system:
