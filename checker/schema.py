@@ -103,6 +103,8 @@ class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether acts come from a probe.  What a probe sees may outlive the candidate's process."""
     volatile: bool = False
     """Whether the store forgets its locks when one of its servers restarts."""
+    takeover_stated: bool = False
+    """Whether the user stated `takeover_s`, so that it holds even if `duration_s` is assumed."""
 
     @property
     def duration_ns(self) -> int:

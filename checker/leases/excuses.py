@@ -4,7 +4,7 @@ No lease can stop a paused process from acting once more, or survive a store tha
 as an overlap, is compared with the times that such causes cover.  The rules:
 
 1.  A pause that is long enough to cost the lease covers itself, and one grace after it.  More pauses earn no more.
-2.  A bent clock, a store that loses data, and a dead manager of a probed service cover themselves and a tail.
+2.  A bent clock, a store that loses data, and a dead manager of a service that acts cover themselves and a tail.
 3.  Short stalls cover nothing, but allow for their own length, and for half a lease at most.
 4.  A cut, a refusal or a restart of the store excuses nothing.
 
@@ -23,6 +23,7 @@ from typing import NamedTuple
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.leases.record import BACKOFF_MAX_NS, LeaseRecord
 from onethrone.checker.leases.spans import Span, Spans
+from onethrone.checker.leases.tenures import Tenure, earliest
 from onethrone.checker.results import Reason, seconds
 
 EXCUSES = {
@@ -65,10 +66,11 @@ def assumed_lease(record: LeaseRecord) -> Reason:
 
 
 class Excuses:
-    """Judges suspect times of the run in `record`."""
+    """Judges suspect times of the run in `record`, which has these tenures."""
 
-    def __init__(self, record: LeaseRecord) -> None:
+    def __init__(self, record: LeaseRecord, tenures: Sequence[Tenure]) -> None:
         self._record = record
+        self._tenures = tenures
         self._lease = lease = record.lease
         self._tail_ns = max(lease.duration_ns, lease.grace_ns)
         self._stalls = {host: self._stalls_of(host) for host in record.candidates}
@@ -147,7 +149,7 @@ class Excuses:
 
     def _other_excuses(self, hosts: tuple[str, ...]) -> dict[str, Spans]:
         record, lease = self._record, self._lease
-        downs = [span for host in hosts for span in record.spans("down", host)] if lease.probed else []
+        downs = [span for host in hosts for span in self._downs_in_office(host)] if lease.probed else []
         if lease.probed and record.ended is not None:  # the run itself stops the managers
             downs.append((record.ended, FOREVER))
         apart = [(since, until + min(until - since, BACKOFF_MAX_NS)) for since, until in record.spans("apart", *hosts)]
@@ -157,6 +159,12 @@ class Excuses:
             "store-lost-data": Spans(record.spans("data-loss")).extended(self._tail_ns),
             "no-store": Spans(apart).extended(lease.takeover_ns),
         }
+
+    def _downs_in_office(self, host: str) -> list[Span]:
+        """The times in which a host was down and may have held the lease.  Nothing outlives a waiting candidate."""
+        own = (tenure.acts for tenure in self._tenures if tenure.host == host)
+        held = Spans((earliest(acts[0]), acts[-1].latest + self._lease.duration_ns) for acts in own)
+        return [span for span in self._record.spans("down", host) if held.touching(*span)]
 
     def _doubt_about_accusing(self, hosts: Sequence[str], since: int, until: int, allowance_ns: int) -> Reason | None:
         if self._unknown.touching(since - self._tail_ns, until):

@@ -6,7 +6,8 @@ distributed locking", 2016).  That works only if two rules hold:
 1.  No two candidates have the same token.  One candidate may have a token twice: it may get its own lease back.
 2.  A candidate that asks for the lease after a token was used gets a greater one.
 
-A late act with an old token breaks neither rule.  It is what tokens are for, so such acts are only counted.
+A late act with an old token breaks neither rule.  It is what tokens are for, so such acts are only counted.  But if a
+whole, long tenure is late, and we do not know when it asked, we cannot tell whether rule 2 held.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from itertools import accumulate, pairwise
 from onethrone.checker.leases.findings import Findings
 from onethrone.checker.leases.record import LeaseRecord
 from onethrone.checker.leases.tenures import Tenure, earliest
-from onethrone.checker.results import Reason, Result, Violation, not_reported
+from onethrone.checker.results import Reason, Result, Violation, not_reported, seconds
 
 NAME = "fencing-tokens"
 
@@ -57,7 +58,7 @@ def judge(record: LeaseRecord, all_tenures: Sequence[Tenure], findings: Findings
     if not tenures:
         return not_reported(NAME, "no candidate printed a token")
     fence, losses = _Fence(tenures), record.spans("data-loss")
-    for violation in _violations(tenures, fence, findings):
+    for violation in _violations(tenures, fence, findings, max(record.lease.duration_ns, record.lease.grace_ns)):
         after_loss = losses and losses[0][0] <= violation.time and not record.lease.strict
         findings.accuse(violation, DATA_LOST if after_loss else None)
     stats = {"tokens": len(set(map(_token, tenures))), "fenced_acts": sum(map(fence.refused_acts, tenures))}
@@ -65,7 +66,7 @@ def judge(record: LeaseRecord, all_tenures: Sequence[Tenure], findings: Findings
     return findings.result(stats, "" if tested else "only one candidate acted with a token")
 
 
-def _violations(tenures: Sequence[Tenure], fence: _Fence, findings: Findings) -> Iterator[Violation]:
+def _violations(tenures: Sequence[Tenure], fence: _Fence, findings: Findings, tail_ns: int) -> Iterator[Violation]:
     holders: dict[int, dict[str, Tenure]] = {}
     claims: set[tuple[str, int, int]] = set()
     for tenure in tenures:
@@ -86,6 +87,12 @@ def _violations(tenures: Sequence[Tenure], fence: _Fence, findings: Findings) ->
             violation.ops = sorted([*violation.ops, asked.index])
             violation.numbers["previous_token"] = _token(earlier)
             yield violation
+        elif tenure.lasted - tenure.begun > tail_ns and (earlier := fence.refuses(tenure, tenure.begun)):
+            message = (
+                f"{host} acted with the fencing token {token} for {seconds(tenure.lasted - tenure.begun)} s after "
+                f"{earlier.host} had used {earlier.token}, but may have won it earlier"
+            )
+            findings.doubt(Reason("token-unclear", message, tuple(sorted({host, earlier.host}))))
 
 
 def _describe(code: str, message: str, earlier: Tenure, later: Tenure, findings: Findings) -> Violation:

@@ -36,7 +36,8 @@ def judge(
         gaps: The hosts whose events may be incomplete, from `inconclusive.missing_events`.
         hindered: From `inconclusive.hindered_hosts`.
     """
-    tenures, excuses = tenures_of(record.lease, record.ops), Excuses(record)
+    tenures = tenures_of(record.lease, record.ops)
+    excuses = Excuses(record, tenures)
     overlaps = Findings("mutual-exclusion", record, facts, gaps)
     results = [
         mutual_exclusion.judge(record, tenures, excuses, overlaps),

@@ -102,6 +102,8 @@ def judge(record: LeaseRecord, tenures: Sequence[Tenure], excuses: Excuses, find
             continue
         judgment = excuses.judge(overlap.hosts, overlap.since, overlap.until)
         violation = _describe(overlap, judgment, findings)
+        if not (lease.probed or overlap.older.announced or violation.faults or judgment.excuse):
+            violation.message += " (if they only take turns, print LEAD before each turn)"
         if lease.strict:
             findings.accuse(violation)
         elif judgment.excuse is None:

@@ -11,7 +11,8 @@ step of a fault, and with every new leader of the store.  It waits for two more 
     the clock                             |.. back-off ..|---- the bound ---->| a violation
 
 As for `convergence`, a violation must be certain, and verified faults must explain every other long time without a
-leader.  What they do not explain makes the promise unknown.
+leader.  What they do not explain makes the promise unknown.  So does an outage that frequent faults cut into many
+waits, each within the bound.
 """
 
 from __future__ import annotations
@@ -79,9 +80,12 @@ class _Takeover:
         for since, until in self._idle:
             if until - since > self._bound_ns:
                 self._explain(since, until)
-            for period, following in self._periods(since, until):
-                if period.state == WAITING:
-                    self._measure(period, since, until if following is None else min(until, following.op.earliest))
+            spans_ns = [
+                self._measure(period, since, until if following is None else min(until, following.op.earliest))
+                for period, following in self._periods(since, until)
+                if period.state == WAITING
+            ]
+            self._add_up(spans_ns, since, until)
         self._check_recovery()
         return self._findings.result(self._stats(tenures), "" if self._record.lead_moved else NEVER_MOVED)
 
@@ -101,12 +105,12 @@ class _Takeover:
 
     # ---- violations ----
 
-    def _measure(self, period: Period, idle_since: int, until: int) -> None:
-        """Runs the clock over the part of an idle time that lies in a period in which a candidate can take over."""
+    def _measure(self, period: Period, idle_since: int, until: int) -> int:
+        """Runs the clock over the part of an idle time in a period that allows a takeover.  Returns the span's ns."""
         opened = max(idle_since, period.op.latest)
         since = min(self._ready_at(host, opened, max(opened, period.backoff_until)) for host in period.able)
         if since >= until:
-            return
+            return 0
         cluster, hosts = self._cluster, frozenset(self._cluster.run.ensemble)
         starved = cluster.fault_state.starvation.excuses(hosts, since, until, cluster.error_ns)
         parts = waits(since, until, starved, self._bound_ns)
@@ -118,6 +122,7 @@ class _Takeover:
         stretch.until = until
         if not overdue and (reason := stretch.reason_if_unexplained(cluster, self._bound_ns, "nobody acted")):
             self._findings.doubt(reason)
+        return until - since
 
     def _ready_at(self, host: str, opened: int, retries_at: int) -> int:
         """When a candidate has had the time for one boot, and has retried."""
@@ -139,10 +144,20 @@ class _Takeover:
         ops, span = [period.op, *self._by_time[max(0, position - 1) : position]], (wait.since, wait.until)
         violation = self._findings.describe("no-takeover", message, ops, period.able, wait.overdue_at, span)
         violation.numbers = {**wait.numbers(self._bound_ns)}
-        doubt = assumed_lease(record) if record.lease.assumed else None
+        doubt = assumed_lease(record) if record.lease.assumed and not record.lease.takeover_stated else None
         self._findings.accuse(violation, doubt, list(self._cluster.run.ensemble))
 
     # ---- doubts ----
+
+    def _add_up(self, spans_ns: Sequence[int], since: int, until: int) -> None:
+        """Every step of a fault starts the clock again, also one that hinders nobody."""
+        total_ns = sum(span_ns for span_ns in spans_ns if span_ns <= self._bound_ns)
+        if total_ns > 2 * self._bound_ns:
+            message = (
+                f"nobody acted for {seconds(until - since)} s starting at {seconds(since)} s, and a takeover was "
+                f"possible for {seconds(total_ns)} s of that, but never for {seconds(self._bound_ns)} s in a row"
+            )
+            self._findings.doubt(Reason("interrupted", message))
 
     def _explain(self, idle_since: int, idle_until: int) -> None:
         oks = self._oks[bisect_right(self._oks, idle_since) : bisect_left(self._oks, idle_until)]

@@ -49,6 +49,8 @@ class Tenure:
     """The host's last `want` or `started` before it."""
     claims: int = 0
     """How often its host has reported `lead` or has started, before its first act."""
+    resumed: bool = False
+    """Whether no line and no restart marked its beginning.  Its first act may then be the last of the tenure before."""
     unclear: Tenure | None = field(default=None, repr=False)
     """A rival's tenure that lay within the short silence before this one, which may therefore not be new."""
 
@@ -128,7 +130,8 @@ class _Candidate:
     def _add(self, act: Op, position: int) -> None:
         if self._ended or not self._continues(self.tenures[-1], act):
             token = None if self._lead is None else self._lead.value.token
-            self.tenures.append(Tenure(self._host, [], position, token, self._lead, self._asked, self._claims))
+            new = Tenure(self._host, [], position, token, self._lead, self._asked, self._claims, not self._ended)
+            self.tenures.append(new)
             self._ended, self._lead = False, None
         tenure = self.tenures[-1]
         tenure.acts.append(act)
@@ -147,7 +150,10 @@ class _Candidate:
 
 
 def _divide(tenure: Tenure, by_end: list[Tenure], positions: dict[int, int], lease: LeaseTerms) -> list[Tenure]:
-    """The second step: divides a tenure at each silence in which a newer rival has its last act."""
+    """The second step: divides a tenure at each silence in which a newer rival has its last act.
+
+    After a first act that may be a late line, any rival counts.
+    """
     if tenure.announced:
         return [tenure]
     parts = [Tenure(tenure.host, tenure.acts[:1], tenure.position, asked=tenure.asked, claims=tenure.claims)]
@@ -155,7 +161,8 @@ def _divide(tenure: Tenure, by_end: list[Tenure], positions: dict[int, int], lea
         if _silence_ns(previous, act, lease):
             first = bisect_right(by_end, previous.time, key=_last_time)
             ended = by_end[first : bisect_left(by_end, act.time, key=_last_time)]
-            if rivals := [other for other in ended if other.host != tenure.host and other.position > tenure.position]:
+            after = -1 if tenure.resumed and previous is tenure.acts[0] else tenure.position
+            if rivals := [other for other in ended if other.host != tenure.host and other.position > after]:
                 within = next((rival for rival in rivals if previous.time < rival.acts[0].time < act.time), None)
                 parts.append(Tenure(tenure.host, [], positions[act.index], claims=tenure.claims, unclear=within))
         parts[-1].acts.append(act)

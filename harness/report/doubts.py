@@ -66,6 +66,14 @@ LEASE_EXPLANATIONS = {
         "It is unclear whether a candidate gave up the lead in between.",
         "Print LEAD when a tenure begins, or a token with each ACT.",
     ),
+    "token-unclear": (
+        "A candidate took over with a lower token. It may have won that token long before.",
+        "Print WANT each time that a candidate begins to compete, and check where the tokens come from.",
+    ),
+    "interrupted": (
+        "Nobody acted for a long time, but the faults came too often to accuse anybody.",
+        'Leave more time between the faults, or give each one "after": "converged".',
+    ),
     "too-few-acts": ("The candidates acted too rarely to show an overlap.", "Print ACT about five times a second."),
     "store-lost-data": (
         "The store lost data, so the candidates are not to blame for their tokens.",

@@ -75,6 +75,7 @@ class LeaseRun:
             "assumed": rng.random() < 0.25,
             "probed": setup.probed,
             "volatile": setup.volatile,
+            "takeover_stated": setup.pace % 2 == 0,
         }
 
     # What happens

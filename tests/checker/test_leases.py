@@ -210,6 +210,26 @@ def test_a_restart_or_a_want_begins_a_tenure(announce: Callable[[LeaseStory, str
     assert judge(story.finish(60)) == "valid"
 
 
+@pytest.mark.parametrize(("late_acts", "expected"), [(1, "valid"), (2, "overlap")])
+def test_a_late_line_does_not_begin_the_next_tenure(late_acts: int, expected: str, judge: Judge) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 10)
+    story.cut_off("n2", 10, 40)  # its work blocks, and it prints ACT after the heal
+    story.acts("n3", 20, 45)
+    story.acts("n2", 40, 40 + (late_acts - 1) * 0.2)
+    story.acts("n2", 45.2, 60)
+    assert judge(story.finish(60)) == expected
+
+
+@pytest.mark.parametrize(("lead", "at", "hinted"), [(False, 5, True), (True, 5, False), (False, 15, False)])
+def test_an_overlap_without_a_fault_may_be_a_missing_lead(lead: bool, at: float, hinted: bool, tmp_path: Path) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 60, lead=lead)
+    story.acts("n3", at, at + 0.4)
+    story.cut_off("n4", 10, 40)
+    assert ("print LEAD" in story.finish(60).check(tmp_path).summary) == hinted
+
+
 def test_slow_candidates_that_take_turns_overlap(judge: Judge) -> None:
     story = LeaseStory()
     story.cut_off("n2", 10, 40)
@@ -368,6 +388,16 @@ def test_a_service_outlives_its_manager(fault: Any, stops_at: float, expected: s
     assert judge(story.finish(90)) == expected
 
 
+@pytest.mark.parametrize(("killed", "expected"), [("n2", "valid outlived"), ("n3", "overlap")])
+def test_nothing_outlives_a_waiting_candidate(killed: str, expected: str, judge: Judge) -> None:
+    story = LeaseStory(probed=True)
+    story.probes("n2", 1, 30)
+    story.kill(killed, 5, 18)
+    story.cut_off("n2", 10, 70)
+    story.probes("n3", 20, 90)
+    assert judge(story.finish(90)) == expected
+
+
 @pytest.mark.parametrize(("pieces", "expected"), [(1, "valid stalled"), (2, "unknown: starved")])
 def test_stalls_that_break_up_an_overlap_do_not_acquit(pieces: int, expected: str, judge: Judge) -> None:
     story = LeaseStory(probed=True)
@@ -473,10 +503,20 @@ def with_tokens(first: int, second: int, asks_at: float = 5, **terms: Any) -> Le
 
 
 @pytest.mark.parametrize(("second", "asks_at", "expected"), [
-    (8, 5, "valid"), (7, 0.5, "token-reused"), (6, 5, "token-decreased"), (6, 0.5, "valid"),
+    (8, 5, "valid"), (7, 0.5, "token-reused"), (6, 5, "token-decreased"), (6, 0.5, "unknown: token-unclear"),
 ])  # fmt: skip
 def test_tokens_are_unique_and_rise(second: int, asks_at: float, expected: str, judge: Judge) -> None:
     assert judge(with_tokens(7, second, asks_at)) == expected
+
+
+@pytest.mark.parametrize(("stops_at", "expected"), [(40, "valid"), (41, "unknown: token-unclear")])
+def test_a_short_tenure_with_a_lower_token_may_be_merely_late(stops_at: float, expected: str, judge: Judge) -> None:
+    story = LeaseStory()
+    story.pause("n3", 0.5, 30)  # between winning and its first line
+    story.acts("n2", 11, 29, token=7)
+    story.acts("n3", 30, stops_at, token=6)
+    story.acts("n4", 42, 60, token=8)
+    assert judge(story.finish(60)) == expected
 
 
 def test_a_candidate_may_get_its_own_lease_back(judge: Judge) -> None:
@@ -564,6 +604,7 @@ def dead_leader(taken_over_at: float, **options: Any) -> LeaseStory:
     (26, {}, "no-takeover"),
     (26, {"stores": 0}, "no-takeover"),
     (26, {"assumed": True}, "unknown: lease-assumed"),
+    (26, {"assumed": True, "takeover_stated": True}, "no-takeover"),
 ])  # fmt: skip
 def test_somebody_takes_over_within_the_bound(at: float, options: Any, expected: str, judge: Judge) -> None:
     assert judge(dead_leader(at, **options)) == expected
@@ -629,6 +670,15 @@ def test_one_restart_is_allowed_for_and_a_crash_loop_hides_nothing(
 def test_a_busy_machine_neither_accuses_nor_explains_an_outage(at: float, expected: str, judge: Judge) -> None:
     story = dead_leader(at)
     story.starve("n3", 12, at - 10, late_s=0.5)
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize("fault", [LeaseStory.kill, LeaseStory.pause, LeaseStory.cut_off])
+@pytest.mark.parametrize(("at", "expected"), [(38, "valid"), (55, "unknown: interrupted")])
+def test_frequent_faults_hide_no_outage(fault: Any, at: float, expected: str, judge: Judge) -> None:
+    story = dead_leader(at)
+    for begin in range(20, int(at), 10):
+        fault(story, "n4", begin, begin + 1)
     assert judge(story) == expected
 
 

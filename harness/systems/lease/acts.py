@@ -26,7 +26,7 @@ from onethrone.harness.systems.interface import (
     ServerReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.lease.acts_on_host import plain
+from onethrone.harness.systems.lease.acts_on_host import NOT_ALONE, plain
 from onethrone.harness.systems.lease.candidate_on_host import PULSES
 from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, signature_of
 from onethrone.harness.systems.toml_system import patterns
@@ -38,6 +38,10 @@ HOW_TO_FLUSH = (
     "Do not pipe it through grep, sed or tee, and print one ACT in each round of the work loop."
 )
 TOKEN_FORMAT = "A fencing token is a decimal integer, or a hexadecimal one such as 0x1f. Print nothing else after it."
+WHOLE_LINES = (
+    "End all other output with a newline, on stderr too. If your logger adds a prefix, or this line is no act, "
+    "describe the real ones under [patterns]."
+)
 NOT_RUN = (126, 127)
 """The exit codes of a shell that cannot run a command."""
 
@@ -177,6 +181,8 @@ class CandidateLogParser:
         if record.buffered:
             why = f"its output is buffered: {record.buffered} acts arrived at once, so they cannot be dated"
             yield UnreadableLine(record.line, why, HOW_TO_FLUSH)
+        elif record.unreadable == NOT_ALONE:
+            yield UnreadableLine(record.line, NOT_ALONE, WHOLE_LINES)
         elif record.unreadable:
             yield UnreadableLine(record.line, record.unreadable, TOKEN_FORMAT if record.line else "")
         elif record.unskewed:

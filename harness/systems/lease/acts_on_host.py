@@ -40,6 +40,7 @@ WORDS = {
     "act": [r"^\s*ACT(?:\s+(?P<token>\S.*?))?\s*$"],
 }
 """The contract's words, as patterns."""
+NOT_ALONE = "its word does not stand alone on the line"
 MATCHED_MAX = 4096
 """Maximum number of characters of a line that patterns see."""
 QUOTED_MAX = 300
@@ -65,6 +66,7 @@ QUIET_NS = SECOND // 2
 """The silence after a buffer.  Lines that keep coming for longer than this are no buffer."""
 
 _ESCAPES = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[ -/]*[0-~])")
+_LAST_WORD = re.compile(r"(?<![A-Z_])(ACT|LEAD|WANT)(?: -?[0-9][0-9a-fA-FxX]*)?\s*$")
 _INTEGER = re.compile(r"-?[0-9]{1,100}|0[xX][0-9a-fA-F]{1,100}")
 
 Emit = Callable[..., None]
@@ -105,14 +107,22 @@ class Contract:
 
     def __init__(self, patterns: Mapping[str, Sequence[str]]) -> None:
         self._patterns = [(kind, re.compile(text, re.ASCII)) for kind in KINDS for text in patterns.get(kind, ())]
+        self._words = [kind.upper() for kind in KINDS if patterns.get(kind) == WORDS[kind]]
 
     def match(self, line: str) -> dict[str, int | None]:
-        """The token of each kind of event in a `plain` line.  Raises ValueError if a token is malformed."""
+        """The token of each kind of event in a `plain` line.
+
+        Raises ValueError if a token is malformed, or if a word ends a line that other output began.  That may be an
+        event or not, and either mistake could change the verdict.
+        """
         tokens: dict[str, int | None] = {}
         for kind, pattern in self._patterns:
             match = None if kind in tokens else pattern.search(line, 0, MATCHED_MAX)
             if match:
                 tokens[kind] = parse_token(match.groupdict().get("token"))
+        word = None if tokens else _LAST_WORD.search(line[-MATCHED_MAX:])
+        if word and word[1] in self._words:
+            raise ValueError(NOT_ALONE)
         return tokens
 
 

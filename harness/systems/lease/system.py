@@ -153,6 +153,7 @@ class LeaseSystem:
             assumed=lease.duration_s is None,
             volatile=self.store.table.volatile,
             probed=bool(file.probe.command),
+            takeover_stated=bool(claimed) and lease.duration_s is None,
         )
         return terms, formula
 

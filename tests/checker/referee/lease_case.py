@@ -74,6 +74,8 @@ class Tenure:
     host: str
     acts: list[Value]
     lead: Value | None = None
+    resumed: bool = False
+    """Whether only a silence began it."""
 
     @property
     def token(self) -> int | None:
@@ -176,19 +178,21 @@ class LeaseCase(Case):
             current = next((tenure for tenure in reversed(tenures) if tenure.host == act["process"]), None)
             if current is None or self.begins_tenure(current, act):
                 leads = self.between(current.acts[-1] if current else None, act, "lead")
-                tenures.append(Tenure(act["process"], [act], leads[-1] if leads else None))
+                marks = not current or self.between(current.acts[-1], act, "lead", "want", "started", "stopped")
+                tenures.append(Tenure(act["process"], [act], leads[-1] if leads else None, resumed=not marks))
             else:
                 current.acts.append(act)
         return tenures
 
     def ended_between(self, tenure: Tenure, previous: Value, act: Value) -> list[Tenure]:
-        """The newer tenures that divide this one between two of its acts."""
+        """The tenures that divide this one between two of its acts."""
         if self.probed or not self.silence(previous, act) or tenure.announced:
             return []
         return [
             other
             for other in self.first_tenures
-            if other.host != tenure.host and self.place(other.acts[0]) > self.place(tenure.acts[0])
+            if other.host != tenure.host
+            if self.place(other.acts[0]) > self.place(tenure.acts[0]) or (previous is tenure.acts[0] and tenure.resumed)
             if previous["time"] < other.acts[-1]["time"] < act["time"]
         ]
 
@@ -287,7 +291,9 @@ class Suspect:
             pauses = merged(stall.time for stall in long_stalls if stall.host == host)
             excuses += [("outlived" if case.probed else "paused", time) for time in (*pauses, *self.grace(pauses))]
         for host in self.hosts if case.probed else ():
-            excuses += [("outlived", (a, b + case.boot + case.tail)) for a, b in case.possible(("down", host).__eq__)]
+            held = [(window_start(t.acts[0]), latest(t.acts[-1]) + case.lease) for t in case.tenures if t.host == host]
+            downs = [down for down in case.possible(("down", host).__eq__) if any(touch(down, time) for time in held)]
+            excuses += [("outlived", (a, b + case.boot + case.tail)) for a, b in downs]
         if case.probed and case.last_phase:
             excuses.append(("outlived", (case.last_phase["time"], FOREVER)))
         excuses += [("clock", (a, b + case.tail)) for a, b in case.possible(lambda effect: effect[0] == "clock")]

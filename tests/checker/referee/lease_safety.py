@@ -95,10 +95,15 @@ def fencing_tokens(case: LeaseCase) -> Judgment | None:
     with_tokens = [tenure for tenure in case.tenures if tenure.token is not None]
     judgment = Judgment(tested=len({tenure.host for tenure in with_tokens}) > 1)
     for tenure in with_tokens:
-        if not is_merely_late(case, tenure) and (violation := token_violation(case, tenure)):
+        if is_merely_late(case, tenure):
+            continue
+        if violation := token_violation(case, tenure):
             lost = not case.strict and any(begin <= tenure.begun for begin, _ in case.data_losses)
             withdrawn = lost or case.is_missing_events(violation[1]) or case.after_a_lost_sync(tenure.begun)
             judgment.accuse(violation[0], tenure.begun, withdrawn=withdrawn)
+        elif tenure.lasted - tenure.begun > case.tail:
+            before = [other.token or 0 for other in with_tokens if other.begun < tenure.begun]
+            judgment.unknown |= any(token > (tenure.token or 0) for token in before)
     return judgment if with_tokens else None
 
 

@@ -113,11 +113,11 @@ class Takeover:
         counted = restarts[:1] or [start for start in starts if start <= since][-1:]
         return max([t, *(start + self.case.boot for start in counted)])
 
-    def measured(self) -> Iterator[Interval]:
+    def measured(self, idle_times: list[Interval]) -> Iterator[Interval]:
         case = self.case
         for first, over in self.periods:
             able = self.able(case.snapshots[first].faults.possible, self.serving[first])
-            for begin, end in self.idle_times if able else ():
+            for begin, end in idle_times if able else ():
                 since = max(begin, latest(case.sorted[first]))
                 t = max([since, *(until for n, until in self.backoffs.items() if n <= first)])
                 start = min(self.ready(host, since, t) for host in able)
@@ -155,8 +155,12 @@ class Takeover:
     def judge(self) -> Judgment:
         case = self.case
         judgment = Judgment(unknown=self.has_no_recovery(), tested=case.lead_moved)
-        withdrawn = case.assumed or bool(case.silent_hosts() or case.hindered)
-        for span in self.measured():
+        guessed = case.assumed and not case.terms.get("takeover_stated")
+        withdrawn = guessed or bool(case.silent_hosts() or case.hindered)
+        for idle in self.idle_times:
+            lengths = [end - begin for begin, end in self.measured([idle])]
+            judgment.unknown |= sum(ns for ns in lengths if 0 < ns <= case.takeover) > 2 * case.takeover
+        for span in self.measured(self.idle_times):
             ran_out = waits_run_out(case, self.hosts, span, case.takeover, [], [])
             for time in ran_out:
                 judgment.accuse("no-takeover", time, withdrawn=withdrawn or case.after_a_lost_sync(time))

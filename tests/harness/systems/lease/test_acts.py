@@ -69,11 +69,19 @@ class Reader:
         (f"ACT {-(2**63)}", {"act": -(2**63)}),
         ("WANT", {"want": None}),
         ("ACTIVE", {}),
-        ("12:00 ACT", {}),
+        ("EXACT", {}),
+        ("will ACT soon", {}),
     ],
 )
 def test_the_words_of_the_contract(line: str, tokens: dict[str, int | None]) -> None:
     assert Contract(WORDS).match(plain(line)) == tokens
+
+
+@pytest.mark.parametrize("line", [".ACT", "12:00 ACT", "retryingLEAD 7", "50% WANT"])
+def test_a_word_after_other_output_is_an_error_unless_a_pattern_replaces_it(line: str) -> None:
+    with pytest.raises(ValueError, match="does not stand alone"):
+        Contract(WORDS).match(line)
+    assert Contract({kind: [kind] for kind in WORDS}).match(line) == {}
 
 
 @pytest.mark.parametrize("line", ["ACT None", "ACT 1.5", "LEAD 1 2", "ACT 1_0", "ACT \u0661", f"ACT {2**64}", "ACT 0x"])

@@ -95,6 +95,11 @@ def test_by_default_the_lease_is_assumed_and_only_expiry_is_unclaimed(tmp_path: 
     assert not {"mutual-exclusion", "takeover", "fencing-tokens"} & set(run["unjudged"])
 
 
+def test_a_stated_takeover_does_not_depend_on_an_assumed_lease(tmp_path: Path) -> None:
+    plan = plan_of(tmp_path, 'store = "none"\nstart = "x"\nclaims.takeover = "9s"', "lab:2")
+    assert run_op_value(plan, system_of(plan), ensemble_of(plan))["lease"]["takeover_stated"]
+
+
 def test_a_candidate_gets_the_store_and_placeholders_that_count_only_candidates(tmp_path: Path) -> None:
     system = load_system(tmp_path, 'store = "zookeeper"\nstart = "x {index} {count} {others}"\nlease.duration_s = 3')
     configuration = json.loads(system.lifecycle().files("n2")["commands.json"])
