@@ -121,9 +121,15 @@ def system_for(options: CandidateOptions, named: str) -> str:
     path = ctx.with_resource(files.temporary_folder()) / f"{document['name']}.toml"
     path.write_bytes(from_options.to_toml(document))
     sent = [*document.get("files", ()), *(entry.get("upload") for entry in document.get("programs", {}).values())]
-    if (names := [Path(name).name for name in sent if name]) and not ctx.params.get("quiet"):
+    if (names := [_shown(Path(name)) for name in sent if name]) and not ctx.params.get("quiet"):
         click.echo(f"onethrone: the candidates get {', '.join(names)}; --upload adds more", err=True)
     return str(path)
+
+
+def _shown(path: Path) -> str:
+    """Its path on the hosts: relative to this directory, or else only its name."""
+    path = path.absolute()
+    return str(path.relative_to(Path.cwd())) if path.is_relative_to(Path.cwd()) else path.name
 
 
 def require_both(options: CandidateOptions) -> None:

@@ -265,6 +265,7 @@ def _with_limits(plan: Plan | None, run: Path, max_down: int | None, never: tupl
 
 def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     from onethrone.harness.experiments.shrink import Effort, shrink_on_hosts
+    from onethrone.harness.report.next_steps import story_of
 
     schedule = schedules.load(schedule_file(options.run))
     promises, suspects = _what_broke(options, schedule)
@@ -279,6 +280,8 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
         faults, runs = plural(shrunk.faults_before, "fault"), plural(shrunk.runs, "run")
         click.echo(f"{faults} -> {shrunk.faults}: {shrunk.promise} is broken, after {runs} in {shrunk.took_s:g} s")
         click.echo(shrunk.rates)
+        with warn_on_error("its story cannot be told"):
+            click.echo(story_of(folder / "failing"))
         click.echo(report_in(folder / "failing") or folder / "failing")
         click.echo(f"again: onethrone run --schedule {shlex.quote(str(folder))}")
     return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.VALID

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from onethrone.checker.history import read
-from onethrone.checker.verdict import Verdict
+from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
@@ -143,6 +143,12 @@ def briefing(folder: Path, verdict: Verdict) -> str:
     finding, step = known_finding(verdict, record.timeline), next_steps(folder, verdict, record.timeline)[0]
     story = str(tell(record, verdict.worst_first[0])).replace("\n", "\n  ")
     return "\n\n".join(filter(None, [story, finding and finding.sentence, f"{step.label}:\n  {step.command}"]))
+
+
+def story_of(folder: Path) -> str:
+    """For a terminal: the story of a run's worst violation; empty if it has none.  Raises HistoryError."""
+    worst_first = check(folder).worst_first
+    return str(tell(Record.of(read(folder), worst_first), worst_first[0])) if worst_first else ""
 
 
 def is_shrunk(folder: Path) -> bool:

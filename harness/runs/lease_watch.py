@@ -13,7 +13,8 @@ that has a quorum.  The first rule that applies says how long a wait lasts, coun
     one and a half leases: it may have lost the lease without noticing, and its rival has yet to begin.  A rival
     that was restarted gets as long to boot as the first act of the run took, at most two leases.  Candidates
     that take turns, one short job each, are never steady.  So the wait also ends at a new turn after two leases.
-5.  Another candidate acts, which may be right (a failsafe mode): until a rival would have taken over.
+5.  Another candidate acts, which may be right (a failsafe mode): until a rival would have taken over.  One that rule 2
+    ignored then counts again, since it may have won the lease back.  So does one that says that it has (`lead`).
 6.  Nobody acts: for 4/3 of the bound of `takeover`, from when that promise's clock starts.  That is after
     a back-off as long as the last disruption, and after a candidate that was started has had time to boot.
 
@@ -97,6 +98,8 @@ class LeaseWatch:
                 self._on_step(op.type, op.value, op.time / 1e9)
             elif op.f == "started":
                 self._started_s[str(op.process)] = op.time / 1e9
+            elif op.f == "lead":
+                self._zombies = {zombie for zombie in self._zombies if zombie[0] != op.process}
             elif op.f == "act" and self._boot_s is None:
                 took_s = op.time / 1e9 - self._started_s.get(str(op.process), op.time / 1e9)
                 self._boot_s = 0.0 if self._lease.probed else min(took_s, BOOT_MAX * self._lease.duration_s)
@@ -162,7 +165,7 @@ class LeaseWatch:
         if streaks and streaks[0].host in eligible:
             return self._await_steady(streaks[0], since_s)
         if acting:
-            return _after(now_s - since_s, max(lease.takeover_s, expiry_s), BOUND)
+            return self._await_rival(now_s - since_s, max(lease.takeover_s, expiry_s))
         return _after(now_s - self._ready_s(eligible, since_s), PAST_BOUND * lease.takeover_s + MARGIN_S, BOUND)
 
     def _ready_s(self, eligible: Sequence[str], since_s: float) -> float:
@@ -195,6 +198,13 @@ class LeaseWatch:
             return ""
         if not self._faults:
             self._zombies |= {streak[:2] for streak in older}
+        return BOUND
+
+    def _await_rival(self, passed_s: float, needed_s: float) -> str:
+        """Rule 5."""
+        if passed_s < needed_s:
+            return ""
+        self._zombies.clear()
         return BOUND
 
     def _await_steady(self, streak: Streak, since_s: float) -> str:

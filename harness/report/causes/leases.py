@@ -47,7 +47,8 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Cause | None
     later = (tenure for tenure in timeline.tenures.all if tenure.since > old.since and tenure.host != old.host)
     first = next(later, new) if timeline.voters else new
     loss = obstacles.loss(old, first.since, first.host, _EXCUSED.get(violation.excuse or "", ()))
-    end, ending = min(old.until, new.until), _ending_line(timeline, old, new)
+    last_old, last_new = (_last_in(timeline, violation, tenure) for tenure in tenures)
+    end, ending = min(last_old.until, last_new.until), _ending_line(timeline, last_old, last_new)
     both = f"{join_names(sorted([old.host, new.host]))} both acted for {_length(violation)}"
     is_unclear = first is new and (loss.obstacle is None or loss.inferred)
     if is_unclear and (twice := _granted_twice(timeline, obstacles, old, new, loss)):
@@ -71,12 +72,18 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Cause | None
     return Cause(why, lines, (obstacle.since if obstacle else first.since, end), servers=[old.host, new.host])
 
 
+def _last_in(timeline: Timeline, overlap: Violation, first: Tenure) -> Tenure:
+    """A candidate's last tenure in an overlap, which goes on through a new token or a `LEAD`."""
+    later = (tenure for tenure in timeline.tenures.of(first.host) if tenure.since < (overlap.until or 0))
+    return max([first, *later], key=lambda tenure: tenure.since)
+
+
 def _length(overlap: Violation) -> str:
     return duration(round(overlap.numbers.get("overlap_s", 0) * 1e9))
 
 
 def _went_on(timeline: Timeline, old: Tenure, new: Tenure, overlap: Violation) -> str:
-    if _acts_to_the_end(timeline, old):
+    if _acts_to_the_end(timeline, _last_in(timeline, overlap, old)):
         return f"never stopped acting after {new.host} had taken over"
     span = next((span for span in old.spans if span.until >= new.since), old.spans[-1])
     if span.since > new.since:

@@ -50,10 +50,13 @@ export const drawOverlaps = (top) => {
     const both = `${namesOf(hosts)} both act`;
     const marked = stale === null ? hosts : [stale];
     const doing = stale === null ? 'acting' : 'still acting';
+    const drawBoth = (since, until) =>
+      drawPart(since, until, top, color, [`${both} for ${duration(Math.min(b, until) - since)}`, both, 'both']);
+    if (stale === null) drawBoth(a, b);
     for (const r of run.leaderships.filter((other) => marked.includes(other.h) && other.a <= b && other.b >= a)) {
       const since = Math.max(a, r.a);
       const until = r.b - b < LAST_ACT ? r.b : b;
-      drawPart(since, until, top, color, [`${both} for ${duration(Math.min(b, r.b) - since)}`, both, 'both']);
+      if (stale !== null) drawBoth(since, until);
       const texts = [doing + tokenOf(r.e), doing];
       if (drawPart(since, until, run.lanes[r.h].y, color, texts)) used.add(isLimit ? 'limit' : 'shared');
     }

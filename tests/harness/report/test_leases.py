@@ -14,6 +14,7 @@ from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.export.perfetto import perfetto
 from onethrone.harness.report.build import build
 from onethrone.harness.report.markdown import run_markdown
+from onethrone.harness.report.next_steps import story_of
 from onethrone.harness.report.page import render
 from onethrone.harness.report.story import Story
 from onethrone.harness.report.takeovers import takeovers_of
@@ -134,6 +135,17 @@ def test_the_story_of_an_overlap(tmp_path: Path) -> None:
     ]
 
 
+@pytest.mark.parametrize("rival_s", [3.1, 30])
+def test_the_story_of_an_overlap_goes_on_through_a_new_tenure(tmp_path: Path, rival_s: float) -> None:
+    script = Script().acts("n2", 3, 40, 1).acts("n2", 40.2, 60, 3).acts("n2", 80, 81, 4).acts("n3", rival_s, token=2)
+    assert re.findall(r"(\d+)\.\d+ s  n2 acts for the last time", str(opening(script, tmp_path))) == ["60"]
+
+
+def test_a_run_is_told_by_its_folder(tmp_path: Path) -> None:
+    assert "n2 is cut off from n1" in story_of(scripts.overlap().write(tmp_path))
+    assert story_of(scripts.valid().write(tmp_path)) == ""
+
+
 def stale_for_good() -> Script:
     """n2's longest overlap is with n4, but it lost its lease to n3."""
     script = Script().acts("n2", 3).cut("n2", 10, 25).acts("n3", 20, 30).kill("n3", 30.1, 32)
@@ -246,3 +258,11 @@ def test_an_overlap_is_red_and_a_limit_is_not(open_report: Open, tmp_path: Path)
     assert red > 3 * blue
     red, green, blue, _ = color(scripts.limit(), 52, "paused")
     assert blue > red > green
+
+
+@pytest.mark.browser
+def test_an_overlap_of_several_tenures_has_one_label(open_report: Open, tmp_path: Path) -> None:
+    script = Script().acts("n2", 3, 40).add(40.1, "n2", "lead", {}).acts("n2", 40.2, 60).acts("n3", 3.1)
+    page = open_report(script.write(tmp_path), check(tmp_path))
+    page.wait_for_function("() => performance.getEntriesByName('ready').length")
+    assert len([label for label in drawn_labels(page, "0") if "both" in label]) == 1

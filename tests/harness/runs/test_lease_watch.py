@@ -262,3 +262,18 @@ def test_the_cluster_has_converged_when_the_store_serves_and_somebody_acts(world
     world.acts = {}
     world.until(2)
     assert (monitor.converged(HOSTS), monitor.has_leader(HOSTS), monitor.converged(["s"])) == (False, False, True)
+
+
+@pytest.mark.parametrize(("says_so", "outcome"), [(True, "converged"), (False, "bound")])
+def test_an_ignored_candidate_may_win_the_lease_back(world: World, says_so: bool, outcome: str) -> None:
+    world.acts["b"] = (0, FOREVER)
+    world.until(1)
+    assert world.wait()[0] == "bound"
+    world.start("kill", "acting")
+    del world.acts["b"]
+    world.report("b", "stopped")
+    if says_so:
+        world.report("a", "lead")
+    assert world.wait()[0] == outcome
+    world.step("stop")
+    assert world.wait()[0] == "converged", "no rival is awaited twice"
