@@ -16,6 +16,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.cli.options import Duration
 from onethrone.harness.common import files, toml
 from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.lease import file, from_options, stores
 from onethrone.harness.systems.lease.from_options import CandidateOptions
 
@@ -123,6 +124,9 @@ def system_for(options: CandidateOptions, named: str) -> str:
     sent = [*document.get("files", ()), *(entry.get("upload") for entry in document.get("programs", {}).values())]
     if (names := [_shown(Path(name)) for name in sent if name]) and not ctx.params.get("quiet"):
         click.echo(f"onethrone: the candidates get {', '.join(names)}; --upload adds more", err=True)
+    if options.lease_s is None and not ctx.params.get("quiet"):
+        lease_s = stores.create(document["store"], Ensemble({})).default_lease_s
+        click.echo(f"onethrone: assuming a lease of {lease_s:g} s; state yours with --lease-time", err=True)
     return str(path)
 
 

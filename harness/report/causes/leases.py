@@ -216,10 +216,12 @@ def _granted_twice(timeline: Timeline, obstacles: Obstacles, old: Tenure, new: T
     previous = [tenure for tenure in timeline.tenures.all if tenure.since < old.since][-1:] if is_sudden else []
     handovers = [obstacles.loss(tenure, old.since, old.host).obstacle for tenure in previous]
     who = "it" if subjects(waited.fault) == [waited.host] else waited.host
-    line = _fault_line(waited.fault, waited.host, f" while {who} waits for the lease", inferred=True)
+    held = timeline.tenures.during(waited.host, waited.since - SILENCE_NS, waited.since) is not None
+    doing, did = ("holds", "held the lease") if held else ("waits for", "waited")
+    line = _fault_line(waited.fault, waited.host, f" while {who} {doing} the lease", inferred=True)
     lines = [*begins, line, *(obstacle_line(timeline, handover) for handover in handovers)]
     waiter = waited.host if waited.effect == "store" else "it"
-    why = f". Before that, {_state(timeline, waited, '')} while {waiter} waited"
+    why = f". Before that, {_state(timeline, waited, '')} while {waiter} {did}"
     return Cause(why, lines, (waited.since, new.since), True, [old.host, new.host])
 
 

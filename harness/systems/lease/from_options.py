@@ -37,6 +37,7 @@ Result = TypeVar("Result")
 SCRIPTS_MAX = 20
 """Maximum number of scripts in a folder that goes under `[files]`.  A larger one is an upload."""
 _SIMPLE_COMMAND = re.compile(r"(?!(?:exec|cd|while|until|for|if|\.) )[\w./-]+(?: [^;&|\n]*)?")
+_MAIN_CLASS = re.compile(r" (?:-cp|-classpath|--class-path) \S+ (?:-\S+ )*(?:\w+\.)*([A-Z][A-Za-z0-9]*)(?!\S)")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -192,6 +193,8 @@ def _packages(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], d
 
 
 def _name(paths: Mapping[str, Path], start: str) -> str:
-    """The name of the runs: that of the first file that the command names, or else of its program."""
+    """The name of the runs: that of a JVM's main class, of the first file that the command names, or of its program."""
+    if main := _MAIN_CLASS.search(start):
+        return main[1][:24]
     first = next(iter(paths.values()), Path(start.partition(" ")[0] if _SIMPLE_COMMAND.fullmatch(start) else ""))
     return re.sub(r"[^A-Za-z0-9_-]+", "-", first.stem)[:24].strip("-_") or "candidate"

@@ -158,6 +158,11 @@ def stale_for_good() -> Script:
         (stale_for_good(), "never stopped acting after n4 had taken over", ["f1"]),
         (scripts.limit(), "n2 lost its lease when it was paused, and acted for another 3.80 s", ["f1"]),
         (scripts.granted_twice(), "n3 was cut off from the store while it waited", ["f1", "f3"]),
+        (
+            Script().acts("n2", 3, 20).pause("n1", 20, 40).add(41, "n2", "lead", {}).acts("n2", 42).acts("n3", 60),
+            "the store was unavailable while n2 held the lease",
+            ["f1"],
+        ),
         (scripts.no_takeover(), "n2 stopped acting when it was killed, and nobody took over", ["f1"]),
         (scripts.without_store(), "when n2 was cut off from the other candidates", ["f1"]),
         (Script().acts("n2", 3).acts("n3", 3.1), "Check that they compete for the same one", []),

@@ -99,6 +99,23 @@ def test_options_override_the_template_and_choose_the_hosts(project: Path, capsy
     assert (code, "does not take its store from a setting" in error) == (254, True)
 
 
+@pytest.mark.parametrize(
+    ("candidate", "name"),
+    [("java -cp lib/* -Xmx1g com.acme.Worker go", "Worker"), ("java -cp lib -jar x.jar", "lib"), ("cat x.jar", "x")],
+)
+def test_runs_are_named_after_the_program(project: Path, candidate: str, name: str) -> None:
+    assert document(CandidateOptions("none", candidate), project)["name"] == name
+
+
+@pytest.mark.parametrize("lease", [(), ("--lease-time", "3s")])
+def test_a_run_says_what_it_sends_and_assumes(
+    project: Path, capsys: pytest.CaptureFixture[str], lease: tuple[str, ...]
+) -> None:
+    _, _, error = command(capsys, "run", "--store", "none", "--candidate", "cat x.jar web/util.js", *lease, "--dry-run")
+    assert "get web/util.js, package.json, x.jar, node_modules;" in error
+    assert ("assuming a lease of 4 s" in error) == (not lease)
+
+
 def test_a_run_without_hosts_gets_three_candidates(project: Path, capsys: pytest.CaptureFixture[str]) -> None:
     code, output, _ = command(capsys, "run", "--store", "none", "--candidate", "python3 deep.py", "--dry-run")
     assert code == 0
