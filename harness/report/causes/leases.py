@@ -56,6 +56,10 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Cause | None
         why = f"{both}, as if each had got the lease{twice.why}"
         return twice._replace(why=why, lines=lines, moment=(twice.moment[0], end))
     obstacle = loss.obstacle
+    if obstacle is None and timeline.tenures.of(new.host)[0].since < old.since:
+        why = f"{new.host} had led before, and acted again while {old.host} led"  # so either may be the stale one
+        lines = [_first_act_line(old), _first_act_line(new, f"; {old.host} still acts")]
+        return Cause(why, lines, (new.since, end), servers=[old.host, new.host])
     is_acting = any(span.since <= first.since <= span.until for span in old.spans)
     lines = [
         _takeover_line(old, first, obstacle, f"; {old.host} still acts" if is_acting else ""),

@@ -64,6 +64,11 @@ def test_what_begins_a_tenure(tmp_path: Path, script: Script, tenures: int, span
     assert (len(of_n2), sum(len(tenure.spans) for tenure in of_n2)) == (tenures, spans)
 
 
+def test_a_holder_is_not_blamed_for_an_earlier_one_that_acts_again(tmp_path: Path) -> None:
+    script = Script().acts("n2", 3, 10).acts("n3", 15, 60).acts("n2", 40, 42)
+    assert "n2 had led before, and acted again while n3 led" in str(opening(script, tmp_path))
+
+
 def test_the_first_acts_of_a_slow_candidate_are_no_silences(tmp_path: Path) -> None:
     script = Script().add(3, "n2", "act", {}).add(5, "n2", "act", {}).add(7, "n2", "act", {})
     [tenure] = timeline_of(script.add(37, "n2", "act", {"folded": 14}), tmp_path).tenures.all
