@@ -70,6 +70,8 @@ class LogLine(NamedTuple):
     text: str
     message: str
     """The text without its timestamp and level."""
+    is_record: bool = False
+    """Whether it is Onethrone's own record of what a candidate did."""
 
     @property
     def place(self) -> str:
@@ -214,11 +216,14 @@ class ServerLogs:
 
 
 def _distinct(lines: Iterable[LogLine]) -> Iterator[LogLine]:
-    """Leaves out lines without words, and repetitions that differ only in numbers.  Stack traces stay whole."""
+    """Leaves out lines without words, and repetitions that differ only in numbers.
+
+    Stack traces stay whole.  So do a candidate's acts: the late ones are the proof.
+    """
     seen: set[str] = set()
     for line in lines:
         gist = re.sub(r"[\W\d]+", "", line.message)
-        if gist and (gist not in seen or line.text[:1].isspace()):
+        if gist and (gist not in seen or line.is_record or line.text[:1].isspace()):
             seen.add(gist)
             yield line
 
@@ -248,11 +253,11 @@ def lines_of(file: LogFile, rows: Sequence[int]) -> Iterator[LogLine]:
     host, path = visible(file.host), visible(file.path)
     with contextlib.suppress(OSError):
         for row, data in zip(rows, file.read(rows), strict=True):
-            text = _COLOR.sub("", data.decode(errors="backslashreplace"))
-            text = in_words(text) if file.is_candidate else text
+            raw = _COLOR.sub("", data.decode(errors="backslashreplace"))
+            text = in_words(raw) if file.is_candidate else raw
             shown, message = (_shown(part, file.size_of(row)) for part in (text, log_layout.message(text)))
-            level = LEVELS[file.levels[row]]
-            yield LogLine(host, path, row + 1, file.times[row], bool(file.estimated[row]), level, shown, message)
+            level, estimated = LEVELS[file.levels[row]], bool(file.estimated[row])
+            yield LogLine(host, path, row + 1, file.times[row], estimated, level, shown, message, text != raw)
 
 
 def _shown(text: str, size: int) -> str:

@@ -228,7 +228,8 @@ def _problem_and_remedy(program: Program, code: str, detail: str) -> tuple[str, 
     upload = f'{command} = {{ upload = "{shutil.which(name) or f"path/to/{command}"}" }}'
     return (
         problem,
-        f"{HIDDEN}\n  Install {command} there for every user, or name it in a system file: [programs] {upload}",
+        f"{HIDDEN}\n  Install {command} there for every user, or name it in a system file: [programs] {upload}"
+        '\n  If conda-forge has it, { conda = "PACKAGE" } fetches it.',
     )
 
 

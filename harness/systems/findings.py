@@ -50,7 +50,7 @@ class Finding(NamedTuple):
 
     def version_in(self, timeline: Timeline) -> str:
         """The release of the system or library that a run tested; empty if that is not known."""
-        return timeline.run.libraries.get(self.system, "") if self.store and timeline.run else timeline.version
+        return _libraries(timeline).get(self.system, "") if self.store else timeline.version
 
     @property
     def page(self) -> str:
@@ -77,9 +77,15 @@ def match(verdict: Verdict, timeline: Timeline) -> Finding | None:
     """The worst finding that a run resembles."""
     tested = {("", verdict.run.get("system"))}
     if timeline.run and timeline.run.lease:
-        tested = {(timeline.run.lease.store, library) for library in timeline.run.libraries}
+        tested = {(timeline.run.lease.store, library) for library in _libraries(timeline)}
     possible = (finding for finding in FINDINGS if (finding.store, finding.system) in tested)
     return next((f for f in possible if not f.is_fixed(f.version_in(timeline)) and f.shows(verdict, timeline)), None)
+
+
+def _libraries(timeline: Timeline) -> dict[str, str]:
+    """The candidates' libraries and their releases.  PyPI makes no difference between `-`, `_` and `.` in a name."""
+    libraries = timeline.run.libraries if timeline.run else {}
+    return {re.sub(r"[_.]", "-", name): release for name, release in libraries.items()}
 
 
 def _numbers(version: str) -> tuple[int, ...]:
@@ -177,6 +183,17 @@ def _acts_after_refusal(verdict: Verdict, timeline: Timeline) -> bool:
     return any(cut.kind == "refuse" for _, cut, _ in _overlaps(verdict, timeline))
 
 
+def _acts_after_pause(verdict: Verdict, timeline: Timeline) -> bool:
+    """An overlap that a pause excuses only in part."""
+    return any(
+        fault.since <= (overlap.since or 0) <= timeline.until(fault) + SLACK_NS
+        for overlap in verdict.violations
+        if overlap.code == "overlap" and not overlap.excuse
+        for fault in timeline.faults.values()
+        if fault.happened and not set(overlap.servers).isdisjoint(fault.affected("paused"))
+    )
+
+
 def _expired_waiter_wins(verdict: Verdict, timeline: Timeline) -> bool:
     """Two tenures share a token, and one of them had been cut off while it waited."""
     return any(
@@ -237,6 +254,19 @@ FINDINGS = (
         ("3.5.0",),
         "https://github.com/etcd-io/etcd/issues/11456",
         store="etcd",
+    ),
+    Finding(
+        "kubernetes-asyncio",
+        "kubernetes_asyncio also waits past its renew deadline",
+        _acts_through_cut,
+        store="kubernetes",
+    ),
+    Finding(
+        "tooz",
+        "tooz renews an etcd lock that has expired",
+        _acts_after_pause,
+        store="etcd",
+        unless="your candidate ignores the result of the lock's heartbeat",
     ),
 )
 """For each system, the worst first."""

@@ -76,6 +76,8 @@ FINDINGS: dict[str, Callable[[Verdict], bool]] = {
     "kubernetes-refused": overlap,
     "kazoo-busy": overlap,
     "etcdctl-waiter": same_token,
+    "kubernetes-asyncio": overlap,
+    "tooz-expired": overlap,
 }
 
 

@@ -87,8 +87,9 @@ def _length(overlap: Violation) -> str:
 
 
 def _went_on(timeline: Timeline, old: Tenure, new: Tenure, overlap: Violation) -> str:
-    if _acts_to_the_end(timeline, _last_in(timeline, overlap, old)):
-        return f"never stopped acting after {new.host} had taken over"
+    if _acts_to_the_end(timeline, last := _last_in(timeline, overlap, old)):
+        length = duration(max(0, last.until - new.since))
+        return f"still acted when the run ended, {length} after {new.host} had taken over"
     span = next((span for span in old.spans if span.until >= new.since), old.spans[-1])
     if span.since > new.since:
         length = duration(max(0, (overlap.until or 0) - span.since))

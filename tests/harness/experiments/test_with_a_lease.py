@@ -171,6 +171,8 @@ def test_a_run_whose_faults_did_not_all_take_effect_does_not_acquit_a_release(tm
         ("kubernetes", {"kubernetes": "36.0.2"}, "refuse", END_S, "A refused request"),
         ("kubernetes", {"kubernetes": "36.0.3"}, "refuse", END_S, None),
         ("kubernetes", {"my-operator": ""}, "partition", 22, None),
+        ("kubernetes", {"kubernetes_asyncio": "37.3.0"}, "partition", 22, "kubernetes_asyncio also"),
+        ("etcd", {"tooz": "9.2.0"}, "partition", 22, None),
         ("zookeeper", {"kazoo": "2.11.0"}, "partition", 22, "A busy kazoo client"),
         ("zookeeper", {"kazoo": "2.11.0"}, "partition", END_S, None),
         ("zookeeper", {"kazoo": "2.11.0"}, "refuse", 22, None),
@@ -187,6 +189,13 @@ def test_an_overlap_is_a_known_bug_only_with_its_library_and_its_symptom(
     assert verdict.broken == ["mutual-exclusion"]
     assert (finding is None) == (title is None)
     assert finding is None or str(title) in finding.title
+
+
+@pytest.mark.parametrize("last_act", [16.5, END_S])
+def test_work_after_a_pause_is_the_bug_of_tooz_only_beyond_the_grace(tmp_path: Path, last_act: float) -> None:
+    run = Run("etcd", libraries={"tooz": "9.2.0"}).acts("n2", 1, 5).acts("n3", 10).acts("n2", 15.5, last_act)
+    run.fault("f1", "pause", [{"paused": ["n2"]}], 5.1, 15, targets=["n2"])
+    assert (known_finding(run.judged(tmp_path), Timeline.of(run.ops)) is not None) == (last_act == END_S)
 
 
 @pytest.mark.parametrize("cut_off", ["n2", "n3"])

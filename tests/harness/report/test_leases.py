@@ -160,7 +160,7 @@ def stale_for_good() -> Script:
 @pytest.mark.parametrize(
     ("script", "words", "faults"),
     [
-        (stale_for_good(), "never stopped acting after n4 had taken over", ["f1"]),
+        (stale_for_good(), "still acted when the run ended, ", ["f1"]),
         (scripts.limit(), "n2 lost its lease when it was paused, and acted for another 3.80 s", ["f1"]),
         (scripts.granted_twice(), "n3 was cut off from the store while it waited", ["f1", "f3"]),
         (
@@ -201,10 +201,12 @@ def test_the_page_has_takeovers_and_no_elections(tmp_path: Path) -> None:
 def test_the_bug_report_quotes_the_old_holder_and_keeps_limits_apart(tmp_path: Path) -> None:
     folder = scripts.overlap().write(tmp_path / "overlap")
     (folder / "n2").mkdir()
-    (folder / "n2/server.log").write_text("".join(f"renewal {n} failed\n" for n in range(50)))
+    act = 'onethrone> {"f": "act", "line": "ACT", "since_ns": 1, "until_ns": 2}'
+    (folder / "n2/server.log").write_text("".join(f"renewal {n} failed\n{act}\n" for n in range(25)))
     report = run_markdown(folder, check(folder))
     assert "a lease of 10 s in zookeeper" in report
     assert len(re.findall(r"renewal \d+ failed", report)) == 1
+    assert len(re.findall(r"server.log:\d+  ACT", report)) > 1, "a late act is no mere repetition"
     assert "To make it harmless, fence" not in report
     assert "To make it harmless, fence" in run_markdown(scripts.limit().write(tmp_path), check(tmp_path))
 
