@@ -17,6 +17,8 @@ that has a quorum.  The first rule that applies says how long a wait lasts, coun
     ignored then counts again, since it may have won the lease back.  So does one that says that it has (`lead`).
 6.  Nobody acts: for 4/3 of the bound of `takeover`, from when that promise's clock starts.  That is after
     a back-off as long as the last disruption, and after a candidate that was started has had time to boot.
+    If `takeover` is not claimed, as for a lock that never expires, such waits would leave no time for other faults.
+    So a fault is then held for three leases, and only the last one for the whole time.
 
 Example: the holder is cut off, the lease is 3 s, and the bound of `takeover` is 6 s.
 
@@ -47,6 +49,8 @@ BOOT_MAX = 2.0
 """The longest time that rule 4 gives a candidate to boot, in leases."""
 TURNS = 2.0
 """How long rule 4 watches candidates that take turns, in leases."""
+UNCLAIMED = 3.0
+"""The shorter time of rule 6, in leases."""
 MARGIN_S = 1.0
 """Added to a wait that has to prove something, for clock errors and late reports."""
 RESTART_S = 2.0
@@ -85,6 +89,7 @@ class LeaseWatch:
         self._boot_s: float | None = None
         """How long the first act of the run took.  0 with a probe, which may have waited for a new database."""
         self._waiting_s: float | None = None
+        self._is_recovering = False
         self._first_turn_s = -1.0
         """When rule 4 first applied after the last step."""
         self._zombies: set[tuple[str, int]] = set()
@@ -98,6 +103,8 @@ class LeaseWatch:
                 self._on_step(op.type, op.value, op.time / 1e9)
             elif op.f == "started":
                 self._started_s[str(op.process)] = op.time / 1e9
+            elif op.f == "phase":
+                self._is_recovering = op.value["phase"] not in ("calm", "storm")
             elif op.f == "lead":
                 self._zombies = {zombie for zombie in self._zombies if zombie[0] != op.process}
             elif op.f == "act" and self._boot_s is None:
@@ -166,7 +173,13 @@ class LeaseWatch:
             return self._await_steady(streaks[0], since_s)
         if acting:
             return self._await_rival(now_s - since_s, max(lease.takeover_s, expiry_s))
-        return _after(now_s - self._ready_s(eligible, since_s), PAST_BOUND * lease.takeover_s + MARGIN_S, BOUND)
+        return self._await_anybody(eligible, since_s, now_s)
+
+    def _await_anybody(self, eligible: Sequence[str], since_s: float, now_s: float) -> str:
+        """Rule 6."""
+        if self._faults and not self._is_recovering and "takeover" in self._run.unjudged:
+            return _after(now_s - since_s, UNCLAIMED * self._lease.duration_s, BOUND)
+        return _after(now_s - self._ready_s(eligible, since_s), PAST_BOUND * self._lease.takeover_s + MARGIN_S, BOUND)
 
     def _ready_s(self, eligible: Sequence[str], since_s: float) -> float:
         """When the clock of `takeover` starts at the latest.  A candidate in a crash loop is allowed one restart."""

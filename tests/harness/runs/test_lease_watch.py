@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 from collections.abc import Iterator
 from pathlib import Path
@@ -34,13 +35,13 @@ class Lines(Progress):
 class World(Recorder):
     """A store and three candidates.  `a` has held the lease for a while, and the time is 0 s."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, unjudged: tuple[str, ...] = ()) -> None:
         super().__init__(path)
         self.tick = -100
         """Tenths of a second."""
         ensemble = {host: {"sid": sid, "role": "candidate"} for sid, host in enumerate(CANDIDATES, 2)}
         value = {"settings": {}, "ensemble": {"s": {"sid": 1}} | ensemble, "bounds": {"convergence_s": 6, "boot_s": 3}}
-        run = msgspec.convert(value, RunOp)
+        run = msgspec.convert(value | {"unjudged": unjudged}, RunOp)
         self.progress = Lines()
         self.monitor = ClusterMonitor(self, HOSTS, (), self.progress, candidates=CANDIDATES, lease=LEASE)
         self.watch = LeaseWatch(self, self.monitor, run, LEASE)
@@ -107,6 +108,15 @@ def test_a_cut_is_held_until_it_has_shown_what_it_can(
     world.acts = {"a": (0, old_stops_s), "b": (new_begins_s, FOREVER)}
     world.start("partition", "acting")
     assert world.wait() == end
+
+
+@pytest.mark.parametrize(("phase", "end_s"), [("storm", 9), ("majority", 11)])
+def test_a_takeover_that_is_not_claimed_is_waited_out_only_at_the_end(tmp_path: Path, phase: str, end_s: int) -> None:
+    with contextlib.closing(World(tmp_path / "history.jsonl", ("takeover",))) as world:
+        world.acts["a"] = (0, 2)
+        world.note("controller", "info", "phase", {"phase": phase})
+        world.start("partition", "acting")
+        assert world.wait() == ("bound", end_s)
 
 
 def test_a_cut_is_held_until_a_slow_leader_has_acted_twice_beside_its_rival(world: World) -> None:
