@@ -162,6 +162,19 @@ def draw(
     )
 
 
+def untried(planned: Schedule, ran: Schedule) -> list[str]:
+    """The basic faults that were planned and that the time limit left out altogether, as in "pause of the holder"."""
+
+    def basic_faults(schedule: Schedule) -> Iterator[str]:
+        for fault in schedule.faults:
+            if fault.targets == ACTING and fault.kind in (CUT[0], REFUSE[0], PAUSE[0], KILL[0], STOP[0]):
+                yield f"{fault.kind} of the holder"
+            elif fault.targets == STORE:
+                yield "fault of the store"
+
+    return sorted(set(basic_faults(planned)) - set(basic_faults(ran)))
+
+
 def _basic_scenarios(rng: random.Random, stores: int, waiting: str, first: bool) -> list[list[_Step]]:
     """The scenarios of one pass, in a random order.  Later passes vary what the first keeps to the usual."""
     separated = waiting

@@ -75,7 +75,7 @@ from onethrone.harness.systems.interface import Ensemble, Node, System, events_o
 from onethrone.harness.systems.log_parsing import UnreadableLog
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.registers import UnusableClients, Workload
-from onethrone.nemesis import storm
+from onethrone.nemesis import lease_storm, storm
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
@@ -437,6 +437,8 @@ class _Phases:
                     driver.run()
             finally:
                 self.save_times(driver.timeline.recorded())
+            if untried := lease_storm.untried(schedule, driver.timeline.recorded()):
+                self.progress.log(f"there was no time for a {' or a '.join(untried)}; raise --time-limit to try all")
             errors = [
                 *(failure.message for failure in self.not_undone),
                 *driver.errors,

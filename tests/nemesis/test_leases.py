@@ -186,3 +186,16 @@ def test_the_shortest_run_still_cuts_off_the_holder() -> None:
     assert (last.kind, last.targets, last.for_s) == ("partition", "acting", None)
     with pytest.raises(TooShort, match="use 32 s or more"):
         drawn(1, duration_s=31.0)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_basic_faults_that_slow_takeovers_leave_no_time_for_are_named(seed: int) -> None:
+    def untried(wait_s: float) -> list[str]:
+        timeline = Timeline(drawn(seed))
+        while timeline.next is not None:
+            timeline.advance(wait_s if timeline.next.step == WAIT else 0.0)
+        return lease_storm.untried(drawn(seed), timeline.recorded())
+
+    assert untried(wait_s=0.5) == []
+    assert "stop of the holder" in untried(wait_s=60.0)
+    assert "partition of the holder" not in untried(wait_s=60.0)  # the last fault always runs
