@@ -448,5 +448,5 @@ SORTED_TYPES: tuple[type, ...] = (Phase, End, State, Started, Stopped, Stored, H
 CANDIDATE_TYPES: tuple[type, ...] = (Act, Lead, Want)
 """The value types of the ops that only candidates report.  They are sorted too, and change no cluster state."""
 
-UNSORTED_REPORTS = frozenset({"toggle", "complaint", "unreadable", "status"})
+UNSORTED_REPORTS = frozenset({"toggle", "complaint", "unreadable", "status", "ready"})
 """The `f` of host ops that change no state, and so are not sorted."""

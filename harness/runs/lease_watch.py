@@ -20,6 +20,9 @@ that has a quorum.  The first rule that applies says how long a wait lasts, coun
     If `takeover` is not claimed, as for a lock that never expires, such waits would leave no time for other faults.
     So a fault is then held for three leases, and only the last one for the whole time.
 
+Between two faults, a wait then goes on until every candidate is `ready`, at most for the bound of `takeover`.  One that
+is still catching up could not take over, and the next outage would be ours.
+
 Example: the holder is cut off, the lease is 3 s, and the bound of `takeover` is 6 s.
 
     0 s cut    2 s it stops    4 s a rival acts    5 s  CONVERGED
@@ -41,6 +44,7 @@ from onethrone.checker.schema import LeaseTerms, RunOp
 from onethrone.harness.results.acting import Streak
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
+from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.timeline import START, STOP
 
 UNNOTICED = 1.5
@@ -90,6 +94,7 @@ class LeaseWatch:
         """How long the first act of the run took.  0 with a probe, which may have waited for a new database."""
         self._waiting_s: float | None = None
         self._is_recovering = False
+        self._unready: set[str] = set()
         self._first_turn_s = -1.0
         """When rule 4 first applied after the last step."""
         self._zombies: set[tuple[str, int]] = set()
@@ -105,6 +110,8 @@ class LeaseWatch:
                 self._started_s[str(op.process)] = op.time / 1e9
             elif op.f == "phase":
                 self._is_recovering = op.value["phase"] not in ("calm", "storm")
+            elif op.f == "ready":
+                (self._unready.discard if op.value["ready"] else self._unready.add)(str(op.process))
             elif op.f == "lead":
                 self._zombies = {zombie for zombie in self._zombies if zombie[0] != op.process}
             elif op.f == "act" and self._boot_s is None:
@@ -120,7 +127,7 @@ class LeaseWatch:
         if now_s - max(waiting_s, self._step_s, self._backoff_until_s) > 2 * self._store_bound_s + 4 * longest_s:
             outcome = BOUND
         else:
-            outcome = "" if self._unanswered else self._answer(now_s)
+            outcome = "" if self._unanswered else self._await_ready(self._answer(now_s), now_s)
         self._waiting_s = None if outcome else waiting_s
         return outcome
 
@@ -174,6 +181,14 @@ class LeaseWatch:
         if acting:
             return self._await_rival(now_s - since_s, max(lease.takeover_s, expiry_s))
         return self._await_anybody(eligible, since_s, now_s)
+
+    def _await_ready(self, outcome: str, now_s: float) -> str:
+        if outcome != CONVERGED or self._faults or not self._unready:
+            return outcome
+        if now_s - self._step_s < self._lease.takeover_s:
+            return ""
+        self._monitor.log(f"`ready` still fails on {join_names(sorted(self._unready))}; going on")
+        return outcome
 
     def _await_anybody(self, eligible: Sequence[str], since_s: float, now_s: float) -> str:
         """Rule 6."""

@@ -340,17 +340,18 @@ class GroupCreated:
 
 @dataclass(frozen=True, slots=True)
 class CandidateReport:
-    """What a candidate for a lease did.  It becomes an op `act`, `lead` or `want` (docs/history.md, "Leases").
+    """What a candidate for a lease did.  It becomes an op (docs/history.md, "Leases").
 
     Attributes:
         at: The latest time at which it may have happened.
         f: `act` if it did the leader's work, `lead` if it began a tenure, or `want` if it began to compete.
+            `ready` says that it can now take over, or no longer can.
         fields: The op's value, such as `window_ns` and `token`.
         process_ns: If it happened before a process exited, the `host_ns` at which that process started.
     """
 
     at: HostTime
-    f: Literal["act", "lead", "want"]
+    f: Literal["act", "lead", "want", "ready"]
     fields: Mapping[str, Any] = field(default_factory=dict)
     process_ns: int | None = None
 

@@ -106,7 +106,8 @@ _Time = Annotated[int, msgspec.Meta(ge=0, le=1 << 60)]
 class _Record(msgspec.Struct):
     """A record of `candidate_on_host`."""
 
-    f: Literal["act", "lead", "want"] | None = None
+    f: Literal["act", "lead", "want", "ready"] | None = None
+    ready: bool = False
     since_ns: _Time = 0
     until_ns: _Time = 0
     token: int | None = None
@@ -153,7 +154,9 @@ class CandidateLogParser:
         except JSON_ERRORS:
             yield UnreadableLine(line[:LINE_MAX], "the record is damaged")
             return
-        if record.f is not None:
+        if record.f == "ready":
+            yield CandidateReport(HostTime(record.until_ns), "ready", {"ready": record.ready})
+        elif record.f is not None:
             yield self._report(record.f, record)
         elif record.started is not None:
             self._process_ns = record.at_ns

@@ -36,6 +36,7 @@ class CandidateSpec:
         lease_s: The duration of the lease.
         log_files: Files that are read like the candidate's output.
         probe_deadline_s: Seconds after which a probe is killed.  It then counts as no act.
+        ready: A command that exits with 0 while the candidate leads or could take over.
         cleanup: A command that runs when the run ends, to remove what a killed candidate left, such as an address.
         restart_s: Seconds after which a candidate that has exited is started again.
     """
@@ -50,6 +51,7 @@ class CandidateSpec:
     lease_s: float = 10.0
     log_files: Sequence[str] = ()
     probe_deadline_s: float = commands_on_host.POLL_DEADLINE_S
+    ready: str = ""
     cleanup: str = ""
     restart_s: float = 1.0
 
@@ -64,7 +66,7 @@ class Candidate:
     def files(self) -> dict[str, bytes]:
         spec = self.spec
         configuration = {
-            **{key: getattr(spec, key) for key in ("start", "user", "lease_s", "cleanup")},
+            **{key: getattr(spec, key) for key in ("start", "user", "lease_s", "ready", "cleanup")},
             **{key: getattr(spec, key) for key in ("probe", "probe_every_s", "probe_deadline_s")},
             "env": dict(spec.env),
             "files": {name: _text(content) for name, content in spec.files.items()},

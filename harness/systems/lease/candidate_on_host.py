@@ -17,6 +17,7 @@ The reader copies the candidate's lines to `server.log`, except for acts, and lo
     {"f": "act", "token": 7, "since_ns": 100, "until_ns": 300}          also `lead` and `want` (`acts_on_host`)
     {"exited": 1}                                                       later lines come from what it left behind
     {"probe": 1, "output": "..."}                                       the probe's exit code has changed
+    {"f": "ready", "ready": false, "until_ns": 300}                     so has the outcome of `ready`
     {"unskewed": "why"}                                                 clock faults would not reach it
     {"unreadable": "why", "line": "..."}, {"buffered": 1024, "line": "..."}, {"error": "..."}
 
@@ -366,7 +367,7 @@ class Reader:
         self._unchecked_clock: tuple[int, str] | None = None
         """The group of a candidate that has libfaketime, and the library's file, until its first act."""
         self._lock = threading.Lock()
-        """Held by whichever of the main thread and the probe's uses any of the above."""
+        """Held by whichever of the threads uses any of the above."""
         self._started = threading.Event()
         self._ending = False
 
@@ -374,8 +375,9 @@ class Reader:
         injector = int(os.environ.pop("ONETHRONE_INJECTOR"))
         signal.signal(signal.SIGTERM, lambda *_: setattr(self, "_ending", True))
         os.set_blocking(0, False)
-        if self._commands.config["probe"]:
-            threading.Thread(target=self._probe_forever, daemon=True).start()
+        for key, repeat in (("probe", self._probe_forever), ("ready", self._check_ready_forever)):
+            if self._commands.config[key]:
+                threading.Thread(target=repeat, daemon=True).start()
         try:
             while not self._ending and os.getppid() == injector:
                 select.select([0], [], [], TICK_S)
@@ -457,6 +459,17 @@ class Reader:
                     self._write()
             last_code = code
             time.sleep(max(0.01, config["probe_every_s"] - (time.monotonic_ns() - since_ns) / 1e9))
+
+    def _check_ready_forever(self) -> None:
+        was_ready = None
+        self._started.wait()
+        while not self._ending:
+            is_ready = self._commands.output(self._commands.config["ready"], common.POLL_DEADLINE_S)[0] == 0
+            with self._lock:
+                if is_ready != was_ready:
+                    self._record(f="ready", ready=is_ready, until_ns=time.monotonic_ns())
+            was_ready = is_ready
+            time.sleep(common.READY_AGAIN_S)
 
     def _on_probed_act(self, output: str, since_ns: int) -> None:
         """Output that is not a number is no token: commands print all sorts of things."""

@@ -49,7 +49,7 @@ CLAIMS = {
 
 _OF_THE_STORE = "is for servers, and this file describes candidates; put it into the store's own file"
 _FOR_SERVERS = {
-    **dict.fromkeys(("ready", "init", "join", "after_start", "step_down", "data_dir", "stored"), _OF_THE_STORE),
+    **dict.fromkeys(("init", "join", "after_start", "step_down", "data_dir", "stored"), _OF_THE_STORE),
     **dict.fromkeys(("id", "aliases", "epoch_word", "leader_word", "follower_word", "standing_leader"), _OF_THE_STORE),
     "as_store": _OF_THE_STORE,
     "clients": "is for servers; the candidates are the store's clients",
@@ -97,6 +97,8 @@ class LeaseFile(msgspec.Struct, frozen=True):
     stores: Annotated[int, Meta(ge=0, le=9)] | None = None
     """How many hosts run the store.  Use `store_count`."""
     start: str = ""
+    ready: str = ""
+    """Succeeds while this host's candidate leads or could take over.  The next fault waits for that."""
     cleanup: str = ""
     """Runs on each candidate's host when the run ends, to remove what a killed candidate left."""
     name: str = ""

@@ -191,6 +191,7 @@ class LeaseSystem:
             probe=fill(file.probe.command, values),
             probe_every_s=file.probe.every_s,
             probe_deadline_s=file.probe.deadline_s,
+            ready=fill(file.ready, values),
             cleanup=fill(file.cleanup, values),
             lease_s=self._lease_s,
             log_files=tuple(fill(name, values) for name in file.log_files),
@@ -220,7 +221,9 @@ class LeaseSystem:
 
     def candidate_commands(self, host: str) -> dict[str, str]:
         """The shell commands of a candidate, by their keys."""
-        commands = {"start": self.file.start, "[probe] command": self.file.probe.command, "cleanup": self.file.cleanup}
+        file = self.file
+        commands = {key: getattr(file, key) for key in ("start", "ready", "cleanup")}
+        commands["[probe] command"] = file.probe.command
         return {key: fill(command, self._values(host)).strip() for key, command in commands.items() if command}
 
     def events(self) -> Mapping[str, EventLines]:
