@@ -287,3 +287,18 @@ def test_an_ignored_candidate_may_win_the_lease_back(world: World, says_so: bool
     assert world.wait()[0] == outcome
     world.step("stop")
     assert world.wait()[0] == "converged", "no rival is awaited twice"
+
+
+@pytest.mark.parametrize(
+    ("healed", "answers", "end_s"), [(True, [False], 6), (True, [False, True], 1), (False, [False], 1)]
+)
+def test_only_the_next_fault_waits_for_a_candidate_that_is_not_ready(
+    world: World, healed: bool, answers: list[bool], end_s: int
+) -> None:
+    world.start("pause", "waiting")
+    if healed:
+        world.step("stop")
+    for answer in answers:
+        world.report("b", "ready", ready=answer)
+    assert world.wait() == ("converged", end_s)
+    assert ("`ready` still fails on b; going on" in world.progress.lines) is (end_s == LEASE.takeover_s)

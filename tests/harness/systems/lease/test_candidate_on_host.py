@@ -273,3 +273,9 @@ def test_nothing_is_left_when_one_of_ours_is_killed(victim: str) -> None:
             wait_for(lambda: hosts.seen.named("n1", "reader-failed"), "the injector reports it")
             hosts.ask("n1", "undo", fault="f1")
         wait_for(lambda: not run.leftovers(), "no process is left")
+
+
+def test_each_change_of_ready_is_reported(hosts: Ensemble) -> None:
+    run = Running(hosts, ACTS, ready="test -e tried || { touch tried; false; }")
+    wait_for(lambda: len(run.ops("ready")) == 2, "two outcomes of `ready`")
+    assert [op.fields for op in run.ops("ready")] == [{"ready": False}, {"ready": True}]
