@@ -314,7 +314,8 @@ def test_a_refusal_resets_old_and_new_connections_at_once(
     for host in refusing:
         links = from_(three, "n2" if host == "n1" else "n1", refuse=True)
         assert three.ask(host, "net", fault="f1", links=links) == {"rules": 3}
-    assert (ask(client, b"send"), ask(client, b"connect")) == (b"ConnectionResetError", b"ConnectionRefusedError")
+    assert ask(client, b"send") in (b"ConnectionResetError", b"ConnectionAbortedError")  # aborted by its own host
+    assert ask(client, b"connect") == b"ConnectionRefusedError"
     assert packets.received("n2" if refusing[0] == "n1" else "n1", refusing[0]) == [], "UDP is dropped"
     assert ask(bystander, b"connect") == b"x"
     assert sum(three.ask(host, "undo", fault="f1")["packets"] for host in refusing) >= 2
@@ -403,7 +404,7 @@ def test_an_ipv6_controller_finds_an_isolated_host_again_when_its_neighbours_are
     [
         ({"fault": "f1", "links": {}}, '"links" has to be an object'),
         ({"fault": "f1", "links": {"n2": {"drop": True}}}, "'n2' is not an IP address"),
-        ({"fault": "f1", "links": {"10.0.0.1": {"burn": 1}}}, "has to hold one or more of drop, loss_percent"),
+        ({"fault": "f1", "links": {"10.0.0.1": {"burn": 1}}}, "has to hold one or more of drop, refuse, loss_percent"),
         ({"fault": "f1", "links": {"10.0.0.1": {"loss_percent": 101}}}, "more than 100"),
         ({"fault": "f1", "links": {"10.0.0.1": {"bytes_per_s": "x"}}}, "not a number above 0"),
         ({"fault": "a; flush ruleset", "links": {"10.0.0.1": {"drop": True}}}, "not an id"),
