@@ -125,6 +125,7 @@ def test_a_report_is_written_again_from_what_0_1_kept(find: Any, results: Path, 
 
 
 @pytest.mark.parametrize("find", [hosts_run, planted, packed])
+@pytest.mark.slow
 def test_a_run_of_0_1_is_exported(find: Any, results: Path, tmp_path: Path) -> None:
     run = find(results)
     onethrone("report", run, "--to", "edn", "--out", tmp_path / "history.edn", code=0)
@@ -144,6 +145,7 @@ def test_a_run_of_0_1_is_exported(find: Any, results: Path, tmp_path: Path) -> N
 # ---- journals ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_every_journal_replays_to_the_same_effects_transitions_and_verdict(results: Path) -> None:
     for run in runs(results, "*/journal.jsonl"):
         replayed = json.loads(onethrone("replay", run, "--json", code=0))
@@ -224,6 +226,7 @@ def test_the_case_in_a_test_that_0_1_emitted_fails_with_the_bug_and_passes_witho
 # ---- campaigns -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_finished_campaign_of_0_1_is_tallied_and_reported_as_it_was(tmp_path: Path) -> None:
     """Its length is over, so that nothing is run: the sums are those of its journal alone."""
     campaign = one(unpacked(tmp_path), "night/2*")

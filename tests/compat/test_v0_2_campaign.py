@@ -48,6 +48,7 @@ def test_it_is_compared_and_served(campaign: Path) -> None:
         assert f">{RUNS}<" in get(server, "/campaigns").body
 
 
+@pytest.mark.slow
 def test_it_is_resumed(campaign: Path) -> None:
     assert plan.read(campaign / plan.PLAN).fail_on_reported_errors
     onethrone("campaign", campaign, "--resume", "--for", "1s", "--quiet", code=0)

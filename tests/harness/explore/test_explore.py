@@ -291,6 +291,7 @@ def test_an_exploration_out_of_memory_is_unknown_and_says_how_to_continue(
     assert capsys.readouterr().out.startswith("Complete within these bounds: 2 servers")
 
 
+@pytest.mark.slow
 def test_an_exploration_stays_within_its_memory(tmp_path: Path) -> None:
     peak_kb = "open('/proc/self/status').read().split('VmHWM:')[1].split()[0]"
     peak = f"import atexit; atexit.register(lambda: print({peak_kb}))"

@@ -96,6 +96,7 @@ def test_the_story_tells_who_led_what_went_wrong_and_what_broke(shrunk: ShrinkRe
     assert 1 < len(lines) <= 5
 
 
+@pytest.mark.slow
 def test_the_smallest_case_is_explained_and_a_campaign_passes_that_on(shrunk: ShrinkResult, tmp_path: Path) -> None:
     argv = ["shrink", str(shrunk.folder), "--runs", "2", "--out", str(tmp_path / "small"), "--json"]
     with (tmp_path / "out").open("wb") as out:
@@ -252,6 +253,7 @@ def refused(*argv: str | Path) -> str:
     return result.stderr
 
 
+@pytest.mark.slow
 def test_what_cannot_be_shrunk_is_refused_with_the_reason(run: Path, tmp_path: Path) -> None:
     assert "there is no such file or folder" in refused(tmp_path / "nowhere")
     garbage = tmp_path / "garbage"

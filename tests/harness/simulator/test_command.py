@@ -37,6 +37,7 @@ DEADLINE_S = 120.0
 # ---- one seed --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_one_seed_saves_its_folder_valid_or_not_and_ends_with_the_command_that_repeats_it(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -138,6 +139,7 @@ def test_a_run_of_a_hierarchical_ensemble_on_hosts_is_simulated_with_its_groups_
     assert 'observers = [\n    "n7",\n]' in (tmp_path / "results" / "latest" / "plan.toml").read_text()
 
 
+@pytest.mark.slow
 def test_the_commands_that_repeat_name_the_run_that_latest_was_when_the_command_was_given(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

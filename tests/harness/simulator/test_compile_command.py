@@ -88,6 +88,7 @@ def test_a_missing_tool_is_named(setup: str, problem: str, cache: Path) -> None:
 
 
 @pytest.mark.parametrize(("seeds", "hints"), [("0:1", 0), ("0:1000", 1)], ids=["short", "long"])
+@pytest.mark.slow
 def test_a_long_simulation_without_a_build_says_so_once(seeds: str, hints: int, tmp_path: Path) -> None:
     shorter = "import onethrone.harness.cli.compile as command; command.LONG_S = 0.1; "
     result = onethrone("simulate", "--seeds", seeds, "--until", "0.5s", "--results", tmp_path, main=shorter + MAIN)
