@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 import tarfile
+import tempfile
 import threading
 from collections.abc import Iterator
 from functools import cache
@@ -130,6 +131,13 @@ def started(*_: Any, **__: Any) -> NoReturn:
 
 
 @contextlib.contextmanager
+def _unwatched_folder() -> Iterator[Path]:
+    """A temporary folder without the shell that would remove it if we were killed."""
+    with tempfile.TemporaryDirectory() as folder:
+        yield Path(folder)
+
+
+@contextlib.contextmanager
 def _harmless(folder: Path) -> Iterator[None]:
     """Nothing is healed, removed, built or installed, and no program runs: mutated input holds shell commands."""
     from onethrone.harness.results import version
@@ -144,6 +152,7 @@ def _harmless(folder: Path) -> Iterator[None]:
         stack.enter_context(patch.object(subprocess.Popen, "__init__", forbidden))
         for name, replacement in (
             ("os.execv", forbidden),
+            ("onethrone.harness.common.files.temporary_folder", _unwatched_folder),
             ("click.shell_completion.BashComplete._check_version", lambda shell: None),
             ("onethrone.harness.systems.nats.release._installed", lambda version: None),
             ("onethrone.harness.cli.explore._ExplorationWatch.run", started),
