@@ -17,7 +17,7 @@ The rules:
 3.  A fault that is meant to depose the holder is held until a rival has taken over, and somewhat longer.
 4.  A candidate that lost its place in the queue shows that only when its turn comes.  So the fault of the waiting
     candidates is followed by two handovers, and by nothing that would restart them.
-5.  An earlier fault may have left a candidate that acts for good, and so no longer competes.  The scenario of rule 4
+5.  An earlier fault may have left a candidate that acts for ever, and so no longer competes.  The scenario of rule 4
     first kills all candidates but the holder, which brings them back into the queue.
 6.  Where a kind is not available, a scenario takes the next one that will do, or leaves the fault out.
 

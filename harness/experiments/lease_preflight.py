@@ -1,7 +1,7 @@
 """The seven fixed steps of `onethrone preflight` for candidates that compete for a lease, and what each one cost.
 
 A step lasts from its first fault to the first fault of the next.  The steps that most often leave a candidate acting
-for good come last, since such a candidate no longer competes.  The kill follows the waiter's step as its second
+for ever come last, since such a candidate no longer competes.  The kill follows the waiter's step as its second
 handover (`nemesis.lease_storm`, rule 4).
 """
 

@@ -5,7 +5,7 @@ series of acts.  The rules:
 
 1.  A streak ends with the process, or with a silence of a second, or of three times the candidate's own pace if that is
     longer.  Until the pace is known, it is a third of the lease.
-2.  The candidate whose streak began last is taken for the holder.  One that lost the lease may act for good beside it.
+2.  The candidate whose streak began last is taken for the holder.  One that lost the lease may act for ever beside it.
 3.  A candidate that resumes from a pause while a rival acts has won nothing.  It goes on with its old streak.
 
 Example: n2 is cut off and goes on, and n3 takes over.

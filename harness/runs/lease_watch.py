@@ -6,7 +6,7 @@ that has a quorum.  The first rule that applies says how long a wait lasts, coun
 
 1.  The store could serve, and does not: until it does, or its bounds have passed.
 2.  Several candidates act.  Under a fault: for a lease, so that the overlap shows.  Otherwise for 4/3 of the grace,
-    so that it is proved.  The older ones then act for good, and later waits ignore them.  Both get two more of the
+    so that it is proved.  The older ones then act for ever, and later waits ignore them.  Both get two more of the
     slowest one's rounds, since an act is dated back to the one before it.
 3.  Nobody is eligible: until nobody acts, at most 4/3 of the lease.  That proves `lease-expiry`.
 4.  An eligible candidate acts: for a third of a lease.  If it has sat out a fault of its own or of the store, for up to
@@ -98,7 +98,7 @@ class LeaseWatch:
         self._first_turn_s = -1.0
         """When rule 4 first applied after the last step."""
         self._zombies: set[tuple[str, int]] = set()
-        """The host and the beginning of each streak that goes on for good."""
+        """The host and the beginning of each streak that goes on for ever."""
         recorder.listener = self._ops.append
 
     def catch_up(self) -> None:

@@ -6,7 +6,7 @@ gets one as its stdout and stderr.  The reader has the other end as its stdin, a
 The rules:
 
 1.  The reader is in a session of its own, so no fault reaches it.  It lasts through all restarts of the server.
-2.  It gets SIGTERM when the server has stopped for good.  It must also exit when its parent is no longer the process in
+2.  It gets SIGTERM at the server's final stop.  It must also exit when its parent is no longer the process in
     ONETHRONE_INJECTOR.
 3.  The terminal is raw: no echo, and no carriage returns.  It is nobody's controlling terminal, so it sends no signals.
 """

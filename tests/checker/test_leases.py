@@ -590,7 +590,7 @@ def test_an_expiry_that_is_not_claimed_is_only_mentioned(tmp_path: Path) -> None
 
 
 def dead_leader(taken_over_at: float, **options: Any) -> LeaseStory:
-    """The first candidate leads, and is killed for good at 10 s."""
+    """The first candidate leads, and is killed permanently at 10 s."""
     story = LeaseStory(**options)
     leader, heir, *_ = story.candidates
     story.acts(leader, 1, 10)

@@ -383,7 +383,7 @@ class Reader:
                 select.select([0], [], [], TICK_S)
                 with self._lock:
                     self._read()
-            self._lock.acquire()  # for good: the probe records and starts nothing more
+            self._lock.acquire()  # never released: the probe records and starts nothing more
             self._read()
             self._dater.flush()
             self._folder.interrupt()
@@ -452,8 +452,8 @@ class Reader:
                 code, output = self._commands.output(config["probe"], config["probe_deadline_s"], stderr=errors)
                 with self._lock:
                     if code != last_code:
-                        said = (output or "") + os.pread(errors.fileno(), common.QUOTED_MAX, 0).decode(errors="replace")
-                        self._record(probe=code, output=said.strip()[: common.QUOTED_MAX])
+                        text = (output or "") + os.pread(errors.fileno(), common.QUOTED_MAX, 0).decode(errors="replace")
+                        self._record(probe=code, output=text.strip()[: common.QUOTED_MAX])
                     if code == 0:
                         self._on_probed_act((output or "").strip(), since_ns)
                     self._write()

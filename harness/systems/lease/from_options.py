@@ -143,9 +143,9 @@ def _sorted_out(paths: Mapping[str, Path]) -> tuple[dict[str, Path], dict[str, P
 
 def _small_folder(folder: Path) -> list[Path]:
     """The files of a folder if they are a few scripts.  Otherwise none."""
-    found = list(itertools.islice(_files_below(folder), SCRIPTS_MAX + 1))
-    are_plain = not any(path.is_symlink() or "/." in f"/{path.relative_to(folder)}" for path in found)
-    return found if len(found) <= SCRIPTS_MAX and are_plain and all(map(is_script, found)) else []
+    paths = list(itertools.islice(_files_below(folder), SCRIPTS_MAX + 1))
+    are_plain = not any(path.is_symlink() or "/." in f"/{path.relative_to(folder)}" for path in paths)
+    return paths if len(paths) <= SCRIPTS_MAX and are_plain and all(map(is_script, paths)) else []
 
 
 def _files_below(folder: Path) -> Iterator[Path]:
