@@ -28,6 +28,7 @@ The rules:
 3.  Daemons outside the group go on until the run ends.  The reader then closes the terminal, as its death would, and
     each keeper ends its daemons.  The reader also ends when the injector dies.
 4.  Above LOG_MAX bytes the log takes only records, and above RECORDS_MAX nothing.
+5.  The reader skips what a log file held before the run.  So the candidate waits until the reader has started.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ else:
     import commands_on_host as common
 
 PULSES = "pulses"
-"""A file that grows by an empty line several times a second, while the candidate acts."""
+"""A file that grows by an empty line several times a second, while the candidate acts.  The reader locks it."""
 KEEPERS_LOCK = "keepers.lock"
 MARK = b"\0" + common.PREFIX.encode()
 """Precedes what the stand-in and the keeper tell the reader.  They use the terminal, which keeps the order."""
@@ -76,6 +77,8 @@ UNREADABLE_MAX = 100
 """Maximum number of malformed lines that are recorded."""
 END_S = 4.0
 """Maximum seconds that the reader waits for the keepers, and for `cleanup`."""
+READER_START_S = 60.0
+"""Maximum seconds that a candidate waits for the reader."""
 ENVIRONMENT = {"TERM": "dumb", "NO_COLOR": "1", "PAGER": "cat"}
 """Asks programs for plain lines, although they have a terminal."""
 
@@ -245,7 +248,25 @@ def open_lock(commands: common.Commands) -> int:
     return os.open(os.path.join(commands.base, KEEPERS_LOCK), os.O_RDWR | os.O_CREAT, 0o600)
 
 
+def open_pulses(commands: common.Commands) -> int:
+    return os.open(os.path.join(commands.base, PULSES), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
+
+
+def await_reader(commands: common.Commands) -> bool:
+    """Rule 5.  False if the reader has not started in time."""
+    with open(open_pulses(commands), "ab") as pulses:
+        for _ in rounds(READER_START_S):
+            try:
+                os.lockf(pulses.fileno(), os.F_TEST, 0)
+            except (BlockingIOError, PermissionError):
+                return True
+    return False
+
+
 def run(commands: common.Commands) -> int:
+    if commands.config["log_files"] and not await_reader(commands):
+        print(f"error: the reader of log_files has not started within {READER_START_S:g} s", flush=True)
+        return 1
     if not os.path.exists(commands.pid_file):
         commands.create_files()
         commands.mark_running()
@@ -322,7 +343,8 @@ class FileSource(Source):
             os.lseek(self._descriptor, 0, os.SEEK_END)
 
     def _read(self) -> bytes:
-        return super()._read() or (super()._read() if self._is_replaced() and self._open() else b"")
+        is_replaced = self._is_replaced()  # first, so that we read the old file's last line
+        return super()._read() or (super()._read() if is_replaced and self._open() else b"")
 
     def _is_replaced(self) -> bool:
         try:
@@ -359,7 +381,8 @@ class Reader:
         self._dater = acts.Dater(self._folder, self._record, self._pulse)
         paths = [os.path.join(commands.folder, name) for name in config["log_files"]]
         self._sources = [*(FileSource(path, commands.credentials.get("user")) for path in paths), TerminalSource()]
-        self._pulses = os.open(os.path.join(commands.base, PULSES), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
+        self._pulses = open_pulses(commands)
+        os.lockf(self._pulses, os.F_LOCK, 0)
         self._pulse_ns = 0
         self._output: list[bytes] = []
         self._size = os.fstat(1).st_size

@@ -18,13 +18,16 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow]
 MS = 1_000_000
 ACTS = "while :; do echo ACT; sleep 0.02; done"
 DAEMON = "setsid sleep 4711 &"
+AWAIT_GO = "until test -e go; do sleep 0.02; done"
 _NUMBERS = itertools.count()
 
 
 class Running:
     """A candidate that the injector of n1 has started."""
 
-    def __init__(self, hosts: Ensemble, start: str, skewed: bool = False, **fields: Any) -> None:
+    def __init__(
+        self, hosts: Ensemble, start: str, skewed: bool = False, late_reader: bool = False, **fields: Any
+    ) -> None:
         self.hosts = hosts
         self.directory = f"/var/tmp/candidate{next(_NUMBERS)}"
         self.candidate = Candidate(CandidateSpec(start, lease_s=1, **fields), Node("n1", 1, "", self.directory))
@@ -36,6 +39,8 @@ class Running:
         hosts.seen.events.clear()
         hosts.injectors["n1"].tail(self.directory, command.output)
         server: dict[str, Any] = {"argv": command.argv, "reader": command.reader, "restart_s": command.restart_s}
+        if late_reader:
+            server["reader"] = ["sh", "-c", 'sleep 0.5; exec "$@"', "sh", *command.reader]
         server["clock"] = command.clock if skewed else None
         hosts.ask("n1", "start", server=server | {"stdout": command.output, "stderr": command.output})
 
@@ -65,6 +70,10 @@ class Running:
 
     def await_acts(self, count: int = 3) -> None:
         wait_for(lambda: len(self.ops()) >= count, f"{count} acts")
+
+    def go(self) -> None:
+        """End the candidate's AWAIT_GO."""
+        self.hosts.sh("n1", f"touch {self.directory}/data/go")
 
     def pids(self, pattern: str) -> list[str]:
         return self.hosts.sh("n1", f"pgrep -f {shlex.quote(pattern)} || true").split()
@@ -194,10 +203,13 @@ def test_a_probe_goes_on_through_a_pause_and_a_kill_until_the_end(hosts: Ensembl
     assert hosts.sh("n1", f"ls {run.directory}/data") == ""
 
 
-def test_patterns_read_a_log_file_across_its_rotation(hosts: Ensemble) -> None:
-    start = "echo 'I0 won term 3' > app.log; sleep 0.2; mv app.log old; echo 'I1 synced 3 keys' > app.log; sleep 4712"
+def test_patterns_read_a_log_file_from_its_first_line_and_across_its_rotation(hosts: Ensemble) -> None:
+    rotate = "mv app.log old; echo 'I1 synced 3 keys' > app.log"
+    start = f"echo 'I0 won term 3' > app.log; {AWAIT_GO}; {rotate}; sleep 4712"
     patterns = {"lead": ["won term (?<token>[[:digit:]]+)"], "act": ["synced"]}
-    run = Running(hosts, start, patterns=patterns, log_files=["app.log"])
+    run = Running(hosts, start, late_reader=True, patterns=patterns, log_files=["app.log"])
+    wait_for(lambda: run.ops("lead"), "the line that it logged at once")
+    run.go()
     run.await_acts(1)
     assert [lead.fields for lead in run.ops("lead")] == [{"token": 3}]
 
