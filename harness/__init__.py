@@ -90,6 +90,10 @@ class HarnessError(Exception):
         return f"{self.message}\n  {self.remedy}" if self.remedy else self.message
 
 
+class WaitTimeout(TimeoutError):
+    """A live cluster did not get into the state that you waited for.  The message says what it was doing instead."""
+
+
 class HostError(HarnessError):
     """A request to one host failed.
 

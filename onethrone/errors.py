@@ -18,6 +18,7 @@ from onethrone.harness import (
     HostError,
     UnusableHosts,
     UsageError,
+    WaitTimeout,
 )
 
 __all__ = [
@@ -28,4 +29,5 @@ __all__ = [
     "HostError",
     "UnusableHosts",
     "UsageError",
+    "WaitTimeout",
 ]

@@ -207,7 +207,7 @@ class AttachedSystem:
         for promise in PROMISE_NAMES:
             if promise not in (*JUDGED, *MEASURED_ONLY):
                 claims[promise] = PromiseClaim(promise, "reported", why=reason)
-        return dataclasses.replace(profile, claims=tuple(claims.values()), ports=())
+        return dataclasses.replace(profile, claims=tuple(claims.values()), ports=(), client_port=profile.default_port)
 
     def identity(self, host: str) -> str:
         return self._system.identity(host)

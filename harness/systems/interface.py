@@ -522,6 +522,7 @@ class Profile:
         prints_acts: Whether they print the word ACT.  If not, a pattern or a probe finds their acts.
         libraries: The candidates' programs and packages, each with its release or "".
         usual_hosts: The number of hosts for the store and the candidates, if the user names none.
+        client_port: The port to which endpoints lead.  Default: the first TCP port of `ports` that peers do not use.
     """
 
     name: str
@@ -559,6 +560,13 @@ class Profile:
     prints_acts: bool = True
     libraries: Mapping[str, str] = field(default_factory=dict)
     usual_hosts: int = 0
+    client_port: int | None = None
+
+    @property
+    def default_port(self) -> int:
+        """`client_port`, or its default; 0 if there is none."""
+        for_clients = (port.number for port in self.ports if port.protocol == "tcp" and not port.peers)
+        return next(for_clients, 0) if self.client_port is None else self.client_port
 
     @property
     def words(self) -> Vocabulary:

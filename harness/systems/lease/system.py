@@ -125,6 +125,7 @@ class LeaseSystem:
             standing_leader=store.standing_leader,
             settings=file.settings,
             ports=tuple(dict.fromkeys([*self.store.ports, *map(ServerPort, file.ports)])),
+            client_port=self.store.table.port or 0,
             title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
             run_s=lease_storm.default_s(terms.duration_s, file.store_count),
             lease=terms,

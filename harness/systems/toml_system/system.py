@@ -155,6 +155,7 @@ class TomlSystem:
             follower_word=file.follower_word,
             settings=settings,
             ports=tuple(ports),
+            client_port=file.as_store.port or next(iter(file.ports), 0),
             title=f"{file.title or file.name} {settings.get('version', '')}".strip(),
             boot_bound_s=file.boot_s,
             run_s=max(RUN_S, round(3 * (recovery_s + file.detect_s))),  # room for a storm and two recovery phases

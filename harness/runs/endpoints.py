@@ -1,0 +1,55 @@
+"""The endpoints of a run's servers (`harness.workloads.endpoints`).
+
+They use SSH connections of their own, so no amount of client traffic can delay a fault or the renewal of its lease.
+"""
+
+from __future__ import annotations
+
+from onethrone.harness import ConnectionRefused, UsageError
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.systems.interface import Profile
+from onethrone.harness.workloads.endpoints import LOOPBACK, Endpoint, Forwarder
+from onethrone.harness.workloads.interface import SocketLike
+
+
+class Endpoints:
+    """A context manager that closes all endpoints at its end.  Safe to use from any thread."""
+
+    def __init__(self, cluster: Cluster, profile: Profile) -> None:
+        self._profile = profile
+        self._addresses = cluster.addresses
+        self._remotes = {name: Remote(name, own.ssh_config, ssh=own.ssh) for name, own in cluster.remotes.items()}
+        self._forwarder = Forwarder(self._connect)
+
+    def __enter__(self) -> Endpoints:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._forwarder.close()
+        for remote in self._remotes.values():
+            remote.close()
+
+    def endpoint(self, host: str, port: int | None = None) -> Endpoint:
+        """The endpoint of a port of this host, by default the port for clients.  Raises UsageError."""
+        if port is None:
+            port = self._default_port(host)
+        elif type(port) is not int or not 0 < port < 1 << 16:
+            raise UsageError(f"{port!r} is not a port number", where="port")
+        return self._forwarder.endpoint(host, port)
+
+    def _default_port(self, host: str) -> int:
+        if host in self._profile.candidates:
+            raise UsageError(
+                f"{host} runs a candidate, not the store", remedy="Name a host of the store, or give port=."
+            )
+        if not (port := self._profile.default_port):
+            raise UsageError(f"{self._profile.name} does not say which port its clients use", remedy="Give port=.")
+        return port
+
+    def _connect(self, host: str, port: int) -> SocketLike:
+        """A server may listen on loopback alone, or on its host's address alone."""
+        try:
+            return self._remotes[host].forward(LOOPBACK, port)
+        except ConnectionRefused:
+            return self._remotes[host].forward(self._addresses[host][0], port)
