@@ -16,19 +16,18 @@ import msgspec
 
 from onethrone.checker.catalog import LEASE_PROMISES, LIVENESS, SAFETY, current_names
 from onethrone.harness import UsageError
-from onethrone.harness.cli import system_option
-from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath
-from onethrone.harness.cli.run import schedule_file, source_plan, trust_from_options
+from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath, complete_system
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.toml import did_you_mean
-from onethrone.harness.plan import checks, trust
+from onethrone.harness.plan import checks, system_option, trust
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import version
 from onethrone.harness.runs import consent
+from onethrone.harness.runs.options import schedule_file, source_plan, trust_from_options
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Profile, System, Versioned
 
@@ -59,7 +58,7 @@ RUNS, RUNS_MAX = 3, 1000
     "--system",
     metavar="NAME",
     help="The system under test. Default: the one in RUN's plan.",
-    shell_complete=system_option.complete,
+    shell_complete=complete_system,
 )
 @click.option("--hosts", metavar="lab:N|A,B,C", help="Create N throwaway hosts (lab:N), or use existing hosts.")
 @OWN_HOSTS

@@ -27,14 +27,24 @@ from onethrone.harness.campaign.plan_template import TEMPLATE, short_plan
 from onethrone.harness.campaign.totals import Totals, read_totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.webhook import url_of
-from onethrone.harness.cli import lease_options, system_option
+from onethrone.harness.cli import lease_options
 from onethrone.harness.cli.compile import suggest_compiling
-from onethrone.harness.cli.options import JSON, MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH_CONFIG, TRUST, Duration
+from onethrone.harness.cli.options import (
+    JSON,
+    MAX_DOWN,
+    NEVER,
+    OWN_HOSTS,
+    RESULTS,
+    SSH_CONFIG,
+    TRUST,
+    Duration,
+    complete_system,
+)
 from onethrone.harness.common import durations, exit_codes
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.toml import Document
 from onethrone.harness.hosts.provision import registry as provisioners
-from onethrone.harness.plan import trust
+from onethrone.harness.plan import system_option, trust
 from onethrone.harness.plan.checks import MIN_PARTICIPANTS
 from onethrone.harness.plan.file import own_copy
 from onethrone.harness.plan.schema import Plan, usual_hosts
@@ -94,7 +104,7 @@ class _Options:
     multiple=True,
     help="Test this system, without a plan: NAME, NAME@VERSION, a file such as ./thing.toml, or a plug-in as "
     "MODULE:CLASS. Several systems take turns.",
-    shell_complete=system_option.complete,
+    shell_complete=complete_system,
 )
 @click.option(
     "--set",

@@ -12,11 +12,12 @@ import click
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.cli import lease_options, system_option
-from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
+from onethrone.harness.cli import lease_options
+from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST, complete_system
 from onethrone.harness.common import exit_codes
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.plan import system_option
 from onethrone.harness.plan.file import own_copy
 from onethrone.harness.plan.hosts import HostsPlan, on_hosts
 from onethrone.harness.plan.schema import Plan, system_of, usual_hosts
@@ -52,7 +53,7 @@ _GIVEN = click.core.ParameterSource.COMMANDLINE
     metavar="A,B,C",
     default="onethrone",
     help="Measure these systems, each written as for `run`: etcd,nats@2.12.3,etcd/election_ms=500,./thing.toml.",
-    shell_complete=system_option.complete,
+    shell_complete=complete_system,
 )
 @lease_options.as_system()
 @click.option(

@@ -69,7 +69,6 @@ def check(
       onethrone hosts check --hosts lab:3
       onethrone hosts check --plan nightly.toml
     """
-    from onethrone.harness.cli.run import trust_from_options
     from onethrone.harness.common import toml
     from onethrone.harness.hosts.check import render
     from onethrone.harness.plan import checks
@@ -77,6 +76,7 @@ def check(
     from onethrone.harness.plan.file import load
     from onethrone.harness.plan.hosts import host_spec, on_hosts
     from onethrone.harness.runs.cluster import check_together
+    from onethrone.harness.runs.options import trust_from_options
 
     plan = load(plan_path, trust_from_options(trusted, hosts_option, ssh_config)) if plan_path else plans.Plan()
     if plan_path and not hosts_option:

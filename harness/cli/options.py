@@ -14,7 +14,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.durations import duration_s
 from onethrone.harness.hosts.ssh import SSH_TRANSPORTS
-from onethrone.harness.results.folder import is_campaign
+from onethrone.harness.results.folder import refuse_campaign
 
 LONGEST_S = 1e9
 """The longest time that a history can hold, about: 30 years."""
@@ -102,12 +102,8 @@ class RunPath(click.Path):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         path = Path(os.fsdecode(super().convert(value, param, ctx)))
-        if not (self._or_campaign or (ctx and ctx.resilient_parsing)) and is_campaign(path):
-            raise UsageError(
-                "this is the folder of a campaign; give one of its runs",
-                where=str(path),
-                remedy=f"Its report, {path / 'report.html'}, has the commands for each failure.",
-            )
+        if not (self._or_campaign or (ctx and ctx.resilient_parsing)):
+            refuse_campaign(path)
         if path.suffix != files.PACK_SUFFIX or not path.is_file() or (ctx and ctx.resilient_parsing):
             return path
         from onethrone.harness.results import packed_run
@@ -117,6 +113,14 @@ class RunPath(click.Path):
         if not existed:
             click.echo(f"onethrone: unpacked into {folder}", err=True)
         return folder
+
+
+def complete_system(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """The names of systems, also behind a host."""
+    from onethrone.harness.systems import registry
+
+    last = max(incomplete.rfind(","), incomplete.rfind("=")) + 1
+    return [incomplete[:last] + name for name in registry.names() if name.startswith(incomplete[last:])]
 
 
 def dask_workers(scheduler: str, quiet: bool) -> int:

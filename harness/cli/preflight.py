@@ -8,17 +8,17 @@ from pathlib import Path
 import click
 import msgspec
 
-from onethrone.harness.cli import lease_options, system_option
-from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
-from onethrone.harness.cli.run import source_plan, trust_from_options
+from onethrone.harness.cli import lease_options
+from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST, complete_system
 from onethrone.harness.common import exit_codes
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import checks
+from onethrone.harness.plan import checks, system_option
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import system_of
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs import consent
+from onethrone.harness.runs.options import source_plan, trust_from_options
 from onethrone.harness.systems.lease.file import default_hosts
 
 NAME = "preflight"
@@ -37,7 +37,7 @@ NAME = "preflight"
     "--system",
     metavar="NAME",
     help="The system under test. Default: the plan's, or onethrone.",
-    shell_complete=system_option.complete,
+    shell_complete=complete_system,
 )
 @click.option(
     "--set",

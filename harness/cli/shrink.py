@@ -23,7 +23,6 @@ from onethrone.checker.catalog import current_names
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, Duration, RunPath
-from onethrone.harness.cli.run import schedule_file
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan import schema as plans
@@ -31,6 +30,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.explanation_file import Explanation
 from onethrone.harness.runs import consent
+from onethrone.harness.runs.options import schedule_file
 from onethrone.nemesis import schedule as schedules
 
 if TYPE_CHECKING:

@@ -16,16 +16,16 @@ import msgspec
 
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
-from onethrone.harness.cli import lease_options, system_option
-from onethrone.harness.cli.options import JSON, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, RunPath
-from onethrone.harness.cli.run import source_plan
+from onethrone.harness.cli import lease_options
+from onethrone.harness.cli.options import JSON, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, RunPath, complete_system
 from onethrone.harness.common import exit_codes
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import checks
+from onethrone.harness.plan import candidate_options, checks, system_option
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs import consent
+from onethrone.harness.runs.options import source_plan
 from onethrone.harness.systems import notation, uploads
 from onethrone.harness.systems.interface import Node, programs_of
 from onethrone.harness.systems.lease.file import CLAIMS, default_hosts
@@ -59,7 +59,7 @@ def system() -> None:
     "source",
     metavar="NAME",
     help="Copy this system of the catalog, with its client.",
-    shell_complete=system_option.complete,
+    shell_complete=complete_system,
 )
 @lease_options.given
 def init(path: Path | None, source: str | None, candidates: CandidateOptions) -> int:
@@ -84,7 +84,7 @@ def _init_candidates(path: Path | None, source: str | None, options: CandidateOp
     if source:
         raise UsageError("--from copies a system, and --store describes candidates; give one of them")
     if not options.store or options.pypi or options.uploads or options.probe:
-        lease_options.require_both(options)
+        candidate_options.require_both(options)
     written, hosts = scaffold.create_for_lease(path, options)
     click.echo(f"Wrote {written}.")
     click.echo("Change it as you like, then try it:" if options.candidate else "Fill in `start`, then try it:")
@@ -153,7 +153,7 @@ def check(
     text = _system_to_check(name, candidates)
     lab = default_hosts(text, changes)
     plan = with_settings(system_option.apply(source_plan(None, None, hosts or lab or LAB)[0], text, where=""), changes)
-    options = [*lease_options.words(candidates), *(word for change in changes for word in ("--set", change))]
+    options = [*candidate_options.words(candidates), *(word for change in changes for word in ("--set", change))]
     described = shlex.join([name, *options] if name else options)
     if lab and (log_paths or poll):
         raise UsageError("a candidate's lines are matched on its host", remedy=f"Try them with --hosts {lab}.")

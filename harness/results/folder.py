@@ -174,6 +174,16 @@ def is_campaign(path: Path) -> bool:
     return os.path.isfile(path / "campaign.jsonl")
 
 
+def refuse_campaign(path: Path) -> None:
+    """Raise UsageError if this is the folder of a campaign, where that of a run is needed."""
+    if is_campaign(path):
+        raise UsageError(
+            "this is the folder of a campaign; give one of its runs",
+            where=str(path),
+            remedy=f"Its report, {path / 'report.html'}, has the commands for each failure.",
+        )
+
+
 def reopen(path: Path) -> RunFolder:
     """The folder of a campaign or experiment that resumes.  A copy may lie anywhere: nothing is written around it."""
     return RunFolder(path, path.parent.parent, linked=(path.parent / "latest").is_symlink())

@@ -17,8 +17,8 @@ import msgspec
 import pytest
 
 from onethrone.harness.cli.commands import main
-from onethrone.harness.cli.run import source_plan
 from onethrone.harness.plan.schema import BoundsPlan, EnsemblePlan, HostsPlan, Plan
+from onethrone.harness.runs.options import source_plan
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.parameters import SimulationParameters

@@ -12,9 +12,10 @@ import pytest
 from onethrone.checker.summary import name_systems
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
-from onethrone.harness.cli import system_option as option
 from onethrone.harness.cli.commands import main
+from onethrone.harness.cli.options import complete_system
 from onethrone.harness.plan import checks
+from onethrone.harness.plan import system_option as option
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan, system_name, system_of
 from onethrone.harness.results.run_op import run_value
@@ -217,8 +218,8 @@ def test_an_option_that_makes_no_sense_is_refused(arguments: str, message: str) 
 
 
 def test_the_names_of_systems_are_completed_behind_a_host() -> None:
-    assert option.complete(None, None, "zoo") == ["zookeeper"]  # type: ignore[arg-type]
-    assert option.complete(None, None, "n1=zookeeper,n2=one") == ["n1=zookeeper,n2=onethrone"]  # type: ignore[arg-type]
+    assert complete_system(None, None, "zoo") == ["zookeeper"]  # type: ignore[arg-type]
+    assert complete_system(None, None, "n1=zookeeper,n2=one") == ["n1=zookeeper,n2=onethrone"]  # type: ignore[arg-type]
 
 
 # ---- verdicts --------------------------------------------------------------------------------------------------------

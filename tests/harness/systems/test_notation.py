@@ -9,9 +9,9 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import plan as campaigns
-from onethrone.harness.cli import failover, system_option
+from onethrone.harness.cli import failover
 from onethrone.harness.cli.commands import main
-from onethrone.harness.plan import checks
+from onethrone.harness.plan import checks, system_option
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan, system_name, system_of
 from onethrone.harness.systems import notation

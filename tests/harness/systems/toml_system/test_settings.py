@@ -12,8 +12,8 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.host_run import compact
-from onethrone.harness.cli import main, system_option
-from onethrone.harness.plan import trust
+from onethrone.harness.cli import main
+from onethrone.harness.plan import system_option, trust
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import HostsPlan, Plan, system_of
 from onethrone.harness.plan.settings import with_settings

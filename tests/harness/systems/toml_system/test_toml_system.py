@@ -8,8 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.cli import system_option
-from onethrone.harness.plan import toml_document
+from onethrone.harness.plan import system_option, toml_document
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.run_op import run_value

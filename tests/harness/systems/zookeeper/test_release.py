@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from onethrone.harness.cli import system_option
 from onethrone.harness.cli.run import run
+from onethrone.harness.plan import system_option
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.systems.interface import Ensemble, Node

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import click
 import msgspec
 
 from onethrone.harness import UsageError
@@ -56,9 +55,3 @@ def _in_option(text: str, where: str = OPTION) -> Iterator[None]:
         yield
     except UsageError as error:
         raise UsageError(str(error), where="" if notation.is_file(text) else where) from None
-
-
-def complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """The names of systems, also behind a host."""
-    last = max(incomplete.rfind(","), incomplete.rfind("=")) + 1
-    return [incomplete[:last] + name for name in registry.names() if name.startswith(incomplete[last:])]

@@ -1,0 +1,139 @@
+"""The keywords of the Python API: their check, and errors that name them where the command line names flags.
+
+>>> in_keywords("Give --hosts lab:5, or add --trust. `onethrone run --hosts lab:5` does the same.")
+'Give hosts="lab:5", or add trust=True. `onethrone run --hosts lab:5` does the same.'
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import types
+import typing
+from collections.abc import Iterator, Mapping, Sequence
+from os import PathLike
+from typing import Any, Literal, get_args, get_origin
+
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.common.toml import did_you_mean
+from onethrone.harness.plan import written_schedule
+from onethrone.harness.plan.schema import DAY_S, WEEK_S
+from onethrone.harness.plan.trust import Untrusted
+from onethrone.nemesis.schedule import SEED_MAX
+
+_RENAMED = {
+    "set": "settings",
+    "time-limit": "time_limit_s",
+    "lease": "fault_lease_s",
+    "lease-time": "lease_time_s",
+    "promise": "promises",
+}
+_SWITCHES = ("trust", "keep", "allow-host-clock", "yes-i-own-these-hosts")
+_OTHERS = (
+    "system", "hosts", "seed", "kinds", "schedule", "repeat", "plan", "workload", "max-down", "never", "bug", "store",
+    "candidate", "stores", "pypi", "upload", "probe", "results", "name", "ssh-config", "ssh", "servers", "observers",
+)  # fmt: skip
+_FLAG = re.compile(
+    r"`[^`\n]*`|(?<!\w)'[^'\n]*'"  # a command, or what the user wrote
+    rf"|(?<![\w-])--(?P<flag>{'|'.join([*_RENAMED, *_SWITCHES, *_OTHERS])})(?![\w-])"
+    r"(?: (?P<value>'[^'\n]*'|none\b|[\w.@~-]*[:,=/|][\w.@:,=/|-]*[\w/]))?"
+)
+_WRITTEN_SCHEDULE = re.compile(rf"/\S*/{re.escape(written_schedule.FILE_NAME)}")
+
+_RANGES = {
+    "seed": (0, SEED_MAX),
+    "time_limit_s": (1, WEEK_S),
+    "fault_lease_s": (1, DAY_S),
+    "lease_time_s": (0.1, 3600),
+    "stores": (1, 9),
+    "max_down": (1, 99),
+    "servers": (3, 99),
+    "observers": (0, 50),
+}
+_NOUNS: dict[object, str] = {
+    str: "a string",
+    int: "a whole number",
+    float: "a number",
+    bool: "True or False",
+    PathLike: "a path",
+    Mapping: "a dict",
+    Sequence: "a list",
+    type: "a class",
+    type(None): "None",
+}
+
+
+def check_keywords(values: Mapping[str, object], keywords: type) -> None:
+    """Raise UsageError, a line for each problem, unless the values fit the TypedDict `keywords`.  None always fits."""
+    hints = typing.get_type_hints(keywords)
+    problems = [problem for key, value in values.items() if (problem := _problem(key, value, hints))]
+    if problems:
+        raise UsageError("\n".join(problems))
+
+
+def _problem(key: str, value: Any, hints: Mapping[str, Any]) -> str:
+    if key not in hints:
+        renamed = _RENAMED.get(key.replace("_", "-"), "")
+        return f"there is no keyword {key!r}{did_you_mean(renamed if renamed in hints else key, hints)}"
+    if value is None:
+        return ""
+    if not _fits(value, hints[key]):
+        return f"{key}: needs {_describe(hints[key])}, not {value!r:.100}"
+    if isinstance(value, str) and not value.strip():  # an unset variable
+        return f"{key}: it is empty; leave it out, or give None"
+    if key in _RANGES and not _RANGES[key][0] <= value <= _RANGES[key][1]:
+        return f"{key}: from {_RANGES[key][0]:.10g} to {_RANGES[key][1]:.10g}, not {value!r:.100}"
+    return ""
+
+
+def _fits(value: object, hint: Any) -> bool:
+    origin, arguments = get_origin(hint) or hint, get_args(hint)
+    if origin in (types.UnionType, typing.Union):
+        return any(_fits(value, argument) for argument in arguments)
+    if origin is Literal:
+        return value in arguments
+    if origin is Sequence:
+        return isinstance(value, list | tuple) and all(_fits(element, arguments[0]) for element in value)
+    if origin in (int, float):
+        return isinstance(value, int | origin) and not isinstance(value, bool)
+    return isinstance(value, origin)
+
+
+def _describe(hint: Any) -> str:
+    origin, arguments = get_origin(hint) or hint, get_args(hint)
+    if origin in (types.UnionType, typing.Union):
+        return " or ".join(map(_describe, arguments))
+    if origin is Literal:
+        return " or ".join(map(repr, arguments))
+    if origin is Sequence:
+        return f"a list (each {_describe(arguments[0])})"
+    return _NOUNS.get(origin, "a function")
+
+
+def in_keywords(text: str) -> str:
+    """A sentence of ours for a user of the API.  Commands in backticks, and quoted text, stay as they are."""
+    return _WRITTEN_SCHEDULE.sub("schedule", _FLAG.sub(_as_keyword, text))
+
+
+def _as_keyword(match: re.Match[str]) -> str:
+    flag, value = match["flag"], match["value"]
+    if flag is None:
+        return match[0]
+    keyword = _RENAMED.get(flag, flag.replace("-", "_"))
+    if flag in _SWITCHES:
+        return f"{keyword}=True {value or ''}".rstrip()
+    quoted = value and '"' + value.strip("'") + '"'
+    return f"{keyword}={quoted}" if quoted else keyword if match[0] == match.string else f"`{keyword}`"
+
+
+@contextlib.contextmanager
+def keywords_in_errors() -> Iterator[None]:
+    """Make the errors of the block name keywords instead of flags."""
+    try:
+        yield
+    except (UsageError, HarnessError) as error:
+        error.remedy = in_keywords(error.remedy)
+        if isinstance(error, UsageError) and not isinstance(error, Untrusted):  # which lists commands to the letter
+            error.message, error.where = in_keywords(error.message), in_keywords(error.where)
+            error.args = (error.message,)
+        raise

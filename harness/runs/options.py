@@ -1,0 +1,418 @@
+"""From options to a plan: one implementation for `onethrone run`, `onethrone.run`, `Cluster` and the pytest marker.
+
+    with ExitStack() as resources:
+        plan, notices = plan_of({"system": "etcd", "seed": 7}, resources)
+        execute(plan, ...)
+
+The rules:
+
+1.  Options override a plan: the one that is given, or else that of the schedule's run.  Limits can only be tightened.
+2.  Trust and consent are the same for every caller, and nobody is prompted.
+3.  Errors and notices name flags.  The Python API turns those into its keywords (`harness.plan.keywords`).
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
+from os import PathLike
+from pathlib import Path
+from typing import Any, Literal, NamedTuple, TypedDict
+
+import msgspec
+
+from onethrone.checker.plural import plural
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
+from onethrone.harness.common.toml import Table
+from onethrone.harness.hosts.provision import registry as provisioners
+from onethrone.harness.hosts.provision.interface import HostSpec
+from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.plan import candidate_options, checks, system_option, toml_document, trust, written_schedule
+from onethrone.harness.plan import schema as plans
+from onethrone.harness.plan.file import load
+from onethrone.harness.plan.hosts import on_hosts
+from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.results import folder as folders
+from onethrone.harness.results import run_op
+from onethrone.harness.runs import consent
+from onethrone.harness.systems.lease.file import default_hosts
+from onethrone.harness.systems.lease.from_options import CandidateOptions
+from onethrone.nemesis import schedule as schedules
+from onethrone.nemesis.schedule import SEED_MAX
+
+LAB_SIZE = 3
+"""Number of hosts for a system without a lease, if neither the options nor a plan or a schedule say."""
+
+StrPath = str | PathLike[str]
+ScheduleData = Sequence[Mapping[str, Any]] | Mapping[str, Any]
+
+
+class Options(TypedDict, total=False):
+    """The keywords of `run`, `Cluster` and the pytest marker.  Each means what its flag of `onethrone run` means.
+
+    Attributes:
+        system: A name such as "etcd" or "etcd@3.5.9", a TOML file, or a plug-in as "MODULE:CLASS".  Default: our own.
+        settings: The system's settings, as in `{"tick_ms": 500}` (`--set`).
+        hosts: "lab:5", "containers:3", or the names of hosts that exist.  Default: a lab of the size that is needed.
+        seed: Decides the faults that are drawn, and whom they hit.  Default: a new one.
+        time_limit_s: How long to inject drawn faults and recover.  Default: the system's, usually 60.
+        kinds: The kinds of fault to inject.  Default: the usual ones.
+        schedule: A schedule file, a run's folder or pack, or data: a list of faults, or a whole schedule as a dict.
+        repeat: "times" repeats a run's schedule by the times that it took.  Default: "conditions".
+        plan: A plan file, which the other keywords override.
+        promises: Promises of your own, to be judged beside ours.
+        workload: A client class of your own.
+        max_down: Start no fault that would leave more servers down than this.
+        never: Hosts that no fault may hit.
+        bug: A bug to plant in our own server; "none" leaves out that of the plan.
+        store: The store in which `candidate` keeps its lease.
+        candidate: The command of a program that competes for a lease, and prints ACT while it leads.
+        lease_time_s: How long the candidate's lease lasts.  Default: the store's usual.
+        stores: The number of hosts for the store.  Default: 1.
+        pypi: Python packages for the candidate, each NAME or NAME==VERSION.
+        upload: More files and folders for the candidate's working directory.
+        probe: For a candidate that cannot print ACT, a command that exits with 0 on a host that acts.
+        results: The folder that holds all runs.  Default: "results".
+        name: The name of the run's folder in it.  Default: the system's name.
+        keep: Leave the hosts up after the run.
+        ssh_config: The OpenSSH config for hosts that exist.  Default: your own.
+        ssh: "openssh" connects with the system's `ssh`.  Default: "paramiko".
+        yes_i_own_these_hosts: Allow faults on hosts that Onethrone did not create.
+        allow_host_clock: Allow the fault host-clock, which sets the hosts' own clocks.
+        trust: Use the code, commands and SSH configuration of a run that you did not make here.
+        fault_lease_s: How long a host keeps its faults after it loses contact with the controller (`--lease`).
+    """
+
+    system: StrPath
+    settings: Mapping[str, Any] | Sequence[str]
+    hosts: str | Sequence[str]
+    seed: int
+    time_limit_s: float
+    kinds: str | Sequence[str]
+    schedule: StrPath | ScheduleData
+    repeat: Literal["conditions", "times"]
+    plan: StrPath
+    promises: Sequence[str | Callable[..., Any]]
+    workload: str | type[Any] | None
+    max_down: int
+    never: Sequence[str]
+    bug: str
+    store: StrPath
+    candidate: str
+    lease_time_s: float
+    stores: int
+    pypi: Sequence[str]
+    upload: Sequence[StrPath]
+    probe: str
+    results: StrPath
+    name: str
+    keep: bool
+    ssh_config: StrPath
+    ssh: SshTransport
+    yes_i_own_these_hosts: bool
+    allow_host_clock: bool
+    trust: bool
+    fault_lease_s: float
+
+
+def plan_of(
+    options: Options, resources: ExitStack, *, dry_run: bool = False, default_lab: bool = True
+) -> tuple[plans.Plan, list[str]]:
+    """The checked plan that the options stand for, and notices of what the user may not expect.
+
+    Args:
+        resources: Holds the files of `candidate` and of a schedule that is data.  Keep it open until the run is over.
+        dry_run: Nothing will be run, so neither trust nor consent is needed.
+        default_lab: Make a lab if nothing says on which hosts.  Without this, only a lease has default hosts.
+
+    Raises:
+        UsageError: The options are wrong, or lack trust or consent.
+    """
+    system, notices = _system(options, resources)
+    source = _Source.of(options, system)
+    changes = _changes(options.get("settings") or ())
+    hosts = source.hosts
+    if not (hosts or source.plan_file):
+        hosts = default_hosts(system, changes) or (f"lab:{_lab_size(options, source)}" if default_lab else "")
+    trusted = source.trust._replace(granted=source.trust.granted or dry_run)
+    plan, more_notices = source_plan(source.plan, source.schedule, hosts, trusted)
+    plan = _overridden(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
+    plan = system_option.apply(plan, system) if system else plan
+    plan = _checked(with_settings(plan, changes), source.plan or "")
+    if not dry_run:
+        plan = plan.replace(hosts=consent.with_consent(plan.hosts, bool(options.get("yes_i_own_these_hosts"))))
+    return plan, [*notices, *more_notices, *_notices(plan, options.get("time_limit_s"))]
+
+
+def results_of(options: Options) -> Path:
+    """The folder that holds all runs."""
+    return Path(options.get("results") or "results")
+
+
+def untrusted(options: Options) -> trust.Untrusted | None:
+    """Why a real run would be refused without --trust; None if it would not."""
+    source = _Source.of(options, _text(options.get("system")))
+    try:
+        if file := source.plan_file:
+            of_run = source.plan is None
+            parsed = toml_document.read(file, plans.Plan, saved=of_run)
+            trust.admit(file, parsed, source.trust._replace(granted=False), of_run=of_run, quiet=True)
+    except trust.Untrusted as error:
+        return error
+    return None
+
+
+class _Source(NamedTuple):
+    """The options that say which plan the others override."""
+
+    plan: Path | None
+    schedule: Path | None
+    hosts: str
+    trust: trust.Trust
+
+    @classmethod
+    def of(cls, options: Options, system: str) -> _Source:
+        given, names = options.get("schedule"), options.get("hosts") or ""
+        schedule = run_path(Path(given)) if isinstance(given, str | PathLike) else None
+        hosts = names if isinstance(names, str) else ",".join(names)
+        trusted = trust_from_options(bool(options.get("trust")), hosts, _path(options.get("ssh_config")), system)
+        return cls(_path(options.get("plan")), schedule, hosts, trusted)
+
+    @property
+    def plan_file(self) -> Path | None:
+        return self.plan or (self.schedule and _saved_plan(self.schedule, needed=False))
+
+
+def run_path(path: Path) -> Path:
+    """The path of a run, or of a file in one, with `latest` resolved and a pack unpacked.  Raises UsageError."""
+    folders.refuse_campaign(path)
+    if path.suffix == files.PACK_SUFFIX and path.is_file():
+        from onethrone.harness.results import packed_run
+
+        path = packed_run.unpack(path)
+    return folders.resolve(path)
+
+
+def _path(path: StrPath | None) -> Path | None:
+    return None if path is None else Path(path)
+
+
+def _text(path: StrPath | None) -> str:
+    return "" if path is None else os.fspath(path)
+
+
+def _system(options: Options, resources: ExitStack) -> tuple[str, list[str]]:
+    """The system as `--system` takes it, or "" if none is given; and notices."""
+    candidates = CandidateOptions(
+        _text(options.get("store")),
+        options.get("candidate") or "",
+        options.get("lease_time_s"),
+        options.get("stores"),
+        tuple(options.get("pypi") or ()),
+        tuple(map(_text, options.get("upload") or ())),
+        options.get("probe") or "",
+    )
+    named = _text(options.get("system"))
+    return (
+        (named, []) if candidates == CandidateOptions() else candidate_options.system_for(candidates, named, resources)
+    )
+
+
+def _changes(settings: Mapping[str, Any] | Sequence[str]) -> list[str]:
+    """Settings as `--set` takes them."""
+    if not isinstance(settings, Mapping):
+        return list(settings)
+    return [f"{key}={_toml_value(value)}" for key, value in settings.items()]
+
+
+def _toml_value(value: object) -> str:
+    if isinstance(value, Mapping):
+        return f"{{{', '.join(f'{_toml_value(key)} = {_toml_value(part)}' for key, part in value.items())}}}"
+    if isinstance(value, list | tuple):
+        return f"[{', '.join(map(_toml_value, value))}]"
+    return json.dumps(value, ensure_ascii=False, default=str)
+
+
+def _lab_size(options: Options, source: _Source) -> int:
+    if source.schedule is not None:
+        try:
+            return schedules.load(schedule_file(source.schedule)).servers
+        except schedules.ScheduleError as error:
+            raise UsageError(str(error)) from None
+    data = options.get("schedule")
+    return written_schedule.complete(data, LAB_SIZE, 0).servers if isinstance(data, Mapping) else LAB_SIZE
+
+
+def _schedule_from_data(options: Options, plan: plans.Plan, resources: ExitStack) -> Path | None:
+    """The file of a schedule that is given as data; None if there is none."""
+    data = options.get("schedule")
+    if data is None or isinstance(data, str | PathLike):
+        return None
+    schedule = written_schedule.complete(data, len(plans.host_names(plan)), options.get("seed") or plan.seed)
+    file = resources.enter_context(files.temporary_folder()) / written_schedule.FILE_NAME
+    schedule.save(file)
+    return file
+
+
+def _overridden(plan: plans.Plan, options: Options, schedule: Path | None) -> plans.Plan:
+    seed, bug = options.get("seed"), options.get("bug")
+    if seed is None and options.get("plan") is None and schedule is None:
+        seed = random.SystemRandom().randint(0, SEED_MAX)
+    return _override(
+        plan,
+        name=_name(options.get("name")),
+        seed=seed,
+        hosts=_override(
+            plan.hosts,
+            ssh_config=_ssh_config(_path(options.get("ssh_config"))),
+            ssh=options.get("ssh"),
+            allow_host_clock=options.get("allow_host_clock") or None,
+        ),
+        time=_override(plan.time, limit_s=options.get("time_limit_s")),
+        nemesis=_nemesis(plan.nemesis, schedule, options),
+        ensemble=_override(plan.ensemble, bug="" if bug == "none" else bug),
+    ).limited(options.get("max_down"), tuple(options.get("never") or ()))
+
+
+def _override(table: Table, **options: object) -> Table:
+    """The table with the values of those options that were given."""
+    return msgspec.structs.replace(table, **{key: value for key, value in options.items() if value is not None})
+
+
+def _ssh_config(path: Path | None) -> str | None:
+    if path and not path.is_file():
+        raise UsageError(f"--ssh-config {path}: there is no such file (or it is a folder)")
+    return str(path.resolve()) if path else None
+
+
+def _nemesis(table: plans.NemesisPlan, schedule: Path | None, options: Options) -> plans.NemesisPlan:
+    repeat, kinds, lease_s = options.get("repeat"), options.get("kinds"), options.get("fault_lease_s")
+    table = _override(table, schedule=schedule and str(schedule_file(schedule).resolve()), lease_s=lease_s)
+    if repeat is not None and not table.schedule:
+        raise UsageError("there is no schedule to repeat", where="--repeat", remedy="Give a run with --schedule.")
+    table = _override(table, repeat=repeat)
+    if kinds is not None:
+        return _override(
+            table, kinds=tuple(kind.strip() for kind in (kinds.split(",") if isinstance(kinds, str) else kinds))
+        )
+    return _override(table, kinds=()) if table.schedule else table  # a plan's own kinds are only for drawing
+
+
+def _notices(plan: plans.Plan, time_limit: float | None) -> Iterator[str]:
+    """What the user may not expect of this run."""
+    if plan.ensemble.bug:
+        servers = "every server that can have it" if plan.hosts.systems else "every server"
+        yield f"the bug {plan.ensemble.bug} is planted in {servers}; --bug none leaves it out"
+    if plan.nemesis.schedule and time_limit is not None:
+        yield "--time-limit has no effect: a schedule that is given has its own length"
+
+
+def trust_from_options(
+    trusted: bool, hosts: str | None, ssh_config: Path | None, system: str | None = None
+) -> trust.Trust:
+    """What the options say about a foreign plan: whether it is trusted, and which of its keys they replace."""
+    replaced = ["hosts.ssh_config"] if ssh_config or hosts else []
+    if hosts:
+        replaced += [
+            "hosts.make",
+            "hosts.names",
+            *(["hosts.power_command"] if provisioners.parse(hosts).provisioned else []),
+        ]
+    if system and system_option.ensembles(system)[0].default:
+        replaced += ["system", "hosts.systems"]
+    return trust.Trust(trusted, tuple(replaced))
+
+
+def source_plan(
+    plan_path: Path | None, schedule: Path | None, hosts: str | None, trusted: trust.Trust = trust.NO_TRUST
+) -> tuple[plans.Plan, list[str]]:
+    """The plan that the options change: the one that is given, or that of the schedule's run, and notices."""
+    if not (plan_path or schedule or hosts):
+        raise UsageError(
+            "no hosts are given",
+            remedy="Give --hosts lab:5 for five throwaway hosts, --hosts n1,n2,n3 for your own, or a --plan.",
+        )
+    saved_plan = None if plan_path or schedule is None else _saved_plan(schedule, needed=not hosts)
+    source = plan_path or saved_plan
+    plan = load(source, trusted, of_run=saved_plan is not None) if source else plans.Plan()
+    if not hosts:
+        return plan, []
+    notices = []
+    tested = run_op.system_under_test(schedule_file(schedule).parent) if schedule and not source else None
+    if tested is not None and tested != (plan.system, ""):
+        program = f"{tested.system} with the planted bug {tested.bug}" if tested.bug else tested.system
+        notices.append(f"{schedule} tested {program}, but has no plan.toml: only --system and --bug say what runs now")
+    plan, left_out = _on_other_hosts(plan, provisioners.parse(hosts))
+    if saved_plan is not None:
+        if (saved_plan.parent / "simulated.json").exists():
+            plan = plan.replace(name="")  # of the folder of simulated runs
+        notices.append(f"the plan is {saved_plan}, with the hosts {hosts}")
+    if left_out:
+        notices.append(
+            f"the plan's {left_out} left out: --hosts gives only {plural(len(plans.host_names(plan)), 'host')}"
+        )
+    return plan, notices
+
+
+def _checked(plan: plans.Plan, where: Path | str) -> plans.Plan:
+    """The plan with a name and a time limit.  Raises UsageError with everything that is wrong with it."""
+    system = plans.system_of(checks.check(plan, where))
+    time = msgspec.structs.replace(plan.time, limit_s=plans.time_limit_s(plan, system))
+    return checks.check(plan.replace(name=plan.name or system.profile().name, time=time), where)
+
+
+def _name(name: str | None) -> str | None:
+    if name == "":  # an unset variable of a shell
+        raise UsageError("it is empty", where="--name", remedy="Give a name, or leave --name out.")
+    if name is not None:
+        folders.check_name(name)
+    return name
+
+
+def schedule_file(path: Path) -> Path:
+    file = path / "schedule.json" if path.is_dir() else path
+    if not file.is_file():
+        missing = "schedule" if path.exists() else "such file or folder"
+        raise UsageError(f"--schedule {path}: there is no {missing}; give a schedule.json, or the folder of a run")
+    return file
+
+
+def _saved_plan(schedule: Path, needed: bool) -> Path | None:
+    """The plan of the run whose schedule it is."""
+    saved_plan = schedule_file(schedule).parent / "plan.toml"
+    if saved_plan.is_file():
+        return saved_plan
+    if needed:
+        raise UsageError(f"--schedule {schedule}: there is no plan beside it that says on which hosts; give --hosts")
+    return None
+
+
+def _on_other_hosts(plan: plans.Plan, spec: HostSpec) -> tuple[plans.Plan, str]:
+    """The plan on other hosts: the first takes the place of the first, and so on; and which hosts are left over."""
+    try:
+        new_names = dict(zip(plans.host_names(plan), spec.names, strict=False))
+        dropped = [name for name in plans.host_names(plan) if name not in new_names]
+    except UsageError:  # it names no hosts
+        new_names, dropped = {}, []
+
+    def renamed(names: Iterable[str]) -> tuple[str, ...]:
+        return tuple(new_names.get(name, name) for name in names if name not in dropped)
+
+    old = plan.ensemble
+    ensemble = msgspec.structs.replace(
+        old,
+        observers=renamed(old.observers),
+        groups=tuple(group for group in map(renamed, old.groups) if group),
+        weights={new_names.get(name, name): weight for name, weight in old.weights.items() if name not in dropped},
+    )
+    of_hosts = plan.hosts.systems
+    named = [*old.observers, *(name for group in old.groups for name in group), *old.weights, *of_hosts]
+    left_out = [name for name in dropped if name in named]
+    subject = f"{', '.join(left_out)} {'is' if len(left_out) == 1 else 'are'}" if left_out else ""
+    of_hosts = {new_names.get(name, name): system for name, system in of_hosts.items() if name not in dropped}
+    hosts = msgspec.structs.replace(on_hosts(plan.hosts, spec), systems=of_hosts)
+    return plan.replace(hosts=hosts, ensemble=ensemble), subject
