@@ -1,6 +1,11 @@
 """Onethrone: a fault-injection harness for leader election.
 
-These modules are public:
+    import onethrone
+
+    run = onethrone.run("etcd", time_limit_s=30)
+    assert run.valid, run.summary
+
+The names in `__all__` are public (docs/api.md), and so are these modules:
 
 | module | import it to |
 |---|---|
@@ -14,3 +19,47 @@ the repository.  They are internal, and may change in any release.
 """
 
 # Import nothing here: a lab's supervisor loads this file without site-packages, and every command waits for it.
+TYPE_CHECKING = False
+
+_MODULES = {
+    "Election": "api",
+    "Op": "api",
+    "Options": "api",
+    "Reason": "api",
+    "Run": "api",
+    "Violation": "api",
+    "check": "api",
+    "load": "api",
+    "run": "api",
+    "simulate": "api",
+}
+"""The module of each public name.  It is imported when the name is first used."""
+
+__all__ = [
+    "Election",
+    "Op",
+    "Options",
+    "Reason",
+    "Run",
+    "Violation",
+    "check",
+    "load",
+    "run",
+    "simulate",
+]
+
+if TYPE_CHECKING:
+    from onethrone.api import Election, Op, Options, Reason, Run, Violation, check, load, run, simulate
+else:
+
+    def __getattr__(name: str) -> object:
+        from importlib import import_module
+
+        if name in ("errors", "hosts", "systems", "testing"):
+            return import_module(f"onethrone.{name}")
+        if name not in _MODULES:
+            raise AttributeError(f"module 'onethrone' has no attribute {name!r}", name=name)
+        return getattr(import_module(f"onethrone.{_MODULES[name]}"), name)
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})

@@ -44,7 +44,7 @@ from onethrone.harness.simulator.guided.search import RUNS
 from onethrone.harness.simulator.parameters import Branch, draw_parameters
 from onethrone.harness.simulator.run import schedule_for_seed
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
-from onethrone.harness.simulator.source_run import SourceRun, check_ensemble, load_source_run
+from onethrone.harness.simulator.source_run import SourceRun, load_source_run
 from onethrone.harness.simulator.sweep import LISTED_MAX, Sweep, SweepSpec, SweepTally, classify, wilson
 from onethrone.nemesis.schedule import SEED_MAX, ScheduleError
 
@@ -208,18 +208,16 @@ def simulate_command(**values: Any) -> int:
 
 def _sweep_spec(options: _Options, source: SourceRun, seed: int | None) -> SweepSpec:
     """Combine the options with the run that --schedule names. Raises UsageError."""
-    settings = source.settings
-    if options.observers is not None:
-        settings = msgspec.structs.replace(settings, observers=options.observers, swarm=False)
-    if options.groups is not None:
-        settings = msgspec.structs.replace(settings, groups=_parse_groups(options.groups))
-    if options.weights is not None:
-        settings = msgspec.structs.replace(settings, weights=_parse_weights(options.weights))
-    if options.time_limit is not None:
-        settings = msgspec.structs.replace(settings, duration_s=options.time_limit)
-    bug = source.bug if options.bug is None else "" if options.bug == "none" else options.bug
-    spec = SweepSpec(options.servers or source.servers or 5, source.schedule, bug, settings, bool(options.guided))
-    check_ensemble(spec.servers, settings)
+    world = source.overridden(
+        servers=options.servers,
+        observers=options.observers,
+        groups=None if options.groups is None else _parse_groups(options.groups),
+        weights=None if options.weights is None else _parse_weights(options.weights),
+        time_limit_s=options.time_limit,
+        bug=options.bug,
+    )
+    bug = world.bug
+    spec = SweepSpec(world.servers, world.schedule, bug, world.settings, bool(options.guided))
     check_bug(bug, "", "all")
     if bug == "all" and (seed is not None or options.until is not None or options.scheduler):
         raise UsageError("--bug all looks for each bug over --seeds on this machine: no --seed, --until, --scheduler")
@@ -332,13 +330,7 @@ class _RunSaver:
             )
 
     def run_and_save(self, recipe: RunRecipe) -> tuple[SimulatedRun, Path]:
-        folder = folders.create(self._results, self._name)
-        with folder.in_progress():
-            try:
-                run = recipe.run(save_to=folder.path)
-            except OSError as error:
-                raise HarnessError(f"{folder.path}: the run cannot be saved: {error.strerror or error}") from None
-        return run, folder.path
+        return recipe.run_and_save(self._results, self._name)
 
     def recipe(self, seed: int) -> RunRecipe:
         spec = self.spec

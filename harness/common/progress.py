@@ -26,6 +26,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
+from onethrone.harness.common.embedding import is_embedded
 from onethrone.harness.common.terminal import plain, printable
 
 if TYPE_CHECKING:
@@ -315,7 +316,7 @@ class _Handler(logging.FileHandler):
 
 
 class LogFile:
-    """Sends what is logged to `path`, for as long as the block lasts."""
+    """Sends what is logged to `path`, for as long as the block lasts.  If embedded, only what Onethrone logs."""
 
     def __init__(self, path: Path) -> None:
         self._handler = _Handler(path, encoding="utf-8")
@@ -324,17 +325,67 @@ class LogFile:
         )
 
     def __enter__(self) -> None:
-        root = logging.getLogger()
-        self._level = root.level
-        root.addHandler(self._handler)
-        root.setLevel(logging.INFO)
-        # Each connection of paramiko's logs ten lines at INFO.  What matters reaches us as an error.
-        for name in ("paramiko", "onethrone.ssh"):
-            logging.getLogger(name).setLevel(logging.WARNING)
+        self._undo = undo = contextlib.ExitStack()
+        undo.callback(self._close)
+        logger = LOG if is_embedded() else logging.getLogger()
+        undo.enter_context(_RELAY.in_place() if is_embedded() else _at_info(logger))
+        logger.addHandler(self._handler)
+        undo.callback(logger.removeHandler, self._handler)
 
     def __exit__(self, *_: object) -> None:
-        root = logging.getLogger()
-        root.removeHandler(self._handler)
-        root.setLevel(self._level)
+        self._undo.close()
+
+    def _close(self) -> None:
         with contextlib.suppress(OSError):
             self._handler.close()
+
+
+@contextlib.contextmanager
+def _at_info(logger: logging.Logger) -> Iterator[None]:
+    level = logger.level
+    logger.setLevel(min(logging.INFO, logger.getEffectiveLevel()))
+    try:
+        yield
+    finally:
+        logger.setLevel(level)
+
+
+class _Relay(logging.Handler):
+    """Lets `onethrone` log at INFO for a run's log, while the caller's root logger gets only what it got before."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._users = 0
+        self._users_lock = threading.Lock()
+        self._undo = contextlib.ExitStack()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if logging.root.handlers:
+            logging.root.callHandlers(record)
+
+    @contextlib.contextmanager
+    def in_place(self) -> Iterator[None]:
+        """Runs in several threads share it, and the last one restores the logger."""
+        with self._users_lock:
+            self._users += 1
+            if self._users == 1:
+                self._install()
+        try:
+            yield
+        finally:
+            with self._users_lock:
+                self._users -= 1
+                if not self._users:
+                    self._undo.close()
+
+    def _install(self) -> None:
+        if LOG.propagate:
+            self.setLevel(LOG.getEffectiveLevel())
+            LOG.propagate = False
+            LOG.addHandler(self)
+            self._undo.callback(setattr, LOG, "propagate", True)
+            self._undo.callback(LOG.removeHandler, self)
+        self._undo.enter_context(_at_info(LOG))
+
+
+_RELAY = _Relay()

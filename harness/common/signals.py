@@ -20,6 +20,8 @@ from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from types import FrameType
 from typing import TypeVar
 
+from onethrone.harness.common.embedding import is_embedded
+
 T = TypeVar("T")
 Item = TypeVar("Item")
 
@@ -32,8 +34,8 @@ MAX_WAIT_S = 0.5
 
 @contextlib.contextmanager
 def handled(numbers: Sequence[signal.Signals], handler: Callable[[int, FrameType | None], None]) -> Iterator[None]:
-    """While this lasts, `handler` is called for these signals.  Outside of the main thread nothing changes."""
-    if threading.current_thread() is not threading.main_thread():
+    """While this lasts, `handler` is called for these signals.  Not if embedded, nor outside the main thread."""
+    if is_embedded() or threading.current_thread() is not threading.main_thread():
         yield
         return
     before = {number: signal.signal(number, handler) for number in numbers}

@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import difflib
 import re
-import sys
 import tomllib
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import lru_cache
@@ -27,6 +26,7 @@ import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import durations, files
+from onethrone.harness.common.embedding import notify
 
 Table = TypeVar("Table", bound=msgspec.Struct)
 Document = dict[str, Any]
@@ -95,7 +95,7 @@ def refuse(path: Path | str, problems: Sequence[Problem]) -> None:
 def warn(path: Path, problems: Sequence[Problem]) -> None:
     """Print each problem on standard error, once, however often the file is read."""
     for line in _located(path, problems) if problems else ():
-        _warn_once(f"onethrone: {line}")
+        _warn_once(line)
 
 
 def _located(path: Path | str, problems: Sequence[Problem]) -> list[str]:
@@ -193,12 +193,12 @@ def warn_of_old_keys(path: Path, renamed: Mapping[str, str]) -> None:
     """Name the new keys in one line on standard error, once, however often the file is read."""
     if renamed:
         changes = ", ".join(f"{old} is now {new}" for old, new in renamed.items())
-        _warn_once(f"onethrone: {path}: these keys still work, but were renamed: {changes}")
+        _warn_once(f"{path}: these keys still work, but were renamed: {changes}")
 
 
 @lru_cache(maxsize=256)
 def _warn_once(line: str) -> None:
-    print(line, file=sys.stderr)
+    notify(line)
 
 
 def _convert(key: str, value: Any, hint: Any) -> Any:

@@ -18,7 +18,6 @@ import hashlib
 import json
 import os
 import re
-import sys
 import tomllib
 from collections.abc import Iterable, Iterator
 from fnmatch import fnmatchcase
@@ -27,6 +26,7 @@ from typing import Any, NamedTuple
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import files, provenance, toml
+from onethrone.harness.common.embedding import notify
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.toml_document import TARGETS, read, system_tables, with_absolute_paths
@@ -171,7 +171,7 @@ def admit(
     if not trust.granted and (unsafe := [*unsafe_values(admitted), *also, *(_links_out(resumed) if resumed else ())]):
         raise Untrusted(path, unsafe)
     if _consent(document) and not quiet:
-        print(f"onethrone: {path}: you did not make this run here, so its consent does not count", file=sys.stderr)
+        notify(f"{path}: you did not make this run here, so its consent does not count")
     return admitted
 
 

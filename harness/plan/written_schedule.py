@@ -19,11 +19,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
+from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from onethrone.harness import UsageError
+from onethrone.harness.common import files
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.faults import CONVERGED, Fault
 from onethrone.nemesis.schedule import Schedule
@@ -31,11 +34,13 @@ from onethrone.nemesis.schedule import Schedule
 FILE_NAME = "written-schedule.json"
 """The name of the temporary file in which a run finds such a schedule."""
 
+ScheduleData = Sequence[Mapping[str, Any]] | Mapping[str, Any]
+
 STEP_S = 1.0
 _PHASES = ("majority_at_s", "everyone_at_s", "duration_s")
 
 
-def complete(data: Sequence[Mapping[str, Any]] | Mapping[str, Any], servers: int, seed: int) -> Schedule:
+def complete(data: ScheduleData, servers: int, seed: int) -> Schedule:
     """The schedule of this data.  `servers` and `seed` are defaults.  Raises UsageError, naming the fault and key."""
     document = dict(data) if isinstance(data, Mapping) else {"faults": data}
     if not isinstance(document.get("faults"), list | tuple):
@@ -57,6 +62,14 @@ def complete(data: Sequence[Mapping[str, Any]] | Mapping[str, Any], servers: int
         raise UsageError(str(error)) from None
     except (TypeError, ValueError):
         raise UsageError("it can hold only dicts, lists, texts and numbers", where="schedule") from None
+
+
+def as_file(data: ScheduleData, servers: int, seed: int, resources: ExitStack) -> Path:
+    """The same schedule as a file, which exists until `resources` is closed."""
+    schedule = complete(data, servers, seed)
+    file = resources.enter_context(files.temporary_folder()) / FILE_NAME
+    schedule.save(file)
+    return file
 
 
 def _timed(records: Sequence[object]) -> tuple[list[object], float, float]:

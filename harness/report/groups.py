@@ -52,7 +52,7 @@ def histories_of(history: Path, names: Sequence[str]) -> Iterator[tuple[str, lis
     """Each of these groups with the ops that concern it, for as many as fit into `OPS_MAX` and `GROUPS_MAX`."""
     if not names:
         return
-    counts = Counter(_group_of(op) for op in read(history) if isinstance(op.process, str))
+    counts = Counter(group_of(op) for op in read(history) if isinstance(op.process, str))
     chosen: dict[str | None, list[Op]] = {None: []}
     budget = OPS_MAX
     for name in names[: GROUPS_MAX - 1]:
@@ -60,15 +60,15 @@ def histories_of(history: Path, names: Sequence[str]) -> Iterator[tuple[str, lis
             chosen[name] = []
             budget -= counts[name] + counts[None]
     for op in read(history) if len(chosen) > 1 else ():
-        if isinstance(op.process, str) and _group_of(op) in chosen:
-            chosen[_group_of(op)].append(op)
+        if isinstance(op.process, str) and group_of(op) in chosen:
+            chosen[group_of(op)].append(op)
     for group, own in chosen.items():
         if group is not None:
             # The checker parses an op in place, so each group gets copies.
             yield group, [msgspec.structs.replace(op) for op in merge(chosen[None], own, key=lambda op: op.index)]
 
 
-def _group_of(op: Op) -> str | None:
+def group_of(op: Op) -> str | None:
     group = as_dict(op.value).get("group")
     return group if isinstance(group, str) else None
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import contextlib
 import os
-import sys
 import traceback
 from collections.abc import Iterator
 from pathlib import Path
 
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
+from onethrone.harness.common.embedding import notify
 
 
 @contextlib.contextmanager
@@ -29,8 +29,7 @@ def warn_on_error(failure: str) -> Iterator[None]:
 
 def warn(text: str) -> None:
     """Prints a warning on standard error, if that can be written to."""
-    with contextlib.suppress(OSError):
-        print(f"onethrone: warning: {text}", file=sys.stderr, flush=True)
+    notify(f"warning: {text}")
 
 
 def report_in(folder: Path) -> str | None:

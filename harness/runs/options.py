@@ -36,6 +36,7 @@ from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.hosts import on_hosts
 from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.plan.written_schedule import ScheduleData
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import run_op
 from onethrone.harness.runs import consent
@@ -48,10 +49,43 @@ LAB_SIZE = 3
 """Number of hosts for a system without a lease, if neither the options nor a plan or a schedule say."""
 
 StrPath = str | PathLike[str]
-ScheduleData = Sequence[Mapping[str, Any]] | Mapping[str, Any]
 
 
-class Options(TypedDict, total=False):
+class RunOptions(TypedDict, total=False):
+    """`Options` without `system`, which `run` and `Cluster` take as their first parameter."""
+
+    settings: Mapping[str, Any] | Sequence[str]
+    hosts: str | Sequence[str]
+    seed: int
+    time_limit_s: float
+    kinds: str | Sequence[str]
+    schedule: StrPath | ScheduleData
+    repeat: Literal["conditions", "times"]
+    plan: StrPath
+    promises: Sequence[str | Callable[..., Any]]
+    workload: str | type[Any] | None
+    max_down: int
+    never: Sequence[str]
+    bug: str
+    store: StrPath
+    candidate: str
+    lease_time_s: float
+    stores: int
+    pypi: Sequence[str]
+    upload: Sequence[StrPath]
+    probe: str
+    results: StrPath
+    name: str
+    keep: bool
+    ssh_config: StrPath
+    ssh: SshTransport
+    yes_i_own_these_hosts: bool
+    allow_host_clock: bool
+    trust: bool
+    fault_lease_s: float
+
+
+class Options(RunOptions, total=False):
     """The keywords of `run`, `Cluster` and the pytest marker.  Each means what its flag of `onethrone run` means.
 
     Attributes:
@@ -88,35 +122,6 @@ class Options(TypedDict, total=False):
     """
 
     system: StrPath
-    settings: Mapping[str, Any] | Sequence[str]
-    hosts: str | Sequence[str]
-    seed: int
-    time_limit_s: float
-    kinds: str | Sequence[str]
-    schedule: StrPath | ScheduleData
-    repeat: Literal["conditions", "times"]
-    plan: StrPath
-    promises: Sequence[str | Callable[..., Any]]
-    workload: str | type[Any] | None
-    max_down: int
-    never: Sequence[str]
-    bug: str
-    store: StrPath
-    candidate: str
-    lease_time_s: float
-    stores: int
-    pypi: Sequence[str]
-    upload: Sequence[StrPath]
-    probe: str
-    results: StrPath
-    name: str
-    keep: bool
-    ssh_config: StrPath
-    ssh: SshTransport
-    yes_i_own_these_hosts: bool
-    allow_host_clock: bool
-    trust: bool
-    fault_lease_s: float
 
 
 def plan_of(
@@ -252,10 +257,7 @@ def _schedule_from_data(options: Options, plan: plans.Plan, resources: ExitStack
     data = options.get("schedule")
     if data is None or isinstance(data, str | PathLike):
         return None
-    schedule = written_schedule.complete(data, len(plans.host_names(plan)), options.get("seed") or plan.seed)
-    file = resources.enter_context(files.temporary_folder()) / written_schedule.FILE_NAME
-    schedule.save(file)
-    return file
+    return written_schedule.as_file(data, len(plans.host_names(plan)), options.get("seed") or plan.seed, resources)
 
 
 def _overridden(plan: plans.Plan, options: Options, schedule: Path | None) -> plans.Plan:

@@ -15,11 +15,13 @@ import pickle
 import signal
 import traceback
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from typing import Any, NamedTuple, NoReturn, TypeVar
 
 import msgspec
 
 from onethrone.harness import HarnessError
+from onethrone.harness.results import folder as folders
 from onethrone.harness.simulator.parameters import Branch, SimulationParameters, draw_parameters
 from onethrone.harness.simulator.run import Fork, simulate
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
@@ -40,6 +42,15 @@ class RunRecipe(NamedTuple):
 
     def run(self, **options: Any) -> SimulatedRun:
         return simulate(**self._asdict(), **options)
+
+    def run_and_save(self, results: Path, name: str) -> tuple[SimulatedRun, Path]:
+        """The run, and its new folder below `results`.  Raises UsageError, or HarnessError if it cannot be saved."""
+        folder = folders.create(results, name)
+        with folder.in_progress():
+            try:
+                return self.run(save_to=folder.path), folder.path
+            except OSError as error:
+                raise HarnessError(f"{folder.path}: the run cannot be saved: {error.strerror or error}") from None
 
     def branch(self, at: int, seed: int) -> RunRecipe:
         """The same run up to `at` (nanoseconds), reseeded from there on."""

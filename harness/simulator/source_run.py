@@ -63,6 +63,25 @@ class SourceRun(msgspec.Struct, frozen=True):
             differences.append(f"the simulator ignores {join_names([*self.ignored])} of this run's plan")
         return differences
 
+    def overridden(
+        self,
+        *,
+        servers: int | None = None,
+        observers: int | None = None,
+        groups: tuple[tuple[int, ...], ...] | None = None,
+        weights: dict[int, int] | None = None,
+        time_limit_s: float | None = None,
+        bug: str | None = None,
+    ) -> SourceRun:
+        """The same with the options that are given; the bug "none" is no bug.  Raises UsageError."""
+        changes = {"observers": observers, "groups": groups, "weights": weights, "duration_s": time_limit_s}
+        changes |= {} if observers is None else {"swarm": False}
+        given = {key: value for key, value in changes.items() if value is not None}
+        settings, servers = msgspec.structs.replace(self.settings, **given), servers or self.servers or 5
+        check_ensemble(servers, settings)
+        bug = self.bug if bug is None else "" if bug == "none" else bug
+        return msgspec.structs.replace(self, servers=servers, settings=settings, bug=bug)
+
     def parameters_for(self, seed: int) -> SimulationParameters | None:
         """The parameters for this seed; None if it should draw its own."""
         return self.parameters if seed == self.seed else None

@@ -30,6 +30,7 @@ LOG_CHANNEL = "onethrone.ssh"
 # Without a handler of ours Python prints paramiko's tracebacks to standard error; every error is raised as well.
 _log = logging.getLogger(LOG_CHANNEL)
 _log.addHandler(logging.NullHandler())
+_log.setLevel(logging.WARNING)  # each connection of paramiko's logs ten lines at INFO
 # Clients ask for a connection to a server that is down many times a minute: that is no error of the run.
 _log.addFilter(lambda record: "open FAILED" not in record.getMessage())
 

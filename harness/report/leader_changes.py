@@ -1,0 +1,91 @@
+"""Every change of leader in a run, as the Python API gives it: the report's elections and takeovers as plain fields."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from heapq import merge
+
+import msgspec
+
+from onethrone.checker.history import Op
+from onethrone.checker.results import seconds
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.connectivity import connectivity
+from onethrone.harness.report.elections import elections_of
+from onethrone.harness.report.falls import NO_EPOCH
+from onethrone.harness.report.groups import group_of
+from onethrone.harness.report.takeovers import takeovers_of
+
+
+@dataclass(frozen=True)
+class Election:
+    """A change of leader.  With a lease, a takeover by a candidate.
+
+    Attributes:
+        old_leader: The host that led before; None in the first election.
+        new_leader: The host that won; None if the run ended without a leader.
+        epoch: The winner's epoch or term, or its fencing token; None if the system reports none.
+        start_s: When the old leader fell, or last acted, in seconds of the run.
+        duration_s: Seconds until a quorum followed the winner, or until it first acted.  Negative if two candidates
+            overlapped.  With a lease, the first election has 0.
+        cause: Why the old leader fell, such as "killed", "paused" or "cut-off"; empty in the first election.
+        fault: The id of the fault to blame, such as "f2"; None if there is none.
+        group: The group, in a system that elects many leaders; otherwise None.
+    """
+
+    old_leader: str | None
+    new_leader: str | None
+    epoch: int | None
+    start_s: float
+    duration_s: float
+    cause: str = ""
+    fault: str | None = None
+    group: str | None = None
+
+
+def leader_changes(history: Iterable[Op]) -> list[Election]:
+    """The elections of all groups, by their start.  Raises HistoryError."""
+    by_group: defaultdict[str | None, list[Op]] = defaultdict(list)
+    for op in history:
+        if isinstance(op.process, str):
+            by_group[group_of(op)].append(op)
+    shared = by_group.pop(None, [])
+    if not by_group:
+        return list(_changes(shared, None))
+    elections = (
+        election
+        for group, own in by_group.items()
+        for election in _changes(list(merge(shared, own, key=lambda op: op.index)), group)
+    )
+    return sorted(elections, key=lambda election: election.start_s)
+
+
+def _changes(ops: list[Op], group: str | None) -> Iterator[Election]:
+    timeline = Timeline.of(ops, group)
+    if timeline.lease:
+        yield from _takeovers(timeline)
+        return
+    _, account = connectivity(map(msgspec.structs.replace, ops), timeline)  # copies, since it parses ops in place
+    for election in elections_of(timeline, account):
+        fall, winner = election.fall, election.winner
+        yield Election(
+            fall.leadership.host if fall else None,
+            winner.host if winner else None,
+            winner.epoch if winner and winner.epoch != NO_EPOCH else None,
+            seconds(election.since),
+            seconds(election.leaderless_ns),
+            fall.cause if fall else "",
+            fall.fault.id if fall and fall.fault else None,
+            group,
+        )
+
+
+def _takeovers(timeline: Timeline) -> Iterator[Election]:
+    for first in timeline.tenures.all[:1]:
+        yield Election(None, first.host, first.token, seconds(first.since), 0.0)
+    for takeover in takeovers_of(timeline):
+        old, new, loss = takeover
+        cause, fault = loss.cause.replace("cut off", "cut-off"), loss.obstacle.fault.id if loss.obstacle else None
+        yield Election(old.host, new.host, new.token, seconds(old.until), seconds(takeover.gap_ns), cause, fault)

@@ -1,0 +1,287 @@
+"""Run, simulate and judge from Python.  Import these names from `onethrone` itself.
+
+Example:
+    ```python
+    from onethrone import simulate
+
+    run = simulate(seed=3)
+    assert run.valid, run.summary
+    assert max(election.duration_s for election in run.elections) < 60
+    ```
+"""
+
+from __future__ import annotations
+
+import contextlib
+import random
+from collections.abc import Iterator
+from functools import cached_property
+from os import PathLike
+from pathlib import Path
+from typing import Literal, TypedDict, Unpack, cast
+
+from onethrone.checker import history
+from onethrone.checker import verdict as checker
+from onethrone.checker.history import HistoryError, Op
+from onethrone.checker.results import Reason, Valid, Violation
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.common import embedding, exit_codes
+from onethrone.harness.common.bug_names import check_bug
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.rerun import report_path, rerun_command
+from onethrone.harness.plan import written_schedule
+from onethrone.harness.plan.keywords import check_keywords, in_keywords, keywords_in_errors
+from onethrone.harness.plan.written_schedule import ScheduleData
+from onethrone.harness.report.leader_changes import Election, leader_changes
+from onethrone.harness.results import verdict_file
+from onethrone.harness.runs.options import Options, RunOptions, StrPath, plan_of, results_of, run_path
+from onethrone.nemesis.schedule import SEED_MAX, ScheduleError
+
+__all__ = ["Election", "Op", "Options", "Reason", "Run", "Violation", "check", "load", "run", "simulate"]
+
+_NOT_TRIED = ("no-fault", "not-tested", "no-long-fault", "lead-never-moved")
+"""The codes of reasons that only say what a run did not try."""
+
+
+class _Unknown(str):
+    """Equal to "unknown", but false: `assert run.valid` must not pass on a run that proves nothing."""
+
+    def __bool__(self) -> bool:
+        return False
+
+
+class Run:
+    """A run that is over, and its verdict.  You get one from `run`, `simulate`, `check`, `load` and `Cluster.result`.
+
+    Attributes:
+        folder: The run's folder, as an absolute path.
+    """
+
+    def __init__(self, path: Path, verdict: checker.Verdict) -> None:
+        """Wrap a verdict.
+
+        Args:
+            path: A run's folder, or a history file.
+            verdict: The verdict on it, in an internal format.
+        """
+        self._path = path.resolve()
+        self.folder = self._path if self._path.is_dir() else self._path.parent
+        self.verdict = verdict
+
+    def __repr__(self) -> str:
+        return f"<Run {self.folder}: {self.summary}>"
+
+    @property
+    def valid(self) -> Valid:
+        """True, False if a promise was violated, or "unknown".  Only True is true, so `assert run.valid` is safe."""
+        valid = self.verdict.valid
+        return valid if isinstance(valid, bool) else cast(Valid, _Unknown(valid))
+
+    @property
+    def summary(self) -> str:
+        """The verdict in a few sentences."""
+        return self.verdict.summary
+
+    @property
+    def seed(self) -> int | None:
+        """The run's seed; None if its history names none."""
+        return cast("int | None", self.verdict.run.get("seed"))
+
+    @property
+    def report(self) -> Path | None:
+        """The HTML report; None if the folder has none."""
+        return report if (report := report_path(self._path)).is_file() else None
+
+    @property
+    def command(self) -> str:
+        """The shell command that repeats the run."""
+        return rerun_command(self._path)
+
+    @property
+    def violations(self) -> list[Violation]:
+        """The violations, worst first, as the report numbers them; at most 100 of each promise."""
+        return self.verdict.worst_first
+
+    @property
+    def unknown(self) -> list[Reason]:
+        """Why the verdict is unknown, or would be if no promise had been violated."""
+        return list(self.verdict.unknown)
+
+    @property
+    def warnings(self) -> list[Reason]:
+        """The reasons of `unknown`, less those that only say what the run did not try, such as `no-fault`."""
+        return [reason for reason in self.verdict.unknown if reason.code not in _NOT_TRIED]
+
+    @property
+    def untested(self) -> list[str]:
+        """The names of the promises that the run never put to the test.  They neither held nor broke."""
+        return [result.name for result in self.verdict.results if result.judged and not result.tested]
+
+    @cached_property
+    def elections(self) -> list[Election]:
+        """Every change of leader, by time.  The first is the election at the start."""
+        return leader_changes(self.ops())
+
+    def ops(self) -> Iterator[Op]:
+        """Read the history, without holding it in memory.
+
+        Yields:
+            Each op, in the order of `Op.index`.  Reports of hosts arrive late, so sort by `Op.time` if you need to.
+
+        Raises:
+            UsageError: The history is gone, or damaged.
+        """
+        with _as_usage_errors():
+            yield from history.read(self._path)
+
+
+def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
+    """Run a cluster on hosts, inject faults, and judge the history, as `onethrone run` does.
+
+    Args:
+        system: The system under test, such as "etcd".  Default: that of the plan, or our own server.
+        options: The other keywords of `Options`.
+
+    Returns:
+        The run, whatever its verdict.
+
+    Raises:
+        UsageError: An option is wrong, or the hosts cannot do what is asked.
+        HarnessError: The harness could not finish the run, or could not heal a host, and no promise was violated.
+        KeyboardInterrupt: After Ctrl-C, once the hosts are healed and the history so far is judged.
+    """
+    from onethrone.harness.runs.run import execute
+
+    given = cast(Options, {"system": system, **options})
+    check_keywords(given, Options)
+    with _as_library(), contextlib.ExitStack() as resources:
+        plan, notices = plan_of(given, resources)
+        progress = Progress(quiet=True)
+        for notice in notices:
+            progress.log(in_keywords(notice))
+        outcome = execute(plan, results_of(given).absolute(), progress, keep=bool(given.get("keep")))
+    where = f"The run so far is in {outcome.folder.path}."
+    if outcome.interrupted:
+        raise KeyboardInterrupt(" ".join(filter(None, [where, outcome.repair])))
+    if outcome.exit_code == exit_codes.HARNESS_FAILED:
+        raise HarnessError("\n".join(filter(None, [outcome.failure, outcome.repair])), remedy=where)
+    return Run(outcome.folder.path, outcome.verdict)
+
+
+class _SimulationOptions(TypedDict):
+    seed: int
+    servers: int
+    observers: int
+    bug: str
+    time_limit_s: float
+    schedule: StrPath | ScheduleData
+    repeat: Literal["conditions", "times"]
+    results: StrPath
+    name: str
+
+
+def simulate(
+    *,
+    seed: int | None = None,
+    servers: int | None = None,
+    observers: int | None = None,
+    bug: str | None = None,
+    time_limit_s: float | None = None,
+    schedule: StrPath | ScheduleData | None = None,
+    repeat: Literal["conditions", "times"] | None = None,
+    results: StrPath = "results",
+    name: str = "simulated",
+) -> Run:
+    """Run our own election server in the simulator, as `onethrone simulate --seed N --no-explain` does.
+
+    It needs no hosts, and the same arguments give the same history.
+
+    Args:
+        seed: Decides everything that happens.  Default: that of the simulated run in `schedule`, or a new one.
+        servers: The number of servers.  Default: the schedule's, or 5.
+        observers: Make the last N servers observers.  Default: the seed decides.
+        bug: A bug to plant in every server (`onethrone list bugs`); "none" leaves out that of the run in `schedule`.
+        time_limit_s: The length of a drawn schedule, in simulated seconds.  Default: 60.
+        schedule: The faults, as for `run`.  Default: drawn from the seed.
+        repeat: "times" repeats a run's schedule by the times that it took.
+        results: The folder that holds all runs.
+        name: The name of the run's folder in it.
+
+    Returns:
+        The run, whatever its verdict.
+
+    Raises:
+        UsageError: An argument is wrong, or the schedule is of a run of another system.
+    """
+    check_keywords(locals(), _SimulationOptions)
+    from onethrone.harness.simulator.branching import RunRecipe
+    from onethrone.harness.simulator.source_run import SourceRun, load_source_run
+
+    with _as_library(), contextlib.ExitStack() as resources:
+        if isinstance(schedule, str | PathLike):
+            source = load_source_run(run_path(Path(schedule)), repeat)
+        elif schedule is not None:
+            source = load_source_run(written_schedule.as_file(schedule, servers or 5, seed or 0, resources), repeat)
+        elif repeat is None:
+            source = SourceRun()
+        else:
+            raise UsageError("there is no schedule to repeat", where="repeat", remedy="Give a run with --schedule.")
+        if seed is None:
+            seed = random.SystemRandom().randint(0, SEED_MAX) if source.seed is None else source.seed
+        world = source.overridden(servers=servers, observers=observers, time_limit_s=time_limit_s, bug=bug)
+        check_bug(world.bug, "")
+        for difference in source.differences(world.bug):
+            embedding.notify(f"{schedule}: {difference}")
+        recipe = RunRecipe(seed, world.servers, world.schedule, world.bug, world.settings, world.parameters_for(seed))
+        simulated, folder = recipe.run_and_save(Path(results), name)
+    return Run(folder, simulated.verdict)
+
+
+def check(path: StrPath) -> Run:
+    """Judge a run's history again, as `onethrone check` does.  The run's files stay as they are.
+
+    Args:
+        path: A run's folder, a pack, or a history file.  A pack is unpacked beside its file.
+
+    Returns:
+        The run, with the new verdict.
+
+    Raises:
+        UsageError: There is no history at `path`, or it is damaged.
+    """
+    with _as_library():
+        located = run_path(Path(path))
+        return Run(located, checker.check(located))
+
+
+def load(path: StrPath) -> Run:
+    """Read a run with the verdict that it got at the time.  This runs no code of the run, whoever made it.
+
+    Args:
+        path: A run's folder, or a pack.  If it has no verdict in today's format, its history is judged now.
+
+    Returns:
+        The run.
+
+    Raises:
+        UsageError: There is no run at `path`, or it is damaged.
+    """
+    with _as_library():
+        located = run_path(Path(path))
+        history.locate(located)
+        return Run(located, verdict_file.read(located / "results.json") or checker.check(located))
+
+
+@contextlib.contextmanager
+def _as_usage_errors() -> Iterator[None]:
+    try:
+        yield
+    except (HistoryError, ScheduleError) as error:
+        raise UsageError(str(error)) from None
+
+
+@contextlib.contextmanager
+def _as_library() -> Iterator[None]:
+    """Leave the caller's process alone, and raise errors that are meant for a caller."""
+    with embedding.embedded(), keywords_in_errors(), _as_usage_errors():
+        yield
