@@ -2,7 +2,7 @@
 
 The model.  A `Fault` is a line of a schedule.  It names a kind of the registry (`KINDS`), its targets symbolically
 (`nemesis.targets`), for faults of the network a shape (`nemesis.grudges`), when it starts, how long it lasts, and the
-kind's own parameters.  It holds no host names: `resolve` makes a `ResolvedFault` of it when it is due.
+kind's own parameters.  `resolve` makes a `ResolvedFault` of it when it is due.
 
 A `ResolvedFault` says exactly which servers and links it touches.  It goes into the history before anything is sent.
 The injectors execute its `requests`, the simulator applies the same fault (`harness.simulator.fault_models`),
@@ -231,8 +231,8 @@ def _check_conditions(fault: Fault, kind: Kind) -> None:
 
 
 def _check_targets(fault: Fault, kind: Kind) -> None:
-    if fault.targets and fault.targets not in targets.TARGETS:
-        raise FaultError("targets", f"there is no target {fault.targets!r}; there are: {', '.join(targets.TARGETS)}")
+    if problem := targets.problem(fault.targets):
+        raise FaultError("targets", problem)
     if kind.shaped and fault.shape not in grudges.SHAPES:
         raise FaultError("shape", f"{fault.kind} needs a shape: {', '.join(grudges.SHAPES)}")
     if kind.shaped and not fault.targets and fault.shape in grudges.AIMED:
@@ -248,7 +248,7 @@ def _check_when(when: When) -> None:
     watchable = [target for target in targets.TARGETS if target != targets.REPORTER]
     if not when.event:
         raise FaultError("when.event", "it is empty; it names an event of the system under test")
-    if when.server and when.server not in watchable:
+    if when.server == targets.REPORTER or targets.problem(when.server):
         raise FaultError("when.server", f"there is no target {when.server!r}; there are: {', '.join(watchable)}")
     for name, (low, high) in WHEN_BOUNDS.items():
         if not low <= getattr(when, name) <= high:
@@ -278,7 +278,12 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
     hosts, reason = targets.pick(fault.targets, view, rng)
     if not KINDS[fault.kind].shaped:
         return ResolvedFault(fault, hosts, hosts, reason)
-    links = grudges.links(fault.shape, _within_shape(fault.shape, view, hosts), hosts, rng)
+    if fault.targets and fault.targets not in targets.TARGETS and not hosts:
+        return ResolvedFault(fault, hosts, hosts, reason)
+    names_both_ends = fault.shape in ("link", "one-way") and "," in fault.targets and len(hosts) > 1
+    links = grudges.links(
+        fault.shape, hosts if names_both_ends else _within_shape(fault.shape, view, hosts), hosts, rng
+    )
     return ResolvedFault(fault, _acting(links, view.servers), hosts, reason, links)
 
 
@@ -304,6 +309,7 @@ _TARGETS_WITH_A_LEASE = (
     "`voter`, `minority` and the majorities choose among its servers. `random`, `oldest`, `all` and `reporter` choose "
     "among all hosts. The other targets mean candidates:"
 )
+_LISTS = "A target may also be [a host, the servers of an earlier fault, or a list](schedules.md#targets)."
 _SHAPES_WITH_A_LEASE = (
     "With a lease, the other end of `link` and `one-way` is a server of the store, and `majorities-ring` is a ring of "
     "the store if that has three servers or more. The other shapes take in all hosts."
@@ -330,7 +336,7 @@ def catalog() -> str:
     lines += [f"| `{target}` | {_first_line(choice)} |" for target, choice in targets.TARGETS.items()]
     lines += ["", _TARGETS_WITH_A_LEASE, "", "| target | with a lease |", "|---|---|"]
     lines += [f"| `{target}` | {_first_line(choice)} |" for target, choice in targets.WITH_A_LEASE.items()]
-    lines += ["", "## Shapes", "", "| shape | which links |", "|---|---|"]
+    lines += ["", _LISTS, "", "## Shapes", "", "| shape | which links |", "|---|---|"]
     lines += [f"| `{name}` | {_first_line(shape)} |" for name, shape in grudges.SHAPES.items()]
     lines += [
         "",

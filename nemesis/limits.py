@@ -34,11 +34,12 @@ from typing import NamedTuple
 
 import msgspec
 
+from onethrone.nemesis import target_lists
 from onethrone.nemesis.faults import KINDS, Fault, resolve
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.interface import Effects
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.targets import ClusterView
+from onethrone.nemesis.targets import ClusterView, pick, rng_of
 
 
 class Limits(msgspec.Struct, frozen=True):
@@ -103,6 +104,8 @@ class _LimitedPart(NamedTuple):
     end_s: float
     hosts: tuple[str, ...]
     effects: Effects
+    origin: str
+    """The id of the fault that chose its servers: its own, unless its targets are a reference."""
 
 
 def within(
@@ -113,6 +116,7 @@ def within(
     Permanent faults get priority: without one, majority recovery shows nothing.
     """
     free = [server for server in servers if server not in limits.never]
+    aimed: dict[str, tuple[str, ...]] = {}
     view = ClusterView(
         tuple(servers),
         leader=next((server for server in free if server not in candidates), None),
@@ -120,7 +124,10 @@ def within(
         protected=frozenset(limits.never),
         candidates=tuple(candidates),
         acting=tuple(server for server in free if server in candidates)[:1],
+        aimed=aimed,
     )
+    for fault in schedule.faults:
+        aimed[fault.id] = pick(fault.targets, view, rng_of(schedule.seed, fault.id)).hosts
     accepted: list[_LimitedPart] = []
     refused: dict[str, str] = {}
     for fault in sorted(schedule.faults, key=lambda fault: (fault.for_s is not None, fault.at_s)):
@@ -135,7 +142,9 @@ def within(
 
 def _resolve_part(part: Fault, schedule: Schedule, view: ClusterView) -> _LimitedPart:
     resolved = resolve(part, view, schedule.seed)
-    return _LimitedPart(part.at_s, schedule.end_s(part), resolved.acting, resolved.effects)
+    reference = target_lists.reference_of(part.targets)
+    origin = reference.fault if reference else part.id
+    return _LimitedPart(part.at_s, schedule.end_s(part), resolved.acting, resolved.effects, origin)
 
 
 def _refusal(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits, view: ClusterView) -> str:
@@ -145,11 +154,13 @@ def _refusal(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits,
     if reason := limits.refuse(part.hosts, part.effects, candidates=view.candidates):
         return reason
     overlapping = [other for other in others if other.begin_s < part.end_s and part.begin_s < other.end_s]
-    hit = [broken(other.effects, view.candidates) for other in overlapping]
+    hit: dict[str, set[str]] = {}
+    for other in overlapping:
+        hit.setdefault(other.origin, set()).update(broken(other.effects, view.candidates))
     roles = [
         role for role in _by_role(set(view.servers), view.candidates) if role & broken(part.effects, view.candidates)
     ]
-    count = max((min(len(role), sum(len(role & servers) for servers in hit)) for role in roles), default=0)
+    count = max((min(len(role), sum(len(role & servers) for servers in hit.values())) for role in roles), default=0)
     if limits.max_down is None or count <= limits.max_down:
         return ""
     return f"with the faults beside it, {count} servers might be broken at the same time"

@@ -13,7 +13,7 @@ The rules of every schedule:
 
 1.  A permanent fault is over at `everyone_at_s`; every other fault by `majority_at_s`.
 2.  Ids are unique.  Faults stand in the order of their starts.
-3.  A schedule holds symbolic targets, not host names: it fits any ensemble, on hosts or simulated.
+3.  A schedule that names no hosts fits any ensemble, on hosts or simulated.  Drawn and recorded ones name none.
 4.  A *condition* makes the run wait for the cluster, and delays everything after it (`nemesis.timeline`).  In a
     schedule with conditions, all times are therefore minimums.
 
@@ -35,13 +35,14 @@ from __future__ import annotations
 import json
 import os
 import stat
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
+from onethrone.nemesis import target_lists
 from onethrone.nemesis.faults import CONVERGED, KINDS, WHEN_BOUNDS, Fault, FaultError, check
 from onethrone.nemesis.grudges import FROM_STORE
 from onethrone.nemesis.targets import LEASE_TARGETS, STORE, ClusterView, hosts_of, role_of
@@ -109,11 +110,14 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return self.limit_s or self.duration_s + sum(self.waited_s.values())
 
     def only(self, faults: Iterable[Fault]) -> Schedule:
-        """The schedule with only these of its faults.  The wait before one that is left out passes to the next."""
+        """The schedule with only these of its faults.
+
+        The wait before one that is left out passes to the next, and its targets to the faults that refer to it.
+        """
         ids = {fault.id for fault in faults}
         kept: list[Fault] = []
         waited_s, after, before_s = dict(self.waited_s), "", 0.0
-        for fault in self.faults:
+        for fault in with_heirs(self.faults, ids):
             after, before_s = after or fault.after, before_s + waited_s.pop(f"{fault.id}.start", 0.0)
             if fault.id not in ids:
                 before_s += waited_s.pop(f"{fault.id}.stop", 0.0)
@@ -143,12 +147,21 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """Why faults of it make no sense with this many servers of a store, and candidates for a lease."""
         problems = []
         for fault in self.faults:
-            for word in filter(None, (fault.targets, fault.shape, fault.when.server if fault.when else "")):
+            for word in (*_names(fault), fault.shape):
                 if not candidates and (word == FROM_STORE or word in LEASE_TARGETS):
                     problems.append(f"{fault.id}: {word} needs candidates for a lease, and this system has none")
                 elif candidates and not stores and (word == FROM_STORE or role_of(word) == STORE):
                     problems.append(f"{fault.id}: {word} needs a store, and these candidates have none")
         return problems
+
+    def unknown_hosts(self, hosts: Collection[str]) -> list[str]:
+        """A problem for each name in its targets that is none of these hosts."""
+        return [
+            f"{fault.id}: there is no host {host!r}; there are: {', '.join(hosts)}"
+            for fault in self.faults
+            for host in map(target_lists.host_of, _names(fault))
+            if host and host not in hosts
+        ]
 
     def end_s(self, fault: Fault) -> float:
         """When the fault is over; of one that waits for an event, the latest time."""
@@ -182,6 +195,11 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def hosts_exposed(self, kind: str, view: ClusterView) -> set[str]:
         """The hosts that its faults of this kind may hit, whoever leads."""
         targets = {"" if KINDS[kind].shaped else fault.targets for fault in self.faults if fault.kind == kind}
+        if any("@" in target for target in targets):
+            aimed: dict[str, tuple[str, ...]] = {}
+            view = msgspec.structs.replace(view, aimed=aimed)
+            for fault in self.faults:
+                aimed[fault.id] = tuple(hosts_of(fault.targets, view))
         return {host for target in targets for host in hosts_of(target, view)}
 
     def refusals(self, capabilities: Mapping[str, Mapping[str, str]], candidates: tuple[str, ...] = ()) -> list[str]:
@@ -216,6 +234,24 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def save(self, path: Path) -> None:
         path.write_text(self.to_json(), encoding="utf-8")
+
+
+def _names(fault: Fault) -> list[str]:
+    """The words, hosts and references by which a fault chooses servers."""
+    return target_lists.names(fault.targets) + target_lists.names(fault.when.server if fault.when else "")
+
+
+def with_heirs(faults: Iterable[Fault], kept: Collection[str]) -> list[Fault]:
+    """The same faults, but those with these ids refer to none of the others (`nemesis.target_lists`, rule 3)."""
+    heirs, rewritten = target_lists.Heirs(), []
+    for fault in faults:
+        if fault.id not in kept:
+            heirs.leave_out(fault.id, fault.targets)
+            rewritten.append(fault)
+            continue
+        when = fault.when and msgspec.structs.replace(fault.when, server=heirs.keep("", fault.when.server))
+        rewritten.append(msgspec.structs.replace(fault, targets=heirs.keep(fault.id, fault.targets), when=when))
+    return rewritten
 
 
 def _scaled(fault: Fault, scale: float) -> Fault:
@@ -309,11 +345,14 @@ def _check(schedule: Schedule, where: str) -> None:
     if not 0 <= schedule.calm_s <= schedule.majority_at_s <= schedule.everyone_at_s <= schedule.duration_s:
         raise ScheduleError(f"{where}: 0 <= calm_s <= majority_at_s <= everyone_at_s <= duration_s does not hold")
     _check_conditions(schedule, where)
-    seen: set[str] = set()
+    seen: dict[str, Fault] = {}
     for fault in schedule.faults:
         if fault.id in seen:
             raise ScheduleError(f"{where}: two faults have the id {fault.id!r}")
-        seen.add(fault.id)
+        for reference in filter(None, map(target_lists.reference_of, _names(fault))):
+            if problem := _dangling(reference, seen.get(reference.fault)):
+                raise ScheduleError(f"{where}: fault {fault.id}: {reference}: {problem}")
+        seen[fault.id] = fault
         limit = "everyone_at_s" if fault.for_s is None else "majority_at_s"
         ends = fault.latest_s if fault.for_s is None else schedule.end_s(fault)
         if ends > getattr(schedule, limit) + 1e-6:
@@ -322,6 +361,20 @@ def _check(schedule: Schedule, where: str) -> None:
                 f"{where}: fault {fault.id}: {field}: it lasts until {ends:g} s, but has to be over by {limit}, "
                 f"{getattr(schedule, limit):g} s"
             )
+
+
+def _dangling(reference: target_lists.Reference, earlier: Fault | None) -> str:
+    """Why a reference to this fault means no server; empty if it may mean one."""
+    if earlier is None:
+        return f"no fault {reference.fault} starts before it"
+    if not earlier.targets:
+        return f"{earlier.id} has no targets"
+    if len(KINDS[earlier.kind].parts(earlier, 3)) > 1:
+        return f"{earlier.id} is several faults in a row, which hit different servers"
+    terms = target_lists.parse(earlier.targets)
+    if reference.position > len(terms) and target_lists.one_each(terms) and "@" not in earlier.targets:
+        return f"{earlier.id} is aimed only at {earlier.targets}"
+    return ""
 
 
 def _check_conditions(schedule: Schedule, where: str) -> None:

@@ -191,6 +191,8 @@ class NemesisScheduler:
         self._active: dict[str, _ActiveFault] = {}
         self._broken: dict[str, tuple[str, ...]] = {}
         """By permanent fault: the servers that it holds."""
+        self._aimed: dict[str, tuple[str, ...]] = {}
+        """By fault that has started: its targets, for the faults that refer to it."""
         self._armed: dict[str, Arm] = {}
         self._stop_due: set[str] = set()
         """The faults whose stop was due; one that is still armed then must not begin to last."""
@@ -212,6 +214,10 @@ class NemesisScheduler:
     def active(self) -> bool:
         """Whether a fault may be in force."""
         return bool(self._active or self._armed)
+
+    def is_active(self, fault_id: str) -> bool:
+        """Whether this fault has begun, and its hosts may still be asked to stop it."""
+        return fault_id in self._active
 
     @property
     def undo_failures(self) -> list[UndoFailure]:
@@ -240,6 +246,17 @@ class NemesisScheduler:
             return self._stop(entry.fault.id)
         view = self._with_protected(view)
         return self._start(entry.fault, view) if entry.fault.when is None else self._arm(entry.fault, view)
+
+    def refusal(self, resolved: ResolvedFault, view: ClusterView) -> str:
+        """Why this fault may not begin now; empty if it may."""
+        down = self._down
+        refused = self._admit(resolved, view)
+        self._down = down
+        return refused
+
+    def on_request(self, resolved: ResolvedFault, view: ClusterView) -> Commands:
+        """The commands to start a fault that no schedule has, and that its caller has resolved."""
+        return self._begin(resolved, view)
 
     def on_waited(self, entry: TimelineEntry, outcome: str) -> None:
         """Takes note of how a wait ended: "converged" or "bound".  The ops of a held fault's stop say so."""
@@ -284,7 +301,7 @@ class NemesisScheduler:
         return [command for fault_id in list(self._active) for command in self._stop(fault_id)]
 
     def _with_protected(self, view: ClusterView) -> ClusterView:
-        return msgspec.structs.replace(view, protected=frozenset(self._limits.never))
+        return msgspec.structs.replace(view, protected=frozenset(self._limits.never), aimed=self._aimed)
 
     def _held(self, view: ClusterView) -> set[str]:
         """The servers that are broken by faults that have begun, and are not confirmed to be over."""
@@ -351,6 +368,7 @@ class NemesisScheduler:
 
     def _activate(self, resolved: ResolvedFault, event: tuple[str, int] | None) -> _ActiveFault:
         fault = resolved.fault
+        self._aimed[fault.id] = resolved.targets
         if fault.for_s is None:
             self._broken[fault.id] = resolved.targets or resolved.hosts
         active = self._active[fault.id] = _ActiveFault(resolved, event)

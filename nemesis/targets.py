@@ -14,6 +14,8 @@ The rules:
 4.  Protected servers (`ClusterView.protected`) are never chosen.  A target that means one of them hits nobody.
 5.  Where candidates compete for a lease, targets about a leader mean candidates (`WITH_A_LEASE`), and targets about a
     quorum mean the store.  `role_of` says which.
+6.  Targets may also be a list, with host names and references to earlier faults (`nemesis.target_lists`).  These two
+    never fall back, and rule 3 does not apply to them.
 
 Example: n3 leads, and n1 led before it:
 
@@ -25,10 +27,12 @@ Example: n3 leads, and n1 led before it:
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
+
+from onethrone.nemesis import target_lists
 
 
 class ClusterView(msgspec.Struct, frozen=True):
@@ -40,6 +44,7 @@ class ClusterView(msgspec.Struct, frozen=True):
     that last until full recovery, `protected` may never be hit, `down` do not run.  `by_age` are all servers, first
     the one that was started or stopped the longest ago.  `reporter` reported the event that the fault waited for.
     `absent` are not known to serve under an established leader; only limits use them (`nemesis.limits`).
+    `aimed` has the targets of each fault that has started, by its id.
 
     Where `candidates` compete for a lease, the other servers are its store, and `leader` is the store's.  `acting` are
     the candidates that act now, first the one that began last; `acted` likewise, with those that have stopped.
@@ -61,6 +66,7 @@ class ClusterView(msgspec.Struct, frozen=True):
     acting: tuple[str, ...] = ()
     acted: tuple[str, ...] = ()
     waiting: tuple[str, ...] = ()
+    aimed: Mapping[str, tuple[str, ...]] = {}
 
     @property
     def holder(self) -> str | None:
@@ -110,7 +116,7 @@ def pick(target: str, view: ClusterView, rng: random.Random) -> Targets:
     if not target:
         return Targets((), "")
     if target not in TARGETS:
-        raise ValueError(f"there is no target {target!r}; there are: {', '.join(TARGETS)}")
+        return _pick_list(target, view, rng)
     if view.candidates:
         target = ALIASES.get(target, target)
     if target in _VIEW_FIELDS and (server_meant := getattr(view, _VIEW_FIELDS[target])) in view.protected:
@@ -124,6 +130,54 @@ def pick(target: str, view: ClusterView, rng: random.Random) -> Targets:
     return Targets(tuple(sorted(hosts, key=order.__getitem__)), f"{target} ({fallback})" if fallback else target)
 
 
+def problem(targets: str) -> str:
+    """Why these targets are not valid in any schedule; empty if they may be."""
+    for name in () if targets in TARGETS else target_lists.names(targets):
+        if not (name in TARGETS or target_lists.host_of(name) or target_lists.reference_of(name)):
+            return (
+                f"there is no target {name!r}; there are: {', '.join(TARGETS)}; "
+                "a host (n2, host:NAME); the servers of an earlier fault (@f1)"
+            )
+        if name == REPORTER:
+            return f"{REPORTER} has to stand alone"
+    return ""
+
+
+def _pick_list(targets: str, view: ClusterView, rng: random.Random) -> Targets:
+    """The servers of a list, in the order of its terms."""
+    if why := problem(targets):
+        raise ValueError(why)
+    hosts: list[str] = []
+    reasons = []
+    for term in target_lists.parse(targets):
+        excluded = {host for name in term.excluded for host in _pick_name(name, view, set(), rng).hosts}
+        chosen = _pick_name(term.name, view, excluded.union(hosts), rng)
+        hosts += chosen.hosts
+        reasons.append(term._replace(name=chosen.reason))
+    return Targets(tuple(hosts), target_lists.join(reasons))
+
+
+def _pick_name(name: str, view: ClusterView, excluded: set[str], rng: random.Random) -> Targets:
+    """The servers of one word, host or reference, without the `excluded`."""
+    if name not in TARGETS:
+        hosts = tuple(host for host in _named(name, view) if host not in excluded and host not in view.protected)
+        return Targets(hosts, name if hosts else f"{name} (nobody, or a server that may not be hit)")
+    field = _VIEW_FIELDS.get(ALIASES.get(name, name) if view.candidates else name)
+    is_meant = field and target_lists.one_each([target_lists.Term(name)]) and getattr(view, field) in excluded
+    if is_meant or excluded.issuperset(hosts_of(name, view)):
+        return Targets((), f"{name} (nobody is left)")
+    return pick(name, msgspec.structs.replace(view, broken=view.broken | excluded), rng)
+
+
+def _named(name: str, view: ClusterView) -> tuple[str, ...]:
+    """The servers of a host name or a reference."""
+    reference = target_lists.reference_of(name)
+    if reference is None:
+        return tuple(server for server in view.servers if server == target_lists.host_of(name))
+    hosts = view.aimed.get(reference.fault, ())
+    return hosts[reference.position - 1 : reference.position] if reference.position else hosts
+
+
 def role_of(target: str) -> str:
     """Whom a target hits where there is a lease: `CANDIDATE`, `STORE`, or "" for hosts of either role."""
     if target in (ACTING, WAITING, "candidates") or target in WITH_A_LEASE:
@@ -133,8 +187,18 @@ def role_of(target: str) -> str:
 
 def hosts_of(target: str, view: ClusterView) -> list[str]:
     """The servers among which a target chooses."""
+    if target and target not in TARGETS:
+        names = [term.name.rpartition(".")[0] if _has_position(term.name) else term.name
+                 for term in target_lists.parse(target)]  # fmt: skip
+        hosts = {host for name in names for host in (hosts_of if name in TARGETS else _named)(name, view)}
+        return [server for server in view.servers if server in hosts]
     role = role_of(target) if view.candidates else ""
     return [server for server in view.servers if not role or (server in view.candidates) == (role == CANDIDATE)]
+
+
+def _has_position(name: str) -> bool:
+    reference = target_lists.reference_of(name)
+    return reference is not None and reference.position > 0
 
 
 # ---- the targets: (view, candidates, rng) -> (hosts, why it fell back, if it did) ----
@@ -219,6 +283,12 @@ def voter(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> C
     return _pick_one(view, voters or candidates, rng), "" if voters else "no voter is left"
 
 
+def observer(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """One observer, any."""
+    observers = [server for server in candidates if server in view.observers]
+    return _pick_one(view, observers or candidates, rng), "" if observers else "no observer is left"
+
+
 def reporter(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """The server that reported the event that the fault waits for (`when`)."""
     return [server for server in candidates if server == view.reporter], ""
@@ -300,6 +370,7 @@ TARGETS: dict[str, Chooser] = {
     "oldest": oldest,
     "all": all_servers,
     "voter": voter,
+    "observer": observer,
     REPORTER: reporter,
     ACTING: acting,
     WAITING: waiting,

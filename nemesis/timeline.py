@@ -40,7 +40,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from onethrone.nemesis.faults import KINDS, Fault
-from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.schedule import Schedule, with_heirs
 
 PHASE, WAIT, START, STOP = "phase", "wait", "start", "stop"
 
@@ -186,10 +186,11 @@ def _identity(entry: TimelineEntry) -> tuple[str, str, str]:
 def _cut(schedule: Schedule, at_s: float, saved_s: float) -> Schedule:
     """The schedule with its storm ended at `at_s`.  Permanent faults and the recovery phases move up by `saved_s`."""
     faults = []
-    for fault in schedule.faults:
+    kept = {fault.id for fault in schedule.faults if fault.for_s is None or fault.latest_s < at_s}
+    for fault in with_heirs(schedule.faults, kept):
         if fault.for_s is None:
             faults.append(replace(fault, at_s=round(fault.at_s - saved_s, 3)) if fault.at_s >= at_s else fault)
-        elif fault.latest_s < at_s:
+        elif fault.id in kept:
             faults.append(replace(fault, for_s=min(fault.for_s, round(at_s - fault.latest_s, 6))))
     return replace(
         schedule,

@@ -22,6 +22,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from typing import Protocol
 
 import msgspec
 import networkx  # noqa: F401 - imported on first use, it delayed a partition by 4 s on a busy machine
@@ -34,7 +35,6 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs.lease_watch import LeaseWatch
 from onethrone.harness.watch.status import LEASE_PHASES, PHASES
 from onethrone.nemesis.faults import Fault, Request, ResolvedFault, When
 from onethrone.nemesis.formatting import join_names
@@ -78,6 +78,14 @@ SendArmed = Callable[[Mapping[str, Request], When, threading.Event], Mapping[str
 Step = Dispatch | Arm | Retry | StopAfter
 
 
+class Watch(Protocol):
+    """Decides when a wait is over: a `LiveWatch`, or a `LeaseWatch`."""
+
+    def catch_up(self) -> None: ...
+
+    def outcome(self) -> str: ...
+
+
 class LiveWatch:
     """A `ConvergenceWatch` over what a recorder writes.  Create it before the first op, and use it from one thread."""
 
@@ -114,7 +122,7 @@ class NemesisDriver:
         limits: Limits = NO_LIMITS,
         detect_s: float = 0.0,
         rejoin_s: float = 60.0,
-        watch: LiveWatch | LeaseWatch | None = None,
+        watch: Watch | None = None,
     ) -> None:
         """`arm` is needed for faults that wait for an event, `watch` for conditions.  For `settle_s` see `NemesisPlan`.
 
@@ -152,25 +160,32 @@ class NemesisDriver:
 
     def run(self) -> None:
         """Walk through the timeline, then undo what is left."""
-        started = time.monotonic()
         # A fault that waits for an event has a thread while it waits and lasts; no more are made than wait at once.
         with ThreadPoolExecutor(STEPS_AT_ONCE + self._triggered, thread_name_prefix="nemesis") as pool:
             try:
-                while (entry := self.timeline.next) is not None:
-                    lost_s = self._await_entry(entry, started + entry.at_s)
-                    started += lost_s
-                    self.timeline.shorten(lost_s)
-                    if self._ends_within(0.0):
-                        break
-                    if entry.step == WAIT:
-                        self.timeline.advance(self._await_condition(entry, started + entry.at_s))
-                    else:
-                        self._on_due(pool, entry)
-                        self.timeline.advance()
+                self._walk(pool, self.timeline)
             finally:
-                self._finished.set()
-                with self._catching("the end"):
-                    self._submit(pool, self._decide(self._scheduler.undo_all))
+                self._undo_all(pool)
+
+    def _walk(self, pool: ThreadPoolExecutor, timeline: Timeline) -> None:
+        """Do each entry when it is due, counted from now.  Returns after the last one, or when it has to end early."""
+        started = time.monotonic()
+        while (entry := timeline.next) is not None:
+            lost_s = self._await_entry(entry, started + entry.at_s)
+            started += lost_s
+            timeline.shorten(lost_s)
+            if self._ends_within(0.0):
+                break
+            if entry.step == WAIT:
+                timeline.advance(self._await_condition(entry, started + entry.at_s))
+            else:
+                self._on_due(pool, entry)
+                timeline.advance()
+
+    def _undo_all(self, pool: ThreadPoolExecutor) -> None:
+        self._finished.set()
+        with self._catching("the end"):
+            self._submit(pool, self._decide(self._scheduler.undo_all))
 
     def _await_entry(self, entry: TimelineEntry, due: float) -> float:
         """Waits until `due`, by `time.monotonic`, and for the servers that it needs; returns the delay in seconds."""
@@ -296,7 +311,7 @@ class NemesisDriver:
             self._monitor.faults_in_force = self._scheduler.active
             ops = [command for command in commands if isinstance(command, RecordOp)]
             given_up = self._track_stops(ops)
-            self._track_pauses(ops)
+            self._track(ops)
             for op in ops:
                 self._recorder.note(op.process, op.type, op.f, op.value, error=op.error, at=op.at)
         for line in filter(None, (_progress_line(op, bool(self._candidates)) for op in ops)):
@@ -305,7 +320,7 @@ class NemesisDriver:
             self._progress.log(f"{failure.message}; no more faults are injected")
         return [command for command in commands if not isinstance(command, RecordOp)]
 
-    def _track_pauses(self, ops: list[RecordOp]) -> None:
+    def _track(self, ops: list[RecordOp]) -> None:
         """Tells the monitor which servers may be paused, for the sake of the clients that read from them."""
         for op in ops:
             if op.resolved is not None:

@@ -21,8 +21,6 @@ from itertools import pairwise, zip_longest
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
 from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
 from onethrone.harness.common import signals
@@ -129,7 +127,7 @@ def _nearby_runs(recipe: RunRecipe, ops: Sequence[Op], violation: Violation) -> 
 
 
 def _without(schedule: Schedule, fault_id: str) -> Schedule:
-    return msgspec.structs.replace(schedule, faults=tuple(f for f in schedule.faults if f.id != fault_id))
+    return schedule.only(fault for fault in schedule.faults if fault.id != fault_id)
 
 
 def first_difference(ops: Iterable[Op], others: Iterable[Op], passing: str) -> FirstDifference | None:

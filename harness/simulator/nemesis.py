@@ -107,6 +107,8 @@ class SimulatedNemesis:
                     f"{fault.id}: {fault.kind} cannot be simulated",
                     remedy="Remove it from the schedule, or run on hosts.",
                 )
+        if problems := schedule.unknown_hosts(world.hosts):
+            raise UsageError("\n".join(problems), remedy="Name one of these hosts, or a target such as leader.")
         self._events = events
         self._armed: dict[str, _ArmedFault] = {}
         check_events(schedule, events, "schedule")

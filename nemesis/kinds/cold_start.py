@@ -35,6 +35,7 @@ class ColdStart(OnServers):
         "how": Param("how they end (kill if it is not given)", choices=("kill", "stop"), optional=True),
     }
     effect = "down"
+    usual_targets = "all"
     deposing = (
         FaultTemplate(name, "all", low=0.8, variant=TOGETHER, rank=9),
         FaultTemplate(name, "all", low=0.8, variant=IN_TURN, rank=9),

@@ -87,7 +87,7 @@ class Fault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
         kind: A key of `nemesis.faults.KINDS`.
         at_s: When it starts, or starts to wait for `when`, in seconds since the start of the schedule.
         for_s: How many seconds it lasts.  None is permanent: it lasts until full recovery begins.
-        targets: Which servers it hits: a key of `nemesis.targets.TARGETS`.
+        targets: Which servers it hits: a key of `nemesis.targets.TARGETS`, or a list (`nemesis.target_lists`).
         shape: Which links it hits: a key of `nemesis.grudges.SHAPES`.  Empty for faults of servers.
         params: Values for the kind's `params`.
         when: The event that it waits for, if any.
@@ -182,6 +182,9 @@ class Kind:
     beside it, against systems that declare how long that takes."""
     outlasts: ClassVar[bool] = False
     """Whether it may stay in force on one server for several bursts."""
+
+    usual_targets: ClassVar[str] = ""
+    """Its targets when a test asks for it and names none."""
 
     by_default: ClassVar[bool] = True
     """Whether a storm draws it when no kinds are asked for."""

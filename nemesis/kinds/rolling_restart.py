@@ -19,6 +19,7 @@ class RollingRestart(OnServers):
         "restarts as servers; with the target `oldest`, each server restarts once."
     )
     effect = "down"
+    usual_targets = "oldest"
     deposing = (FaultTemplate(name, "oldest", low=0.8, rank=10), FaultTemplate(name, "leader", low=0.8, rank=10))
     style = "down"
     request = {"do": "kill", "how": "stop"}

@@ -1,0 +1,164 @@
+"""The faults that a live cluster can be asked for, and the storms that it can draw.
+
+A scheduled run knows its faults before it starts a server.  A live cluster does not.  Most kinds need no preparation,
+and are always there.  Those that change how a server starts (a library for its clock, a disk of its own) have to be
+announced in the plan's `kinds`.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from onethrone.harness import UsageError
+from onethrone.harness.plan.schema import Plan, host_names
+from onethrone.harness.runs import run_schedule
+from onethrone.harness.systems.interface import Ensemble, System
+from onethrone.nemesis import storm, target_lists
+from onethrone.nemesis.faults import CONVERGED, KINDS, Fault, FaultError, check, conflicts
+from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.recording import Recording
+from onethrone.nemesis.schedule import SEED_MAX, Schedule
+from onethrone.nemesis.targets import REPORTER, TARGETS
+
+PREPARED = (storm.FAKETIME, storm.MOUNT, storm.DEVICE_MAPPER)
+"""The capabilities that are set up before a server starts."""
+UNANNOUNCED = "it has to be prepared before the servers start"
+WORDS = tuple(word for word in TARGETS if word != REPORTER)
+TURN = 4
+"""The default time for each server in a fault of several parts, as a multiple of the system's `detect_s`."""
+
+
+class Repertoire:
+    """What this system can do on these hosts.
+
+    Attributes:
+        schedule: A schedule without faults, which has conditions.
+        capabilities: Those of the hosts, less the ones that need a preparation that nobody asked for.
+    """
+
+    def __init__(self, plan: Plan, system: System, ensemble: Ensemble, capabilities: run_schedule.Capabilities) -> None:
+        """Raises UsageError if no host can do a kind that the plan announces."""
+        self.plan = plan
+        self.profile = profile = system.profile()
+        self._system = system
+        self._ensemble = ensemble
+        self._hosts = host_names(plan)
+        self._prepared = {KINDS[kind].needs for kind in plan.nemesis.kinds if kind in KINDS}.intersection(PREPARED)
+        unprepared = set(PREPARED) - self._prepared
+        self.capabilities = {
+            host: {name: why or (UNANNOUNCED if name in unprepared else "") for name, why in own.items()}
+            for host, own in capabilities.items()
+        }
+        lease_s = profile.lease.duration_s if profile.lease else 0.0
+        servers = len(self._hosts) - len(ensemble.observers)
+        empty = Schedule(plan.seed, servers, 0.0, 0.0, 0.0, 0.0, (), until=CONVERGED, lease_time_s=lease_s)
+        self.schedule = Recording(empty).schedule(0.0)
+        self.check_kinds(plan.nemesis.kinds)
+
+    def needs(self, capability: str) -> bool:
+        """Whether the hosts have to be prepared for this capability."""
+        return capability in self._prepared
+
+    def request(
+        self, kind: str, targets: Sequence[str], shape: str, params: Mapping[str, Any], for_s: float | None
+    ) -> Fault:
+        """A valid fault, with the usual values for what was left out.  Raises UsageError.
+
+        Its `for_s` is None if it lasts until it is stopped.
+        """
+        self._check_names([kind])
+        text = ", ".join(map(self._target, targets)) or KINDS[kind].usual_targets
+        if KINDS[kind].shaped and text and not shape:
+            shape = "isolate" if len(targets) == 1 and target_lists.one_each(target_lists.parse(text)) else "split"
+            shape = "isolate" if text == "all" or set(targets) >= set(self._hosts) else shape
+        fault = Fault("f0", kind, 0.0, self._several_parts_s() if for_s is None else for_s, text, shape, dict(params))
+        try:
+            check(fault)
+        except FaultError as error:
+            raise UsageError(str(error), where=f"{kind}: {error.field.removeprefix('params.')}") from None
+        stores = len(self._hosts) - len(self.profile.candidates)
+        if problems := replace(self.schedule, faults=(fault,)).misfits(stores, len(self.profile.candidates)):
+            raise UsageError(problems[0].partition(": ")[2], where=kind)
+        if len(KINDS[kind].parts(fault, self.schedule.servers)) == 1:
+            return replace(fault, for_s=for_s)
+        if text not in WORDS:
+            raise UsageError(
+                f"a {kind} is several faults in a row, and each chooses its own servers",
+                remedy=f"Leave the targets out, or give one symbolic target, such as {KINDS[kind].usual_targets!r}.",
+            )
+        return fault
+
+    def check_hosts(self, kind: str, hosts: Collection[str], earlier_kinds: Collection[str] = ()) -> None:
+        """Raises UsageError unless these hosts can do a fault of this kind, after faults of those kinds."""
+        by_reason: dict[str, list[str]] = {}
+        for host in hosts:
+            if reason := self._obstacle(kind, host):
+                by_reason.setdefault(reason, []).append(host)
+        if by_reason:
+            announce = f"Announce it when you create the cluster: kinds={[*self.plan.nemesis.kinds, kind]}."
+            raise UsageError(
+                "\n".join(f"{join_names(names)} cannot do {kind}: {why}" for why, names in by_reason.items()),
+                remedy=announce if set(by_reason) == {UNANNOUNCED} else "",
+            )
+        if together := conflicts({kind, *earlier_kinds, *self.plan.nemesis.kinds}):
+            raise UsageError("\n".join(together))
+
+    def storm(self, kinds: Collection[str], number: int) -> Schedule:
+        """The rounds of the storm with this number, from time 0 on, without recovery phases.  Raises UsageError."""
+        plan = self.plan.replace(
+            seed=random.Random(f"storm {self.plan.seed} {number}").randrange(SEED_MAX),
+            nemesis=replace(self.plan.nemesis, kinds=tuple(kinds) or self.plan.nemesis.kinds, triggers=0.0),
+            time=replace(self.plan.time, limit_s=0.0),
+        )
+        drawn = run_schedule.choose(plan, self._system, self._ensemble, self.capabilities, None).schedule
+        faults = [fault for fault in drawn.faults if fault.for_s is not None]
+        if not faults:
+            raise UsageError("a storm has no fault of these kinds for this cluster", remedy="Give other kinds.")
+        moved = tuple(
+            replace(fault, id=f"s{number}{fault.id}", at_s=round(fault.at_s - faults[0].at_s, 3)) for fault in faults
+        )
+        return self.alone(moved)
+
+    def alone(self, faults: tuple[Fault, ...]) -> Schedule:
+        """A schedule that ends with the last of these faults."""
+        end_s = max(part.at_s + (part.for_s or 0.0) for fault in faults for part in self.parts(fault))
+        return Schedule(self.plan.seed, self.schedule.servers, end_s, 0.0, end_s, end_s, faults)
+
+    def parts(self, fault: Fault) -> Sequence[Fault]:
+        return KINDS[fault.kind].parts(fault, self.schedule.servers)
+
+    def _several_parts_s(self) -> float:
+        turn_s = max(TURN * self.profile.detect_s, 2 * self.profile.restart_s, 2 * self.schedule.lease_time_s)
+        return round(self.schedule.servers * turn_s, 3)
+
+    def _target(self, target: str) -> str:
+        if target in self._hosts:
+            return target_lists.name_of(target)
+        if target not in WORDS:
+            raise UsageError(
+                f"there is no host or target {target!r}",
+                remedy=f"The hosts are {join_names(self._hosts)}. The targets are: {', '.join(WORDS)}.",
+            )
+        return target
+
+    def _obstacle(self, kind: str, host: str) -> str:
+        needs = KINDS[kind].needs
+        lacking = self.capabilities[host].get(needs, f"its injector knows nothing of {needs}") if needs else ""
+        return self._system.unsupported_faults(host).get(kind) or lacking
+
+    def check_kinds(self, kinds: Collection[str], earlier_kinds: Collection[str] = ()) -> None:
+        """Raises UsageError unless some host can do each of these kinds, after faults of those kinds."""
+        self._check_names(kinds)
+        for kind in kinds:
+            if all(self._obstacle(kind, host) for host in self._hosts):
+                self.check_hosts(kind, self._hosts)
+            self.check_hosts(kind, (), [*kinds, *earlier_kinds])
+
+    def _check_names(self, kinds: Collection[str]) -> None:
+        for kind in kinds:
+            if kind not in KINDS:
+                raise UsageError(f"there is no kind {kind!r} of fault; there are: {', '.join(KINDS)}")

@@ -1,0 +1,165 @@
+"""Records faults that were asked for one by one as a schedule, which repeats them whoever leads next time.
+
+The model.  A test names hosts, and waits for leaders.  A schedule can do neither, so `Recording` translates.
+
+A host becomes the first of these that applies (`nemesis.target_lists` has the syntax):
+
+1.  `@f1`, if fault f1 hit it and is still in force;
+2.  `leader`, if it leads; with a lease, `acting` or `store-leader`;
+3.  `@f1`, if fault f1 singled it out earlier;
+4.  `follower`, except the servers that rules 1 and 3 know; with a lease, `waiting` or `voter`.
+
+Times are those that the run took, and count as minimums.  A wait becomes the condition of the next step: `after` for a
+start, `until` for a stop.  So the conditions give a slower cluster its time, and `--repeat times` drops them.
+
+Example: a test kills the leader, waits for the next one, and later pauses the third server.
+
+    >>> recording = Recording(Schedule(1, 3, 0.0, 0.0, 0.0, 0.0, ()))
+    >>> view = ClusterView(("n1", "n2", "n3"), leader="n2")
+    >>> kill = recording.resolve(Fault("f1", "kill", 0.0, 1.0, "n2"), view)
+    >>> recording.start(kill.fault, 1.0, kill.targets)
+    >>> recording.stop("f1", 3.0, until="converged")
+    >>> pause = recording.resolve(Fault("f2", "pause", 0.0, 1.0, "n3"), replace(view, leader="n1"))
+    >>> kill.fault.targets, pause.fault.targets
+    ('leader', 'follower except @f1')
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from onethrone.nemesis import target_lists
+from onethrone.nemesis.faults import CONVERGED, KINDS, Fault, ResolvedFault, resolve
+from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.target_lists import Reference, Term
+from onethrone.nemesis.targets import ACTING, STORE, STORE_LEADER, WAITING, ClusterView
+
+STEP_S = 0.001
+"""The least time between two steps, so that a repeat keeps their order."""
+
+
+class Recording:
+    """Not thread-safe.  Times are seconds since the schedule's beginning."""
+
+    def __init__(self, empty: Schedule) -> None:
+        """`empty` has the seed, the number of servers and the lease."""
+        self._empty = empty
+        self._faults: dict[str, Fault] = {}
+        self._in_force: dict[str, tuple[str, ...]] = {}
+        """By fault that has not stopped: the servers by which a later fault can refer to it."""
+        self._known: dict[str, Reference] = {}
+        """By server: the fault that singled it out."""
+        self._last_step_s = 0.0
+        self._phases_s: dict[str, float] = {}
+
+    def resolve(self, request: Fault, view: ClusterView) -> ResolvedFault:
+        """Resolve a fault now.  The result's own fault has targets that mean the same servers in another run."""
+        resolved = resolve(request, view, self._empty.seed)
+        shape, hosts = _without_chance(resolved)
+        if not hosts:
+            return resolved
+        targets = target_lists.join(self._terms(hosts, view))
+        return replace(resolved, fault=replace(request, targets=targets, shape=shape), targets=hosts, reason=targets)
+
+    def start(self, fault: Fault, at_s: float, hosts: Sequence[str] = ()) -> None:
+        """A fault has started.  `hosts` are the targets that `resolve` gave it, if it comes from there."""
+        self._faults[fault.id] = replace(fault, at_s=self._step(at_s), until="")
+        self._phases_s.clear()
+        self._in_force[fault.id] = () if fault.targets == "all" else tuple(hosts)
+        terms = target_lists.parse(fault.targets)
+        if len(terms) == len(hosts):
+            for host, term in zip(hosts, terms, strict=True):
+                if host not in self._known or target_lists.reference_of(term.name) is None:
+                    self._known[host] = _reference(fault.id, hosts, host)
+
+    def stop(self, fault_id: str, at_s: float, until: str = "", least_s: float = 0.0) -> None:
+        """A fault, or a part of it, has stopped.  It is recorded as lasting at least `least_s`."""
+        fault = self._faults[fault_id]
+        self._faults[fault_id] = replace(
+            fault, for_s=round(max(least_s, self._step(at_s) - fault.at_s), 3), until=until
+        )
+        self._in_force.pop(fault_id, None)
+
+    def phase(self, name: str, at_s: float) -> None:
+        """A phase has begun.  Only those after the last fault count."""
+        self._phases_s[name] = at_s
+
+    def schedule(self, now_s: float) -> Schedule:
+        """What has happened so far.  Faults that are in force end now, and the recovery phases follow."""
+        now_s = max(now_s, self._last_step_s + STEP_S)
+        faults = tuple(
+            replace(fault, for_s=round(now_s - fault.at_s, 3)) if fault.id in self._in_force else fault
+            for fault in self._faults.values()
+        )
+        ends_s = [fault.at_s + (fault.for_s or 0.0) for fault in faults]
+        majority_at_s = round(max([self._phases_s.get("majority", now_s), *ends_s]), 3)
+        everyone_at_s = round(max(self._phases_s.get("everyone", 0.0), majority_at_s + STEP_S), 3)
+        waits = [f"{fault.id}.start" for fault in faults if fault.after]
+        waits += [f"{fault.id}.stop" for fault in faults if fault.until]
+        return replace(
+            self._empty,
+            calm_s=faults[0].at_s if faults else majority_at_s,
+            majority_at_s=majority_at_s,
+            everyone_at_s=everyone_at_s,
+            duration_s=round(max(self._phases_s.get("end", now_s), everyone_at_s + STEP_S), 3),
+            faults=faults,
+            until=CONVERGED,
+            waited_s=dict.fromkeys(waits, 0.0),
+        )
+
+    def _step(self, at_s: float) -> float:
+        self._last_step_s = round(max(at_s, self._last_step_s + STEP_S), 3)
+        return self._last_step_s
+
+    def _terms(self, hosts: Sequence[str], view: ClusterView) -> list[Term]:
+        held = {
+            host: _reference(fault_id, servers, host)
+            for fault_id, servers in reversed(self._in_force.items())
+            for host in servers
+        }
+        if len(hosts) > 1 and (word := _group(set(hosts), view)) and (word == "all" or not held):
+            return [Term(word)]
+        roles = {view.leader: STORE_LEADER, view.holder: ACTING} if view.candidates else {view.leader: "leader"}
+        known = {host: str(reference) for host, reference in self._known.items() if host not in roles}
+        known |= {host: str(self._known.get(host, reference)) for host, reference in held.items()}
+        return [Term(known.get(host) or roles[host]) if host in known or host in roles else _other(host, known, view)
+                for host in hosts]  # fmt: skip
+
+
+def _reference(fault_id: str, hosts: Sequence[str], host: str) -> Reference:
+    return Reference(fault_id, hosts.index(host) + 1 if len(hosts) > 1 else 0)
+
+
+def _group(hosts: set[str], view: ClusterView) -> str:
+    """The word for exactly these servers; "" if there is none."""
+    servers, candidates = set(view.servers), set(view.candidates)
+    followers = candidates - {view.holder} if candidates else servers - {view.leader}
+    groups = {"all": servers, "candidates": candidates, STORE: servers - candidates, "followers": followers}
+    return next((word for word, members in groups.items() if members == hosts), "")
+
+
+def _other(host: str, known: dict[str, str], view: ClusterView) -> Term:
+    """Rule 4: a server that does not lead, and that no fault has hit."""
+    if host in view.candidates:
+        word, peers = WAITING, set(view.candidates)
+    elif host in view.observers:
+        word, peers = "observer", set(view.observers)
+    else:
+        word, peers = "voter" if view.candidates else "follower", set(view.voters)
+    excluded = [STORE_LEADER] if word == "voter" and view.leader else []
+    return Term(word, (*excluded, *sorted(name for peer, name in known.items() if peer in peers)))
+
+
+def _without_chance(resolved: ResolvedFault) -> tuple[str, tuple[str, ...]]:
+    """A shape and its targets that give the fault's links again.  Some shapes draw servers, and may draw the leader."""
+    shape, grudge, targets = resolved.fault.shape, resolved.grudge, resolved.targets
+    if len(KINDS[resolved.fault.kind].parts(resolved.fault, 3)) > 1:
+        return shape, ()
+    if shape == "halves" and grudge:
+        return "split", tuple(min(grudge.values(), key=len))
+    if shape in ("link", "one-way") and grudge:
+        receiver, [sender] = next(iter(grudge.items()))
+        return shape, (receiver, sender) if targets[:1] == (receiver,) else (sender, receiver)
+    return shape, targets
