@@ -20,6 +20,7 @@ Checking the promises
     catalog          the names of the promises, and the codes of violations
     promises         one module each
     leases           the promises of candidates that compete for a lease
+    own              the promises that users write themselves
     dispatch         feeds each op to the promises that need it
     excuses          CPU starvation, and how it stops the clock of a time bound
     time_account     whether verified faults explain the time without a leader

@@ -253,6 +253,9 @@ def _check_run(run: RunOp) -> None:
         for name in names:
             if name not in catalog.ALL_PROMISES:
                 raise InvalidValue(f"{key}: {name!r} is not a promise; they are {', '.join(promises)}")
+    for name in run.promises:
+        if name in catalog.ALL_PROMISES:
+            raise InvalidValue(f"promises: {name!r} is the name of a built-in promise")
     opt_in = [name for name in catalog.OPT_IN if name in promises]
     run.unjudged += [name for name in opt_in if name not in run.claimed and name not in run.unjudged]
     for group, members in (run.groups or {}).items():

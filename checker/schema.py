@@ -166,6 +166,10 @@ class RunOp(msgspec.Struct, dict=True):
     """None unless candidates compete for a lease.  It has nothing to do with `lease_s`, which is about faults."""
     libraries: dict[str, str] = {}
     """The candidates' programs and packages, each with its release or "".  The checkers do not use it."""
+    promises: dict[Annotated[str, msgspec.Meta(pattern=r"\A[\w-]{1,200}\Z")], str] = {}
+    """The user's own promises: name -> where its function is.  The checkers never load one."""
+    workload: str = ""
+    """Where the user's own client class is, if one took the place of ours."""
     schema: int = SCHEMA
 
     @property

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import group_results, inconclusive, summary
+from onethrone.checker import group_results, inconclusive, own, summary
 from onethrone.checker.catalog import LIVENESS
 from onethrone.checker.cross_check import SuspectedViolation, cross_check
 from onethrone.checker.damage import Damage, damage_of, worst_first
@@ -129,12 +129,15 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return msgspec.json.format(msgspec.json.encode(self.to_dict()), indent=2).decode() + "\n"
 
 
-def check(path: str | Path, on_progress: Callable[[float], None] | None = None) -> Verdict:
+def check(
+    path: str | Path, on_progress: Callable[[float], None] | None = None, promises: own.OwnPromises | None = None
+) -> Verdict:
     """Checks a history against all promises.
 
     Args:
         path: A history file, or a run's folder.
         on_progress: Receives the share of the history that was read so far, from 0 to 1, many times a second.
+        promises: The user's own.  One that the history names, and that is not among these, is unknown.
 
     Returns:
         The verdict.  A broken promise is a result, not an exception.
@@ -160,7 +163,7 @@ def check(path: str | Path, on_progress: Callable[[float], None] | None = None) 
             history.decode_lines = FastDecoder(dispatcher.run).decode_lines
     if dispatcher.run is None:
         raise HistoryError(history.path, None, "there is no op in it")
-    return build_verdict(dispatcher, history, history)
+    return build_verdict(dispatcher, history, history, promises)
 
 
 def _cross_check(dispatcher: Dispatcher, ops: Iterable[Op]) -> None:
@@ -204,13 +207,24 @@ def _reasons_of(results: list[Result]) -> list[Reason]:
     ]
 
 
-def build_verdict(dispatcher: Dispatcher, history: History, second_pass: Iterable[Op]) -> Verdict:
+def _workload_reasons(dispatcher: Dispatcher, run: RunOp) -> list[Reason]:
+    """A client that is simply broken must not make the promises about its operations hold."""
+    if not run.workload or dispatcher.has_own_ok:
+        return []
+    why = f"; the first error: {dispatcher.own_error[:200]!r}" if dispatcher.own_error else ""
+    return [Reason("workload-failed", f"no operation of your workload succeeded{why}")]
+
+
+def build_verdict(
+    dispatcher: Dispatcher, history: History, second_pass: Iterable[Op], promises: own.OwnPromises | None = None
+) -> Verdict:
     """Finishes the promises and builds the verdict.  Use it instead of `check` for ops that are not in a file.
 
     Args:
         dispatcher: It has been fed the whole history, at least the `run` op.
         history: The source of the path, the reader's notes and the number of missing lines.
         second_pass: The same ops again.  They are read only to prove or cross-check a violation.
+        promises: The user's own.  They read `second_pass`.
     """
     run, cluster, facts = dispatcher.run, dispatcher.cluster, dispatcher.facts
     assert run is not None
@@ -233,12 +247,15 @@ def build_verdict(dispatcher: Dispatcher, history: History, second_pass: Iterabl
     else:
         by_group = {}
         results, limits, vacuity = leases.judge(dispatcher.lease_record, facts, gaps, hindered)
+    if promises or run.promises:
+        ops = History(history.path) if second_pass is history else second_pass  # without the typed decoder
+        results = results | own.judge(promises or {}, ops, run, facts, cluster.now, bool(history.missing))
     judged = [result for result in results.values() if result.decides]
     systems = {host: server.system for host, server in run.ensemble.items() if server.system}
     for result in judged:
         for violation in result.violations:
             violation.message = summary.name_systems(violation.message, systems)
-    reasons += [*hindered.values(), *vacuity, *_reasons_of(judged)]
+    reasons += [*hindered.values(), *vacuity, *_workload_reasons(dispatcher, run), *_reasons_of(judged)]
     valid = combine(result.valid for result in judged)
     if valid is True and reasons:
         valid = "unknown"

@@ -26,7 +26,7 @@ clock.  docs/history.md describes each `f` and its value.
 from __future__ import annotations
 
 import json
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, ClassVar, Literal
 
 import msgspec
 
@@ -78,6 +78,8 @@ class Op(msgspec.Struct, gc=False, omit_defaults=True, forbid_unknown_fields=Tru
     server: str | None = None
     error: str | None = None
     more: dict[str, Any] | None = msgspec.field(default=None, name="*")
+    own: ClassVar[bool] = False
+    """Whether it belongs to one of your operations.  Only the ops that your code gets have this set."""
 
     @property
     def earliest(self) -> int:

@@ -103,6 +103,8 @@ class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Operations a second, of all workers together."""
     deadline_s: Annotated[float, Meta(gt=0, le=60)] | None = None
     """A worker gives up on an operation without an answer after this long.  None: after 2 s."""
+    client: str | None = None
+    """A class of your own (`harness.plan.own`), or "none" for no clients.  None: the system's clients."""
 
 
 class BoundsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -121,6 +123,8 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     system: str = registry.DEFAULT
     system_settings: msgspec.Struct | None = None
     """The system's own settings; None where all of them are its defaults."""
+    promises: tuple[str, ...] | None = None
+    """Promises of your own, as references (`harness.plan.own`)."""
     hosts: HostsPlan = HostsPlan()
     attach: AttachPlan = AttachPlan()
     ensemble: EnsemblePlan = EnsemblePlan()

@@ -21,9 +21,12 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.history import Op, OpType, Writer
+from onethrone.checker.history import Op, OpType, Writer, own
 from onethrone.harness import HarnessError
 from onethrone.harness.results import log_index
+
+NOTE_MAX = 2000
+"""Maximum length of a note."""
 
 LEVELS_MAX = 32
 """Maximum nesting of a value.  Decoders fail at a depth that depends on their caller's stack."""
@@ -74,6 +77,19 @@ class Recorder(Writer):
     ) -> Op:
         """An op of this very moment, or dated back to a run time `at`."""
         return self.append(process, kind, f, value, time=self.now() if at is None else at, error=error)
+
+    def append_note(self, text: str) -> None:
+        """Record a note of the user's, unless the run has ended."""
+        with self._append_lock:
+            if not self._ended:
+                text = text[:NOTE_MAX].encode(errors="backslashreplace").decode()
+                self.note("controller", "info", own.NOTE, {"text": text})
+
+    def append_own(self, process: int, kind: OpType, f: str, value: Any, server: str | None, error: str | None) -> None:
+        """Record an op of the user's (`harness.workloads.own.OwnOperations`), unless the run has ended."""
+        with self._append_lock:
+            if not self._ended:
+                self.append(process, kind, own.PREFIX + f, value, time=self.now(), server=server, error=error)
 
     def append_report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None, error_ns: int

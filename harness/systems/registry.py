@@ -99,8 +99,8 @@ class _WorkingDirectory:
     def __init__(self) -> None:
         self._folders: dict[Path, set[str]] = {}
 
-    def allow(self, module: str) -> None:
-        self._folders.setdefault(Path.cwd(), set()).add(module.partition(".")[0])
+    def allow(self, module: str, folder: Path) -> None:
+        self._folders.setdefault(folder, set()).add(module.partition(".")[0])
         if self not in sys.meta_path:
             sys.meta_path.append(self)
 
@@ -115,7 +115,8 @@ class _WorkingDirectory:
         return None
 
 
-_WORKING_DIRECTORY = _WorkingDirectory()
+allow_imports = _WorkingDirectory().allow
+"""Lets Python find this module of the user's in a folder, and the modules beside it."""
 
 
 @cache
@@ -139,7 +140,7 @@ def load(name: str) -> type[System]:
     if not all(part.isidentifier() for part in module.split(".")):
         raise UsageError(f"{name!r} cannot be imported: a plug-in of yours is MODULE:CLASS")
     if ":" in name:
-        _WORKING_DIRECTORY.allow(module)
+        allow_imports(module, Path.cwd())
     try:
         plug_in: type[System] | None = getattr(importlib.import_module(module), attribute, None)
     except ImportError as error:

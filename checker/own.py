@@ -1,0 +1,195 @@
+"""Promises of your own: functions from the ops of a history to violations (docs/own-checks.md).
+
+    def no_put_fails(ops):
+        '''Every put succeeds.'''
+        for op in ops:
+            if op.f == "put" and op.type == "fail":
+                yield Violation(f"put {op.value} failed", [op])
+
+The rules:
+
+1.  The op `run` names the run's own promises.  One that is not checked makes the verdict unknown.
+2.  A promise that raises is unknown.  The violations that it has already yielded still count.
+3.  A promise raises `NotTested` if the history has nothing for it to judge.
+4.  Violations are withdrawn if lines are missing from the history, or after a disk has lost synced data.
+
+The checker imports nobody's code: the caller passes the functions in.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import traceback
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass
+from typing import Any
+
+from onethrone.checker import inconclusive, results
+from onethrone.checker.history import Op
+from onethrone.checker.history.own import PREFIX, unprefixed
+from onethrone.checker.results import Reason, Result, Violations
+from onethrone.checker.schema import RunOp
+
+MESSAGE_MAX = 1000
+OPS_MAX = 100
+"""Maximum length of a violation's message, and maximum number of its ops."""
+COUNTED_MAX = 100_000
+"""A promise is stopped after this many violations."""
+
+LINES_MISSING = Reason("lines-missing", "ops are missing")
+
+
+@dataclass(frozen=True)
+class Violation:
+    """One violation of a promise.  Your own promise gives `message` and `ops`, and Onethrone fills in the rest.
+
+    Example:
+        >>> Violation("put 7 is missing from the final read", ops=[]).message
+        'put 7 is missing from the final read'
+    """
+
+    message: str
+    """What happened, for people."""
+    ops: Sequence[Op] = ()
+    """The ops that prove it.  The promise broke at the latest of them."""
+    _: KW_ONLY
+    promise: str = ""
+    """The name of the promise."""
+    code: str = ""
+    """The stable name of this type of violation, such as `two-leaders`.  For your promises: `own:` and their name."""
+    servers: Sequence[str] = ()
+    """The hosts involved.  Default: those of the ops."""
+    time_s: float | None = None
+    """When the promise broke, in seconds of the run."""
+
+
+class NotTested(Exception):
+    """Raise this in your promise if the history has nothing for it to judge.  It then neither held nor broke."""
+
+
+PromiseFunction = Callable[[Iterable[Op]], Iterable[Violation] | None]
+"""A promise of your own."""
+
+OwnPromises = Mapping[str, PromiseFunction | Result]
+"""By name, the function to run, or the result that stands in for it."""
+
+
+class OwnResult(Result):
+    """The outcome of one of your promises."""
+
+    description: str = ""
+    """The first paragraph of its docstring."""
+
+
+class _Ops(Iterable[Op]):
+    """The ops of a history, which a promise may read more than once."""
+
+    def __init__(self, ops: Iterable[Op]) -> None:
+        self._ops = ops
+
+    def __iter__(self) -> Iterator[Op]:
+        return unprefixed(self._ops)
+
+
+def not_checked(name: str, why: str) -> Result:
+    """Returns the result of a promise whose function is not at hand."""
+    return OwnResult(name, "unknown", unknown=[Reason("promise-not-loaded", why)])
+
+
+def description_of(code: Any) -> str:
+    """Returns the first paragraph of the docstring of a function or class, as one line."""
+    while isinstance(code, functools.partial):
+        code = code.func
+    return _one_line(inspect.cleandoc(getattr(code, "__doc__", None) or "").partition("\n\n")[0])
+
+
+def judge(
+    promises: OwnPromises, ops: Iterable[Op], run: RunOp, facts: inconclusive.RunFacts, end: int, lines_missing: bool
+) -> dict[str, Result]:
+    """Returns the results of these promises, and of those that the run names.
+
+    Args:
+        promises: What is at hand.
+        ops: The history in the order of the file, with plain values.  It is read at least once for each function.
+        run: The value of the first op.
+        facts: The run's faults.
+        end: The time of the last op, in nanoseconds.  A violation without ops is dated there.
+        lines_missing: Whether lines were removed from the history.
+    """
+    by_name = {name: not_checked(name, "it was not loaded; `onethrone check` does that") for name in run.promises}
+    for name, promise in promises.items():
+        if isinstance(promise, Result):
+            by_name[name] = promise
+            continue
+        by_name[name] = result = _run(name, promise, _Ops(ops), run, end)
+        inconclusive.withdraw_after_lost_sync(result, facts)
+        if lines_missing and result.violations:
+            result.unknown = [*result.unknown, results.withdrawn(result.violations[0], LINES_MISSING)]
+            result.valid, result.violations, result.more_violations = "unknown", [], 0
+    return by_name
+
+
+def _run(name: str, function: PromiseFunction, ops: Iterable[Op], run: RunOp, end: int) -> Result:
+    violations, reasons, untested = Violations(name), [], ""
+    try:
+        outcome = function(ops)
+        for violation in () if outcome is None else _iterable(outcome):
+            violations.append(_converted(violation, name, run, end))
+            if violations.count == COUNTED_MAX:
+                break
+    except NotTested as error:
+        untested = _one_line(str(error)) or "the history has nothing for it to judge"
+    except KeyboardInterrupt:
+        raise
+    except BaseException as error:  # also sys.exit(), pytest.fail() and pytest.skip()
+        reasons.append(Reason("promise-failed", f"it raised {describe_error(error)}"))
+    result = violations.result({}, reasons, untested)
+    fields = {field: getattr(result, field) for field in result.__struct_fields__}
+    return OwnResult(**fields, description=description_of(function))
+
+
+def _iterable(outcome: Any) -> Iterable[Any]:
+    if inspect.iscoroutine(outcome):
+        outcome.close()
+    if isinstance(outcome, str) or not isinstance(outcome, Iterable | Violation):
+        raise TypeError(f"a promise yields Violations, but this one returned {type(outcome).__name__}")
+    return [outcome] if isinstance(outcome, Violation) else outcome
+
+
+def _converted(violation: Any, name: str, run: RunOp, end: int) -> results.Violation:
+    if not isinstance(violation, Violation):
+        raise TypeError(f"a promise yields onethrone.Violation(message, ops), not {type(violation).__name__}")
+    ops = [violation.ops] if isinstance(violation.ops, Op) else list(violation.ops)
+    if not all(isinstance(op, Op) for op in ops):
+        raise TypeError("the ops of a Violation have to be ops of the history")
+    time = max((op.time for op in ops), default=end) if violation.time_s is None else round(violation.time_s * 1e9)
+    indexes = sorted({op.index for op in ops})
+    hosts = {*violation.servers} or {op.server or op.process for op in ops}
+    return results.Violation(
+        name,
+        _one_line(str(violation.message)).rstrip(".") or "it gives no reason",
+        indexes if len(indexes) <= OPS_MAX else [*indexes[: OPS_MAX - 1], indexes[-1]],
+        [host for host in run.ensemble if host in hosts],
+        [],
+        min(max(0, time), end),
+        code=f"{PREFIX}{name}",
+        severity="high",
+    )
+
+
+def describe_error(error: BaseException) -> str:
+    """Returns an exception of your code as one line, with the last place in that code which it passed."""
+    frames = [
+        (frame.f_code.co_filename, line)
+        for frame, line in traceback.walk_tb(error.__traceback__)
+        if not frame.f_globals.get("__name__", "").startswith(("onethrone.", "importlib"))
+    ]
+    places = [f" ({file.rpartition('/')[2]}:{line})" for file, line in frames if file == frames[0][0]]
+    return _one_line(f"{type(error).__name__}: {error}".removesuffix(": ")) + "".join(places[-1:])
+
+
+def _one_line(text: str) -> str:
+    line = " ".join(text[: 10 * MESSAGE_MAX].split())
+    line = "".join(char if char.isprintable() else ascii(char)[1:-1] for char in line)
+    return line if len(line) <= MESSAGE_MAX else f"{line[:MESSAGE_MAX]}..."

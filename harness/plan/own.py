@@ -1,0 +1,236 @@
+"""Finds promises and workloads of your own (docs/own-checks.md).  A plan names each by a *reference*:
+
+    no-lost-puts                       an entry point in the group `onethrone.promises` or `onethrone.workloads`
+    mypackage.checks:no_lost_puts      in a module that is installed, or in the working directory
+    /home/me/checks.py:no_lost_puts    in a file
+
+The rules:
+
+1.  An object gets a reference too.  While it lives, this process loads that very object.
+2.  Another process can load it only if it has a name in its module.  A lambda or a closure has none, and its reference
+    ends in `#` and a number.
+3.  Loading runs code, so a reference from a run's folder needs trust (`harness.plan.trust`).  An entry point does not.
+"""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import importlib.metadata
+import importlib.util
+import inspect
+import itertools
+import re
+import sys
+import sysconfig
+import threading
+import weakref
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from types import ModuleType
+from typing import Any, Literal
+
+from onethrone.checker import own
+from onethrone.checker.catalog import ALL_PROMISES, RENAMED
+from onethrone.checker.results import Result
+from onethrone.harness import UsageError
+from onethrone.harness.common.toml import did_you_mean
+from onethrone.harness.systems import registry
+from onethrone.harness.workloads.own import Client
+
+Kind = Literal["promise", "workload"]
+
+NO_WORKLOAD = "none"
+DEFAULT_WORKLOAD = "default"
+"""The workloads that are not yours: none at all, and the system's."""
+
+_objects: weakref.WeakValueDictionary[str, Any] = weakref.WeakValueDictionary()
+_numbers = itertools.count(1)
+_import_lock = threading.RLock()
+
+
+def installed(kind: Kind) -> dict[str, str]:
+    """`MODULE:NAME` of each entry point, by its name."""
+    return {entry.name: entry.value for entry in importlib.metadata.entry_points(group=f"onethrone.{kind}s")}
+
+
+def absolute(reference: str, folder: Path) -> str:
+    """The reference as it works from any directory.  A file is relative to `folder`."""
+    file, _, name = reference.rpartition(":")
+    return f"{folder.resolve() / file}:{name}" if file.endswith(".py") else reference
+
+
+def name_of(reference: str) -> str:
+    """The name of a promise in verdicts and reports.
+
+    >>> name_of("checks.py:no_lost_puts"), name_of("test_a.py:test_b.<locals>.<lambda>#2")
+    ('no-lost-puts', 'lambda')
+    """
+    name = reference.rpartition(":")[2].rpartition(".")[2].partition("#")[0] if ":" in reference else reference
+    return re.sub(r"[\W_]+", "-", name).strip("-") or "own"
+
+
+def promise_references(promises: Iterable[own.PromiseFunction | str]) -> tuple[str, ...]:
+    """The references of promises that you gave as objects or as text.  Raises UsageError if one cannot be loaded."""
+    if isinstance(promises, str) or not isinstance(promises, Iterable):
+        promises = [promises]  # type: ignore[list-item]
+    references = tuple(_reference(promise, "promise") for promise in dict.fromkeys(promises))
+    for problem in name_problems(references):
+        raise UsageError(problem)
+    return references
+
+
+def workload_reference(workload: Callable[[], Client] | str | None) -> str | None:
+    """`[workload] client` for a class, a reference, "default", or None (no workload).  Raises UsageError."""
+    if workload in (None, NO_WORKLOAD):
+        return NO_WORKLOAD
+    return None if workload == DEFAULT_WORKLOAD else _reference(workload, "workload")
+
+
+def is_own_workload(client: str | None) -> bool:
+    """Whether `[workload] client` names a class of yours."""
+    return client not in (None, NO_WORKLOAD, DEFAULT_WORKLOAD)
+
+
+def name_problems(references: Iterable[str]) -> list[str]:
+    """Why these promises cannot be told apart, from each other or from ours."""
+    names = [name_of(reference) for reference in references]
+    return [
+        f"{'two promises are' if names.count(name) > 1 else 'one of our promises is'} called {name}; rename yours"
+        for name in dict.fromkeys(names)
+        if names.count(name) > 1 or name in (*ALL_PROMISES, *RENAMED)
+    ]
+
+
+def load_promises(references: Iterable[str]) -> dict[str, own.PromiseFunction | Result]:
+    """The promises by name, for `checker.verdict.check`.  One that cannot be loaded is unknown."""
+    promises: dict[str, own.PromiseFunction | Result] = {}
+    for reference in references:
+        name = name_of(reference)
+        try:
+            promises[name] = load(reference, "promise")
+        except UsageError as error:
+            promises[name] = own.not_checked(name, error.message)
+    return promises
+
+
+def load(reference: str, kind: Kind) -> Any:
+    """The function of a promise, or the class of a workload.  Raises UsageError."""
+    if (code := _objects.get(reference)) is not None:
+        return _checked(code, kind)
+    target = reference if ":" in reference else installed(kind).get(reference)
+    if target is None:
+        raise UsageError(
+            f"no {kind} called {reference!r} is installed{did_you_mean(reference, installed(kind))}",
+            remedy="Give one of your own as FILE.py:NAME or MODULE:NAME.",
+        )
+    module_name, _, name = target.rpartition(":")
+    if "#" in name:
+        raise UsageError(
+            f"{target.rpartition('#')[0]} existed only in the process that made the run; "
+            "define it at the top level of a module"
+        )
+    try:
+        with _import_lock:
+            module = _import(module_name, may_be_local=target == reference)
+    except (Exception, SystemExit) as error:
+        why = error.message if isinstance(error, UsageError) else own.describe_error(error)
+        raise UsageError(f"{reference} cannot be loaded: {why}") from None
+    if (code := _attribute(module, name)) is None:
+        raise UsageError(f"{module_name} has no {name!r}{did_you_mean(name, vars(module))}")
+    return _checked(code, kind)
+
+
+def _checked(code: Any, kind: Kind) -> Any:
+    name = getattr(code, "__name__", None) or repr(code)
+    if kind == "promise" and (inspect.isclass(code) or not callable(code)):
+        raise UsageError(f"{name} is not a promise, which is a function that takes the ops and yields violations")
+    if kind == "workload":
+        if not (inspect.isclass(code) and issubclass(code, Client)):
+            raise UsageError(f"{name} is not a workload, which is a subclass of onethrone.Client (not an instance)")
+        for method in ("generate", "invoke"):
+            if getattr(code, method) is getattr(Client, method):
+                raise UsageError(f"the workload {name} needs a method {method}")
+    return code
+
+
+def _attribute(module: ModuleType | None, name: str) -> Any:
+    return functools.reduce(lambda owner, part: getattr(owner, part, None), name.split("."), module)
+
+
+def _import(name: str, *, may_be_local: bool) -> ModuleType:
+    if name.endswith(".py"):
+        return _import_file(Path(name).resolve())
+    if not all(part.isidentifier() for part in name.split(".")):
+        raise UsageError("give it as FILE.py:NAME or MODULE:NAME")
+    if may_be_local:
+        registry.allow_imports(name, Path.cwd())
+    return importlib.import_module(name)
+
+
+def _import_file(file: Path) -> ModuleType:
+    """Imports a file as pytest would: inside its package, and with the modules beside that."""
+    if not file.is_file():
+        raise UsageError("there is no such file")
+    for module in list(sys.modules.values()):
+        if isinstance(module, ModuleType) and vars(module).get("__file__") == str(file):
+            return module
+    root = next((folder for folder in file.parents if not (folder / "__init__.py").is_file()), file.parent)
+    parts = file.relative_to(root).with_suffix("").parts
+    registry.allow_imports(parts[0], root)
+    if len(parts) > 1:
+        module = importlib.import_module(".".join(parts).removesuffix(".__init__"))
+        if _file_of(module) != file:
+            raise UsageError(f"another package called {parts[0]} hides it")
+        return module
+    spec = importlib.util.spec_from_file_location(f"_onethrone_own_{next(_numbers)}", file)
+    assert spec is not None
+    assert spec.loader is not None
+    module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
+    try:
+        spec.loader.exec_module(module)
+    except BaseException:
+        del sys.modules[spec.name]
+        raise
+    return module
+
+
+def _reference(code: Any, kind: Kind) -> str:
+    if isinstance(code, str):
+        reference = absolute(code, Path.cwd())
+        loaded = load(reference, kind)
+        module_name, colon, name = reference.rpartition(":")
+        is_module = colon and not module_name.endswith(".py") and loaded is not _objects.get(reference)
+        return f"{_location(sys.modules.get(module_name))}:{name}" if is_module else reference
+    named = _checked(code, kind)
+    while isinstance(named, functools.partial):
+        named = named.func
+    module = sys.modules.get(getattr(named, "__module__", ""))
+    name = getattr(named, "__qualname__", type(named).__qualname__)
+    is_findable = _attribute(module, name) is code and _is_importable(module)
+    reference = f"{_location(module)}:{name}{'' if is_findable else f'#{next(_numbers)}'}"
+    try:
+        _objects[reference] = code
+    except TypeError:
+        raise UsageError(f"{name} cannot be used as a {kind}", remedy="Wrap it in a function.") from None
+    return reference
+
+
+def _file_of(module: ModuleType | None) -> Path | None:
+    file = getattr(module, "__file__", None)
+    return Path(file).resolve() if file and file.endswith(".py") else None
+
+
+def _location(module: ModuleType | None) -> str:
+    """The name of an installed module, and the path of any other."""
+    file = _file_of(module)
+    is_installed = file is None or file.is_relative_to(Path(sysconfig.get_path("purelib")).resolve())
+    return getattr(module, "__name__", "__main__") if is_installed else str(file)
+
+
+def _is_importable(module: ModuleType | None) -> bool:
+    """A script is importable only if it has a guard.  Without one, importing it would start its run again."""
+    if module is None or module.__name__ != "__main__":
+        return module is not None
+    file = _file_of(module)
+    return file is not None and file.is_file() and b"__main__" in file.read_bytes()
