@@ -22,7 +22,7 @@ import functools
 import inspect
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
 from onethrone.checker import inconclusive, results
@@ -51,7 +51,7 @@ class Violation:
 
     message: str
     """What happened, for people."""
-    ops: Sequence[Op] = ()
+    ops: Sequence[Op] = field(default=(), repr=False)
     """The ops that prove it.  The promise broke at the latest of them."""
     _: KW_ONLY
     promise: str = ""
@@ -62,6 +62,10 @@ class Violation:
     """The hosts involved.  Default: those of the ops."""
     time_s: float | None = None
     """When the promise broke, in seconds of the run."""
+    numbers: Mapping[str, float] = field(default_factory=dict)
+    """For our promises, the numbers in the message by name, such as `epoch` or `lost`."""
+    group: str | None = None
+    """For our promises, in a run with many leaders: the group in which it happened."""
 
 
 class NotTested(Exception):
@@ -75,13 +79,6 @@ OwnPromises = Mapping[str, PromiseFunction | Result]
 """By name, the function to run, or the result that stands in for it."""
 
 
-class OwnResult(Result):
-    """The outcome of one of your promises."""
-
-    description: str = ""
-    """The first paragraph of its docstring."""
-
-
 class _Ops(Iterable[Op]):
     """The ops of a history, which a promise may read more than once."""
 
@@ -92,9 +89,28 @@ class _Ops(Iterable[Op]):
         return unprefixed(self._ops)
 
 
+def with_ops(violations: Sequence[results.Violation], ops: Iterable[Op]) -> list[Violation]:
+    """Returns a verdict's violations in the public form.  `ops` is read only if there are any."""
+    indexes = {index for violation in violations for index in violation.ops}
+    by_index = {op.index: op for op in ops if op.index in indexes} if indexes else {}
+    return [
+        Violation(
+            violation.message,
+            [by_index[index] for index in violation.ops if index in by_index],
+            promise=violation.promise,
+            code=violation.code,
+            servers=violation.servers,
+            time_s=violation.time / 1e9,
+            numbers=violation.numbers,
+            group=violation.group,
+        )
+        for violation in violations
+    ]
+
+
 def not_checked(name: str, why: str) -> Result:
     """Returns the result of a promise whose function is not at hand."""
-    return OwnResult(name, "unknown", unknown=[Reason("promise-not-loaded", why)])
+    return Result(name, "unknown", unknown=[Reason("promise-not-loaded", why)])
 
 
 def description_of(code: Any) -> str:
@@ -142,11 +158,11 @@ def _run(name: str, function: PromiseFunction, ops: Iterable[Op], run: RunOp, en
         untested = _one_line(str(error)) or "the history has nothing for it to judge"
     except KeyboardInterrupt:
         raise
-    except BaseException as error:  # also sys.exit(), pytest.fail() and pytest.skip()
+    except BaseException as error:  # noqa: BLE001 - also sys.exit(), pytest.fail() and pytest.skip()
         reasons.append(Reason("promise-failed", f"it raised {describe_error(error)}"))
     result = violations.result({}, reasons, untested)
-    fields = {field: getattr(result, field) for field in result.__struct_fields__}
-    return OwnResult(**fields, description=description_of(function))
+    result.description = description_of(function)
+    return result
 
 
 def _iterable(outcome: Any) -> Iterable[Any]:

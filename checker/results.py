@@ -80,6 +80,8 @@ class Result(msgspec.Struct):
     """False if the result is only shown, and does not count toward the verdict."""
     tested: bool = True
     """False if the run never exercised the promise, so that it neither held nor broke."""
+    description: str = ""
+    """For a promise of the user's own, the first paragraph of its docstring."""
 
     @property
     def reasons(self) -> list[str]:

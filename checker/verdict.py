@@ -121,6 +121,9 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         fields: dict[str, Any] = msgspec.to_builtins(self)
         results = zip(fields.pop("results"), self.results, strict=True)
         by_name = {plain.pop("name"): plain | {"reasons": result.reasons} for plain, result in results}
+        for plain in by_name.values():
+            if not plain["description"]:
+                del plain["description"]
         damage = [damage._asdict() for damage in self.damage]
         return fields | ({"damage": damage} if damage else {}) | {"reasons": self.reasons, "results": by_name}
 

@@ -24,6 +24,10 @@ TYPE_CHECKING = False
 _MODULES = {
     "Election": "api",
     "Op": "api",
+    "Client": "api",
+    "NotTested": "api",
+    "Operation": "api",
+    "OperationFailed": "api",
     "Options": "api",
     "Reason": "api",
     "Run": "api",
@@ -36,8 +40,12 @@ _MODULES = {
 """The module of each public name.  It is imported when the name is first used."""
 
 __all__ = [
+    "Client",
     "Election",
+    "NotTested",
     "Op",
+    "Operation",
+    "OperationFailed",
     "Options",
     "Reason",
     "Run",
@@ -49,7 +57,22 @@ __all__ = [
 ]
 
 if TYPE_CHECKING:
-    from onethrone.api import Election, Op, Options, Reason, Run, Violation, check, load, run, simulate
+    from onethrone.api import (
+        Client,
+        Election,
+        NotTested,
+        Op,
+        Operation,
+        OperationFailed,
+        Options,
+        Reason,
+        Run,
+        Violation,
+        check,
+        load,
+        run,
+        simulate,
+    )
 else:
 
     def __getattr__(name: str) -> object:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import contextlib
 import random
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import cached_property
 from os import PathLike
 from pathlib import Path
@@ -23,21 +23,40 @@ from typing import Literal, TypedDict, Unpack, cast
 from onethrone.checker import history
 from onethrone.checker import verdict as checker
 from onethrone.checker.history import HistoryError, Op
-from onethrone.checker.results import Reason, Valid, Violation
+from onethrone.checker.history.own import unprefixed
+from onethrone.checker.own import NotTested, PromiseFunction, Violation, with_ops
+from onethrone.checker.results import Reason, Valid
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import embedding, exit_codes
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.rerun import report_path, rerun_command
-from onethrone.harness.plan import written_schedule
+from onethrone.harness.plan import own, written_schedule
 from onethrone.harness.plan.keywords import check_keywords, in_keywords, keywords_in_errors
 from onethrone.harness.plan.written_schedule import ScheduleData
 from onethrone.harness.report.leader_changes import Election, leader_changes
 from onethrone.harness.results import verdict_file
 from onethrone.harness.runs.options import Options, RunOptions, StrPath, plan_of, results_of, run_path
+from onethrone.harness.workloads.interface import OperationFailed
+from onethrone.harness.workloads.own import Client, Operation
 from onethrone.nemesis.schedule import SEED_MAX, ScheduleError
 
-__all__ = ["Election", "Op", "Options", "Reason", "Run", "Violation", "check", "load", "run", "simulate"]
+__all__ = [
+    "Client",
+    "Election",
+    "NotTested",
+    "Op",
+    "Operation",
+    "OperationFailed",
+    "Options",
+    "Reason",
+    "Run",
+    "Violation",
+    "check",
+    "load",
+    "run",
+    "simulate",
+]
 
 _NOT_TRIED = ("no-fault", "not-tested", "no-long-fault", "lead-never-moved")
 """The codes of reasons that only say what a run did not try."""
@@ -97,10 +116,10 @@ class Run:
         """The shell command that repeats the run."""
         return rerun_command(self._path)
 
-    @property
+    @cached_property
     def violations(self) -> list[Violation]:
         """The violations, worst first, as the report numbers them; at most 100 of each promise."""
-        return self.verdict.worst_first
+        return with_ops(self.verdict.worst_first, self.ops())
 
     @property
     def unknown(self) -> list[Reason]:
@@ -120,7 +139,7 @@ class Run:
     @cached_property
     def elections(self) -> list[Election]:
         """Every change of leader, by time.  The first is the election at the start."""
-        return leader_changes(self.ops())
+        return leader_changes(op for op in self.ops() if not op.own)
 
     def ops(self) -> Iterator[Op]:
         """Read the history, without holding it in memory.
@@ -132,7 +151,7 @@ class Run:
             UsageError: The history is gone, or damaged.
         """
         with _as_usage_errors():
-            yield from history.read(self._path)
+            yield from unprefixed(history.read(self._path))
 
 
 def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
@@ -237,21 +256,23 @@ def simulate(
     return Run(folder, simulated.verdict)
 
 
-def check(path: StrPath) -> Run:
+def check(path: StrPath, *, promises: Sequence[PromiseFunction | str] = (), trust: bool = False) -> Run:
     """Judge a run's history again, as `onethrone check` does.  The run's files stay as they are.
 
     Args:
         path: A run's folder, a pack, or a history file.  A pack is unpacked beside its file.
+        promises: Promises of your own, beside those that the run had.  One replaces the run's of the same name.
+        trust: Load the run's own promises even if you did not make it here.
 
     Returns:
         The run, with the new verdict.
 
     Raises:
-        UsageError: There is no history at `path`, or it is damaged.
+        UsageError: There is no history at `path`, or it is damaged, or one of `promises` cannot be loaded.
     """
     with _as_library():
         located = run_path(Path(path))
-        return Run(located, checker.check(located))
+        return Run(located, checker.check(located, promises=own.promises_of_run(located, promises, trusted=trust)))
 
 
 def load(path: StrPath) -> Run:

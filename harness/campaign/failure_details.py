@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import InvalidValue
-from onethrone.checker.verdict import check
 from onethrone.harness.campaign import metrics
 from onethrone.harness.campaign.by_system import SystemFailure
 from onethrone.harness.campaign.totals import FailureGroup, Totals
@@ -22,6 +21,7 @@ from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.next_steps import KnownFinding, NextStep, known_finding, next_steps
 from onethrone.harness.report.story import NO_STORY, Story, story_of
+from onethrone.harness.results.verdict_file import recheck
 
 READ_MAX = 12
 """Maximum number of failures whose runs are read again.  The others get one command."""
@@ -113,7 +113,7 @@ def _advice(run: Path, read_run: bool) -> tuple[Story, KnownFinding | None, list
     if not read_run:
         return NO_STORY, None, [NextStep("Run it again", rerun_command(run))]
     try:
-        verdict, timeline = check(run), Timeline.of(read(run))
+        verdict, timeline = recheck(run), Timeline.of(read(run))
         story = story_of(read(run), verdict) or NO_STORY
     except (HistoryError, InvalidValue):
         return NO_STORY, None, []

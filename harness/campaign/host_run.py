@@ -11,7 +11,7 @@ import msgspec
 from onethrone.checker.catalog import LEASE_PROMISES
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.schema import InvalidValue
-from onethrone.checker.verdict import Verdict, check
+from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign import coverage, follow_up, lease_coverage
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.journal import Job, read_spec
@@ -22,6 +22,7 @@ from onethrone.harness.common.exit_codes import HOSTS_FAILED
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
+from onethrone.harness.results.verdict_file import recheck
 
 COMPACT_FILES = ("results.json", "report.html", "schedule.json", "history.jsonl.gz", "*.toml", "*.files")
 """The files that remain of a passing run on hosts.  The last two match its plan, and its TOML system with its files."""
@@ -57,7 +58,7 @@ def judge(campaign: Path, folder: Path, ending: str, why: str) -> None:
     else:
         outcome.folder = problem.folder
         try:
-            verdict = check(run)
+            verdict = recheck(run)
         except (HistoryError, InvalidValue) as error:
             problem.why = f"its history cannot be judged: {error}"
             outcome.judged("unknown")

@@ -5,6 +5,7 @@ Exit codes: 0 valid, 1 invalid, 2 unknown, 254 when PATH holds no history that c
 
 from __future__ import annotations
 
+import contextlib
 import json
 import sys
 from collections.abc import Callable
@@ -22,10 +23,10 @@ from onethrone.checker.results import Result, Violation
 from onethrone.checker.summary import label
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
-from onethrone.harness.cli.options import RunPath
+from onethrone.harness.cli.options import PROMISE, TRUST, RunPath
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.progress import working
-from onethrone.harness.results import verdict_file
+from onethrone.harness.results import run_op, verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import is_campaign, resolve
 
@@ -37,8 +38,10 @@ VIOLATIONS_SHOWN = 10
 
 @click.command("check")
 @click.argument("path", type=RunPath(or_campaign=True))
+@PROMISE
+@TRUST
 @click.option("--json", "as_json", is_flag=True, help="Print the whole verdict as one JSON object.")
-def command(path: Path, as_json: bool) -> None:
+def command(path: Path, promises: tuple[str, ...], trusted: bool, as_json: bool) -> None:
     """Judge a run's history again. PATH is a run's folder or a history.jsonl.
 
     Exits with 0 if every promise held, 1 if one was broken, and 2 if the history does not show enough to tell.
@@ -48,9 +51,11 @@ def command(path: Path, as_json: bool) -> None:
     if is_campaign(path):
         from onethrone.harness.cli.campaign import check_campaign
 
+        if promises:
+            raise UsageError("a campaign is not checked again", where="--promise", remedy="Give one of its runs.")
         sys.exit(check_campaign(resolve(path), as_json))
     try:
-        verdict = check_with_progress(path)
+        verdict = check_with_progress(path, promises, trusted, run_own=True)
     except HistoryError as error:
         message = str(UsageError(str(error)))  # shortens a path of any length
         click.echo(f"onethrone: {message}", err=True)
@@ -64,10 +69,20 @@ def command(path: Path, as_json: bool) -> None:
     sys.exit(exit_codes.of(verdict.valid))
 
 
-def check_with_progress(path: Path) -> Verdict:
-    """`check`, which shows how far it is if the history is large."""
+def check_with_progress(
+    path: Path, promises: tuple[str, ...] = (), trusted: bool = False, *, run_own: bool = False
+) -> Verdict:
+    """`check`, which shows how far it is if the history is large.
+
+    The run's own promises run again with `run_own`, or if more are given.  Otherwise they keep their saved results.
+    """
     with working("checking the history") as work:
-        return check(path, work.advance)
+        if not promises and not (run_own and run_op.own_promises(path)):
+            return verdict_file.recheck(path, work.advance)
+        from onethrone.harness.plan import own  # slow to import
+
+        with contextlib.redirect_stdout(sys.stderr):  # what a promise prints must not get into our JSON
+            return check(path, work.advance, own.promises_of_run(path, promises, trusted=trusted))
 
 
 def _causes(path: Path, verdict: Verdict) -> Callable[[Violation], Story] | None:

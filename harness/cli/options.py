@@ -48,6 +48,14 @@ OWN_HOSTS = click.option(
     help="Allow faults on hosts that Onethrone did not create. You confirm that you have the owner's permission.",
 )
 
+PROMISE = click.option(
+    "--promise",
+    "promises",
+    metavar="FILE.py:NAME",
+    multiple=True,
+    help="Also judge this promise of your own: FILE.py:NAME, MODULE:NAME, or an installed one. May be given several "
+    "times.",
+)
 TRUST = click.option(
     "--trust",
     "trusted",

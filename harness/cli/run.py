@@ -16,6 +16,7 @@ from onethrone.harness.cli.options import (
     MAX_DOWN,
     NEVER,
     OWN_HOSTS,
+    PROMISE,
     REPEAT,
     RESULTS,
     SSH,
@@ -80,6 +81,13 @@ _KEYWORDS = {
     help="Inject only these kinds of fault; this also filters a --schedule. Default: the usual kinds that the hosts "
     "and the system support. Others, such as disk-full and freeze, must be named.",
 )
+@PROMISE
+@click.option(
+    "--workload",
+    metavar="FILE.py:CLASS",
+    help="Run this client class of your own in place of the system's usual clients: FILE.py:CLASS, MODULE:CLASS, or an "
+    "installed one. none: no clients. default: the usual ones, whatever the plan says.",
+)
 @RESULTS
 @click.option("--name", help="Name of the run's folder in the results. Default: the system's name.")
 @click.option(
@@ -131,6 +139,7 @@ def run(dry_run: bool, as_json: bool, quiet: bool, **values: Any) -> int:
 
     if values["schedule"]:
         values["schedule"] = folders.resolve(values["schedule"])  # `latest` may move while we read
+    values["promises"] = values["promises"] or None
     options = cast(Options, {_KEYWORDS.get(name, name): value for name, value in values.items() if value is not None})
     foreign = untrusted(options) if dry_run else None
     if foreign and any(item.reaches_plug_in for item in foreign.unsafe):

@@ -291,15 +291,15 @@ def _what_broke(options: _Options, schedule: schedules.Schedule) -> tuple[tuple[
     """The promises to keep broken, worst first, and the suspects if the run has a history.  Raises UsageError."""
     from onethrone.checker.history import HistoryError
     from onethrone.checker.schema import InvalidValue
-    from onethrone.checker.verdict import check
     from onethrone.harness.experiments.suspects import Suspects, find_suspects
+    from onethrone.harness.results.verdict_file import recheck
     from onethrone.harness.simulator.source_run import broken_promises
 
     run = options.run if options.run.is_dir() else options.run.parent
     named = current_names([options.promise])[:1] if options.promise else ()
     if schedule_file(options.run).name == "schedule.json":  # the history beside another file is of other faults
         with contextlib.suppress(HistoryError, InvalidValue):
-            verdict = check(run)
+            verdict = recheck(run)
             if promises := named or tuple(dict.fromkeys(violation.promise for violation in verdict.worst_first)):
                 return promises, find_suspects(run, verdict, schedule, promises[0])
     promises = named or current_names(broken_promises(run / "results.json") or ())

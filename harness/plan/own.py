@@ -25,7 +25,7 @@ import sys
 import sysconfig
 import threading
 import weakref
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Literal
@@ -35,14 +35,14 @@ from onethrone.checker.catalog import ALL_PROMISES, RENAMED
 from onethrone.checker.results import Result
 from onethrone.harness import UsageError
 from onethrone.harness.common.toml import did_you_mean
+from onethrone.harness.plan import toml_document, trust
+from onethrone.harness.plan.schema import DEFAULT_WORKLOAD, NO_WORKLOAD, Plan
+from onethrone.harness.results import run_op
 from onethrone.harness.systems import registry
-from onethrone.harness.workloads.own import Client
+from onethrone.harness.workloads.endpoints import Endpoint
+from onethrone.harness.workloads.own import Client, OwnOperations, OwnWorkload
 
 Kind = Literal["promise", "workload"]
-
-NO_WORKLOAD = "none"
-DEFAULT_WORKLOAD = "default"
-"""The workloads that are not yours: none at all, and the system's."""
 
 _objects: weakref.WeakValueDictionary[str, Any] = weakref.WeakValueDictionary()
 _numbers = itertools.count(1)
@@ -54,12 +54,6 @@ def installed(kind: Kind) -> dict[str, str]:
     return {entry.name: entry.value for entry in importlib.metadata.entry_points(group=f"onethrone.{kind}s")}
 
 
-def absolute(reference: str, folder: Path) -> str:
-    """The reference as it works from any directory.  A file is relative to `folder`."""
-    file, _, name = reference.rpartition(":")
-    return f"{folder.resolve() / file}:{name}" if file.endswith(".py") else reference
-
-
 def name_of(reference: str) -> str:
     """The name of a promise in verdicts and reports.
 
@@ -67,14 +61,15 @@ def name_of(reference: str) -> str:
     ('no-lost-puts', 'lambda')
     """
     name = reference.rpartition(":")[2].rpartition(".")[2].partition("#")[0] if ":" in reference else reference
-    return re.sub(r"[\W_]+", "-", name).strip("-") or "own"
+    return re.sub(r"[\W_]+", "-", name).strip("-")[:100] or "own"
 
 
 def promise_references(promises: Iterable[own.PromiseFunction | str]) -> tuple[str, ...]:
     """The references of promises that you gave as objects or as text.  Raises UsageError if one cannot be loaded."""
     if isinstance(promises, str) or not isinstance(promises, Iterable):
         promises = [promises]  # type: ignore[list-item]
-    references = tuple(_reference(promise, "promise") for promise in dict.fromkeys(promises))
+    references = tuple(_reference(promise, "promise") for promise in promises if promise != "none")
+    references = tuple(dict.fromkeys(references))
     for problem in name_problems(references):
         raise UsageError(problem)
     return references
@@ -87,9 +82,18 @@ def workload_reference(workload: Callable[[], Client] | str | None) -> str | Non
     return None if workload == DEFAULT_WORKLOAD else _reference(workload, "workload")
 
 
-def is_own_workload(client: str | None) -> bool:
-    """Whether `[workload] client` names a class of yours."""
-    return client not in (None, NO_WORKLOAD, DEFAULT_WORKLOAD)
+def workload_of(plan: Plan, endpoints: Mapping[str, Endpoint], operations: OwnOperations) -> OwnWorkload:
+    """The plan's own workload, not yet started.  Raises UsageError."""
+    table = plan.workload
+    return OwnWorkload(
+        load(table.own_client, "workload"),
+        endpoints,
+        operations,
+        seed=plan.seed,
+        workers=table.workers,
+        rate_per_s=table.rate_per_s,
+        deadline_s=table.deadline_s or 2.0,
+    )
 
 
 def name_problems(references: Iterable[str]) -> list[str]:
@@ -114,6 +118,34 @@ def load_promises(references: Iterable[str]) -> dict[str, own.PromiseFunction | 
     return promises
 
 
+def promises_of_run(
+    path: Path, given: Iterable[own.PromiseFunction | str] = (), *, trusted: bool = False
+) -> dict[str, own.PromiseFunction | Result]:
+    """The promises for checking a history again: those that it names, and the given ones.  Raises UsageError.
+
+    A given promise replaces the history's of the same name.  Without trust, a foreign run's are not loaded.
+    """
+    promises = load_promises(promise_references(given))
+    for name, reference in run_op.own_promises(path).items():
+        if name in promises:
+            continue
+        if trusted or ":" not in reference or reference in _sealed_promises(path if path.is_dir() else path.parent):
+            (promises[name],) = load_promises([reference]).values()
+        else:
+            why = f"you did not make this run here, so {reference!r} was not loaded; if you trust it, add --trust"
+            promises[name] = own.not_checked(name, why)
+    return promises
+
+
+def _sealed_promises(folder: Path) -> list[Any]:
+    file = folder / "plan.toml"
+    try:
+        document = trust.admit(file, toml_document.read(file, Plan, saved=True), of_run=True, quiet=True)
+    except UsageError:
+        return []
+    return promises if isinstance(promises := document.get("promises"), list) else []
+
+
 def load(reference: str, kind: Kind) -> Any:
     """The function of a promise, or the class of a workload.  Raises UsageError."""
     if (code := _objects.get(reference)) is not None:
@@ -133,7 +165,7 @@ def load(reference: str, kind: Kind) -> Any:
     try:
         with _import_lock:
             module = _import(module_name, may_be_local=target == reference)
-    except (Exception, SystemExit) as error:
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - the user's code may raise anything
         why = error.message if isinstance(error, UsageError) else own.describe_error(error)
         raise UsageError(f"{reference} cannot be loaded: {why}") from None
     if (code := _attribute(module, name)) is None:
@@ -197,7 +229,7 @@ def _import_file(file: Path) -> ModuleType:
 
 def _reference(code: Any, kind: Kind) -> str:
     if isinstance(code, str):
-        reference = absolute(code, Path.cwd())
+        reference = toml_document.absolute_reference(code, Path.cwd())
         loaded = load(reference, kind)
         module_name, colon, name = reference.rpartition(":")
         is_module = colon and not module_name.endswith(".py") and loaded is not _objects.get(reference)

@@ -46,6 +46,9 @@ WEEK_S = 7 * DAY_S
 MAX_WORKERS = 16
 MAX_RATE_PER_S = 1000.0
 
+NO_WORKLOAD, DEFAULT_WORKLOAD = "none", "default"
+"""The values of `[workload] client` that name no class: no clients at all, and the system's."""
+
 UpToADay = Annotated[float, Meta(gt=0, le=DAY_S)]
 Seed = Annotated[int, Meta(ge=0, le=SEED_MAX)]
 
@@ -105,6 +108,16 @@ class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A worker gives up on an operation without an answer after this long.  None: after 2 s."""
     client: str | None = None
     """A class of your own (`harness.plan.own`), or "none" for no clients.  None: the system's clients."""
+
+    @property
+    def own_client(self) -> str:
+        """The reference of your class; empty if there is none."""
+        return "" if self.client in (NO_WORKLOAD, DEFAULT_WORKLOAD) else self.client or ""
+
+    @property
+    def is_default(self) -> bool:
+        """Whether the system's own clients run."""
+        return self.client != NO_WORKLOAD and not self.own_client
 
 
 class BoundsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

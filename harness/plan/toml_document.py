@@ -54,7 +54,11 @@ def system_tables(document: Document) -> list[Document]:
 
 
 def with_absolute_paths(document: Document, folder: Path) -> Document:
-    """Make the paths of TOML systems absolute; they are relative to `folder`."""
+    """Make the paths of TOML systems, promises and workloads absolute; they are relative to `folder`."""
+    if isinstance(promises := document.get("promises"), list):
+        document["promises"] = [absolute_reference(text, folder) if type(text) is str else text for text in promises]
+    if isinstance(workload := document.get("workload"), dict) and isinstance(workload.get("client"), str):
+        workload["client"] = absolute_reference(workload["client"], folder)
     for table in system_tables(document):
         system = table.get(SYSTEM)
         if isinstance(system, str):
@@ -65,6 +69,12 @@ def with_absolute_paths(document: Document, folder: Path) -> Document:
             if isinstance(owner, dict) and isinstance(by_host := owner.get("systems"), dict):
                 by_host |= {host: _absolute(text, folder) for host, text in by_host.items() if isinstance(text, str)}
     return document
+
+
+def absolute_reference(reference: str, folder: Path) -> str:
+    """`FILE.py:NAME` as it works from any directory.  Any other reference (`harness.plan.own`) stays as it is."""
+    file, _, name = reference.rpartition(":")
+    return f"{os.path.normpath(folder.resolve() / file)}:{name}" if file.endswith(".py") else reference
 
 
 def _absolute(text: str, folder: Path) -> str:

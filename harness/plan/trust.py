@@ -63,6 +63,7 @@ _DATA = {
     **dict.fromkeys(("hosts.ssh", "hosts.network", "hosts.addresses.*", "hosts.never", "simulator.search"), _ANY),
     **dict.fromkeys(("ensemble.observers", "ensemble.groups", "ensemble.bug"), _ANY),
     "hosts.unsupported_faults": _ANY,
+    **dict.fromkeys(("promises", "workload.client"), r"[\w.-]+"),
     **dict.fromkeys(("nemesis.kinds", "nemesis.schedule", "nemesis.repeat", "nemesis.never"), _ANY),
 }
 """By key of a run's plan, a campaign's plan, or one of its settings: the texts that are plain data."""
@@ -78,6 +79,7 @@ _EFFECTS = {
     "attach.*": "faults hit this program on each host",
     "notify.url": "results are sent here, with the values of any environment variables in it",
     "install": "this command runs on this machine",
+    **dict.fromkeys(("promises", "workload.client"), "Python imports and runs this on this machine"),
     "link": "files are written and removed through this link",
     "system.*": "the system gets this setting, and may run what it names",
 }
@@ -296,10 +298,11 @@ def _consent(document: dict[str, Any]) -> dict[str, Any]:
 
 
 def _without(document: dict[str, Any], keys: set[str]) -> dict[str, Any]:
-    """The document without these keys of its top level and of `[hosts]`."""
+    """The document without these keys of its top level, of `[hosts]` and of `[workload]`."""
     remaining = {key: value for key, value in document.items() if key not in keys}
-    if isinstance(hosts := remaining.get("hosts"), dict):
-        remaining["hosts"] = {key: value for key, value in hosts.items() if f"hosts.{key}" not in keys}
+    for name in ("hosts", "workload"):
+        if isinstance(table := remaining.get(name), dict):
+            remaining[name] = {key: value for key, value in table.items() if f"{name}.{key}" not in keys}
     return remaining
 
 

@@ -18,13 +18,14 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from onethrone.checker.history import read
-from onethrone.checker.verdict import Verdict, check
+from onethrone.checker.verdict import Verdict
 from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.causes.record import Record
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.report.story import tell
+from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.systems import findings, registry
 from onethrone.nemesis.schedule import SEED_MAX
 
@@ -147,7 +148,7 @@ def briefing(folder: Path, verdict: Verdict) -> str:
 
 def story_of(folder: Path) -> str:
     """For a terminal: the story of a run's worst violation; empty if it has none.  Raises HistoryError."""
-    worst_first = check(folder).worst_first
+    worst_first = recheck(folder).worst_first
     return str(tell(Record.of(read(folder), worst_first), worst_first[0])) if worst_first else ""
 
 

@@ -123,6 +123,16 @@ def system_under_test(folder: Path) -> SystemUnderTest | None:
     return SystemUnderTest(str(first.value["system"]), str(first.value.get("bug") or ""))
 
 
+def own_promises(path: Path) -> dict[str, str]:
+    """The reference of each promise of the user's that a history names, by name.  Nothing is loaded."""
+    try:
+        first = next(iter(read(path)), None)
+    except HistoryError:
+        return {}
+    promises = first.value.get("promises") if first is not None and isinstance(first.value, dict) else None
+    return {name: str(reference) for name, reference in promises.items()} if isinstance(promises, dict) else {}
+
+
 def _quorum(ensemble: Ensemble) -> dict[str, Any]:
     if not ensemble.groups:
         return {"kind": "majority"}

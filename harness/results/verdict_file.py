@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.checker.verdict import Verdict
+from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.common import files
-from onethrone.harness.results import version
+from onethrone.harness.results import run_op, version
 
 PROGRAM = "onethrone"
 """The key of the program's version; every other key is the verdict's (`checker.verdict.Verdict.to_dict`)."""
@@ -30,6 +31,17 @@ def read(file: Path) -> Verdict | None:
         return msgspec.convert(fields | {"results": results}, Verdict)
     except (OSError, *JSON_ERRORS, KeyError, TypeError, AttributeError):
         return None
+
+
+def recheck(path: Path, on_progress: Callable[[float], None] | None = None) -> Verdict:
+    """Check a history again, but run no code of the user's: those promises keep their results from `results.json`.
+
+    Raises HistoryError.
+    """
+    names = run_op.own_promises(path)
+    saved = read((path if path.is_dir() else path.parent) / "results.json") if names else None
+    results = [result for result in saved.results if result.name in names] if saved else []
+    return check(path, on_progress, {result.name: result for result in results})
 
 
 def write(verdict: Verdict, file: Path) -> None:

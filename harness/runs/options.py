@@ -26,12 +26,12 @@ import msgspec
 
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
+from onethrone.harness.common import files, provenance
 from onethrone.harness.common.toml import Table
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import candidate_options, checks, system_option, toml_document, trust, written_schedule
+from onethrone.harness.plan import candidate_options, checks, own, system_option, toml_document, trust, written_schedule
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.hosts import on_hosts
@@ -98,8 +98,8 @@ class Options(RunOptions, total=False):
         schedule: A schedule file, a run's folder or pack, or data: a list of faults, or a whole schedule as a dict.
         repeat: "times" repeats a run's schedule by the times that it took.  Default: "conditions".
         plan: A plan file, which the other keywords override.
-        promises: Promises of your own, to be judged beside ours.
-        workload: A client class of your own.
+        promises: Promises of your own, to be judged beside ours: functions, "FILE.py:NAME", or installed names.
+        workload: A subclass of `Client` to run in place of the system's usual clients.  None runs no clients.
         max_down: Start no fault that would leave more servers down than this.
         never: Hosts that no fault may hit.
         bug: A bug to plant in our own server; "none" leaves out that of the plan.
@@ -147,8 +147,10 @@ def plan_of(
     plan, more_notices = source_plan(source.plan, source.schedule, hosts, trusted)
     plan = _overridden(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
     plan = system_option.apply(plan, system) if system else plan
+    plan = _with_own_code(plan, options)
     plan = _checked(with_settings(plan, changes), source.plan or "")
     if not dry_run:
+        notices = [*notices, *_load_own_code(plan, source.plan)]
         plan = plan.replace(hosts=consent.with_consent(plan.hosts, bool(options.get("yes_i_own_these_hosts"))))
     return plan, [*notices, *more_notices, *_notices(plan, options.get("time_limit_s"))]
 
@@ -185,6 +187,8 @@ class _Source(NamedTuple):
         schedule = run_path(Path(given)) if isinstance(given, str | PathLike) else None
         hosts = names if isinstance(names, str) else ",".join(names)
         trusted = trust_from_options(bool(options.get("trust")), hosts, _path(options.get("ssh_config")), system)
+        replaced = ["promises"] * (options.get("promises") is not None) + ["workload.client"] * ("workload" in options)
+        trusted = trusted._replace(replaced=(*trusted.replaced, *replaced))
         return cls(_path(options.get("plan")), schedule, hosts, trusted)
 
     @property
@@ -278,6 +282,31 @@ def _overridden(plan: plans.Plan, options: Options, schedule: Path | None) -> pl
         nemesis=_nemesis(plan.nemesis, schedule, options),
         ensemble=_override(plan.ensemble, bug="" if bug == "none" else bug),
     ).limited(options.get("max_down"), tuple(options.get("never") or ()))
+
+
+def _with_own_code(plan: plans.Plan, options: Options) -> plans.Plan:
+    if (promises := options.get("promises")) is not None:
+        plan = plan.replace(promises=own.promise_references(promises) or None)
+    if "workload" in options:
+        client = own.workload_reference(options["workload"])
+        plan = plan.replace(workload=msgspec.structs.replace(plan.workload, client=client))
+    return plan
+
+
+def _load_own_code(plan: plans.Plan, plan_file: Path | None) -> Iterator[str]:
+    """Refuses a workload that cannot be loaded, and likewise a promise, unless it only comes from an earlier run."""
+    try:
+        if plan.workload.own_client:
+            own.load(plan.workload.own_client, "workload")
+    except UsageError as error:
+        raise UsageError(error.message, remedy="Name another with --workload, or use --workload default.") from None
+    for reference in plan.promises or ():
+        try:
+            own.load(reference, "promise")
+        except UsageError as error:
+            if plan_file is not None and not provenance.in_run(plan_file):
+                raise
+            yield f"this run cannot be valid: {error.message}; --promise none leaves your promises out"
 
 
 def _override(table: Table, **options: object) -> Table:

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from onethrone.harness import UsageError
-from onethrone.harness.plan import generator
+from onethrone.harness.plan import generator, own
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of, time_limit_s
-from onethrone.harness.results.run_op import run_value
+from onethrone.harness.results.run_op import CLIENT_PROMISES, run_value
 from onethrone.harness.systems.interface import (
     Ensemble,
     SupportsDataDir,
@@ -245,6 +245,14 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble) -> dict[str, An
     """The value of the run's op `run`."""
     bounds = {"convergence_s": plan.bounds.convergence_s, "stepping_down_s": plan.bounds.stepping_down_s}
     value = run_value(plan.name, plan.seed, system, ensemble, {name: s for name, s in bounds.items() if s})
+    if plan.promises:
+        value["promises"] = {own.name_of(reference): reference for reference in plan.promises}
+    if plan.workload.own_client:
+        value["workload"] = plan.workload.own_client
+    if not plan.workload.is_default:
+        value["unjudged"] += [] if "durability" in value["unjudged"] else ["durability"]
+        value["claimed"] = [promise for promise in value.get("claimed", ()) if promise not in CLIENT_PROMISES]
+        value["why"] |= dict.fromkeys(CLIENT_PROMISES, "the system's usual workload did not run")
     return value | {"lease_s": plan.nemesis.lease_s}
 
 

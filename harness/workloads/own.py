@@ -130,9 +130,10 @@ def plain(value: Any, levels: int = LEVELS_MAX) -> Any:
     if isinstance(value, list | tuple | set | frozenset):
         return [plain(item, levels - 1) for item in value]
     try:
-        return plain(msgspec.to_builtins(value, builtin_types=(bytes,), enc_hook=repr), levels - 1)
+        converted = msgspec.to_builtins(value, builtin_types=(bytes,), enc_hook=repr)
     except (TypeError, RecursionError):
-        return plain(repr(value))
+        converted = repr(value)
+    return plain(converted, levels - 1)
 
 
 def _checked(f: str, value: Any) -> Any:
@@ -221,7 +222,7 @@ class _Session:
         for function, future in iter(self._calls.get, None):
             try:
                 future.set_result(function())
-            except BaseException as error:
+            except BaseException as error:  # noqa: BLE001 - `call` raises it
                 future.set_exception(error)
         with contextlib.suppress(Exception):
             self.client.close()

@@ -1,0 +1,49 @@
+"""Runs a workload of the user's (`harness.workloads.own`) in the controller, while the schedule runs."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan import own
+from onethrone.harness.plan.schema import Plan, host_names
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.endpoints import Endpoints
+from onethrone.harness.systems.interface import Profile
+from onethrone.harness.workloads.own import OwnOperations
+
+
+@contextlib.contextmanager
+def running(
+    plan: Plan, cluster: Cluster, profile: Profile, recorder: Recorder, progress: Progress
+) -> Iterator[list[str]]:
+    """The plan's own workload, if it has one, runs during the block.  Its final operations follow, unless that raises.
+
+    Yields:
+        The workload's errors, which are complete after the block.
+
+    Raises:
+        UsageError: The class cannot be loaded, or opens on no host.
+    """
+    if not plan.workload.own_client:
+        yield []
+        return
+    client = own.load(plan.workload.own_client, "workload")
+    hosts = [host for host in host_names(plan) if host not in profile.candidates] or host_names(plan)
+    operations = OwnOperations(recorder.append_own)
+    with Endpoints(cluster, profile) as endpoints:
+        workload = own.workload_of(plan, {host: endpoints.endpoint(host, client.port) for host in hosts}, operations)
+        try:
+            workload.start()
+            yield workload.errors
+        finally:
+            workload.stop()
+        if not workload.errors:
+            for host, problem in workload.final(plan.time.collect_s / 2).items():
+                progress.log(f"the final operations did not succeed on {host}: {problem}")
+    counts = operations.counts
+    progress.log(
+        f"your operations: {counts['ok']} ok, {counts['fail']} failed, {counts['info']} with an unknown outcome"
+    )
