@@ -22,7 +22,9 @@ the repository.  They are internal, and may change in any release.
 TYPE_CHECKING = False
 
 _MODULES = {
+    "Cluster": "cluster",
     "Election": "api",
+    "Endpoint": "cluster",
     "Op": "api",
     "Client": "api",
     "NotTested": "api",
@@ -41,7 +43,9 @@ _MODULES = {
 
 __all__ = [
     "Client",
+    "Cluster",
     "Election",
+    "Endpoint",
     "NotTested",
     "Op",
     "Operation",
@@ -73,6 +77,7 @@ if TYPE_CHECKING:
         run,
         simulate,
     )
+    from onethrone.cluster import Cluster, Endpoint
 else:
 
     def __getattr__(name: str) -> object:

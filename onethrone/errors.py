@@ -1,7 +1,7 @@
 """The errors that Onethrone raises, and that your plug-in can raise.
 
 The command line prints them without a traceback.  It exits with 254 after a `UsageError`, and with 255 after a
-`HarnessError`.  A violated promise is never an error: it is a verdict.
+`HarnessError`.  A violated promise is a verdict, not an error.  Only a live cluster raises one, to fail your test.
 
 Example:
     >>> from onethrone.errors import UsageError
@@ -9,6 +9,11 @@ Example:
     replicas: 5 replicas need 5 hosts
       Use --hosts lab:5.
 """
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from onethrone.harness import (
     ConnectionLost,
@@ -21,13 +26,35 @@ from onethrone.harness import (
     WaitTimeout,
 )
 
+if TYPE_CHECKING:
+    from onethrone.api import Run, Violation
+
 __all__ = [
     "ConnectionLost",
     "ConnectionRefused",
     "DeadlinePassed",
     "HarnessError",
     "HostError",
+    "PromiseViolated",
     "UnusableHosts",
     "UsageError",
     "WaitTimeout",
 ]
+
+
+class PromiseViolated(AssertionError):
+    """A live cluster has broken a promise.  The message has the verdict, the story, and how to repeat the run.
+
+    Args:
+        message: What happened.
+        run: The run, or the checkpoint, that has the violations.
+        violations: Those of its violations that the cluster has not raised before.
+    """
+
+    def __init__(self, message: str, run: Run, violations: Sequence[Violation]) -> None:
+        super().__init__(message)
+        self.run = run
+        self.violations = list(violations)
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), (self.args[0], self.run, self.violations)

@@ -233,8 +233,8 @@ class Durability:
             for op in ops:
                 if type(op.process) is not int:
                     if op.process == "controller":
-                        if op.f == "phase" and type(op.value) is dict and op.value.get("phase") == "end":
-                            self._stop_waiting(op.time)
+                        if op.f == "phase" and type(op.value) is dict:
+                            self._on_phase(op)
                         return op
                     others.append(op)
                     continue
@@ -288,6 +288,13 @@ class Durability:
             log.checked += reads
             self.acknowledged += acknowledged
         return None
+
+    def _on_phase(self, op: Op) -> None:
+        if op.value.get("phase") == "end":
+            self._stop_waiting(op.time)
+        elif op.value.get("phase") == "storm":  # after a test's checkpoint: its reads say nothing about later faults
+            self.final_reads.clear()
+            self.failed_final_reads.clear()
 
     def _feed_client(self, op: Op, phase: str | None) -> bool:
         """Applies a client's op.  Returns False if its `f` is unknown.  Raises InvalidValue with the op's index."""

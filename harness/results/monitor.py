@@ -65,7 +65,7 @@ class ClusterMonitor:
         """Number of threads that wait for a change."""
         self._groups: dict[str | None, Sequence[str]] = {}
         """The members of each group; none in a run with one group, which has no name."""
-        self._labeled: set[str] = set()
+        self.labels: dict[str, str] = {}
         self._states: dict[str, dict[str | None, dict[str, Any]]] = {}
         """By server, the last report on each group."""
         self._exits: dict[str, dict[str, Any]] = {}
@@ -162,8 +162,8 @@ class ClusterMonitor:
 
     def label_group(self, name: str, label: str) -> None:
         """Record what people call a group, unless it has a label."""
-        if name not in self._labeled:
-            self._labeled.add(name)
+        if name not in self.labels:
+            self.labels[name] = label
             self._recorder.note("controller", "info", "label", {"group": name, "label": label})
 
     def log(self, message: str) -> None:

@@ -13,6 +13,8 @@ The op `end` is the last one.  What a host reports after it (that it is no longe
 from __future__ import annotations
 
 import contextlib
+import os
+import shutil
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -22,6 +24,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import Op, OpType, Writer, own
+from onethrone.checker.history.op import encode
 from onethrone.harness import HarnessError
 from onethrone.harness.results import log_index
 
@@ -110,6 +113,15 @@ class Recorder(Writer):
         since, until = (max(0, time_ns - self.origin_ns) for time_ns in (batch.since, batch.until))
         with self._append_lock:
             log_index.append(self.path.parent, msgspec.structs.replace(batch, since=since, until=until))
+
+    def save_copy(self, path: Path, end: Mapping[str, Any]) -> None:
+        """Copy the history so far, and close the copy with an op `end` of this value.  Raises OSError."""
+        with self._append_lock:
+            size, last = self._size, Op(self._next, self.now(), "controller", "info", "end", end)
+        shutil.copyfile(self.path, path)
+        os.truncate(path, size)
+        with path.open("ab") as copy:
+            copy.write(encode(last))
 
     def close(self) -> None:
         with contextlib.suppress(OSError):  # what could not be written has been reported

@@ -307,6 +307,18 @@ class Deployment:
             server["step_down"] = self._with_programs(host, self._lifecycle.step_down(host) or ()) or None
         return server
 
+    def catch_up(self, deadline_s: float) -> dict[str, dict[str, int | None]]:
+        """Like `Intake.drain`, while the servers run.  Candidates first record the acts that they hold back."""
+
+        def catch_up(host: str) -> None:
+            if isinstance(parser := self.intake.parsers[host], SupportsPulses):
+                self._folders[host].run(_FLUSH.format(path=shlex.quote(parser.flush_path)))
+            self._injectors[host].request("drain", deadline_s).expect()
+
+        failed = self._on_each_host(catch_up, raises=False)
+        received = {host: self.intake.received(host) for host in self._injectors}
+        return {host: {"sent": None if host in failed else n, "received": n} for host, n in received.items()}
+
     def stop_servers(self, deadline_s: float) -> None:
         """Stop every server gracefully; one that does not exit is killed by its injector.  Candidates go first."""
         self._status_poller.stop()
@@ -437,3 +449,4 @@ class Deployment:
 
 
 _HEAL = f'python3 "$1/injector/{ARCHIVE}" heal --dir "$1/injector" --slowness "$ONETHRONE_SLOWNESS"'
+_FLUSH = 'f="$1"/{path}; : > "$f"; for _ in $(seq 500); do test -e "$f" || exit 0; sleep 0.02; done; exit 1'

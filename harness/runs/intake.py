@@ -123,9 +123,13 @@ class Intake:
             except (HostError, KeyError) as error:
                 LOG.warning("%s: its events could not be counted: %s", host, error)
                 sent = None
-            # The injector counts a batch after its last line, so a host that is lost in mid-batch could go below 0.
-            counts[host] = {"sent": sent, "received": max(0, injector.received.get(EVENTS, 0) - self._unreadable[host])}
+            counts[host] = {"sent": sent, "received": self.received(host)}
         return counts
+
+    def received(self, host: str) -> int:
+        """The number of the host's lines that are in the history."""
+        # The injector counts a batch after its last line, so a host that is lost in mid-batch could go below 0.
+        return max(0, self._injectors[host].received.get(EVENTS, 0) - self._unreadable[host])
 
     # ---- the servers' lines ------------------------------------------------------------------------------------------
 

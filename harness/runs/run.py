@@ -69,6 +69,7 @@ from onethrone.harness.runs.attach import AttachedDeployment, attach
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.lease_watch import LeaseWatch
+from onethrone.harness.runs.live_nemesis import LiveNemesis, Repertoire
 from onethrone.harness.runs.nemesis_driver import LiveWatch, NemesisDriver
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, Node, System, events_of
@@ -147,8 +148,18 @@ class RunOutcome:
         }
 
 
+Live = Callable[["Phases", LiveNemesis, Workload | None], None]
+"""Directs a live cluster in place of a schedule (`harness.runs.live`).  The run ends when it returns."""
+
+
 def execute(
-    plan: Plan, results: Path, progress: Progress, *, keep: bool = False, refuse_logs: bool = True
+    plan: Plan,
+    results: Path,
+    progress: Progress,
+    *,
+    keep: bool = False,
+    refuse_logs: bool = True,
+    live: Live | None = None,
 ) -> RunOutcome:
     """Run the plan on its hosts, and judge the history.
 
@@ -156,6 +167,7 @@ def execute(
         results: The folder that holds all runs.
         keep: Leave the hosts up, with the run's files on them.
         refuse_logs: Raise the last four errors below, instead of returning them as a `failure` like any other.
+        live: Called once the cluster has a leader, to inject the faults.
 
     Returns:
         The outcome.  Once the history has begun, a failure of the harness is no exception: the outcome has it in
@@ -169,14 +181,14 @@ def execute(
         NoAct: No candidate for a lease acted.  The folder stays, too.
     """
     progress.hold_clock()
-    fixed_schedule = _check_schedule(plan, progress)
+    fixed_schedule = None if live else _check_schedule(plan, progress)
     with _interruptible() as release:
         folder = folders.create(results, plan.name)
-        run, failure = _Run(plan, folder, progress, keep), None
+        run, failure = _Run(plan, folder, progress, keep, live), None
         with _open_log(folder), folders.named_in_errors(folder.path):
             try:
                 release()
-                _save_plan(plan, folder)
+                save_plan(plan, folder)
                 run.execute(fixed_schedule)
             except (Exception, KeyboardInterrupt) as error:
                 if not _has_history(folder):
@@ -202,7 +214,7 @@ def _check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
     return schedule
 
 
-def _save_plan(plan: Plan, folder: RunFolder) -> None:
+def save_plan(plan: Plan, folder: RunFolder) -> None:
     """If the plan names a schedule, the saved plan names the folder's copy of it."""
     nemesis = msgspec.structs.replace(plan.nemesis, schedule=plan.nemesis.schedule and folder.schedule.name)
     save(plan.replace(nemesis=nemesis), folder.plan)
@@ -282,8 +294,9 @@ def _describe_error(error: BaseException, folder: RunFolder) -> str:
 class _Run:
     """Sets a run up on its hosts, and remembers what is still broken there afterwards."""
 
-    def __init__(self, plan: Plan, folder: RunFolder, progress: Progress, keep: bool) -> None:
+    def __init__(self, plan: Plan, folder: RunFolder, progress: Progress, keep: bool, live: Live | None) -> None:
         self.plan = plan
+        self.live = live
         self.keep = keep
         self.folder = folder
         self.progress = progress
@@ -299,17 +312,22 @@ class _Run:
             directory = f"{plan.hosts.directory}/{folder.path.parent.name}-{folder.path.name}"
             system, ensemble = self.create_system(cluster, directory)
             capabilities = run_schedule.usable_capabilities(cluster.capabilities, system)
-            schedule, left_out = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
-            if left_out:
-                progress.log(f"left out of the schedule, to stay within its limits: {left_out}")
+            faults: Schedule | Repertoire
+            if self.live:
+                faults = Repertoire(plan, system, ensemble, capabilities)
+                schedule, capabilities = faults.schedule, faults.capabilities
+            else:
+                schedule, left_out = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
+                faults, capabilities = schedule, _needed_capabilities(capabilities, schedule)
+                if left_out:
+                    progress.log(f"left out of the schedule, to stay within its limits: {left_out}")
             schedule.save(folder.schedule)
             with (
                 programs.installed(cluster.remotes, cluster.privilege, system, plan.hosts.directory, progress) as ready,
                 contextlib.closing(Recorder(folder.history)) as recorder,
             ):
-                capabilities = _needed_capabilities(capabilities, schedule)
                 needed = dataclasses.replace(cluster, capabilities=capabilities, programs=ready)
-                self.deploy(needed, system, ensemble, directory, schedule, recorder)
+                self.deploy(needed, system, ensemble, directory, faults, recorder)
 
     def deploy(
         self,
@@ -317,13 +335,14 @@ class _Run:
         system: System,
         ensemble: Ensemble,
         directory: str,
-        schedule: Schedule,
+        faults: Schedule | Repertoire,
         recorder: Recorder,
     ) -> None:
         """Begin the history, and go through the phases with the injectors up."""
         self.folder.begin()
         self.progress.log(f"this run is saved in {self.folder.path}")
         profile = system.profile()
+        schedule = faults if isinstance(faults, Schedule) else faults.schedule
         watch: LiveWatch | LeaseWatch | None = None
         if schedule.conditional and profile.lease is None:
             watch = LiveWatch(recorder, profile.detect_s)
@@ -340,12 +359,12 @@ class _Run:
             deployment: Deployment = AttachedDeployment(self.plan, cluster, system, directory, run, monitor)
         else:
             deployment = Deployment(self.plan, cluster, system, directory, run, monitor)
-        phases = _Phases(
-            self.plan, self.folder, self.progress, self.names, cluster, system, recorder, monitor, deployment
+        phases = Phases(
+            self.plan, self.folder, self.progress, self.names, cluster, system, recorder, monitor, deployment, run
         )
         try:
             with deployment:
-                phases.run(schedule, watch)
+                phases.run(faults, watch, self.live)
         finally:
             unconfirmed = [failure.message for failure in phases.not_undone if failure.host in deployment.unhealed]
             self.still_broken = [*deployment.still_broken, *unconfirmed]
@@ -384,7 +403,7 @@ class _Run:
 
 
 @dataclass
-class _Phases:
+class Phases:
     """The phases of a run whose injectors are up: start the servers, inject the faults, and collect the results."""
 
     plan: Plan
@@ -396,6 +415,7 @@ class _Phases:
     recorder: Recorder
     monitor: ClusterMonitor
     deployment: Deployment
+    run_op: RunOp
     hindered: dict[str, str] = dataclasses.field(default_factory=dict)
     """By host, what kept its server from taking part in an election."""
     not_undone: list[UndoFailure] = dataclasses.field(default_factory=list)
@@ -406,46 +426,23 @@ class _Phases:
         competing = self.system.profile().candidates
         return [name for name in self.names if name not in competing]
 
-    def run(self, schedule: Schedule, watch: LiveWatch | LeaseWatch | None) -> None:
+    def run(self, faults: Schedule | Repertoire, watch: LiveWatch | LeaseWatch | None, live: Live | None) -> None:
         """The run proper; every host is healed, and its servers are stopped, when this returns or raises."""
         workload = self.create_workload()
         reason = "it was interrupted"
         try:
-            self.start_servers(schedule)
+            self.start_servers(faults)
             self.start_candidates()
             if workload:
                 workload.await_clients()
                 workload.start()
-            settle_s = self.plan.nemesis.settle_s
-            driver = NemesisDriver(
-                schedule,
-                self.deployment.send_all,
-                self.cluster.addresses,
-                self.recorder,
-                self.monitor,
-                self.progress,
-                self.deployment.arm,
-                settle_s=settle_s,
-                limits=run_schedule.limits_of(self.plan),
-                detect_s=self.system.profile().detect_s,
-                rejoin_s=self.plan.time.start_s,
-                watch=watch,
-            )
-            self.not_undone = driver.not_undone
-            try:
-                with self.showing_time_left(schedule):
-                    driver.run()
-            finally:
-                self.save_times(driver.timeline.recorded())
-            if untried := lease_storm.untried(schedule, driver.timeline.recorded()):
-                self.progress.log(f"there was no time for a {' or a '.join(untried)}; raise --time-limit to try all")
-            errors = [
-                *(failure.message for failure in self.not_undone),
-                *driver.errors,
-                *self.deployment.intake.errors,
-                *(workload.errors if workload else ()),
-            ]
-            reason = "; ".join(map(_first_line, errors))
+            if isinstance(faults, Schedule):
+                driver = self.run_schedule(faults, watch)
+            else:
+                assert live is not None
+                assert watch is not None
+                driver = self.run_live(faults, watch, live, workload)
+            reason = self.problems(driver, workload)
             if self.recorder.failure:
                 raise HarnessError(self.recorder.failure)
         except Exception as error:
@@ -453,6 +450,56 @@ class _Phases:
             raise
         finally:
             self.finish(workload, reason)
+
+    def run_schedule(self, schedule: Schedule, watch: LiveWatch | LeaseWatch | None) -> NemesisDriver:
+        driver = NemesisDriver(
+            schedule,
+            self.deployment.send_all,
+            self.cluster.addresses,
+            self.recorder,
+            self.monitor,
+            self.progress,
+            self.deployment.arm,
+            settle_s=self.plan.nemesis.settle_s,
+            limits=run_schedule.limits_of(self.plan),
+            detect_s=self.system.profile().detect_s,
+            rejoin_s=self.plan.time.start_s,
+            watch=watch,
+        )
+        self.not_undone = driver.not_undone
+        try:
+            with self.showing_time_left(schedule):
+                driver.run()
+        finally:
+            self.save_times(driver.timeline.recorded())
+        if untried := lease_storm.untried(schedule, driver.timeline.recorded()):
+            self.progress.log(f"there was no time for a {' or a '.join(untried)}; raise --time-limit to try all")
+        return driver
+
+    def run_live(
+        self, repertoire: Repertoire, watch: LiveWatch | LeaseWatch, live: Live, workload: Workload | None
+    ) -> NemesisDriver:
+        send_all, addresses = self.deployment.send_all, self.cluster.addresses
+        nemesis = LiveNemesis(
+            repertoire, self.folder.schedule, send_all, addresses, self.recorder, self.monitor, self.progress, watch
+        )
+        self.not_undone = nemesis.not_undone
+        try:
+            with nemesis:
+                live(self, nemesis, workload)
+        finally:
+            self.recorder.listener = None
+        return nemesis
+
+    def problems(self, driver: NemesisDriver, workload: Workload | None) -> str:
+        """What has made the run incomplete so far; empty if nothing has."""
+        errors = [
+            *(failure.message for failure in self.not_undone),
+            *driver.errors,
+            *self.deployment.intake.errors,
+            *(workload.errors if workload else ()),
+        ]
+        return "; ".join(map(_first_line, errors))
 
     def save_times(self, recorded: Schedule) -> None:
         """Replace a schedule that has conditions with what ran of it, and how long each wait took."""
@@ -469,10 +516,10 @@ class _Phases:
             return contextlib.nullcontext()
         return self.progress.working("the schedule is running", usually_s=schedule.expected_s)
 
-    def start_servers(self, schedule: Schedule) -> None:
+    def start_servers(self, faults: Schedule | Repertoire) -> None:
         """Returns when the cluster has a leader.  Raises HarnessError."""
-        mapped = schedule.needs(storm.DEVICE_MAPPER)
-        if mapped or schedule.needs(storm.MOUNT):
+        mapped = faults.needs(storm.DEVICE_MAPPER)
+        if mapped or faults.needs(storm.MOUNT):
             self.deployment.mount_data(self.plan.time.start_s, mapped=mapped)
         self.deployment.start_servers(self.plan.time.start_s)
         self.deployment.init(self.plan.time.start_s)

@@ -410,6 +410,10 @@ class SupportsPulses(Protocol):
     def pulses_path(self) -> str:
         """A file that grows by a line several times a second while it acts, relative to `Node.directory`."""
 
+    @property
+    def flush_path(self) -> str:
+        """A file that the controller creates there.  The host then logs the latest act, and removes the file."""
+
 
 # ---- what a system promises ------------------------------------------------------------------------------------------
 

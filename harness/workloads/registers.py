@@ -115,11 +115,10 @@ class Workload:
         self._newest: Commit | None = None
         self._scouted = 0
         """Number of values that the scout has written.  Each is read at once, out of turn."""
-        each_per_s = rate_per_s / 2
-        read_period_s = (1 + SECOND_READS) * len(hosts) / each_per_s
-        writers = [_Writer(self, number, workers / each_per_s, number / each_per_s) for number in range(workers)]
-        self._readers = [_Reader(self, host, read_period_s) for host in hosts]
-        self._threads = [*writers, *self._readers, _Scout(self, "scout", self._hosts[0])]
+        self._workers = workers
+        self._rate_per_s = rate_per_s
+        self._readers: list[_Reader] = []
+        self._threads: list[_ClientThread] = []
         self.counts = self._operations.counts
         """By operation, how many finished as "ok", "fail" and "info"; updated while the clients run."""
         self.errors: list[str] = []
@@ -141,7 +140,13 @@ class Workload:
             time.sleep(RECONNECT_PAUSE_S)
 
     def start(self) -> None:
-        """Start the clients, and return immediately."""
+        """Start the clients, and return immediately.  After `stop`, new clients go on with the next value."""
+        self._stop = threading.Event()
+        workers, each_per_s = self._workers, self._rate_per_s / 2
+        read_period_s = (1 + SECOND_READS) * len(self._hosts) / each_per_s
+        writers = [_Writer(self, number, workers / each_per_s, number / each_per_s) for number in range(workers)]
+        self._readers = [_Reader(self, host, read_period_s) for host in self._hosts]
+        self._threads = [*writers, *self._readers, _Scout(self, "scout", self._hosts[0])]
         for client in self._threads:
             client.thread.start()
 

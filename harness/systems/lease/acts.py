@@ -27,7 +27,7 @@ from onethrone.harness.systems.interface import (
     UnreadableLine,
 )
 from onethrone.harness.systems.lease.acts_on_host import NOT_ALONE, plain
-from onethrone.harness.systems.lease.candidate_on_host import PULSES
+from onethrone.harness.systems.lease.candidate_on_host import FLUSH, PULSES
 from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, signature_of
 from onethrone.harness.systems.toml_system import patterns
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
@@ -136,6 +136,7 @@ class CandidateLogParser:
 
     path = LOG
     pulses_path = PULSES
+    flush_path = FLUSH
 
     def __init__(self, errors: Sequence[patterns.Source] = (), *, probed: bool = False) -> None:
         self._patterns = patterns.PatternSet("patterns", {"error": errors})

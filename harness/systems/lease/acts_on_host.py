@@ -174,7 +174,7 @@ class Folder:
         self._held = act
         if self._to_record or act.until_ns - self._recorded_ns >= RECORD_EVERY_NS:
             self._to_record = max(0, self._to_record - 1)
-            self._release()
+            self.release()
 
     def _is_silence(self, gap_ns: int) -> bool:
         """Whether the gap is long for the lease, and for a pace that three recent gaps have shown."""
@@ -183,10 +183,11 @@ class Folder:
         return gap_ns > min(2 * sorted(self._gaps)[-3], self._lease_ns, RECORD_EVERY_NS)
 
     def _change(self, **fields: Any) -> None:
-        self._release(**fields)
+        self.release(**fields)
         self._to_record = FIRST_ACTS
 
-    def _release(self, **fields: Any) -> None:
+    def release(self, **fields: Any) -> None:
+        """Records the latest act, unless it is recorded."""
         if self._held is not None:
             if self._folded:
                 fields.update(folded=self._folded, gap_ns=self._gap_ns)

@@ -60,6 +60,8 @@ else:
     import commands_on_host as common
 
 PULSES = "pulses"
+FLUSH = "flush"
+"""The controller creates this file to have the latest act recorded now.  The reader then removes it."""
 """A file that grows by an empty line several times a second, while the candidate acts.  The reader locks it."""
 KEEPERS_LOCK = "keepers.lock"
 MARK = b"\0" + common.PREFIX.encode()
@@ -384,6 +386,7 @@ class Reader:
         self._pulses = open_pulses(commands)
         os.lockf(self._pulses, os.F_LOCK, 0)
         self._pulse_ns = 0
+        self._flush_path = os.path.join(commands.base, FLUSH)
         self._output: list[bytes] = []
         self._size = os.fstat(1).st_size
         self._unreadable = 0
@@ -428,6 +431,10 @@ class Reader:
         self._dater.tick(quiet_ns)
         self._folder.tick(quiet_ns)
         self._write()
+        if os.path.exists(self._flush_path):
+            self._folder.release()
+            self._write()
+            os.unlink(self._flush_path)
 
     def _on_message(self, text: bytes) -> None:
         try:

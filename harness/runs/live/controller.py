@@ -1,0 +1,194 @@
+"""The controller of a live cluster: `python -P -m onethrone.harness.runs.live.controller PARENT_PID`.
+
+It reads requests from its standard input, and answers on its standard output (`channel`).  The first request is
+`start`, which is answered when the cluster is ready.  `close` and `interrupt` end the run, and have no answer.  The
+others are the methods of `Session`.
+
+The main thread does the run, so a signal ends it as it ends any run.  Each request gets a thread of its own.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import queue
+import signal
+import sys
+import threading
+import time
+from typing import Any
+
+from onethrone.harness import HarnessError, UsageError, WaitTimeout
+from onethrone.harness.common import signals
+from onethrone.harness.common.progress import LOG, Progress
+from onethrone.harness.plan.keywords import check_keywords, in_keywords, keywords_in_errors
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.runs import run
+from onethrone.harness.runs.endpoints import Endpoints
+from onethrone.harness.runs.live.channel import HEARTBEAT_S, Channel, Message, encode_error
+from onethrone.harness.runs.live.session import Session
+from onethrone.harness.runs.live_nemesis import LiveNemesis
+from onethrone.harness.runs.options import Options, plan_of, results_of
+from onethrone.harness.workloads.registers import Workload
+
+REQUESTS_END_S = 60.0
+"""Seconds that the end of a run waits for the requests that are under way."""
+LAST_MESSAGE_S = 10.0
+ORPHANED = "interrupted, because the test's process has gone"
+
+
+class _ForwardedProgress(Progress):
+    def __init__(self, channel: Channel) -> None:
+        super().__init__(quiet=True)
+        self._channel = channel
+
+    def log(self, text: str) -> None:
+        super().log(text)
+        self._channel.send({"log": in_keywords(text)}, optional=True)
+
+
+class Controller:
+    """Connects a channel to a run."""
+
+    def __init__(self, channel: Channel, parent: int) -> None:
+        self._channel = channel
+        self._parent = parent
+        self._progress = _ForwardedProgress(channel)
+        self._start: queue.SimpleQueue[Message] = queue.SimpleQueue()
+        self._start_id = 0
+        self._session: Session | None = None
+        self._requests: set[threading.Thread] = set()
+        self._lock = threading.Lock()
+        self._closed = threading.Event()
+        self._interruption = ""
+        self._is_finishing = False
+        """The run is ending, and an interruption could only spoil that."""
+
+    def run(self) -> Message:
+        """Do the run.  Returns the last message."""
+        try:
+            with signals.handled(signals.TERMINATING, signals.interrupt), keywords_in_errors():
+                for work in (self._receive, self._beat):
+                    threading.Thread(target=work, daemon=True).start()
+                start = self._start.get()
+                self._start_id = start["id"]
+                outcome = self._execute(**start["arguments"])
+        except KeyboardInterrupt as error:
+            return {"error": encode_error(HarnessError(f"the cluster's controller was {error}"))}
+        except Exception as error:  # noqa: BLE001 - the test's process raises it
+            return {"error": encode_error(error)}
+        failure = in_keywords(outcome.failure)
+        return {"folder": str(outcome.folder.path.absolute()), "failure": failure, "repair": outcome.repair}
+
+    def _execute(self, options: Options, import_path: list[str]) -> run.RunOutcome:
+        # Last, so that the user's plug-ins are found, and none of the user's files hides a module that we need.
+        sys.path += [folder for folder in import_path if folder not in sys.path]
+        check_keywords(options, Options)
+        with contextlib.ExitStack() as resources:
+            plan, notices = plan_of(options, resources)
+            _refuse_schedule(plan)
+            for notice in notices:
+                self._progress.log(notice)
+            keep = bool(options.get("keep"))
+            return run.execute(plan, results_of(options), self._progress, keep=keep, live=self._serve)
+
+    def _serve(self, phases: run.Phases, nemesis: LiveNemesis, workload: Workload | None) -> None:
+        """Take requests until the test closes the cluster, or the run cannot go on."""
+        try:
+            with Endpoints(phases.cluster, phases.system.profile()) as endpoints:
+                session = self._session = Session(phases, nemesis, workload, endpoints)
+                try:
+                    self._channel.send({"id": self._start_id, "value": session.facts()})
+                    while not (self._closed.wait(HEARTBEAT_S) or phases.recorder.failed.is_set() or nemesis.not_undone):
+                        pass
+                finally:
+                    self._end_requests(session, nemesis)
+        except KeyboardInterrupt as error:
+            raise KeyboardInterrupt(self._interruption or str(error)) from None
+        finally:
+            self._is_finishing = True
+
+    def _end_requests(self, session: Session, nemesis: LiveNemesis) -> None:
+        with self._lock:
+            session.closing.set()
+            threads = list(self._requests)
+        deadline = time.monotonic() + REQUESTS_END_S
+        for thread in threads:
+            while thread.is_alive() and time.monotonic() < deadline:
+                nemesis.interrupt()
+                thread.join(0.1)
+
+    def _receive(self) -> None:
+        for request in self._channel.receive():
+            if request["do"] == "start":
+                self._start.put(request)
+            elif request["do"] == "close":
+                self._closed.set()
+            elif request["do"] == "interrupt":
+                self._interrupt("interrupted")
+            else:
+                self._dispatch(request)
+        self._interrupt(ORPHANED)
+
+    def _beat(self) -> None:
+        """Also watches the parent: a fork of it may keep the pipe open."""
+        while os.getppid() == self._parent:
+            self._channel.send({}, optional=True)
+            time.sleep(HEARTBEAT_S)
+        self._interrupt(ORPHANED)
+
+    def _interrupt(self, why: str) -> None:
+        with self._lock:
+            if not (self._interruption or self._is_finishing):
+                self._interruption = why
+                signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+
+    def _dispatch(self, request: Message) -> None:
+        """A request that comes too late gets no answer.  Its caller learns from the last message how the run ended."""
+        with self._lock:
+            if (session := self._session) is None or session.closing.is_set():
+                return
+            if request["do"] == "expect":
+                session.expect(**request["arguments"])
+                return
+            thread = threading.Thread(target=self._answer, args=(session, request), daemon=True)
+            self._requests.add(thread)
+            thread.start()
+
+    def _answer(self, session: Session, request: Message) -> None:
+        answer: dict[str, Any]
+        try:
+            with keywords_in_errors():
+                answer = {"value": getattr(session, request["do"])(**request["arguments"])}
+        except Exception as error:  # noqa: BLE001 - the test's process raises it
+            if not isinstance(error, UsageError | HarnessError | WaitTimeout):
+                LOG.exception("the request %r failed", request["do"])
+            answer = {"error": encode_error(error, session.describe())}
+        self._channel.send({"id": request["id"], **answer})
+        with self._lock:
+            self._requests.discard(threading.current_thread())
+
+
+def _refuse_schedule(plan: Plan) -> None:
+    if plan.nemesis.schedule:
+        raise UsageError(
+            "a live cluster takes its faults from your test, not from a schedule",
+            remedy="Leave the schedule out, or give it to `onethrone.run`.",
+        )
+
+
+def main(parent: int) -> None:
+    """Whatever else reads or prints in this process, or in its children, must not touch the channel."""
+    channel = Channel(os.dup(0), os.dup(1))
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    os.dup2(2, 1)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    for number in signals.TERMINATING:
+        signal.signal(number, lambda *_: None)
+    channel.send({"ended": Controller(channel, parent).run()})
+    channel.close(LAST_MESSAGE_S)
+
+
+if __name__ == "__main__":
+    main(int(sys.argv[1]))

@@ -1,0 +1,190 @@
+"""What a test can ask of its cluster, in the controller.  Each public method of `Session` is a request.
+
+A *checkpoint* judges the run so far, and lets it go on.  The cluster recovers as at the end of a run, the clients make
+their final reads, and the hosts send all that they have.  A copy of the history then gets an op `end`, and becomes an
+ordinary run's folder, `checkpoints/N`, without the servers' logs.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Any
+
+from onethrone.checker.convergence_watch import PAST_BOUND, longest_clock_ns
+from onethrone.harness import HarnessError, UsageError, WaitTimeout
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.results.folder import RunFolder
+from onethrone.harness.runs import run
+from onethrone.harness.runs.endpoints import Endpoints
+from onethrone.harness.runs.live.status import ClusterStatus
+from onethrone.harness.runs.live_nemesis import LiveNemesis
+from onethrone.harness.workloads.registers import Workload
+from onethrone.nemesis.formatting import join_names
+
+CHECKPOINTS = "checkpoints"
+
+
+class Session:
+    """A cluster that is ready.  Safe to use from any thread.  Arguments and results are JSON."""
+
+    def __init__(
+        self, phases: run.Phases, nemesis: LiveNemesis, workload: Workload | None, endpoints: Endpoints
+    ) -> None:
+        self._phases = phases
+        self._nemesis = nemesis
+        self._workload = workload
+        self._endpoints = endpoints
+        self._status = ClusterStatus(phases.monitor, phases.names, phases.run_op.candidates)
+        self._undo: dict[int, Future[Callable[[], object]]] = {}
+        """By the number that the test gave a fault or a storm: how to end it, once it has begun."""
+        self._storm: int | None = None
+        self._checking = threading.Lock()
+        self._checkpoints = 0
+        self.closing = threading.Event()
+
+    def facts(self) -> dict[str, Any]:
+        """What never changes."""
+        phases = self._phases
+        return {
+            "hosts": list(phases.names),
+            "servers": phases.servers,
+            "folder": str(phases.folder.path.absolute()),
+            "seed": phases.plan.seed,
+            "timeout_s": self._default_timeout_s(),
+        }
+
+    def describe(self) -> str:
+        """What the cluster is doing, for the end of an error."""
+        faults = [f"{fault.id} {fault.kind} of {join_names(fault.hosts)}" for fault in self._nemesis.in_force()]
+        lines = [
+            f"Cluster: {self._status.describe()}.",
+            f"Faults in force: {'; '.join(faults) or 'none'}.",
+            f"Run: {self._phases.folder.path}",
+        ]
+        return "\n  ".join(lines)
+
+    # ---- who leads ---------------------------------------------------------------------------------------------------
+
+    def status(self, group: str | None) -> dict[str, tuple[str, int | None]]:
+        return self._status.of_hosts(self._status.find_group(group))
+
+    def leader(self, group: str | None, other_than: list[str], timeout_s: float) -> str:
+        self._check_hosts(other_than)
+        name, leader = self._status.find_group(group), None
+
+        def is_over(_: object) -> bool:
+            nonlocal leader
+            leader = self._status.leader(name, other_than)
+            return leader is not None or self.closing.is_set()
+
+        self._phases.monitor.wait(is_over, timeout_s)
+        self._check_open()
+        if leader is None:
+            other = f" other than {join_names(other_than)}" if other_than else ""
+            raise WaitTimeout(f"there was no leader{other} within {timeout_s:g} s")
+        self._nemesis.waited()
+        return leader
+
+    def followers(self, group: str | None, timeout_s: float) -> list[str]:
+        return self._status.followers(self.leader(group, [], timeout_s), self._status.find_group(group))
+
+    def converge(self, timeout_s: float | None) -> None:
+        converged = self._nemesis.await_convergence(timeout_s)
+        self._check_open()
+        if not converged:
+            limit = "the system's bounds" if timeout_s is None else f"{timeout_s:g} s"
+            raise WaitTimeout(f"the cluster did not converge within {limit}")
+        self._nemesis.waited()
+
+    def _default_timeout_s(self) -> float:
+        """Long enough for servers to boot and elect a leader, and then for a candidate to take over."""
+        run_op = self._phases.run_op
+        takeover_s = run_op.lease.duration_s + run_op.lease.takeover_s if run_op.lease else 0.0
+        return float(round((run_op.boot_ns + longest_clock_ns(run_op)) / 1e9 + PAST_BOUND * takeover_s + 0.5))
+
+    # ---- faults ------------------------------------------------------------------------------------------------------
+
+    def fault(self, number: int, kind: str, targets: list[str], **arguments: Any) -> dict[str, Any]:
+        def start() -> tuple[Any, Callable[[], object]]:
+            fault = self._nemesis.start(kind, targets=tuple(targets), **arguments)
+            return {"id": fault.id, "hosts": list(fault.hosts)}, lambda: self._nemesis.stop(fault.id)
+
+        return dict(self._begin(number, start))
+
+    def storm(self, number: int, kinds: list[str]) -> None:
+        def start() -> tuple[Any, Callable[[], object]]:
+            self._nemesis.start_storm(tuple(kinds))
+            self._storm = number
+            return None, lambda: self._storm == number and self._nemesis.stop_storm()
+
+        self._begin(number, start)
+
+    def expect(self, number: int) -> None:
+        """Comes before `fault` and `storm`, so that an `undo` cannot overtake them."""
+        self._undo[number] = Future()
+
+    def _begin(self, number: int, start: Callable[[], tuple[Any, Callable[[], object]]]) -> Any:
+        future = self._undo[number]
+        undo: Callable[[], object] = lambda: None  # noqa: E731
+        try:
+            value, undo = start()
+        finally:
+            future.set_result(undo)
+        return value
+
+    def undo(self, number: int) -> None:
+        if future := self._undo.get(number):
+            future.result()()
+            self._undo.pop(number, None)
+
+    def heal(self) -> None:
+        self._nemesis.heal()
+
+    # ---- the test's own clients --------------------------------------------------------------------------------------
+
+    def endpoint(self, host: str, port: int | None) -> str:
+        self._check_hosts([host])
+        return self._endpoints.endpoint(host, port)
+
+    # ---- judging -----------------------------------------------------------------------------------------------------
+
+    def recover(self) -> None:
+        self._nemesis.recover()
+
+    def checkpoint(self) -> str:
+        """Save and judge the run so far, which has recovered.  Returns the folder."""
+        phases = self._phases
+        with self._checking:
+            self._checkpoints += 1
+            path = phases.folder.path / CHECKPOINTS / str(self._checkpoints)
+            if self._workload:
+                phases.final_reads(self._workload, "")
+            try:
+                self._save(RunFolder(path, path.parent, linked=False))
+            except OSError as error:
+                raise HarnessError(f"{path}: cannot be written: {error.strerror}", remedy=run.MAKE_ROOM) from None
+            finally:
+                if self._workload and not self.closing.is_set():
+                    self._workload.start()
+            return str(path.absolute())
+
+    def _save(self, folder: RunFolder) -> None:
+        phases = self._phases
+        streams = phases.deployment.catch_up(phases.plan.time.collect_s)
+        reason = phases.problems(self._nemesis, self._workload)
+        folder.path.mkdir(parents=True)
+        phases.recorder.save_copy(folder.history, {"complete": not reason, "streams": streams, "reason": reason or None})
+        run.save_plan(phases.plan, folder)
+        self._nemesis.recorded().save(folder.schedule)
+        run.judge(folder, Progress(quiet=True))
+
+    def _check_hosts(self, hosts: list[str]) -> None:
+        for host in hosts:
+            if host not in self._phases.names:
+                raise UsageError(f"there is no host {host!r}", remedy=f"The hosts are {join_names(self._phases.names)}.")
+
+    def _check_open(self) -> None:
+        if self.closing.is_set():
+            raise UsageError("the cluster was closed during this call")

@@ -1,0 +1,459 @@
+"""A live cluster for your own tests: inject faults, wait for leaders, and connect your own clients.
+
+    with onethrone.Cluster("etcd", hosts="lab:3") as cluster:
+        old = cluster.leader()
+        with cluster.partition(old):
+            cluster.wait_for_leader(other_than=old)
+
+Whatever you do is an ordinary run, which is judged when the block ends.  See docs/live-clusters.md.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+import shutil
+import sys
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from types import TracebackType
+from typing import Any, NamedTuple, Self, TypeVar, Unpack, cast
+
+from onethrone import api
+from onethrone.checker.results import Violation
+from onethrone.errors import HarnessError, PromiseViolated, UsageError, WaitTimeout
+from onethrone.harness.plan.keywords import check_keywords
+from onethrone.harness.runs.live.channel import decode_error
+from onethrone.harness.runs.live.proxy import Ended, Proxy
+from onethrone.harness.runs.options import Options, RunOptions, StrPath
+from onethrone.harness.workloads.endpoints import Endpoint
+
+__all__ = ["Cluster", "Endpoint"]
+
+T = TypeVar("T")
+
+POLL_S = 0.05
+"""Seconds between two calls of the predicate of `wait_until`."""
+TIMEOUT_MAX_S = 86_400
+
+
+class Status(NamedTuple):
+    """What a host's server last reported.
+
+    Attributes:
+        role: "leader", "follower", "observer", "elected" (not yet established), "looking", "paused", "down" or
+            "unknown".  A candidate for a lease is "acting" or "waiting".
+        epoch: Its epoch or term; None if it has reported none, or is in several groups.
+    """
+
+    role: str
+    epoch: int | None
+
+
+class Fault:
+    """A fault or a storm that has begun.  As a context manager, it ends with its block.
+
+    Attributes:
+        id: Its name in the history and the report, such as "f1".  Empty for a storm.
+        hosts: The hosts that it was aimed at.  Empty for a storm.
+    """
+
+    def __init__(self, undo: Callable[[], None], id: str = "", hosts: Iterable[str] = ()) -> None:
+        self._undo = undo
+        self.id = id
+        self.hosts = tuple(hosts)
+
+    def __repr__(self) -> str:
+        return f"<Fault {self.id} of {', '.join(self.hosts)}>" if self.id else "<Fault: a storm>"
+
+    def heal(self) -> None:
+        """End it, unless it is over.  Returns when the hosts have verified that.  Raises HarnessError."""
+        self._undo()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: TracebackType | None) -> None:
+        with _as_note_of(error):
+            self.heal()
+
+
+class Cluster:
+    """Servers on hosts, with a leader.  As a context manager, it calls `start` and `close`.
+
+    Any thread may call its methods.  They raise UsageError for wrong use, HarnessError if a host or the controller
+    fails, and WaitTimeout if a wait runs out.  A `timeout_s` defaults to what the system's bounds allow.  A `group`
+    is the name or label of one of many groups, such as a stream of NATS.
+
+    Args:
+        system: The system under test.  Default: Onethrone's own server.
+        **options: See `Options`.  `kinds` names the faults that need preparation before the servers start, and
+            `workload=None` turns the system's usual clients off.
+    """
+
+    def __init__(self, system: StrPath | None = None, **options: Unpack[RunOptions]) -> None:
+        self._options = cast(Options, {"system": system, **options})
+        check_keywords(self._options, Options)
+        self._proxy: Proxy | None = None
+        self._facts: dict[str, Any] = {}
+        self._numbers = itertools.count(1)
+        self._judging = threading.RLock()
+        self._reported: Counter[object] = Counter()
+        self._stale_checkpoint: Path | None = None
+        self._is_closed = False
+        self._result: api.Run | None = None
+
+    def __repr__(self) -> str:
+        where = f" in {self._facts['folder']}" if self._facts else ""
+        return f"<Cluster of {self._options.get('system') or 'onethrone'}{where}>"
+
+    # ---- start and end -----------------------------------------------------------------------------------------------
+
+    def start(self) -> Self:
+        """Make or connect to the hosts, start the servers, and wait until they have a leader."""
+        if self._proxy is not None:
+            raise UsageError("a cluster can be started only once", remedy="Make a new Cluster.")
+        self._proxy = proxy = Proxy()
+        try:
+            paths = [os.path.abspath(folder) for folder in sys.path if isinstance(folder, str)]
+            self._facts = proxy.call("start", options=_plain(self._options), import_path=paths)
+        except Ended:
+            self.close()
+            raise self._why_ended() from None
+        except BaseException:
+            self._is_closed = True
+            proxy.post("interrupt")
+            proxy.wait()
+            raise
+        return self
+
+    def close(self, error: BaseException | None = None) -> None:
+        """Heal the cluster, let it converge, stop it, and judge its history.  Later calls do nothing.
+
+        Args:
+            error: An exception that is on its way.  What would be raised becomes a note of it.  After Ctrl-C, the
+                cluster gets no time to converge.
+
+        Raises:
+            PromiseViolated: There are violations that `check` has not raised yet.
+            HarnessError: The run did not finish, or a host could not be healed.
+        """
+        if self._proxy is None or self._is_closed or self._proxy.is_inherited:
+            return
+        self._is_closed = True
+        is_interrupted = isinstance(error, KeyboardInterrupt)
+        self._end(self._proxy, is_interrupted)
+        with self._judging, _as_note_of(error):
+            self._conclude(self._proxy, is_interrupted)
+
+    def _end(self, proxy: Proxy, is_interrupted: bool) -> None:
+        """After Ctrl-C we still wait for the controller.  After a second one, it finishes alone."""
+        try:
+            if not is_interrupted:
+                with contextlib.suppress(Ended, HarnessError):  # the end of the run says it again
+                    self._recover(proxy)
+            proxy.post("interrupt" if is_interrupted else "close")
+            proxy.wait()
+        except BaseException:
+            proxy.post("interrupt")
+            if not is_interrupted:
+                proxy.wait()
+            raise
+
+    def _recover(self, proxy: Proxy) -> None:
+        proxy.call("recover")
+
+    def _conclude(self, proxy: Proxy, is_interrupted: bool) -> None:
+        self._remove_stale_checkpoint()
+        ending = proxy.ending
+        if ending is None or "error" in ending:
+            raise self._why_ended()
+        self._result = self._load(Path(ending["folder"]))
+        try:
+            self._raise_new_violations(self._result)
+        except PromiseViolated as violated:
+            for line in filter(None, (ending["failure"], ending["repair"])):
+                violated.add_note(line)
+            raise
+        if ending["repair"] or (ending["failure"] and not is_interrupted):
+            raise self._why_ended()
+
+    def _why_ended(self) -> Exception:
+        assert self._proxy is not None
+        ending = self._proxy.ending
+        if ending is None:
+            where = f"\n  Run: {self._facts['folder']}" if self._facts else ""
+            remedy = f"A lab ends with its controller.  Other hosts heal themselves when their lease runs out.{where}"
+            return HarnessError(f"the cluster's controller {self._proxy.death}", remedy=remedy)
+        if "error" in ending:
+            return decode_error(ending["error"])
+        if problems := "\n".join(filter(None, (ending["failure"], ending["repair"]))):
+            return HarnessError(f"the cluster's run ended early: {problems}", remedy=f"Run: {ending['folder']}")
+        return UsageError("the cluster is closed", remedy=f"Run: {ending['folder']}")
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: TracebackType | None) -> None:
+        self.close(error)
+
+    def _call(self, do: str, /, **arguments: Any) -> Any:
+        try:
+            return self._started().call(do, **arguments)
+        except Ended:
+            raise self._why_ended() from None
+
+    def _started(self) -> Proxy:
+        if self._proxy is None or not self._facts:
+            raise UsageError("the cluster has not started", remedy="Use it in a `with` block, or call start().")
+        return self._proxy
+
+    def _fact(self, name: str) -> Any:
+        self._started()
+        return self._facts[name]
+
+    def _misuse(self, message: str, remedy: str = "") -> UsageError:
+        return UsageError(message, remedy="\n  ".join(filter(None, (remedy, self._call("describe")))))
+
+    # ---- what it is doing --------------------------------------------------------------------------------------------
+
+    @property
+    def running(self) -> bool:
+        """Whether it has started, and has neither been closed nor failed."""
+        return bool(self._facts) and not self._is_closed and self._started().running
+
+    @property
+    def hosts(self) -> list[str]:
+        """The names of all hosts."""
+        return list(self._fact("hosts"))
+
+    @property
+    def folder(self) -> Path:
+        """The run's folder."""
+        return Path(self._fact("folder"))
+
+    @property
+    def result(self) -> api.Run:
+        """The judged run, once the cluster is closed."""
+        if self._result is None:
+            raise UsageError("the cluster has no result yet", remedy="Close it first, or call check().")
+        return self._result
+
+    def status(self, group: str | None = None) -> dict[str, Status]:
+        """The role and epoch of each host now.  It does not wait."""
+        return {host: Status(*status) for host, status in self._call("status", group=group).items()}
+
+    def leader(self, group: str | None = None) -> str:
+        """The host that leads, once one does.  With a lease, the candidate that acts."""
+        return self.wait_for_leader(group=group)
+
+    def followers(self, group: str | None = None) -> list[str]:
+        """The other voters that run, once there is a leader.  With a lease, the candidates that wait."""
+        return list(self._call("followers", group=group, timeout_s=self._timeout_s(None)))
+
+    def wait_for_leader(
+        self, other_than: str | Iterable[str] = (), *, group: str | None = None, timeout_s: float | None = None
+    ) -> str:
+        """Wait for a leader that is none of these hosts, and return it.
+
+        Without `group`, wait for such a leader in every group, and return the host that leads the most.
+        """
+        others = self._names([other_than])
+        return str(self._call("leader", group=group, other_than=others, timeout_s=self._timeout_s(timeout_s)))
+
+    def wait_for_convergence(self, *, timeout_s: float | None = None) -> None:
+        """Wait until the cluster has settled, with the faults that are in force.
+
+        The healthy majority then follows one leader, and a leader without a quorum has stepped down.  Where there is
+        no such majority, nobody has to lead.
+        """
+        self._call("converge", timeout_s=None if timeout_s is None else self._timeout_s(timeout_s))
+
+    def wait_until(self, predicate: Callable[[], T | None], *, timeout_s: float | None = None) -> T:
+        """Call `predicate` again and again until its result is true, and return that.  Its exceptions propagate."""
+        if not callable(predicate):
+            raise self._misuse(f"wait_until needs a function, not {predicate!r:.100}", "Write `lambda: ...`.")
+        timeout_s = self._timeout_s(timeout_s)
+        deadline = _now_s() + timeout_s
+        while not (value := predicate()):
+            if _now_s() >= deadline or not self.running:
+                name = getattr(predicate, "__name__", "<lambda>").replace("<lambda>", "the condition")
+                raise WaitTimeout(f"{name} was still {value!r:.100} after {timeout_s:g} s\n  {self._call('describe')}")
+            threading.Event().wait(POLL_S)
+        return value
+
+    def _timeout_s(self, timeout_s: float | None) -> float:
+        if timeout_s is None:
+            return float(self._fact("timeout_s"))
+        if not isinstance(timeout_s, int | float) or not 0 <= timeout_s <= TIMEOUT_MAX_S:
+            raise self._misuse(f"timeout_s: needs a number from 0 to {TIMEOUT_MAX_S}, not {timeout_s!r:.100}")
+        return timeout_s
+
+    def _names(self, targets: Iterable[str | Iterable[str]]) -> list[str]:
+        groups = [[one] if isinstance(one, str) or not isinstance(one, Iterable) else one for one in targets]
+        names = [name for group in groups for name in group]
+        if wrong := [name for name in names if not isinstance(name, str)]:
+            raise self._misuse(f"{wrong[0]!r:.100} is not the name of a host")
+        return names
+
+    # ---- faults ------------------------------------------------------------------------------------------------------
+
+    def fault(
+        self, kind: str, /, *targets: str | Iterable[str], shape: str = "", for_s: float | None = None, **params: Any
+    ) -> Fault:
+        """Inject a fault, and return when the hosts have verified it.  Use the result in `with`, or call its `heal`.
+
+        Args:
+            kind: Any kind that `onethrone list faults` shows, such as "loss".
+            *targets: Hosts, lists of hosts, or targets such as "leader" and "minority".
+            shape: For a fault of the network, which links it hits.  Default: those between the targets and the rest.
+            for_s: The fault lasts this long, and `heal` waits for its end.
+            **params: The kind's own parameters.
+        """
+        arguments = {"kind": kind, "targets": self._names(targets), "shape": shape, "for_s": for_s, "params": params}
+        return self._begin("fault", arguments)
+
+    def partition(self, *targets: str | Iterable[str], shape: str = "") -> Fault:
+        """Cut these servers off from the others.  Endpoints still reach them.  See `fault`."""
+        return self.fault("partition", *targets, shape=shape)
+
+    def kill(self, *targets: str | Iterable[str]) -> Fault:
+        """Kill these servers with SIGKILL.  They start again when the fault ends.  See `fault`."""
+        return self.fault("kill", *targets)
+
+    def stop(self, *targets: str | Iterable[str]) -> Fault:
+        """Stop these servers gracefully.  They start again when the fault ends.  See `fault`."""
+        return self.fault("stop", *targets)
+
+    def pause(self, *targets: str | Iterable[str]) -> Fault:
+        """Pause these servers with SIGSTOP.  See `fault`."""
+        return self.fault("pause", *targets)
+
+    def storm(self, kinds: str | Sequence[str] = ()) -> Fault:
+        """Inject faults that are drawn from the seed, in the background.  Default: the usual kinds."""
+        return self._begin("storm", {"kinds": self._names([kinds.split(",") if isinstance(kinds, str) else kinds])})
+
+    def heal(self) -> None:
+        """End every fault and storm.  It does not wait for the servers to converge."""
+        self._call("heal")
+
+    def _begin(self, do: str, arguments: dict[str, Any]) -> Fault:
+        proxy, number = self._started(), next(self._numbers)
+
+        def undo() -> None:
+            if not self._is_closed:
+                self._call("undo", number=number)
+
+        try:
+            proxy.post("expect", number=number)
+            return Fault(undo, **self._call(do, number=number, **_plain(arguments)) or {})
+        except BaseException:  # after Ctrl-C or a test's timeout, the fault may still begin
+            proxy.post("undo", number=number)
+            raise
+
+    # ---- your own clients --------------------------------------------------------------------------------------------
+
+    def endpoint(self, host: str, port: int | None = None) -> Endpoint:
+        """An address on this machine that leads to a TCP port of this host.  Default: the system's port for clients."""
+        return Endpoint(self._call("endpoint", **_plain({"host": host, "port": port})))
+
+    def endpoints(self, port: int | None = None) -> list[Endpoint]:
+        """The `endpoint` of every server, in the order of `hosts`.  With a lease, those of the store."""
+        return [self.endpoint(host, port) for host in self._fact("servers")]
+
+    # ---- judging -----------------------------------------------------------------------------------------------------
+
+    def check(self) -> api.Run:
+        """Heal the cluster, let it converge, and judge the history so far.  The cluster goes on.
+
+        Returns:
+            The run so far.  Unless it has new violations, its folder lasts only until the next `check` or `close`.
+
+        Raises:
+            PromiseViolated: There are violations that no earlier `check` has raised.
+        """
+        with self._judging:
+            try:
+                self._recover(self._started())
+            except Ended:
+                raise self._why_ended() from None
+            run = self._load(Path(self._call("checkpoint")))
+            self._remove_stale_checkpoint()
+            self._raise_new_violations(run)
+            self._stale_checkpoint = run.folder
+            return run
+
+    def _load(self, folder: Path) -> api.Run:
+        return api.load(folder)
+
+    def _remove_stale_checkpoint(self) -> None:
+        if (folder := self._stale_checkpoint) is not None:
+            self._stale_checkpoint = None
+            shutil.rmtree(folder, ignore_errors=True)
+            with contextlib.suppress(OSError):  # it holds checkpoints with violations
+                folder.parent.rmdir()
+
+    def _raise_new_violations(self, run: api.Run) -> None:
+        counts: Counter[object] = Counter()
+        new = []
+        for violation in sorted(run.violations, key=lambda violation: violation.time):
+            identity = _identity(violation)
+            counts[identity] = 1 if violation.promise == "durability" else counts[identity] + 1
+            if counts[identity] > self._reported[identity]:
+                new.append(violation)
+        self._reported |= counts
+        if new:
+            raise PromiseViolated(_describe(run, new), run, new)
+
+
+def _describe(run: api.Run, new: Sequence[Violation]) -> str:
+    """The verdict, the story of the worst new violation, and where to go from here."""
+    from onethrone.harness.report.causes.record import Record
+    from onethrone.harness.report.story import tell
+
+    worst = next(violation for violation in run.violations if violation in new)
+    older = len(run.violations) - len(new)
+    summary = f"{worst.promise}: {worst.message}\nEarlier checks have raised {older} more." if older else run.summary
+    story = tell(Record.of(run.ops(), run.violations), worst)
+    return f"{summary}\n\n{story}\n\nReport: {run.report or run.folder}\nRepeat: {run.command}"
+
+
+def _identity(violation: Violation) -> object:
+    """What stays the same of a violation as the history grows.  Every later final read lacks the same values again."""
+    if violation.promise == "durability":
+        return violation.code, *violation.servers, *map(violation.numbers.get, ("first", "lost", "values"))
+    return violation.promise, violation.code, violation.group, min(violation.ops, default=None)
+
+
+def _now_s() -> float:
+    """Libraries that freeze time replace `time.monotonic`, and leave this clock alone."""
+    return time.clock_gettime(time.CLOCK_MONOTONIC)
+
+
+def _plain(value: Any) -> Any:
+    """A value as JSON.  Raises UsageError."""
+    if isinstance(value, Mapping):
+        return {str(key): _plain(part) for key, part in value.items()}
+    if isinstance(value, list | tuple):
+        return [_plain(part) for part in value]
+    if isinstance(value, str | int | float | None):
+        return value
+    if isinstance(value, os.PathLike):
+        return os.fspath(value)
+    raise UsageError(f"{value!r:.100} is not a string, a number, a path, a list or a dict")
+
+
+@contextlib.contextmanager
+def _as_note_of(error: BaseException | None) -> Iterator[None]:
+    """Never hide an exception that is on its way: what the block raises becomes a note of it."""
+    try:
+        yield
+    except (PromiseViolated, HarnessError, UsageError) as other:
+        if error is None:
+            raise
+        if str(other) != str(error):
+            error.add_note(f"{type(other).__name__}: {other}")
