@@ -43,6 +43,7 @@ nav:
   - Tutorials: [tutorial.md, lease-tutorial.md]
   - How-to guides:
       - running.md
+      - live-clusters.md
       - writing-a-system.md
       - system-files.md
       - leases.md

@@ -173,7 +173,7 @@ def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
 
     given = cast(Options, {"system": system, **options})
     check_keywords(given, Options)
-    with _as_library(), contextlib.ExitStack() as resources:
+    with as_library(), contextlib.ExitStack() as resources:
         plan, notices = plan_of(given, resources)
         progress = Progress(quiet=True)
         for notice in notices:
@@ -236,7 +236,7 @@ def simulate(
     from onethrone.harness.simulator.branching import RunRecipe
     from onethrone.harness.simulator.source_run import SourceRun, load_source_run
 
-    with _as_library(), contextlib.ExitStack() as resources:
+    with as_library(), contextlib.ExitStack() as resources:
         if isinstance(schedule, str | PathLike):
             source = load_source_run(run_path(Path(schedule)), repeat)
         elif schedule is not None:
@@ -270,7 +270,7 @@ def check(path: StrPath, *, promises: Sequence[PromiseFunction | str] = (), trus
     Raises:
         UsageError: There is no history at `path`, or it is damaged, or one of `promises` cannot be loaded.
     """
-    with _as_library():
+    with as_library():
         located = run_path(Path(path))
         return Run(located, checker.check(located, promises=own.promises_of_run(located, promises, trusted=trust)))
 
@@ -287,7 +287,7 @@ def load(path: StrPath) -> Run:
     Raises:
         UsageError: There is no run at `path`, or it is damaged.
     """
-    with _as_library():
+    with as_library():
         located = run_path(Path(path))
         history.locate(located)
         return Run(located, verdict_file.read(located / "results.json") or checker.check(located))
@@ -302,7 +302,7 @@ def _as_usage_errors() -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _as_library() -> Iterator[None]:
+def as_library() -> Iterator[None]:
     """Leave the caller's process alone, and raise errors that are meant for a caller."""
     with embedding.embedded(), keywords_in_errors(), _as_usage_errors():
         yield

@@ -19,18 +19,28 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
 from types import TracebackType
 from typing import Any, NamedTuple, Self, TypeVar, Unpack, cast
 
+import msgspec
+
 from onethrone import api
+from onethrone.checker import history
+from onethrone.checker.own import with_ops
 from onethrone.checker.results import Violation
 from onethrone.errors import HarnessError, PromiseViolated, UsageError, WaitTimeout
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan import own
 from onethrone.harness.plan.keywords import check_keywords
+from onethrone.harness.plan.schema import Plan, WorkloadPlan
+from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.live.channel import decode_error
 from onethrone.harness.runs.live.proxy import Ended, Proxy
 from onethrone.harness.runs.options import Options, RunOptions, StrPath
 from onethrone.harness.workloads.endpoints import Endpoint
+from onethrone.harness.workloads.own import Operation, OwnOperations, OwnWorkload
 
 __all__ = ["Cluster", "Endpoint"]
 
@@ -62,7 +72,7 @@ class Fault:
         hosts: The hosts that it was aimed at.  Empty for a storm.
     """
 
-    def __init__(self, undo: Callable[[], None], id: str = "", hosts: Iterable[str] = ()) -> None:
+    def __init__(self, undo: Callable[[bool], None], id: str = "", hosts: Iterable[str] = ()) -> None:
         self._undo = undo
         self.id = id
         self.hosts = tuple(hosts)
@@ -72,14 +82,14 @@ class Fault:
 
     def heal(self) -> None:
         """End it, unless it is over.  Returns when the hosts have verified that.  Raises HarnessError."""
-        self._undo()
+        self._undo(False)
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: TracebackType | None) -> None:
         with _as_note_of(error):
-            self.heal()
+            self._undo(error is not None)
 
 
 class Cluster:
@@ -98,6 +108,8 @@ class Cluster:
     def __init__(self, system: StrPath | None = None, **options: Unpack[RunOptions]) -> None:
         self._options = cast(Options, {"system": system, **options})
         check_keywords(self._options, Options)
+        self._operations = OwnOperations(self._record)
+        self._workload: OwnWorkload | None = None
         self._proxy: Proxy | None = None
         self._facts: dict[str, Any] = {}
         self._numbers = itertools.count(1)
@@ -117,19 +129,35 @@ class Cluster:
         """Make or connect to the hosts, start the servers, and wait until they have a leader."""
         if self._proxy is not None:
             raise UsageError("a cluster can be started only once", remedy="Make a new Cluster.")
+        with api.as_library():
+            options, own_code = _without_own_code(self._options)
+        paths = [os.path.abspath(folder) for folder in sys.path if isinstance(folder, str)]
         self._proxy = proxy = Proxy()
         try:
-            paths = [os.path.abspath(folder) for folder in sys.path if isinstance(folder, str)]
-            self._facts = proxy.call("start", options=_plain(self._options), import_path=paths)
-        except Ended:
-            self.close()
-            raise self._why_ended() from None
+            self._facts = self._call_first(proxy, options=options, own_code=own_code, import_path=paths)
+            self._start_workload()
         except BaseException:
             self._is_closed = True
             proxy.post("interrupt")
             proxy.wait()
             raise
         return self
+
+    def _call_first(self, proxy: Proxy, **arguments: Any) -> dict[str, Any]:
+        try:
+            return dict(proxy.call("start", **arguments))
+        except Ended:
+            pass
+        self._conclude(proxy, is_interrupted=False)  # servers that elect nobody have broken a promise
+        raise self._why_ended()
+
+    def _start_workload(self) -> None:
+        plan = Plan(seed=self._facts["seed"], workload=msgspec.convert(self._facts["workload"], WorkloadPlan))
+        if plan.workload.own_client:
+            port = own.load(plan.workload.own_client, "workload").port
+            endpoints = dict(zip(self._facts["servers"], self.endpoints(port), strict=True))
+            self._workload = own.workload_of(plan, endpoints, self._operations)
+            self._workload.start()
 
     def close(self, error: BaseException | None = None) -> None:
         """Heal the cluster, let it converge, stop it, and judge its history.  Later calls do nothing.
@@ -154,25 +182,30 @@ class Cluster:
         """After Ctrl-C we still wait for the controller.  After a second one, it finishes alone."""
         try:
             if not is_interrupted:
-                with contextlib.suppress(Ended, HarnessError):  # the end of the run says it again
-                    self._recover(proxy)
-            proxy.post("interrupt" if is_interrupted else "close")
-            proxy.wait()
-        except BaseException:
-            proxy.post("interrupt")
-            if not is_interrupted:
+                with contextlib.suppress(HarnessError, UsageError):  # the end of the run says it again
+                    self._recover()
+                proxy.post("close")
                 proxy.wait()
-            raise
+        finally:
+            proxy.post("interrupt")
+            if self._workload:
+                self._workload.stop()
+            proxy.wait()
 
-    def _recover(self, proxy: Proxy) -> None:
-        proxy.call("recover")
+    def _recover(self) -> None:
+        """Heal and converge.  A workload of the user's then makes its final reads, and stays stopped."""
+        self._call("recover")
+        if self._workload:
+            self._workload.stop()
+            self._workload.final()
+            self._call("workload_failed", errors=self._workload.errors)
 
     def _conclude(self, proxy: Proxy, is_interrupted: bool) -> None:
         self._remove_stale_checkpoint()
         ending = proxy.ending
         if ending is None or "error" in ending:
             raise self._why_ended()
-        self._result = self._load(Path(ending["folder"]))
+        self._result = self._load(Path(ending["folder"]), ending["failure"])
         try:
             self._raise_new_violations(self._result)
         except PromiseViolated as violated:
@@ -311,7 +344,7 @@ class Cluster:
             kind: Any kind that `onethrone list faults` shows, such as "loss".
             *targets: Hosts, lists of hosts, or targets such as "leader" and "minority".
             shape: For a fault of the network, which links it hits.  Default: those between the targets and the rest.
-            for_s: The fault lasts this long, and `heal` waits for its end.
+            for_s: The fault lasts this long, and ending it waits for that, unless the block raises.
             **params: The kind's own parameters.
         """
         arguments = {"kind": kind, "targets": self._names(targets), "shape": shape, "for_s": for_s, "params": params}
@@ -344,15 +377,15 @@ class Cluster:
     def _begin(self, do: str, arguments: dict[str, Any]) -> Fault:
         proxy, number = self._started(), next(self._numbers)
 
-        def undo() -> None:
+        def undo(at_once: bool) -> None:
             if not self._is_closed:
-                self._call("undo", number=number)
+                self._call("undo", number=number, at_once=at_once)
 
         try:
             proxy.post("expect", number=number)
-            return Fault(undo, **self._call(do, number=number, **_plain(arguments)) or {})
+            return Fault(undo, **self._call(do, number=number, **_plain(arguments)))
         except BaseException:  # after Ctrl-C or a test's timeout, the fault may still begin
-            proxy.post("undo", number=number)
+            proxy.post("undo", number=number, at_once=True)
             raise
 
     # ---- your own clients --------------------------------------------------------------------------------------------
@@ -364,6 +397,26 @@ class Cluster:
     def endpoints(self, port: int | None = None) -> list[Endpoint]:
         """The `endpoint` of every server, in the order of `hosts`.  With a lease, those of the store."""
         return [self.endpoint(host, port) for host in self._fact("servers")]
+
+    def note(self, text: str) -> None:
+        """Write a line into the history.  The report shows it on the timeline."""
+        self._call("note", text=str(text))
+
+    def operation(self, f: str, value: Any = None, *, server: str | None = None) -> AbstractContextManager[Operation]:
+        """Record the block as an operation of your own: `invoke` before it, and its outcome after it.
+
+        The outcome is `ok`, with the `value` that you have assigned to the `Operation`.  It is `fail` if the block
+        raises `OperationFailed`, and `info` (unknown) for any other exception.  Exceptions propagate.
+
+        Args:
+            f: Its name, such as "put".
+            value: What it is invoked with.
+            server: The host that it is sent to, if you know.
+        """
+        return self._operations.operation(f, value, server)
+
+    def _record(self, process: int, kind: str, f: str, value: Any, server: str | None, error: str | None) -> None:
+        self._call("record", process=process, kind=kind, f=f, value=value, server=_plain(server), error=error)
 
     # ---- judging -----------------------------------------------------------------------------------------------------
 
@@ -377,17 +430,25 @@ class Cluster:
             PromiseViolated: There are violations that no earlier `check` has raised.
         """
         with self._judging:
+            self._recover()
             try:
-                self._recover(self._started())
-            except Ended:
-                raise self._why_ended() from None
-            run = self._load(Path(self._call("checkpoint")))
+                folder = Path(self._call("checkpoint"))
+            finally:
+                if self._workload and self.running:
+                    self._workload.start()
+            run = self._load(folder)
             self._remove_stale_checkpoint()
             self._raise_new_violations(run)
             self._stale_checkpoint = run.folder
             return run
 
-    def _load(self, folder: Path) -> api.Run:
+    def _load(self, folder: Path, failure: str = "") -> api.Run:
+        """The controller has judged all but the user's own promises, which may rest on what this process knows."""
+        if promises := self._facts.get("promises"):
+            from onethrone.harness.runs.judging import write_verdict
+
+            with api.as_library():
+                write_verdict(RunFolder(folder, folder.parent), Progress(quiet=True), failure, promises)
         return api.load(folder)
 
     def _remove_stale_checkpoint(self) -> None:
@@ -400,14 +461,24 @@ class Cluster:
     def _raise_new_violations(self, run: api.Run) -> None:
         counts: Counter[object] = Counter()
         new = []
-        for violation in sorted(run.violations, key=lambda violation: violation.time):
+        for violation in sorted(run.verdict.worst_first, key=lambda violation: violation.time):
             identity = _identity(violation)
             counts[identity] = 1 if violation.promise == "durability" else counts[identity] + 1
             if counts[identity] > self._reported[identity]:
                 new.append(violation)
         self._reported |= counts
         if new:
-            raise PromiseViolated(_describe(run, new), run, new)
+            raise PromiseViolated(_describe(run, new), run, with_ops(new, run.ops()))
+
+
+def _without_own_code(options: Options) -> tuple[dict[str, Any], dict[str, Any]]:
+    """The options as JSON, less the user's code, which stays in this process; and the references of that code."""
+    others, references = dict(options), dict[str, Any]()
+    if (promises := options.get("promises")) is not None:
+        others["promises"], references["promises"] = [], own.promise_references(promises)
+    if "workload" in options:
+        others["workload"], references["workload"] = None, own.workload_reference(options["workload"])
+    return _plain(others), references
 
 
 def _describe(run: api.Run, new: Sequence[Violation]) -> str:
@@ -415,10 +486,11 @@ def _describe(run: api.Run, new: Sequence[Violation]) -> str:
     from onethrone.harness.report.causes.record import Record
     from onethrone.harness.report.story import tell
 
-    worst = next(violation for violation in run.violations if violation in new)
-    older = len(run.violations) - len(new)
+    violations = run.verdict.worst_first
+    worst = next(violation for violation in violations if violation in new)
+    older = len(violations) - len(new)
     summary = f"{worst.promise}: {worst.message}\nEarlier checks have raised {older} more." if older else run.summary
-    story = tell(Record.of(run.ops(), run.violations), worst)
+    story = tell(Record.of(history.read(run.folder), violations), worst)
     return f"{summary}\n\n{story}\n\nReport: {run.report or run.folder}\nRepeat: {run.command}"
 
 

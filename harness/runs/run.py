@@ -46,9 +46,9 @@ from typing import Any, NoReturn
 import msgspec
 
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Valid
+from onethrone.checker.results import Valid
 from onethrone.checker.schema import RunOp
-from onethrone.checker.verdict import Verdict, check
+from onethrone.checker.verdict import Verdict
 from onethrone.harness import HarnessError, HostError, UsageError, describe_unexpected
 from onethrone.harness.common import exit_codes, files, signals
 from onethrone.harness.common.progress import LogFile, Progress
@@ -57,9 +57,7 @@ from onethrone.harness.plan import generator
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
-from onethrone.harness.report import report_run
 from onethrone.harness.results import folder as folders
-from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.monitor import ClusterMonitor
@@ -68,9 +66,11 @@ from onethrone.harness.runs import candidates, programs, run_schedule
 from onethrone.harness.runs.attach import AttachedDeployment, attach
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.lease_watch import LeaseWatch
-from onethrone.harness.runs.live_nemesis import LiveNemesis, Repertoire
+from onethrone.harness.runs.live_nemesis import LiveNemesis
 from onethrone.harness.runs.nemesis_driver import LiveWatch, NemesisDriver
+from onethrone.harness.runs.repertoire import Repertoire
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, Node, System, events_of
 from onethrone.harness.systems.log_parsing import UnreadableLog
@@ -245,35 +245,19 @@ def _conclude(run: _Run, error: BaseException | None, refuse_logs: bool) -> RunO
         run.progress.log(f"the run ended early: {REFUSALS.get(type(refusal), failure)}")
     if repair := run.repair():
         LOG.error("%s", repair)
-    outcome = judge(run.folder, run.progress, failure, interrupted=isinstance(error, KeyboardInterrupt))
+    promises = () if run.live else run.plan.promises or ()  # those of a live cluster are in the test's process
+    is_interrupted = isinstance(error, KeyboardInterrupt)
+    outcome = judge(run.folder, run.progress, failure, interrupted=is_interrupted, promises=promises)
     if refusal:
         raise refusal
     return dataclasses.replace(outcome, hosts_failed=isinstance(error, HostError), repair=repair)
 
 
-def judge(folder: RunFolder, progress: Progress, failure: str = "", *, interrupted: bool = False) -> RunOutcome:
+def judge(
+    folder: RunFolder, progress: Progress, failure: str = "", *, interrupted: bool = False, promises: Sequence[str] = ()
+) -> RunOutcome:
     """Check the history of a run's folder, and write results.json and the report."""
-    progress.log("checking the history")
-    with progress.working("checking the history") as work:
-        verdict = check(folder.history, work.advance)
-    if failure and verdict.valid is True:
-        why = f"the history broke no promise, but the run did not finish: {_first_line(failure).rstrip('.')}"
-        verdict = msgspec.structs.replace(
-            verdict,
-            valid="unknown",
-            summary=f"Unknown: {why}.",
-            unknown=[Reason("harness-failed", why)],
-            headline="",
-            details="",
-        )
-    try:
-        verdict_file.write(verdict, folder.verdict)
-    except OSError as error:
-        raise HarnessError(
-            f"{folder.path}: the verdict cannot be written: {error.strerror}; it is: {verdict.summary}",
-            remedy=f"Make room there; `onethrone report {folder.path}` writes the report then.",
-        ) from None
-    report_run(folder.path, verdict)
+    verdict = write_verdict(folder, progress, failure, promises)
     return RunOutcome(verdict, folder, failure, interrupted)
 
 
@@ -419,6 +403,8 @@ class Phases:
     hindered: dict[str, str] = dataclasses.field(default_factory=dict)
     """By host, what kept its server from taking part in an election."""
     not_undone: list[UndoFailure] = dataclasses.field(default_factory=list)
+    own_errors: list[str] = dataclasses.field(default_factory=list)
+    """What went wrong with a workload of the user's."""
 
     @functools.cached_property
     def servers(self) -> list[str]:
@@ -498,6 +484,7 @@ class Phases:
             *driver.errors,
             *self.deployment.intake.errors,
             *(workload.errors if workload else ()),
+            *self.own_errors,
         ]
         return "; ".join(map(_first_line, errors))
 
@@ -660,7 +647,7 @@ class Phases:
     def create_workload(self) -> Workload | None:
         """The run's clients; None for a system that has none."""
         clients = self.system.clients()
-        if clients is None:
+        if clients is None or not self.plan.workload.is_default:
             return None
         return Workload(
             self.names,

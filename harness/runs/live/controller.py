@@ -18,13 +18,16 @@ import threading
 import time
 from typing import Any
 
+import msgspec
+
 from onethrone.harness import HarnessError, UsageError, WaitTimeout
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import LOG, Progress
-from onethrone.harness.plan.keywords import check_keywords, in_keywords, keywords_in_errors
+from onethrone.harness.plan.keywords import in_keywords, keywords_in_errors
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs import run
 from onethrone.harness.runs.endpoints import Endpoints
+from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.live.channel import HEARTBEAT_S, Channel, Message, encode_error
 from onethrone.harness.runs.live.session import Session
 from onethrone.harness.runs.live_nemesis import LiveNemesis
@@ -80,17 +83,20 @@ class Controller:
         failure = in_keywords(outcome.failure)
         return {"folder": str(outcome.folder.path.absolute()), "failure": failure, "repair": outcome.repair}
 
-    def _execute(self, options: Options, import_path: list[str]) -> run.RunOutcome:
+    def _execute(self, options: Options, own_code: Message, import_path: list[str]) -> run.RunOutcome:
         # Last, so that the user's plug-ins are found, and none of the user's files hides a module that we need.
         sys.path += [folder for folder in import_path if folder not in sys.path]
-        check_keywords(options, Options)
         with contextlib.ExitStack() as resources:
             plan, notices = plan_of(options, resources)
+            plan = _with_own_code(plan, own_code)
             _refuse_schedule(plan)
             for notice in notices:
                 self._progress.log(notice)
             keep = bool(options.get("keep"))
-            return run.execute(plan, results_of(options), self._progress, keep=keep, live=self._serve)
+            outcome = run.execute(plan, results_of(options).absolute(), self._progress, keep=keep, live=self._serve)
+        if plan.promises and (self._interruption == ORPHANED or os.getppid() != self._parent):
+            write_verdict(outcome.folder, self._progress, outcome.failure, plan.promises)
+        return outcome
 
     def _serve(self, phases: run.Phases, nemesis: LiveNemesis, workload: Workload | None) -> None:
         """Take requests until the test closes the cluster, or the run cannot go on."""
@@ -167,6 +173,15 @@ class Controller:
         self._channel.send({"id": request["id"], **answer})
         with self._lock:
             self._requests.discard(threading.current_thread())
+
+
+def _with_own_code(plan: Plan, references: Message) -> Plan:
+    """The test's process runs this code, so we only record where it is."""
+    if "promises" in references:
+        plan = plan.replace(promises=tuple(references["promises"]) or None)
+    if "workload" in references:
+        plan = plan.replace(workload=msgspec.structs.replace(plan.workload, client=references["workload"]))
+    return plan
 
 
 def _refuse_schedule(plan: Plan) -> None:

@@ -8,16 +8,19 @@ ordinary run's folder, `checkpoints/N`, without the servers' logs.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
 
+import msgspec
+
 from onethrone.checker.convergence_watch import PAST_BOUND, longest_clock_ns
+from onethrone.checker.history import OpType
 from onethrone.harness import HarnessError, UsageError, WaitTimeout
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs import run
 from onethrone.harness.runs.endpoints import Endpoints
+from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.live.status import ClusterStatus
 from onethrone.harness.runs.live_nemesis import LiveNemesis
 from onethrone.harness.workloads.registers import Workload
@@ -37,8 +40,8 @@ class Session:
         self._workload = workload
         self._endpoints = endpoints
         self._status = ClusterStatus(phases.monitor, phases.names, phases.run_op.candidates)
-        self._undo: dict[int, Future[Callable[[], object]]] = {}
-        """By the number that the test gave a fault or a storm: how to end it, once it has begun."""
+        self._begun: dict[int, Future[str | None]] = {}
+        """By the number that the test gave a fault or a storm: the fault's id, once the request is answered."""
         self._storm: int | None = None
         self._checking = threading.Lock()
         self._checkpoints = 0
@@ -52,6 +55,8 @@ class Session:
             "servers": phases.servers,
             "folder": str(phases.folder.path.absolute()),
             "seed": phases.plan.seed,
+            "promises": phases.plan.promises or (),
+            "workload": msgspec.to_builtins(phases.plan.workload),
             "timeout_s": self._default_timeout_s(),
         }
 
@@ -96,7 +101,6 @@ class Session:
         if not converged:
             limit = "the system's bounds" if timeout_s is None else f"{timeout_s:g} s"
             raise WaitTimeout(f"the cluster did not converge within {limit}")
-        self._nemesis.waited()
 
     def _default_timeout_s(self) -> float:
         """Long enough for servers to boot and elect a leader, and then for a candidate to take over."""
@@ -106,38 +110,36 @@ class Session:
 
     # ---- faults ------------------------------------------------------------------------------------------------------
 
-    def fault(self, number: int, kind: str, targets: list[str], **arguments: Any) -> dict[str, Any]:
-        def start() -> tuple[Any, Callable[[], object]]:
-            fault = self._nemesis.start(kind, targets=tuple(targets), **arguments)
-            return {"id": fault.id, "hosts": list(fault.hosts)}, lambda: self._nemesis.stop(fault.id)
-
-        return dict(self._begin(number, start))
-
-    def storm(self, number: int, kinds: list[str]) -> None:
-        def start() -> tuple[Any, Callable[[], object]]:
-            self._nemesis.start_storm(tuple(kinds))
-            self._storm = number
-            return None, lambda: self._storm == number and self._nemesis.stop_storm()
-
-        self._begin(number, start)
-
     def expect(self, number: int) -> None:
         """Comes before `fault` and `storm`, so that an `undo` cannot overtake them."""
-        self._undo[number] = Future()
+        self._begun[number] = Future()
 
-    def _begin(self, number: int, start: Callable[[], tuple[Any, Callable[[], object]]]) -> Any:
-        future = self._undo[number]
-        undo: Callable[[], object] = lambda: None  # noqa: E731
+    def fault(self, number: int, kind: str, targets: list[str], **arguments: Any) -> dict[str, Any]:
+        begun, fault = self._begun[number], None
         try:
-            value, undo = start()
+            fault = self._nemesis.start(kind, targets, **arguments)
         finally:
-            future.set_result(undo)
-        return value
+            begun.set_result(fault and fault.id)
+        return {"id": fault.id, "hosts": fault.hosts}
 
-    def undo(self, number: int) -> None:
-        if future := self._undo.get(number):
-            future.result()()
-            self._undo.pop(number, None)
+    def storm(self, number: int, kinds: list[str]) -> dict[str, Any]:
+        begun = self._begun[number]
+        try:
+            self._nemesis.start_storm(kinds)
+            self._storm = number
+        finally:
+            begun.set_result(None)
+        return {}
+
+    def undo(self, number: int, at_once: bool) -> None:
+        """End a fault or a storm, unless it has never begun or is over."""
+        if (begun := self._begun.get(number)) is None:
+            return
+        if fault_id := begun.result():
+            self._nemesis.stop(fault_id, at_once=at_once)
+        elif number == self._storm:
+            self._nemesis.stop_storm()
+        self._begun.pop(number, None)
 
     def heal(self) -> None:
         self._nemesis.heal()
@@ -148,13 +150,23 @@ class Session:
         self._check_hosts([host])
         return self._endpoints.endpoint(host, port)
 
+    def note(self, text: str) -> None:
+        self._phases.recorder.append_note(text)
+
+    def record(self, process: int, kind: OpType, f: str, value: Any, server: str | None, error: str | None) -> None:
+        self._check_hosts([] if server is None else [server])
+        self._phases.recorder.append_own(process, kind, f, value, server, error)
+
+    def workload_failed(self, errors: list[str]) -> None:
+        self._phases.own_errors[:] = errors
+
     # ---- judging -----------------------------------------------------------------------------------------------------
 
     def recover(self) -> None:
         self._nemesis.recover()
 
     def checkpoint(self) -> str:
-        """Save and judge the run so far, which has recovered.  Returns the folder."""
+        """Save the run so far, which has recovered.  Returns the folder.  Without own promises, it is judged."""
         phases = self._phases
         with self._checking:
             self._checkpoints += 1
@@ -175,15 +187,20 @@ class Session:
         streams = phases.deployment.catch_up(phases.plan.time.collect_s)
         reason = phases.problems(self._nemesis, self._workload)
         folder.path.mkdir(parents=True)
-        phases.recorder.save_copy(folder.history, {"complete": not reason, "streams": streams, "reason": reason or None})
+        phases.recorder.save_copy(
+            folder.history, {"complete": not reason, "streams": streams, "reason": reason or None}
+        )
         run.save_plan(phases.plan, folder)
         self._nemesis.recorded().save(folder.schedule)
-        run.judge(folder, Progress(quiet=True))
+        if not phases.plan.promises:
+            write_verdict(folder, Progress(quiet=True))
 
     def _check_hosts(self, hosts: list[str]) -> None:
         for host in hosts:
             if host not in self._phases.names:
-                raise UsageError(f"there is no host {host!r}", remedy=f"The hosts are {join_names(self._phases.names)}.")
+                raise UsageError(
+                    f"there is no host {host!r}", remedy=f"The hosts are {join_names(self._phases.names)}."
+                )
 
     def _check_open(self) -> None:
         if self.closing.is_set():

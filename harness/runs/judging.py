@@ -1,0 +1,47 @@
+"""The verdict and the report of a run on hosts.  A test's process uses this too, so it needs no SSH."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+
+from onethrone.checker.results import Reason
+from onethrone.checker.verdict import Verdict, check
+from onethrone.harness import HarnessError
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan.own import load_promises
+from onethrone.harness.report import report_run
+from onethrone.harness.results import verdict_file
+from onethrone.harness.results.folder import RunFolder
+
+
+def write_verdict(folder: RunFolder, progress: Progress, failure: str = "", promises: Iterable[str] = ()) -> Verdict:
+    """Check the history of a run's folder, and write results.json and the report.  Raises HarnessError.
+
+    Args:
+        failure: What kept the harness from finishing the run.
+        promises: The references of the user's own promises.
+    """
+    progress.log("checking the history")
+    with progress.working("checking the history") as work:
+        verdict = check(folder.history, work.advance, promises=load_promises(promises))
+    if failure and verdict.valid is True:
+        why = f"the history broke no promise, but the run did not finish: {failure.splitlines()[0].rstrip('.')}"
+        verdict = msgspec.structs.replace(
+            verdict,
+            valid="unknown",
+            summary=f"Unknown: {why}.",
+            unknown=[Reason("harness-failed", why)],
+            headline="",
+            details="",
+        )
+    try:
+        verdict_file.write(verdict, folder.verdict)
+    except OSError as error:
+        raise HarnessError(
+            f"{folder.path}: the verdict cannot be written: {error.strerror}; it is: {verdict.summary}",
+            remedy=f"Make room there; `onethrone report {folder.path}` writes the report then.",
+        ) from None
+    report_run(folder.path, verdict)
+    return verdict
