@@ -206,8 +206,9 @@ class LiveNemesis(NemesisDriver):
             self._spawn(tracked.fault.id, [tracked], partial(self._ends_within, for_s))
         return StartedFault(tracked.fault.id, kind, tracked.hosts)
 
-    def stop(self, fault_id: str) -> None:
-        """Undo a fault, and return when that is verified.  One with a length of its own runs to its end first.
+    def stop(self, fault_id: str, *, at_once: bool = False) -> None:
+        """Undo a fault, and return when that is verified.  One with a length of its own runs to its end first,
+        unless it is to stop `at_once`.
 
         Raises:
             UsageError: No such fault was started.
@@ -217,7 +218,7 @@ class LiveNemesis(NemesisDriver):
         if tracked is None:
             raise UsageError(f"there is no fault {fault_id!r}")
         walker, interruption = self._walkers.get(fault_id), self._interruption
-        while walker is not None and walker.thread.is_alive() and not interruption.is_set():
+        while walker is not None and walker.thread.is_alive() and not (at_once or interruption.is_set()):
             walker.thread.join(POLL_S)
         self._cancel([fault_id])
         self._end([tracked])
