@@ -31,13 +31,15 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from onethrone.nemesis import target_lists
-from onethrone.nemesis.faults import CONVERGED, KINDS, Fault, ResolvedFault, resolve
+from onethrone.nemesis.faults import CONVERGED, Fault, ResolvedFault, resolve
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.target_lists import Reference, Term
 from onethrone.nemesis.targets import ACTING, STORE, STORE_LEADER, WAITING, ClusterView
 
 STEP_S = 0.001
 """The least time between two steps, so that a repeat keeps their order."""
+_WHOLE_ROLES = ("all", "candidates", STORE)
+"""Targets that are the same servers whoever leads, and so tell no server from another."""
 
 
 class Recording:
@@ -57,7 +59,9 @@ class Recording:
     def resolve(self, request: Fault, view: ClusterView) -> ResolvedFault:
         """Resolve a fault now.  The result's own fault has targets that mean the same servers in another run."""
         resolved = resolve(request, view, self._empty.seed)
-        shape, hosts = _without_chance(resolved)
+        if request.targets and not resolved.targets:
+            return ResolvedFault(request, (), (), resolved.reason)
+        shape, hosts = _without_chance(resolved, view)
         if not hosts:
             return resolved
         targets = target_lists.join(self._terms(hosts, view))
@@ -67,7 +71,7 @@ class Recording:
         """A fault has started.  `hosts` are the targets that `resolve` gave it, if it comes from there."""
         self._faults[fault.id] = replace(fault, at_s=self._step(at_s), until="")
         self._phases_s.clear()
-        self._in_force[fault.id] = () if fault.targets == "all" else tuple(hosts)
+        self._in_force[fault.id] = () if fault.targets in _WHOLE_ROLES else tuple(hosts)
         terms = target_lists.parse(fault.targets)
         if len(terms) == len(hosts):
             for host, term in zip(hosts, terms, strict=True):
@@ -119,13 +123,14 @@ class Recording:
             for fault_id, servers in reversed(self._in_force.items())
             for host in servers
         }
-        if len(hosts) > 1 and (word := _group(set(hosts), view)) and (word == "all" or not held):
+        word = _group(set(hosts), view) if len(hosts) > 1 else ""
+        if word in _WHOLE_ROLES or (word and not held and self._known.keys().isdisjoint(hosts)):
             return [Term(word)]
         roles = {view.leader: STORE_LEADER, view.holder: ACTING} if view.candidates else {view.leader: "leader"}
         known = {host: str(reference) for host, reference in self._known.items() if host not in roles}
         known |= {host: str(self._known.get(host, reference)) for host, reference in held.items()}
-        return [Term(known.get(host) or roles[host]) if host in known or host in roles else _other(host, known, view)
-                for host in hosts]  # fmt: skip
+        names = roles | known
+        return [Term(names[host]) if host in names else _other(host, known, view) for host in hosts]
 
 
 def _reference(fault_id: str, hosts: Sequence[str], host: str) -> Reference:
@@ -152,11 +157,11 @@ def _other(host: str, known: dict[str, str], view: ClusterView) -> Term:
     return Term(word, (*excluded, *sorted(name for peer, name in known.items() if peer in peers)))
 
 
-def _without_chance(resolved: ResolvedFault) -> tuple[str, tuple[str, ...]]:
+def _without_chance(resolved: ResolvedFault, view: ClusterView) -> tuple[str, tuple[str, ...]]:
     """A shape and its targets that give the fault's links again.  Some shapes draw servers, and may draw the leader."""
     shape, grudge, targets = resolved.fault.shape, resolved.grudge, resolved.targets
-    if len(KINDS[resolved.fault.kind].parts(resolved.fault, 3)) > 1:
-        return shape, ()
+    if shape == "bridge" and grudge:
+        return shape, tuple(server for server in view.servers if server not in grudge)
     if shape == "halves" and grudge:
         return "split", tuple(min(grudge.values(), key=len))
     if shape in ("link", "one-way") and grudge:

@@ -188,17 +188,16 @@ def role_of(target: str) -> str:
 def hosts_of(target: str, view: ClusterView) -> list[str]:
     """The servers among which a target chooses."""
     if target and target not in TARGETS:
-        names = [term.name.rpartition(".")[0] if _has_position(term.name) else term.name
-                 for term in target_lists.parse(target)]  # fmt: skip
-        hosts = {host for name in names for host in (hosts_of if name in TARGETS else _named)(name, view)}
+        hosts = {host for term in target_lists.parse(target) for host in _possible(term.name, view)}
         return [server for server in view.servers if server in hosts]
     role = role_of(target) if view.candidates else ""
     return [server for server in view.servers if not role or (server in view.candidates) == (role == CANDIDATE)]
 
 
-def _has_position(name: str) -> bool:
-    reference = target_lists.reference_of(name)
-    return reference is not None and reference.position > 0
+def _possible(name: str, view: ClusterView) -> Sequence[str]:
+    if reference := target_lists.reference_of(name):
+        return view.aimed.get(reference.fault, ())
+    return hosts_of(name, view) if name in TARGETS else _named(name, view)
 
 
 # ---- the targets: (view, candidates, rng) -> (hosts, why it fell back, if it did) ----

@@ -327,8 +327,7 @@ class LiveNemesis(NemesisDriver):
         def begin() -> Commands:
             view = self._view()
             fault = replace(request, id=f"f{self._requests + 1}", for_s=DURATION_MAX_S)
-            is_named = all(map(target_lists.host_of, target_lists.names(fault.targets)))
-            protected = frozenset(() if is_named else self._repertoire.plan.nemesis.never)
+            protected = frozenset(self._repertoire.plan.nemesis.never)
             resolved = self._recording.resolve(fault, replace(view, protected=protected))
             self._repertoire.check_hosts(fault.kind, resolved.acting, self._kinds())
             if not resolved.hosts:

@@ -21,7 +21,7 @@ from onethrone.nemesis import storm, target_lists
 from onethrone.nemesis.faults import CONVERGED, KINDS, Fault, FaultError, check, conflicts
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.recording import Recording
-from onethrone.nemesis.schedule import SEED_MAX, Schedule
+from onethrone.nemesis.schedule import SEED_MAX, SERVERS_MIN, Schedule
 from onethrone.nemesis.targets import REPORTER, TARGETS
 
 PREPARED = (storm.FAKETIME, storm.MOUNT, storm.DEVICE_MAPPER)
@@ -54,7 +54,7 @@ class Repertoire:
             for host, own in capabilities.items()
         }
         lease_s = profile.lease.duration_s if profile.lease else 0.0
-        servers = len(self._hosts) - len(ensemble.observers)
+        servers = max(len(self._hosts) - len(ensemble.observers), 0 if lease_s else SERVERS_MIN)
         empty = Schedule(plan.seed, servers, 0.0, 0.0, 0.0, 0.0, (), until=CONVERGED, lease_time_s=lease_s)
         self.schedule = Recording(empty).schedule(0.0)
         self.check_kinds(plan.nemesis.kinds)
@@ -136,6 +136,8 @@ class Repertoire:
         return round(self.schedule.servers * turn_s, 3)
 
     def _target(self, target: str) -> str:
+        if target in self.plan.nemesis.never:
+            raise UsageError(f"{target} may never be hit", remedy="Choose another host, or take it out of `never`.")
         if target in self._hosts:
             return target_lists.name_of(target)
         if target not in WORDS:

@@ -130,8 +130,11 @@ def _storm_ends_with_its_faults(search: Search) -> None:
 
 
 def _fewer_servers(search: Search) -> None:
-    numbers = range(search.servers_min, search.best.schedule.servers)
-    search.try_each([search.with_schedule(replaced(search.best.schedule, servers=n), f"{n} servers") for n in numbers])
+    """Fewer servers, as long as every host that a fault names is among them."""
+    schedule = search.best.schedule
+    names = [f"n{number}" for number in range(1, schedule.servers)]
+    numbers = [n for n in range(search.servers_min, schedule.servers) if not schedule.unknown_hosts(names[:n])]
+    search.try_each([search.with_schedule(replaced(schedule, servers=n), f"{n} servers") for n in numbers])
 
 
 def _default_parameters(search: Search) -> None:

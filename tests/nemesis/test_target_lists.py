@@ -1,0 +1,143 @@
+"""Targets that are lists, hosts and references: what they choose, what is refused, and what is left without a fault."""
+
+from __future__ import annotations
+
+import itertools
+import re
+
+import pytest
+from msgspec.structs import replace
+
+from onethrone.nemesis.faults import Fault, When, resolve
+from onethrone.nemesis.limits import Limits, within
+from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
+from onethrone.nemesis.targets import ClusterView, pick, rng_of
+from onethrone.nemesis.timeline import WAIT, Timeline
+
+HOSTS = ("n1", "n2", "n3", "db-4")
+VIEW = ClusterView(HOSTS, leader="n2", aimed={"f1": ("n3", "n1"), "f2": ("n2",)})
+
+
+def kills(*targets: str) -> Schedule:
+    """Faults f1, f2, ... that overlap."""
+    faults = tuple(Fault(f"f{number}", "kill", number, 10.0, text) for number, text in enumerate(targets, 1))
+    return Schedule(1, 3, 40.0, 1.0, 20.0, 30.0, faults)
+
+
+@pytest.mark.parametrize(
+    ("targets", "hosts"),
+    [
+        ("n3", ("n3",)),
+        ("host:db-4,leader", ("db-4", "n2")),
+        ("@f1", ("n3", "n1")),
+        ("@f1.2", ("n1",)),
+        ("@f1.3", ()),
+        ("@f9", ()),
+        ("follower except @f1", ("db-4",)),
+        ("all  except leader and @f1.1", ("n1", "db-4")),
+        ("@f2, leader", ("n2",)),
+        ("leader except @f2", ()),
+        ("@f1, follower", ("n3", "n1", "db-4")),
+        ("all, random", HOSTS),
+    ],
+)
+def test_a_list_chooses_these_servers_whatever_the_seed(targets: str, hosts: tuple[str, ...]) -> None:
+    assert {pick(targets, VIEW, rng_of(seed, "f3")).hosts for seed in range(10)} == {hosts}
+
+
+def test_a_name_reaches_a_permanently_broken_server_but_never_a_protected_one() -> None:
+    view = replace(VIEW, broken=frozenset({"n3"}), protected=frozenset({"n1"}))
+    assert pick("@f1, n1", view, rng_of(1, "f3")).hosts == ("n3",)
+
+
+def test_a_list_of_two_names_both_ends_of_a_link() -> None:
+    for seed in range(10):
+        assert resolve(Fault("f3", "partition", 0, 1, "n3, leader", "one-way"), VIEW, seed).grudge == {"n2": ["n3"]}
+
+
+def test_a_link_of_a_reference_to_nobody_is_not_drawn_at_random() -> None:
+    assert resolve(Fault("f3", "partition", 0, 1, "@f9", "link"), VIEW, 1).hosts == ()
+
+
+@pytest.mark.parametrize(
+    ("targets", "error"),
+    [
+        (("leeder",), "there is no target 'leeder'"),
+        (("leader,",), "there is no target ''"),
+        (("all except",), "there is no target 'all except'"),
+        (("host:",), "there is no target 'host:'"),
+        (("leader, reporter",), "reporter has to stand alone"),
+        (("@f1",), "fault f1: @f1: no fault f1 starts before it"),
+        (("all except @f2", "leader"), "no fault f2 starts before it"),
+        (("leader", "@f1.2"), "f1 is aimed only at leader"),
+    ],
+)
+def test_targets_that_mean_nothing_are_refused(targets: tuple[str, ...], error: str) -> None:
+    with pytest.raises(ScheduleError, match=re.escape(error)):
+        parse(kills(*targets).to_json())
+
+
+@pytest.mark.parametrize(
+    ("first", "error"),
+    [
+        (Fault("f1", "partition", 1, 1, shape="halves"), "f1 has no targets"),
+        (Fault("f1", "rolling-restart", 1, 1, "oldest"), "f1 is several faults in a row"),
+    ],
+)
+def test_a_reference_needs_a_fault_with_one_set_of_targets(first: Fault, error: str) -> None:
+    schedule = kills("leader", "@f1")
+    with pytest.raises(ScheduleError, match=error):
+        parse(replace(schedule, faults=(first, schedule.faults[1])).to_json())
+
+
+def test_hosts_and_words_for_a_lease_are_found_inside_lists() -> None:
+    schedule = kills("leader, n4", "all except acting and host:n1")
+    assert schedule.unknown_hosts(("n1", "n2", "n3")) == ["f1: there is no host 'n4'; there are: n1, n2, n3"]
+    assert schedule.unknown_hosts(("n1", "n4")) == []
+    assert [problem.split(" needs")[0] for problem in schedule.misfits(3, 0)] == ["f2: acting"]
+
+
+def test_a_reference_exposes_only_the_role_of_its_fault() -> None:
+    schedule = kills("acting", "@f1")
+    assert schedule.hosts_exposed("kill", ClusterView(HOSTS, candidates=("n2", "n3"))) == {"n2", "n3"}
+
+
+@pytest.mark.parametrize(
+    ("targets", "left"),
+    [
+        (("leader", "@f1", "@f1", "follower except @f1"), ["leader", "@f2", "follower except @f2"]),
+        (("leader", "follower except @f1"), ["follower"]),
+        (("leader, follower", "@f1.2", "@f1.1", "@f1.2"), ["follower", "leader", "@f2"]),
+        (("followers", "@f1", "@f1.2"), ["followers", "@f2.2"]),
+        (("followers", "@f1.2"), ["follower"]),
+    ],
+)
+def test_the_first_fault_that_refers_to_a_removed_one_inherits_its_targets(
+    targets: tuple[str, ...], left: list[str]
+) -> None:
+    schedule = kills(*targets)
+    assert [fault.targets for fault in schedule.only(schedule.faults[1:]).faults] == left
+
+
+def test_every_subset_of_a_schedule_with_references_is_valid() -> None:
+    schedule = kills("leader, follower", "@f1.2", "minority except @f2", "@f3, @f1.1", "@f4.2, @f2", "all except @f5")
+    waiting = Fault("f7", "kill", 7, 1, "reporter", when=When("elected", "@f2", within_s=1))
+    faults = (*schedule.faults, waiting, Fault("f8", "pause", 9, 1, "@f7"))
+    for size in range(len(faults) + 1):
+        for kept in itertools.combinations(faults, size):
+            assert len(parse(replace(schedule, faults=faults).only(kept).to_json()).faults) == size
+
+
+def test_a_storm_that_ends_early_leaves_no_reference_to_a_round_that_did_not_run() -> None:
+    rounds = [Fault(f"f{number}", "kill", 5.0 * number, 1, "leader", after="converged") for number in (1, 2)]
+    faults = (*rounds, Fault("f3", "pause", 15, None, "@f2"))
+    timeline = Timeline(Schedule(1, 3, 18, 1, 16, 17, faults, until="converged", limit_s=18))
+    while timeline.next is not None:
+        timeline.advance(3.0 if timeline.next.step == WAIT else 0.0)
+    recorded = parse(timeline.recorded().to_json())
+    assert [(fault.id, fault.targets) for fault in recorded.faults] == [("f1", "leader"), ("f3", "leader")]
+
+
+@pytest.mark.parametrize(("second", "refused"), [("@f1", []), ("leader", ["f2"]), ("follower except @f1", ["f2"])])
+def test_two_faults_of_the_same_server_count_once_against_max_down(second: str, refused: list[str]) -> None:
+    assert list(within(kills("leader", second), Limits(max_down=1), HOSTS)[1]) == refused
