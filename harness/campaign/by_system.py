@@ -18,7 +18,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
-from onethrone.checker.catalog import CODES, LEASE_PROMISES, LIVENESS, SAFETY, Severity
+from onethrone.checker.catalog import ALL_PROMISES, CODES, LEASE_PROMISES, LIVENESS, SAFETY, Severity
 from onethrone.checker.damage import damage_rank
 from onethrone.checker.plural import join_with_and
 from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
@@ -105,6 +105,7 @@ class SystemResult(NamedTuple):
         """For a valid system, the promises that held and those that no run checked; empty if that was not recorded."""
         promises = LEASE_PROMISES if self.checked_lease else (*SAFETY, *LIVENESS)
         runs = {name: self.counts.checked.get(name, 0) for name in promises}
+        runs |= {name: n for name, n in self.counts.checked.items() if name not in ALL_PROMISES}  # the user's own
         if self.word != "valid" or not (most := max(runs.values())):
             return ""
         held = [name if n == most else f"{name} (tested in {n:,} of {most:,} runs)" for name, n in runs.items() if n]

@@ -40,7 +40,7 @@ from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import checks, generator, toml_document, trust
+from onethrone.harness.plan import checks, generator, own, toml_document, trust
 from onethrone.harness.plan.file import independent
 from onethrone.harness.plan.hosts import address_problems, on_hosts
 from onethrone.harness.plan.schema import (
@@ -151,9 +151,16 @@ class Target(msgspec.Struct, frozen=True):
     """The length of its runs on hosts.  None: the plan's, or else what the system needs."""
     ensemble: EnsemblePlan = EnsemblePlan()
     workload: WorkloadPlan = WorkloadPlan()
+    promises: tuple[str, ...] | None = None
+    """Promises of your own.  Like a workload of your own, they are only for hosts."""
     bounds: BoundsPlan = BoundsPlan()
     expect: str = VALID
     """The expected result of its runs: "valid", or "violation" if they are meant to fail."""
+
+    @property
+    def has_own_code(self) -> bool:
+        """Whether it has promises or a workload that the simulator cannot run."""
+        return bool(self.promises) or not self.workload.is_default
 
     @property
     def system_name(self) -> str:
@@ -450,6 +457,7 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
             never=tuple(name for name in plan.hosts.never if name in hosts.names),
         ),
         workload=target.workload,
+        promises=target.promises,
         bounds=target.bounds,
     )
 
@@ -473,7 +481,8 @@ def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
     targets = list(plan.targets)
     for index, (target, table) in enumerate(zip(plan.targets, tables, strict=False)):
         name = _default_name(target, targets) if "system" in table and "name" not in table else target.name
-        on = target.on if "on" in table or registry.is_simulated(target.system_name) else (HOSTS,)
+        is_simulated = registry.is_simulated(target.system_name) and not target.has_own_code
+        on = target.on if "on" in table or is_simulated else (HOSTS,)
         servers = target.servers if "servers" in table else _default_sizes(plan, target)
         targets[index] = msgspec.structs.replace(target, name=name, on=on, servers=servers)
     simulator, given = plan.simulator, document.get("simulator")
@@ -685,9 +694,22 @@ def runs_on(plan: CampaignPlan, target: Target, ensemble: str) -> bool:
     return bool(sizes_on(plan, target, ensemble))
 
 
+def _wrong_own_code(plan: CampaignPlan, target: Target, number: int) -> Iterator[Problem]:
+    table = f"targets {number}"
+    if target.has_own_code and SIMULATOR in target.on and plan.simulator.processes:
+        yield Problem(table, "on", "the simulator runs no promises or workloads of yours; give on = ['hosts']")
+    references: list[tuple[str, own.Kind, str]] = [("promises", "promise", text) for text in target.promises or ()]
+    references += [("workload", "workload", client)] if (client := target.workload.own_client) else []
+    for key, kind, reference in references:
+        try:
+            own.load(reference, kind)
+        except UsageError as error:
+            yield Problem(table, key, error.message)
+
+
 def _wrong_runs(plan: CampaignPlan, target: Target, number: int) -> list[Problem]:
     """The problems in the plans of a target's runs, as far as its fault sets and hosts are valid."""
-    problems, host_plans = [], []
+    problems, host_plans = list(_wrong_own_code(plan, target, number)), []
     for ensemble in plan.hosts.ensembles:
         with suppress(UsageError):  # `_wrong_workers` names it
             largest = capacity(plan, ensemble)

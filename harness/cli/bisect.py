@@ -179,6 +179,7 @@ def _new_bisection(
     from onethrone.harness.experiments.bisect.bisection import Bisection, Release
     from onethrone.harness.experiments.bisect.runner import release_plan
     from onethrone.harness.experiments.bisect.versions import PLACEHOLDER, Installer
+    from onethrone.harness.plan import own
     from onethrone.harness.runs.run_schedule import load_schedule
     from onethrone.harness.simulator.source_run import broken_promises
 
@@ -194,9 +195,11 @@ def _new_bisection(
     broken = broken_promises(file.with_name("results.json")) or ()
     if not promise and not broken:
         raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --promise.")
-    (promise, *_) = current_names([promise or broken[0]])
+    (promise, *_) = current_names([(promise or broken[0]).replace("_", "-")])
     profile = under_test.profile()
-    if promise not in (promises := LEASE_PROMISES if profile.lease else SAFETY + LIVENESS):
+    plan = own.for_search(plan, promise)
+    promises = (*(LEASE_PROMISES if profile.lease else SAFETY + LIVENESS), *map(own.name_of, plan.promises or ()))
+    if promise not in promises:
         raise UsageError(f"there is no {promise!r}{did_you_mean(promise, promises)}", where="--promise")
     load_schedule(plan)
     if not install:

@@ -1,10 +1,11 @@
-"""`onethrone list`: the names that --system, --store, --kinds and --bug take."""
+"""`onethrone list`: the names that --system, --store, --kinds, --bug, --promise and --workload take."""
 
 from __future__ import annotations
 
 import inspect
 import json
 from collections.abc import Iterator
+from typing import Literal
 
 import click
 
@@ -47,11 +48,40 @@ def _bugs() -> Iterator[Row]:
         yield {"name": bug.name, "description": bug.description, "breaks": bug.promise}
 
 
+def _own(kind: Literal["promise", "workload"]) -> Iterator[Row]:
+    from onethrone.checker.own import description_of
+    from onethrone.harness.plan import own
+
+    for name in sorted(own.installed(kind)):
+        try:
+            description = description_of(own.load(name, kind))
+        except UsageError as error:
+            description = f"Cannot be loaded: {error.message}"
+        yield {"name": name, "description": description}
+
+
+def _promises() -> Iterator[Row]:
+    from onethrone.checker.catalog import ALL_PROMISES
+    from onethrone.checker.vocabulary import ZAB
+    from onethrone.harness.report.violations import statement_of
+
+    yield from ({"name": name, "description": statement_of(name, ZAB), "built_in": True} for name in ALL_PROMISES)
+    yield from _own("promise")
+
+
+def _workloads() -> Iterator[Row]:
+    yield {"name": "default", "description": "The system's usual clients, which write and read unique values."}
+    yield {"name": "none", "description": "No clients."}
+    yield from _own("workload")
+
+
 _LISTS = {
     "systems": (_systems, "Choose one with --system NAME, or describe yours in a file: --system ./mine.toml"),
     "stores": (_stores, "Choose one with --store NAME --candidate COMMAND. Any other system can be a store, too."),
     "faults": (_faults, "Choose some with --kinds A,B. `onethrone hosts check` shows which your hosts support."),
     "bugs": (_bugs, "Plant one in Onethrone's own server with --bug NAME, to test the harness itself."),
+    "promises": (_promises, "Add one that is installed with --promise NAME, or yours with --promise FILE.py:NAME."),
+    "workloads": (_workloads, "Choose one with --workload NAME, or yours with --workload FILE.py:CLASS."),
 }
 
 
@@ -59,7 +89,7 @@ _LISTS = {
 @click.argument("subject", type=click.Choice(list(_LISTS)))
 @JSON
 def list_command(subject: str, as_json: bool) -> None:
-    """List the systems that you can test, the stores for a lease, the kinds of fault, or the bugs to plant."""
+    """List the systems, the stores for a lease, the kinds of fault, the bugs to plant, promises or workloads."""
     rows, hint = _LISTS[subject]
     if as_json:
         click.echo(json.dumps({subject: list(rows())}))
@@ -72,4 +102,5 @@ def list_command(subject: str, as_json: bool) -> None:
 def _describe(row: Row) -> str:
     notes = [f"{fact} {row[fact]}" for fact in ("needs", "breaks") if row.get(fact)]
     notes += ["default"] if row.get("default") else []
+    notes += ["built in"] if row.get("built_in") else []
     return f"{row['description']} [{'; '.join(notes)}]" if notes else str(row["description"])

@@ -122,7 +122,7 @@ def shrink_command(**values: Any) -> int:
     from onethrone.harness.results import folder as folders
     from onethrone.harness.shrink import NotReproduced
 
-    options = _Options(**values)
+    options = _Options(**values | {"promise": values["promise"].replace("_", "-")})
     plan = _check_run(options)
     run_folder = None if options.out else folders.create(options.results, NAME)
     folder = run_folder.path if run_folder else options.out
@@ -144,7 +144,7 @@ def _check_run(options: _Options) -> Plan | None:
     run = options.run
     if options.failures > options.tries:
         raise UsageError(f"--failures {options.failures} needs --tries {options.failures} or more")
-    plan = _with_limits(_plan_on_hosts(run, options.trusted), run, options.max_down, options.never)
+    plan = _with_limits(_plan_on_hosts(run, options.trusted, options.promise), run, options.max_down, options.never)
     if plan is None:
         source = load_source_run(run)
         for difference in source.differences(source.bug if options.planted_bug is None else options.planted_bug):
@@ -229,21 +229,24 @@ def _explain(shrunk: ShrinkResult, jobs: int) -> Explanation | None:
     return None
 
 
-def _plan_on_hosts(run: Path, trusted: bool) -> Plan | None:
+def _plan_on_hosts(run: Path, trusted: bool, promise: str) -> Plan | None:
     """The plan of a run that the simulator cannot repeat; None if it can, or if there is no plan."""
-    from onethrone.harness.plan import checks
+    from onethrone.harness.plan import checks, own
     from onethrone.harness.plan.file import load, read
     from onethrone.harness.plan.trust import Trust
+    from onethrone.harness.simulator.source_run import broken_promises
     from onethrone.harness.systems import registry
 
     file = (run if run.is_dir() else run.parent) / "plan.toml"
     if not file.is_file():
         return None
     plan = read(file)
-    if {plan.system, *plan.hosts.systems.values()} == {registry.DEFAULT}:  # the simulator needs nothing that it brings
-        return None
+    promise = promise or next(iter(broken_promises(file.with_name("results.json")) or ()), "")
+    is_own = promise in map(own.name_of, plan.promises or ())  # the simulator runs no code of the user's
+    if not is_own and {plan.system, *plan.hosts.systems.values()} == {registry.DEFAULT}:
+        return None  # the simulator needs nothing that the plan brings
     plan = checks.check(load(file, Trust(trusted), of_run=True), file)
-    return None if registry.is_simulated(plans.system_name(plan)) else plan
+    return own.for_search(plan, promise) if is_own or not registry.is_simulated(plans.system_name(plan)) else None
 
 
 def _with_limits(plan: Plan | None, run: Path, max_down: int | None, never: tuple[str, ...]) -> Plan | None:

@@ -42,6 +42,7 @@ from typing import Any, Literal, NamedTuple, TypeVar
 import msgspec
 
 from onethrone.checker.history import Op, OpType, ordered
+from onethrone.checker.history.own import note_text
 from onethrone.checker.schema import (
     Act,
     End,
@@ -64,6 +65,7 @@ from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.common.tenures import Tenure, Tenures
 
 VERSIONS_MAX = 4
+NOTES_MAX = 1000
 _CANDIDATE_OPS: dict[str, type[msgspec.Struct]] = {
     "act": Act,
     "lead": Lead,
@@ -288,6 +290,14 @@ class PhaseStart(NamedTuple):
         return PHASE_NAMES.get(self.phase, self.phase)
 
 
+class Note(NamedTuple):
+    """What a test wrote into the history."""
+
+    time: int
+    text: str
+    op: int
+
+
 Event = Transition | LeadershipStart | LeadershipEnd | Acted | FaultStep | PhaseStart
 """What an op changed."""
 
@@ -315,6 +325,8 @@ class Timeline:
         """Those of the candidates for a lease; the leaderships are then the store's."""
         self.faults: dict[str, InjectedFault] = {}
         self.phases: list[PhaseStart] = []
+        self.notes: list[Note] = []
+        """The first `NOTES_MAX`."""
         self.now = 0
         """The latest time of any op."""
         self.end: End | None = None
@@ -452,6 +464,8 @@ class Timeline:
         elif op.f == "label":
             label = _typed(fields, GroupLabel)
             self.labels[label.group] = label.label
+        elif (text := note_text(op)) is not None and len(self.notes) < NOTES_MAX:
+            self.notes.append(Note(op.time, text, op.index))
         elif op.f == "end":
             self.end = _typed(fields, End)
         elif op.f == "phase":

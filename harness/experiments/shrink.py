@@ -307,7 +307,7 @@ def shrink_on_hosts(
 
 def broken_alike(verdict: Verdict, codes: Collection[str]) -> tuple[str, ...]:
     """The promises that a run broke.  One that has some of these codes counts only if it broke with one of them."""
-    constrained = {CODES[code].promise for code in codes}
+    constrained = {CODES[code].promise for code in codes if code in CODES}
     alike = {violation.promise for violation in verdict.violations if violation.code in codes}
     return tuple(promise for promise in verdict.broken if promise in alike or promise not in constrained)
 
@@ -325,7 +325,8 @@ def _parsed(text: str, folder: Path) -> Schedule:
 
 def _program(plan: Plan) -> str:
     tested = (plan.system, plan.system_settings, plan.hosts.systems, plan.ensemble, plan.bounds)
-    return hashlib.sha256(msgspec.json.encode(tested)).hexdigest()[:16]
+    own = () if plan.workload.is_default else (plan.workload.client,)
+    return hashlib.sha256(msgspec.json.encode(tested + own)).hexdigest()[:16]
 
 
 def _with_schedule(plan: Plan, schedule: str) -> Plan:

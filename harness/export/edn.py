@@ -12,6 +12,7 @@ The rules:
     that did not find its key returns `:absent`: Knossos takes nil for "unknown", and would accept a stale read.
 4.  The nemesis is as Jepsen's is: all its ops are `:info`, and `:f` says whether a fault begins or ends
     (`:start-partition`, `:stop-partition`).  What the type was in our history is `:reported`.
+5.  The user's own operations have a namespace: `:own/read` is not our `:read`.
 
 Names and values are otherwise as `docs/history.md` has them.
 """
@@ -23,6 +24,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from onethrone.checker.history import Op
+from onethrone.checker.history.own import PREFIX, is_own
 
 _KEYWORD = re.compile(r"[A-Za-z*!_?$%&=<>][A-Za-z0-9*!_?$%&=<>.+-]*")
 """Words that every reader of EDN accepts as a keyword.  The format allows a few more, with rules of their own."""
@@ -48,8 +50,9 @@ def _line(op: Op) -> str:
         f, shown = "write", f"[{shown} {shown}]"
     elif isinstance(op.process, int) and f == "read":
         shown = _read_value(op)
+    name = _own_keyword(f) if is_own(op) else keyword(f)
     parts = [
-        f"{{:index {op.index}, :time {op.time}, :process {_process(op.process)}, :type :{kind}, :f {keyword(f)}, "
+        f"{{:index {op.index}, :time {op.time}, :process {_process(op.process)}, :type :{kind}, :f {name}, "
         f":value {shown}{reported}"
     ]
     if op.host_time is not None:
@@ -63,6 +66,11 @@ def _line(op: Op) -> str:
     if op.more:
         parts.extend(f"{keyword(name)} {value(item)}" for name, item in op.more.items() if name != "reported")
     return ", ".join(parts) + "}\n"
+
+
+def _own_keyword(f: str) -> str:
+    name = keyword(f.removeprefix(PREFIX))
+    return f":own/{name[1:]}" if name.startswith(":") else string(f)
 
 
 def _read_value(op: Op) -> str:

@@ -33,6 +33,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from onethrone.checker.history import Op, ordered
+from onethrone.checker.history.own import note_text
 from onethrone.checker.results import Violation
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.tenures import ActingSpan, Tenure
@@ -162,6 +163,8 @@ class _Trace:
                     yield from self._phases.show(op.time, [change.name], op.value)
         if isinstance(op.process, int):
             yield from self._client(op, op.process)
+        elif (text := note_text(op)) is not None:
+            yield _event("i", RUN, _PHASES, op.time, text, {"op": op.index}) | {"s": "t"}
         elif op.f == "run":
             for host in self._timeline.transitions:
                 yield from self._server(host)

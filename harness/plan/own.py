@@ -106,6 +106,25 @@ def name_problems(references: Iterable[str]) -> list[str]:
     ]
 
 
+def for_search(plan: Plan, promise: str) -> Plan:
+    """The plan for many runs that ask whether one promise breaks.  It lacks the other promises that cannot be loaded.
+
+    Raises:
+        UsageError: That promise is one of yours, or the workload is, and it cannot be loaded.
+    """
+    if plan.workload.own_client:
+        load(plan.workload.own_client, "workload")
+    usable = []
+    for reference in plan.promises or ():
+        try:
+            load(reference, "promise")
+            usable.append(reference)
+        except UsageError:
+            if name_of(reference) == promise:
+                raise
+    return plan.replace(promises=tuple(usable) or None)
+
+
 def load_promises(references: Iterable[str]) -> dict[str, own.PromiseFunction | Result]:
     """The promises by name, for `checker.verdict.check`.  One that cannot be loaded is unknown."""
     promises: dict[str, own.PromiseFunction | Result] = {}

@@ -55,11 +55,8 @@ def system_tables(document: Document) -> list[Document]:
 
 def with_absolute_paths(document: Document, folder: Path) -> Document:
     """Make the paths of TOML systems, promises and workloads absolute; they are relative to `folder`."""
-    if isinstance(promises := document.get("promises"), list):
-        document["promises"] = [absolute_reference(text, folder) if type(text) is str else text for text in promises]
-    if isinstance(workload := document.get("workload"), dict) and isinstance(workload.get("client"), str):
-        workload["client"] = absolute_reference(workload["client"], folder)
     for table in system_tables(document):
+        _make_references_absolute(table, folder)
         system = table.get(SYSTEM)
         if isinstance(system, str):
             table[SYSTEM] = _absolute(system, folder)
@@ -69,6 +66,13 @@ def with_absolute_paths(document: Document, folder: Path) -> Document:
             if isinstance(owner, dict) and isinstance(by_host := owner.get("systems"), dict):
                 by_host |= {host: _absolute(text, folder) for host, text in by_host.items() if isinstance(text, str)}
     return document
+
+
+def _make_references_absolute(table: Document, folder: Path) -> None:
+    if isinstance(promises := table.get("promises"), list):
+        table["promises"] = [absolute_reference(text, folder) if type(text) is str else text for text in promises]
+    if isinstance(workload := table.get("workload"), dict) and isinstance(workload.get("client"), str):
+        workload["client"] = absolute_reference(workload["client"], folder)
 
 
 def absolute_reference(reference: str, folder: Path) -> str:

@@ -44,6 +44,9 @@ EXPLANATIONS = {
     "no-final-read": ("The final read is missing.", _WORKLOAD),
     "values-lost": ("Reads missed writes that were lost.", "Look at the result of durability."),
     "disk-lied": ("A fault lost synced data, so the system is not to blame.", "Run it without that fault."),
+    "promise-failed": ("A promise of yours raised an exception.", "Correct it, and use `onethrone check`."),
+    "promise-not-loaded": ("A promise of yours was not checked.", "Give it to `onethrone check` with --promise."),
+    "workload-failed": ("No operation of your workload succeeded.", _WORKLOAD),
     "too-many": ("There were too many long waits to judge.", "Run it for a shorter time."),
 }
 """For each code: the reason in a few words, and the advice."""

@@ -14,10 +14,13 @@ from onethrone.checker.schema import Role
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.faults import fault_data
-from onethrone.harness.report.formatting import US, compact, visible
+from onethrone.harness.report.formatting import US, compact, truncate, visible
 from onethrone.harness.report.lanes import Lanes
 from onethrone.harness.report.story import Story
 from onethrone.harness.report.violations import ViolationRow, violation_data
+
+NOTE_MAX = 300
+"""Maximum length of a note on the page."""
 
 Row = dict[str, Any]
 
@@ -37,6 +40,7 @@ def run_data(
     lane_of = {host: lane for lane, host in enumerate(timeline.transitions)}
     groups = [None if row.violation.group is None else on_timeline.get(row.violation.group, -1) for row in violations]
     blamed = {line.fault for line in opening.lines}
+    notes = [{"t": note.time // US, "text": truncate(visible(note.text), NOTE_MAX)} for note in timeline.notes]
     return {
         "end": timeline.now // US,
         "observed": [time // US for time in observed(timeline)],
@@ -57,6 +61,7 @@ def run_data(
             }
             for phase in timeline.phases
         ],
+        **({"notes": notes} if notes else {}),
         "faults": [
             fault_data(fault, timeline, lane_of) | {"blamed": fault.id in blamed}
             for fault in timeline.faults.values()

@@ -6,17 +6,45 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.checker.history import Op
+from onethrone.checker.history.own import PREFIX, is_own, note_text
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.common.timeline import PHASE_NAMES
-from onethrone.harness.report.formatting import as_dict
+from onethrone.harness.report.formatting import as_dict, compact, truncate
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.formatting import describe_trigger, join_names
 
+QUOTE_MAX = 90
+"""Maximum length of a quoted value, error or note."""
+
+_REQUEST_OUTCOMES = {"invoke": "is sent", "fail": "fails", "info": "has an unknown outcome"}
 _STEP_OUTCOMES = {"invoke": "requested", "ok": "done", "fail": "refused", "info": "in doubt"}
 
 
 def describe_op(op: Op, words: Vocabulary = ZAB) -> str:
-    """One op of a server, the nemesis or the controller, as text."""
+    """One op, as text."""
+    if isinstance(op.process, int):
+        return _describe_request(op)
+    if (text := note_text(op)) is not None:
+        return describe_note(text)
+    return _describe_event(op, words)
+
+
+def describe_note(text: str) -> str:
+    """A note of a test."""
+    return f'the test notes: "{truncate(text, QUOTE_MAX)}"'
+
+
+def _describe_request(op: Op) -> str:
+    value = "" if op.value is None else f" {truncate(compact(op.value), QUOTE_MAX)}"
+    where = f" on {op.server}" if op.server else ""
+    error = f" ({truncate(op.error, QUOTE_MAX)})" if op.error else ""
+    name = f"your {op.f.removeprefix(PREFIX)}" if is_own(op) else f"the {op.f}"
+    if op.type == "ok":
+        return f"{name}{where} succeeds{value and f':{value}'}"
+    return f"{name}{value}{where} {_REQUEST_OUTCOMES[op.type]}{error}"
+
+
+def _describe_event(op: Op, words: Vocabulary) -> str:
     value = as_dict(op.value)
     if op.process == "nemesis":
         if op.type == "ok" and value.get("step") != "arm":

@@ -12,6 +12,7 @@
 1.  Its lines are in true order: a fault stands where it took effect, not where it was verified.
 2.  It names at most two faults.  If it names none, it says so.
 3.  What the history only suggests is marked as inferred.
+4.  If there is room, it has the test's last note before the violation.
 """
 
 from __future__ import annotations
@@ -20,14 +21,15 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from onethrone.checker.history import Op
+from onethrone.checker.history.own import PREFIX
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.report.causes import elections, leases, reads, waits, writes
+from onethrone.harness.report.causes import elections, leases, own, reads, waits, writes
 from onethrone.harness.report.causes.lines import Cause, StoryLine
 from onethrone.harness.report.causes.record import Group, Record
 from onethrone.harness.report.formatting import timestamp, visible
-from onethrone.harness.report.narrative import describe_op
+from onethrone.harness.report.narrative import describe_note, describe_op
 
 LINES_MAX = 5
 FAULTS_MAX = 2
@@ -104,9 +106,13 @@ def tell(record: Record, violation: Violation) -> Story:
     """The story of one of the record's violations."""
     proof, reasoning = record.proof(violation), REASONING.get(violation.code)
     cause = reasoning(record.group_of(violation), violation, proof) if reasoning and proof else None
+    is_own = violation.code.startswith(PREFIX)
+    cause = own.around(record.group_of(violation), violation, proof) if is_own else cause
     cause = cause or _only_the_proof(violation, proof, record.timeline.words)
-    story = story_from(cause._replace(servers=cause.servers or violation.servers), record)
-    return story if story.faults or not proof else story._replace(why=f"{story.why} No fault is implicated.")
+    notes = [note for note in record.timeline.notes if note.time <= violation.time]
+    lines = [*cause.lines, *(StoryLine(note.time, describe_note(note.text), note.op) for note in notes[-1:])]
+    story = story_from(cause._replace(lines=lines, servers=cause.servers or violation.servers), record)
+    return story if story.faults or is_own or not proof else story._replace(why=f"{story.why} No fault is implicated.")
 
 
 def story_from(cause: Cause, record: Record) -> Story:

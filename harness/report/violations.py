@@ -129,7 +129,7 @@ def promise_row(result: Result, explanations: Mapping[str, str], words: Vocabula
     undecided = "unknown" if result.tested or result.name == "convergence" else "not tested"
     return {
         "name": in_own_words(result.name, words),
-        "statement": statement_of(result.name, words),
+        "statement": visible(result.description) or statement_of(result.name, words),
         "status": {True: "held", False: "broken", "unknown": undecided}[result.valid],
         "violations": result.violation_count,
         "judged": result.judged,
@@ -161,10 +161,12 @@ def violation_data(row: ViolationRow, words: Vocabulary) -> dict[str, Any]:
 def by_damage(rows: Sequence[ViolationRow], verdict: Verdict) -> list[DamageCard]:
     """A card for each sentence of the damage.  `rows` are all violations, worst first."""
     unlisted = {result.name: result.more_violations for result in verdict.results}
+    descriptions = {result.name: visible(result.description) for result in verdict.results}
     cards, end = [], len(rows)
     for damage in reversed(verdict.damage):
         of_type, end = list(rows[damage.violation - 1 : end]), damage.violation - 1
         promise = of_type[0].violation.promise
-        name, statement = in_own_words(promise, verdict.words), statement_of(promise, verdict.words)
+        name = in_own_words(promise, verdict.words)
+        statement = descriptions.get(promise) or statement_of(promise, verdict.words)
         cards.append(DamageCard(visible(damage.text), name, statement, of_type, unlisted.pop(promise, 0)))
     return cards[::-1]

@@ -30,6 +30,7 @@ const SERIES = [
   { name: 'read ok', color: 'looking', shape: dot },
   { name: 'unknown', color: 'fault', shape: box },
   { name: 'failed', color: 'bad', shape: cross },
+  { name: 'yours ok', color: 'link', shape: dot }, // only in a run with operations of the user's
 ];
 const MARK = 2.5;
 const RATE = new Intl.NumberFormat('en', { maximumSignificantDigits: 2 });
@@ -85,7 +86,7 @@ const drawRule = (y, color = colors.line) => {
 const drawKey = () => {
   ctx.font = `11px ${size.font}`;
   let x = size.gutter + 10;
-  SERIES.forEach((series, i) => {
+  SERIES.slice(0, plots.series.length).forEach((series, i) => {
     if (!plots.series[i].bins.length) return;
     beginMarks(series);
     series.shape(x, top + 4, 4, 4);

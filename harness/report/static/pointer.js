@@ -5,6 +5,7 @@ import { hideTip, pin, showTip } from './cards.js';
 import { lastAtMost } from './columns.js';
 import { faultAt } from './faults.js';
 import { drawInstant, setInstant } from './instant.js';
+import { noteAt } from './notes.js';
 import { run } from './run.js';
 import { storyLineAt } from './story.js';
 import { isOnLeaders, isOnUpperLeader, spanRowAt } from './timeline.js';
@@ -37,7 +38,7 @@ const findAt = (x, y) => {
     if (span?.isLimit) return { limit: span };
     return span ? { violation: span } : null;
   }
-  const line = storyLineAt(x, y);
+  const line = storyLineAt(x, y) || noteAt(x, y);
   if (line) return { line };
   const fault = faultAt(x, y);
   if (fault) return { fault };

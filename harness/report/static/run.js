@@ -26,6 +26,7 @@ export const run = {
   hosts: [],
   faults: [],
   phases: [],
+  notes: [], // a test's: the time `t`, and `text`
   outages: [],
   words: null, // the system's own (checker/vocabulary.py)
   observed: [0, 0], // from the first start of a server to the end of the last quorum

@@ -12,6 +12,7 @@ import { drawLane, layoutLane } from './lanes.js';
 import { drawLeaderships } from './leaderships.js';
 import { drawOverlaps, isStore } from './lease.js';
 import { showLegend } from './legend.js';
+import { drawNotes, layoutNotes, notesTop } from './notes.js';
 import { drawOverview, layoutOverview } from './overview.js';
 import { layoutPicture } from './picture.js';
 import { run } from './run.js';
@@ -36,7 +37,7 @@ export const layoutTimeline = () => {
   if (size.width < 1) return;
   size.gutter = size.width < 640 ? 58 : 92;
   shortened.clear();
-  leadersTop = layoutFaults(layoutStory(SPANS_TOP + run.spanRows * SPAN + 3));
+  leadersTop = layoutFaults(layoutNotes(layoutStory(SPANS_TOP + run.spanRows * SPAN + 3)));
   let y = leadersTop + BAR + 2 * GAP + 2;
   const firstStore = run.lanes.find(isStore);
   for (const lane of run.lanes) y = layoutLane(lane, lane === firstStore ? y + GAP : y) + GAP;
@@ -68,6 +69,7 @@ const drawGutter = () => {
   ctx.fillStyle = colors.line;
   ctx.fillRect(size.gutter - 1, AXIS, 1, size.height);
   if (storyTop() !== null) drawName('story', storyTop() + 9, colors.dim, 11);
+  if (notesTop() !== null) drawName('notes', notesTop() + 8, colors.dim, 11);
   if (faultsTop() !== null) drawName('faults', faultsTop() + 8, colors.dim, 11);
   drawName(run.lease ? 'who acts' : run.words.leader, leadersTop + BAR / 2, colors.dim, 11);
   for (const lane of run.lanes) {
@@ -125,6 +127,7 @@ export const drawTimeline = () => {
   ctx.fillRect(0, 0, size.width, size.height);
   drawAxis();
   for (const lane of run.lanes) drawLane(lane);
+  drawNotes();
   drawFaults();
   drawLeaderships(leadersTop);
   drawOverlaps(leadersTop);
