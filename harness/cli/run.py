@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from contextlib import ExitStack
+import sys
+from contextlib import ExitStack, nullcontext, redirect_stdout
 from pathlib import Path
 from typing import Any, cast
 
@@ -152,7 +153,8 @@ def run(dry_run: bool, as_json: bool, quiet: bool, **values: Any) -> int:
     progress = Progress(quiet=quiet)
     for line in notices:
         progress.log(line)
-    outcome = execute(plan, values["results"], progress, keep=values["keep"])
+    with redirect_stdout(sys.stderr) if as_json else nullcontext():  # the user's promises and clients may print
+        outcome = execute(plan, values["results"], progress, keep=values["keep"])
     click.echo(json.dumps(outcome.to_json()) if as_json else outcome.summary)
     if outcome.valid is False and not (as_json or quiet or outcome.failure or outcome.repair):
         with warn_on_error(f"{outcome.folder.path}: the story cannot be told"):

@@ -139,7 +139,7 @@ const barsInView = () => {
   for (let k = lastAtMost(bins, Math.floor(view.from / bin / per) * per - 1) + 1; k < bins.length; k++) {
     const number = Math.floor(bins[k] / per);
     if (number > last) break;
-    if (bars.at(-1)?.[0] !== number) bars.push([number, [0, 0, 0, 0]]);
+    if (bars.at(-1)?.[0] !== number) bars.push([number, SERIES.map(() => 0)]);
     bars.at(-1)[1][kinds[k]] += counts[k];
   }
   return [bars, per * bin];
@@ -148,14 +148,15 @@ const roundUp = (rate) => {
   const power = 10 ** Math.floor(Math.log10(rate));
   return power * [1, 1.5, 2, 3, 5, 10].find((step) => step * power >= rate);
 };
+const total = (counts) => counts.reduce((a, b) => a + b);
 const drawThroughput = () => {
   const [bars, step] = barsInView();
-  const peak = bars.reduce((most, [, counts]) => Math.max(most, counts[0] + counts[1] + counts[2] + counts[3]), 1);
+  const peak = bars.reduce((most, [, counts]) => Math.max(most, total(counts)), 1);
   rateMax = roundUp((peak * 1e6) / step);
   const scale = (THROUGHPUT * 1e6) / step / rateMax;
   const width = xOf(step) - xOf(0) - 1;
   const tops = bars.map(() => throughputTop() + THROUGHPUT);
-  for (const i of [0, 2, 3, 1]) {
+  for (const i of [0, 4, 2, 3, 1]) {
     ctx.fillStyle = colors[SERIES[i].color];
     ctx.globalAlpha = i === 1 ? 0.45 : 1;
     bars.forEach(([number, counts], k) => {
@@ -202,7 +203,7 @@ export const drawClients = () => {
   drawRule(throughputTop());
   for (const y of [latencyTop() + LATENCY, throughputTop() + THROUGHPUT]) drawRule(y, colors.looking);
   drawKey();
-  for (const i of [1, 0, 2, 3]) drawLatencies(i);
+  for (const i of [1, 0, 4, 2, 3]) if (plots.series[i]) drawLatencies(i);
   drawThroughput();
   drawWithoutWrite();
 };
