@@ -69,6 +69,7 @@ nav:
       - systems.md
       - history.md
       - api.md
+      - plug-in-api.md
       - glossary.md
       - SECURITY.md
       - CHANGELOG.md

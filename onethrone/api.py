@@ -166,7 +166,7 @@ def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
 
     Raises:
         UsageError: An option is wrong, or the hosts cannot do what is asked.
-        HarnessError: The harness could not finish the run, or could not heal a host, and no promise was violated.
+        HarnessError: A host could not be healed, or the run could not be finished and shows no violation.
         KeyboardInterrupt: After Ctrl-C, once the hosts are healed and the history so far is judged.
     """
     from onethrone.harness.runs.run import execute
@@ -182,8 +182,9 @@ def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
     where = f"The run so far is in {outcome.folder.path}."
     if outcome.interrupted:
         raise KeyboardInterrupt(" ".join(filter(None, [where, outcome.repair])))
-    if outcome.exit_code == exit_codes.HARNESS_FAILED:
-        raise HarnessError("\n".join(filter(None, [outcome.failure, outcome.repair])), remedy=where)
+    if outcome.repair or outcome.exit_code == exit_codes.HARNESS_FAILED:
+        problems = filter(None, [outcome.failure, outcome.repair, outcome.verdict.summary])
+        raise HarnessError("\n".join(problems), remedy=where)
     return Run(outcome.folder.path, outcome.verdict)
 
 
@@ -234,8 +235,12 @@ def simulate(
     """
     check_keywords(locals(), _SimulationOptions)
     from onethrone.harness.simulator.branching import RunRecipe
-    from onethrone.harness.simulator.source_run import SourceRun, load_source_run
+    from onethrone.harness.simulator.parameters import draw_parameters
+    from onethrone.harness.simulator.run import schedule_for_seed
+    from onethrone.harness.simulator.source_run import DURATION_MAX_S, SourceRun, load_source_run
 
+    if (time_limit_s or 0) > DURATION_MAX_S:
+        raise UsageError(f"at most {DURATION_MAX_S:.0f} simulated seconds", where="time_limit_s")
     with as_library(), contextlib.ExitStack() as resources:
         if isinstance(schedule, str | PathLike):
             source = load_source_run(run_path(Path(schedule)), repeat)
@@ -252,6 +257,8 @@ def simulate(
         for difference in source.differences(world.bug):
             embedding.notify(f"{schedule}: {difference}")
         recipe = RunRecipe(seed, world.servers, world.schedule, world.bug, world.settings, world.parameters_for(seed))
+        if recipe.schedule is None:  # a time limit that is too short must leave no folder
+            schedule_for_seed(seed, recipe.servers, recipe.settings, draw_parameters(seed))
         simulated, folder = recipe.run_and_save(Path(results), name)
     return Run(folder, simulated.verdict)
 

@@ -79,7 +79,7 @@ def _problem(key: str, value: Any, hints: Mapping[str, Any]) -> str:
         return ""
     if not _fits(value, hints[key]):
         return f"{key}: needs {_describe(hints[key])}, not {value!r:.100}"
-    if isinstance(value, str) and not value.strip():  # an unset variable
+    if (isinstance(value, str) and not value.strip()) or (key in ("hosts", "kinds") and not value):
         return f"{key}: it is empty; leave it out, or give None"
     if key in _RANGES and not _RANGES[key][0] <= value <= _RANGES[key][1]:
         return f"{key}: from {_RANGES[key][0]:.10g} to {_RANGES[key][1]:.10g}, not {value!r:.100}"

@@ -13,8 +13,10 @@ from typing import Any, NamedTuple, NoReturn
 import click
 import pytest
 
+from onethrone import api
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
+from onethrone.errors import UsageError
 from onethrone.harness.cli.commands import onethrone as program
 from onethrone.harness.cli.options import RunPath
 from onethrone.harness.export.formats import EXPORT_FORMATS
@@ -240,7 +242,7 @@ def command(column: str, run: Run) -> CommandResult:
     return onethrone(*arguments)
 
 
-@pytest.mark.parametrize(("kind", "column"), cells("works", but=("serve",)))
+@pytest.mark.parametrize(("kind", "column"), cells("works", but=("serve", "api")))
 def test_it_works(kind: str, column: str, make: Callable[[str], Run]) -> None:
     COLUMNS[column].works(command(column, make(kind)), make(kind))
 
@@ -256,7 +258,22 @@ def test_it_is_served(kind: str, make: Callable[[str], Run]) -> None:
         assert get(server, f"/r/{path}/report.html").headers["content-type"].startswith("text/html")
 
 
-@pytest.mark.parametrize(("kind", "column"), cells(*ERRORS))
+@pytest.mark.parametrize("kind", KINDS)
+def test_it_is_read_through_the_api(kind: str, make: Callable[[str], Run]) -> None:
+    run = make(kind)
+    if CELLS[kind, "api"] != "works":
+        with pytest.raises(UsageError, match=ERRORS[CELLS[kind, "api"]]):
+            api.load(run.path)
+        return
+    loaded = api.load(run.path)
+    assert loaded.valid == api.check(run.path).valid == (True, False, "unknown")[run.code]
+    assert (loaded.folder, bool(loaded.violations)) == (run.folder.resolve(), run.code == 1)
+    hosts = {None, *next(loaded.ops()).value["ensemble"]}
+    assert {host for election in loaded.elections for host in (election.old_leader, election.new_leader)} <= hosts
+    assert {election.group for election in loaded.elections} <= set(loaded.verdict.groups or [None])
+
+
+@pytest.mark.parametrize(("kind", "column"), cells(*ERRORS, but=("api",)))
 def test_it_is_refused(kind: str, column: str, make: Callable[[str], Run]) -> None:
     result = command(column, make(kind)).expect(254)
     assert ERRORS[CELLS[kind, column]] in result.stderr
@@ -289,7 +306,7 @@ def test_it_works_on_hosts(kind: str, column: str, make: Callable[[str], Run]) -
 
 
 def test_every_kind_has_a_cell_in_every_column() -> None:
-    assert set(CELLS) == {(kind, column) for kind in KINDS for column in (*COLUMNS, "serve")}
+    assert set(CELLS) == {(kind, column) for kind in KINDS for column in (*COLUMNS, "serve", "api")}
     assert set(CELLS.values()) == {"works", "hosts", *ERRORS}
 
 

@@ -1,0 +1,1 @@
+"""The Python API, used as its users do."""

@@ -1,0 +1,129 @@
+"""The keywords of `onethrone.run` make the same plans as the command's flags, and errors name the keywords."""
+
+from __future__ import annotations
+
+import doctest
+import shutil
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any, cast, get_type_hints
+
+import pytest
+
+import onethrone
+from onethrone.errors import UsageError
+from onethrone.harness.cli import run as command
+from onethrone.harness.plan import keywords
+from onethrone.harness.plan.file import save
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.runs.options import Options, plan_of
+from tests.support.paths import SCHEDULES
+
+KILL = {"kind": "kill", "targets": "leader"}
+
+
+@pytest.fixture(autouse=True)
+def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def plan(**options: Any) -> Plan:
+    keywords.check_keywords(options, Options)
+    with ExitStack() as resources:
+        return plan_of(cast(Options, options), resources)[0]
+
+
+def test_every_flag_of_a_run_has_a_documented_keyword() -> None:
+    flags = {flag for param in command.run.params for flag in param.opts if flag.startswith("--")}
+    flags -= {"--dry-run", "--json", "--quiet", "--junit", "--summary"}
+    names = {keywords.in_keywords(flag).partition("=")[0] for flag in flags}
+    assert names | {"promises", "workload"} == set(get_type_hints(Options))
+    assert [name for name in names if f" {name}: " not in (Options.__doc__ or "")] == []
+
+
+@pytest.mark.parametrize(
+    ("options", "hosts"),
+    [
+        ({}, "lab:3"),
+        ({"hosts": "lab:7", "schedule": {"faults": [], "servers": 5}}, "lab:7"),
+        ({"schedule": {"faults": [], "servers": 5}}, "lab:5"),
+        ({"schedule": [KILL]}, "lab:3"),
+        ({"store": "etcd", "candidate": "sleep 9", "stores": 3}, "lab:6"),
+    ],
+)
+def test_without_hosts_a_lab_of_the_right_size_is_made(options: dict[str, Any], hosts: str) -> None:
+    assert plan(**options).hosts.make == hosts
+
+
+def test_a_bare_schedule_gets_a_lab_of_its_size() -> None:
+    Path("five.json").write_text((SCHEDULES / "hold.json").read_text().replace('"servers": 3', '"servers": 5'))
+    assert plan(schedule=Path("five.json")).hosts.make == "lab:5"
+
+
+def test_python_values_mean_what_the_texts_of_flags_mean() -> None:
+    values = plan(seed=0, settings={"tick_ms": 300, "reads": "sync"}, kinds=["kill", "pause"], never=None)
+    assert values == plan(seed=0, settings=["tick_ms=300", "reads=sync"], kinds="kill, pause")
+    assert (values.seed, values.nemesis.kinds) == (0, ("kill", "pause"))
+    assert values.system_settings != plan(seed=0).system_settings
+
+
+def test_temporary_files_last_as_long_as_the_resources() -> None:
+    with ExitStack() as resources:
+        made, _ = plan_of({"store": "etcd", "candidate": "sleep 9", "schedule": [KILL]}, resources)
+        files = [Path(made.system), Path(made.nemesis.schedule)]
+        assert all(file.is_file() for file in files)
+    assert not any(file.parent.exists() for file in files)
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ({"sead": 1}, "there is no keyword 'sead' (did you mean seed?)"),
+        (
+            {"time_limit": 30, "set": {}},
+            "(did you mean time_limit_s?)\nthere is no keyword 'set' (did you mean settings",
+        ),
+        ({"seed": "7"}, "seed: needs a whole number, not '7'"),
+        ({"seed": True}, "seed: needs a whole number, not True"),
+        ({"seed": -1}, "seed: from 0 to 2147483647, not -1"),
+        ({"time_limit_s": float("nan")}, "time_limit_s: from 1 to"),
+        ({"time_limit_s": 2}, "`time_limit_s`"),
+        ({"never": "n1"}, "never: needs a list (each a string), not 'n1'"),
+        ({"trust": "no"}, "trust: needs True or False"),
+        ({"ssh": "putty"}, "ssh: needs 'paramiko' or 'openssh'"),
+        ({"hosts": ""}, "hosts: it is empty"),
+        ({"hosts": []}, "hosts: it is empty"),
+        ({"system": "etdc"}, "system: there is no 'etdc'"),
+        ({"store": "etcd"}, "`store` needs `candidate`"),
+        ({"repeat": "times"}, "repeat: there is no schedule to repeat"),
+        ({"schedule": [KILL], "kinds": ["pause"]}, "schedule: none of its faults is of the kind pause"),
+        ({"hosts": ["a", "b", "c"]}, "add yes_i_own_these_hosts=True"),
+        ({"results": "/dev/null/runs"}, "choose another `results`"),
+    ],
+)
+def test_a_wrong_option_is_refused_by_its_keyword(options: dict[str, Any], error: str) -> None:
+    with pytest.raises(UsageError) as raised:
+        onethrone.run(**options)
+    assert error in str(raised.value)
+    assert "--" not in str(raised.value)
+    assert list(Path().iterdir()) == []
+
+
+def test_commands_and_quotes_in_an_error_keep_their_flags() -> None:
+    assert doctest.testmod(keywords) == (0, 1)
+    text = "'./app --name x' isn't `onethrone run --seed 1`, and --seeds is no keyword"
+    assert keywords.in_keywords(text) == text
+
+
+def test_a_copied_run_needs_trust_and_new_consent(capsys: pytest.CaptureFixture[str]) -> None:
+    Path("config").write_text("ProxyCommand relay --name x\n")
+    Path("own").mkdir()
+    save(plan(hosts="a,b,c", ssh_config="config", yes_i_own_these_hosts=True), Path("own/plan.toml"))
+    shutil.copy(SCHEDULES / "hold.json", "own/schedule.json")
+    shutil.copytree("own", "copy")
+    assert plan(schedule="own").hosts.allowed == ("a", "b", "c")
+    with pytest.raises(UsageError, match=r"(?s)relay --name x.*add trust=True"):
+        onethrone.run(schedule="copy")
+    with pytest.raises(UsageError, match="add yes_i_own_these_hosts=True"):
+        onethrone.run(schedule="copy", trust=True)
+    assert capsys.readouterr() == ("", "")
