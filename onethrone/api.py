@@ -72,6 +72,8 @@ class _Unknown(str):
 class Run:
     """A run that is over, and its verdict.  You get one from `run`, `simulate`, `check`, `load` and `Cluster.result`.
 
+    You can give it wherever a run's path is needed, as in `check(run)` or `schedule=run`.
+
     Attributes:
         folder: The run's folder, as an absolute path.
     """
@@ -86,6 +88,9 @@ class Run:
         self._path = path.resolve()
         self.folder = self._path if self._path.is_dir() else self._path.parent
         self.verdict = verdict
+
+    def __fspath__(self) -> str:
+        return str(self._path)
 
     def __repr__(self) -> str:
         return f"<Run {self.folder}: {self.summary}>"
@@ -277,6 +282,7 @@ def check(path: StrPath, *, promises: Sequence[PromiseFunction | str] = (), trus
     Raises:
         UsageError: There is no history at `path`, or it is damaged, or one of `promises` cannot be loaded.
     """
+    check_keywords({"promises": promises, "trust": trust}, Options)
     with as_library():
         located = run_path(Path(path))
         return Run(located, checker.check(located, promises=own.promises_of_run(located, promises, trusted=trust)))

@@ -39,7 +39,7 @@ def test_a_run_tells_who_lost_the_lead_and_why(killed: onethrone.Run) -> None:
     assert (killed.valid, killed.violations, killed.unknown, killed.seed) == (True, [], [], 2)
     assert (first.old_leader, [first.new_leader]) == (None, kill.value["hosts"])
     assert (second.old_leader, second.epoch, second.cause, second.fault) == (first.new_leader, 2, "killed", "f1")
-    assert second.start_s == pytest.approx(kill.time / 1e9, abs=0.1)
+    assert kill.time / 1e9 < second.start_s < second.start_s + second.duration_s < kill.time / 1e9 + 2
     assert killed.untested == ["stepping-down"]
     assert killed.report == killed.folder / "report.html"
 
@@ -47,7 +47,7 @@ def test_a_run_tells_who_lost_the_lead_and_why(killed: onethrone.Run) -> None:
 def test_its_command_and_its_folder_repeat_a_run_also_in_another_thread(killed: onethrone.Run) -> None:
     again = command.onethrone(*killed.command.split()[1:], "--json").expect(0).folder
     with ThreadPoolExecutor() as pool:
-        in_thread = pool.submit(onethrone.simulate, schedule=killed.folder).result()
+        in_thread = pool.submit(onethrone.simulate, schedule=killed).result()
     assert (again / "history.jsonl").read_bytes() == history(killed) == history(in_thread)
 
 
@@ -66,6 +66,11 @@ def test_load_has_the_saved_verdict_and_check_a_new_one(killed: onethrone.Run) -
     for damaged in ("", "[]", json.dumps({"results": {"x": 1}}), json.dumps({"valid": True, "results": {}})):
         (folder / "results.json").write_text(damaged)
         assert onethrone.load(folder).valid == "unknown"
+
+
+def test_check_needs_a_list_of_promises(killed: onethrone.Run) -> None:
+    with pytest.raises(UsageError, match="promises: needs a list"):
+        onethrone.check(killed, promises="module:promise")
 
 
 def test_a_bare_history_is_a_run_too(killed: onethrone.Run) -> None:
