@@ -1,0 +1,72 @@
+"""Taking turns on hosts that exist already, so that tests in several processes never run two clusters on one host.
+
+The rules:
+
+1.  A host is its name and its OpenSSH config.  Each has a lock file in the user's state folder.
+2.  The process that runs the cluster holds the locks.  The kernel releases them, however that process ends.
+3.  Locks are taken in the order of the hosts' names, so two clusters on overlapping hosts cannot wait for each other.
+4.  Hosts that are created for one run need no lock.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import hashlib
+import os
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from onethrone.harness import HarnessError
+from onethrone.harness.common import user_dirs
+from onethrone.harness.hosts.provision.interface import HostSpec
+
+WAIT_S = 3600.0
+"""Seconds that a cluster waits for its hosts."""
+POLL_S = 0.1
+LOG_EVERY_S = 10.0
+
+
+@contextlib.contextmanager
+def reserved(spec: HostSpec, log: Callable[[str], object], wait_s: float = WAIT_S) -> Iterator[None]:
+    """Wait until no other cluster uses these hosts, and keep others off them for the block.
+
+    Raises:
+        HarnessError: A host is still in use after `wait_s`.
+    """
+    deadline = time.monotonic() + wait_s
+    with contextlib.ExitStack() as stack:
+        for host in () if spec.provisioned else sorted(spec.names):
+            path, next_log = _lock_path(spec, host), 0.0
+            while not _try_lock(path, stack):
+                if time.monotonic() >= deadline:
+                    remedy = "End that cluster first, or give this one other hosts."
+                    raise HarnessError(f"another cluster still uses {host} after {wait_s:g} s", remedy=remedy)
+                if time.monotonic() >= next_log:
+                    log(f"waiting for {host}: another cluster uses it")
+                    next_log = time.monotonic() + LOG_EVERY_S
+                time.sleep(POLL_S)
+        yield
+
+
+def _lock_path(spec: HostSpec, host: str) -> Path:
+    config = spec.ssh_config.resolve() if spec.ssh_config else ""
+    return user_dirs.state() / "reservations" / hashlib.sha256(os.fsencode(f"{config}\0{host}")).hexdigest()[:16]
+
+
+def _try_lock(path: Path, stack: contextlib.ExitStack) -> bool:
+    """Lock the file until the stack closes, and remove it then.  Returns False if somebody else has it."""
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        file = path.open("ab")
+    except OSError as error:
+        remedy = "Set XDG_STATE_HOME to a folder that you can write to."
+        raise HarnessError(f"{path}: the hosts cannot be reserved: {error.strerror}", remedy=remedy) from None
+    with contextlib.ExitStack() as attempt, contextlib.suppress(BlockingIOError, FileNotFoundError):
+        fcntl.flock(attempt.enter_context(file), fcntl.LOCK_EX | fcntl.LOCK_NB)
+        if os.path.samestat(os.fstat(file.fileno()), path.stat()):  # or its last holder has just removed it
+            attempt.callback(path.unlink, missing_ok=True)
+            stack.enter_context(attempt.pop_all())
+            return True
+    return False

@@ -1,0 +1,424 @@
+"""The working part of the pytest plug-in: which cluster a test gets, and how its verdict becomes the test's outcome.
+
+    setup      the fixture starts a cluster, or finds the shared one
+    call       the test runs; then `check` heals the cluster and judges it, so a violation is a failure and no error
+    teardown   the user's fixtures end; then the cluster ends, or recovers for the next test
+
+The rules:
+
+1.  Options come from the ini file, then the markers from the outermost to the closest, then the command line.
+2.  A process has one cluster at a time.  Tests share it while they have the same options and the same scope.
+3.  A shared cluster ends early if it broke a promise, lost its controller or does not recover.  pytest then tears down
+    the fixtures that depend on it, and sets them up again for the next test.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import random
+import re
+import shlex
+import shutil
+import warnings
+from collections.abc import Generator, Iterator
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+
+from onethrone.api import Run
+from onethrone.cluster import Cluster
+from onethrone.errors import HarnessError, PromiseViolated, UsageError, WaitTimeout
+from onethrone.harness.common.rerun import rerun_command
+from onethrone.harness.results import folder as folders
+from onethrone.nemesis.schedule import SEED_MAX
+from onethrone.pytest_plugin import UnknownVerdictWarning
+
+SHARED = "onethrone_shared_cluster"
+SCOPES = {"function": pytest.Item, "class": pytest.Class, "module": pytest.Module, "session": pytest.Session}
+KEYWORDS = ("system", "hosts", "ssh_config", "seed", "results")
+"""The settings of the command line and the ini file that are keywords of a cluster."""
+OUR_ERRORS = (HarnessError, PromiseViolated, UsageError, WaitTimeout)
+FAILED_TEST = "failed-test.txt"
+"""The file in a run's folder that names the test that failed during the run."""
+
+
+class Request(NamedTuple):
+    """The cluster that a test asks for.  Tests with equal requests share one."""
+
+    owner: pytest.Item | pytest.Collector
+    """The test, class, module or session with which the cluster ends."""
+    options: dict[str, Any]
+
+
+@dataclass
+class Use:
+    """A cluster, and what the tests have been told about it."""
+
+    cluster: Cluster
+    owner: pytest.Item | pytest.Collector
+    seed: int
+    broken: bool = False
+    reported: set[str] = field(default_factory=set)
+    """The codes of the reasons for an unknown verdict that a test has already reported."""
+
+
+@dataclass
+class TestState:
+    """What the plug-in knows about the running test."""
+
+    use: Use | None = None
+    options: dict[str, Any] | None = None
+    """The value of the fixture `onethrone_options`."""
+    checked: bool = False
+    verdict: str = ""
+    """To show below a failure of the test's own."""
+
+
+_STATE = pytest.StashKey[TestState]()
+
+
+def _state(item: pytest.Item) -> TestState:
+    return item.stash.setdefault(_STATE, TestState())
+
+
+class Clusters:
+    """The clusters of one pytest process.  It is registered as a plug-in when a test first needs it."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        self.config = config
+        self.started = datetime.now(UTC).strftime(folders.STAMP)
+        self.fail_unknown = _fails_unknown(config)
+        self.keep_runs = _number(config, "keep_runs", _setting(config, "keep_runs") or "3")
+        self.sharing: tuple[Request, pytest.FixtureRequest] | None = None
+        self.shared_use: Use | None = None
+        self.interruption: BaseException | None = None
+
+    # ---- fixtures ----------------------------------------------------------------------------------------------------
+
+    def for_test(self, fixture: pytest.FixtureRequest) -> Iterator[Cluster]:
+        item = fixture.node
+        request = _request(item)
+        if self.sharing and self.sharing[0] != request:
+            self.end_shared()
+        if request.owner is item:
+            with self.running(request, item) as use:
+                yield use.cluster
+        else:
+            yield fixture.getfixturevalue(SHARED)
+
+    def shared(self, fixture: pytest.FixtureRequest, item: pytest.Item) -> Iterator[Cluster]:
+        request = _request(item)
+        self.sharing = request, fixture  # before anything can fail, because pytest caches errors too
+        if request.owner is item:
+            raise UsageError(
+                f"{SHARED} needs a cluster that tests share",
+                where=item.nodeid,
+                remedy='Add scope="module" to the marker `onethrone`.',
+            )
+        with self.running(request, item) as self.shared_use:
+            yield self.shared_use.cluster
+
+    def options_for(self, item: pytest.Item) -> dict[str, Any]:
+        self.end_shared()
+        options = _state(item).options = self.completed(Request(item, _options(item)[1]))
+        return dict(options)
+
+    def completed(self, request: Request) -> dict[str, Any]:
+        """The options with a seed and a place for the results.  Makes room there."""
+        seed = random.SystemRandom().randint(0, SEED_MAX)
+        name = _folder_name(request.owner)
+        options = {"seed": seed, "name": name, "results": self.config.rootpath / "results", **request.options}
+        _prune(Path(options["results"], name), self.keep_runs, before=self.started)
+        return options
+
+    @contextlib.contextmanager
+    def running(self, request: Request, item: pytest.Item) -> Iterator[Use]:
+        if not (item.get_closest_marker("onethrone") or "system" in request.options):
+            raise UsageError(
+                "this test asks for a cluster, but has no marker that describes it",
+                where=item.nodeid,
+                remedy='Add @pytest.mark.onethrone(system=..., hosts="lab:3"), or set onethrone_system in the ini file.',
+            )
+        options = self.completed(request)
+        cluster = Cluster(**options)
+        use = _state(item).use = Use(cluster.start(), request.owner, options["seed"])
+        try:
+            yield use
+        finally:
+            self.close(use)
+
+    def close(self, use: Use) -> None:
+        """Raises what no test has reported yet.  After Ctrl-C there is no test to report it to."""
+        if self.interruption:
+            use.cluster.close(self.interruption)
+        elif use.broken and not use.cluster.running:
+            with contextlib.suppress(*OUR_ERRORS):
+                use.cluster.close()
+        else:
+            self.report_unknown(use, use.cluster.close())
+
+    def end_shared(self) -> None:
+        """Tear the shared cluster down before pytest would, with the fixtures that depend on it."""
+        if self.sharing:
+            fixture: Any = self.sharing[1]
+            self.sharing = self.shared_use = None
+            fixture._fixturedef.finish(fixture)  # what pytest does when a fixture's parameter changes
+
+    # ---- verdicts ----------------------------------------------------------------------------------------------------
+
+    def use_of(self, item: pytest.Item) -> Use | None:
+        state = _state(item)
+        if {SHARED, "onethrone_cluster"} & {*getattr(item, "fixturenames", ())} or state.use:
+            state.use = self.shared_use or state.use
+        return state.use
+
+    def check(self, item: pytest.Item, use: Use) -> None:
+        """Judge the history so far.  Raises if that fails the test."""
+        state = _state(item)
+        state.checked = use.broken = True
+        if not use.cluster.running and use.cluster.closed:
+            return
+        run = use.cluster.check()
+        state.verdict = run.summary
+        self.report_unknown(use, run)
+        use.broken = run.valid is False
+
+    def report_unknown(self, use: Use, run: Run) -> None:
+        reasons = [reason for reason in run.warnings if reason.code not in use.reported]
+        use.reported.update(reason.code for reason in reasons)
+        if not reasons:
+            return
+        lines = "".join(f"\n  {reason.message} ({reason.code})" for reason in reasons)
+        message = f"The verdict is unknown:{lines}\nReport: {_report(use.cluster.folder)}"
+        if self.fail_unknown:
+            pytest.fail(message, pytrace=False)
+        warnings.warn_explicit(message, UnknownVerdictWarning, str(use.owner.path), (use.owner.reportinfo()[1] or 0) + 1)
+
+    def recover(self, item: pytest.Item, use: Use) -> None:
+        """Make the shared cluster healthy for the next test: the teardown of this one may have injected faults."""
+        if not _state(item).checked:
+            self.check(item, use)
+            return
+        try:
+            use.cluster.heal()
+            use.cluster.wait_for_convergence()
+        except OUR_ERRORS:
+            use.broken = True
+
+    # ---- hooks -------------------------------------------------------------------------------------------------------
+
+    @pytest.hookimpl(wrapper=True, trylast=True)
+    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
+        __tracebackhide__ = True
+        if (use := self.use_of(item)) and use is self.shared_use:
+            with contextlib.suppress(HarnessError):  # the test will find out
+                use.cluster.note(f"{item.name} begins")
+        try:
+            yield
+        except pytest.exit.Exception:
+            raise
+        except pytest.skip.Exception:
+            self.check_test(item)
+            raise
+        except (Exception, pytest.fail.Exception):
+            try:
+                self.check_test(item)
+            except (*OUR_ERRORS, UnknownVerdictWarning, pytest.fail.Exception) as error:
+                _state(item).verdict = str(error)
+            raise
+        self.check_test(item)
+
+    def check_test(self, item: pytest.Item) -> None:
+        if use := self.use_of(item):
+            self.check(item, use)
+
+    @pytest.hookimpl(wrapper=True, trylast=True)
+    def pytest_runtest_teardown(self, item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, None, None]:
+        __tracebackhide__ = True
+        use = self.use_of(item)
+        try:
+            yield
+        finally:
+            goes_on = False
+            try:
+                if self.sharing and nextitem and _may_share(self.sharing[0], nextitem):
+                    if use and not use.broken:
+                        self.recover(item, use)
+                    goes_on = not (use and use.broken)
+            finally:
+                if not goes_on:
+                    self.end_shared()
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(
+        self, item: pytest.Item, call: pytest.CallInfo[None]
+    ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        error = call.excinfo
+        ours = error is not None and error.errisinstance(OUR_ERRORS) and not self.config.getoption("fulltrace", False)
+        has_frames = not (error and ours) or _hide_our_frames(error)
+        report = yield
+        if report.failed:
+            if error and not has_frames:
+                report.longrepr = error.getrepr(style="value", chain=False)
+            self.explain(item, report)
+        if call.when == "teardown":
+            item.stash[_STATE] = TestState()  # a plug-in may run the test again
+        return report
+
+    def explain(self, item: pytest.Item, report: pytest.TestReport) -> None:
+        """Add the verdict and the next steps to a failure, in a way that reaches the JUnit file too."""
+        state = _state(item)
+        if state.use:
+            folder, command = state.use.cluster.folder, _pytest_command(state.use.owner, state.use.seed)
+        elif state.options:
+            latest = Path(state.options["results"], state.options["name"], "latest")
+            folder = latest if latest.resolve().name >= self.started and latest.is_symlink() else None
+            command = _pytest_command(item, state.options["seed"])
+        else:
+            return
+        lines = [state.verdict, f"Repeat the test: {command}"]
+        if folder:
+            with contextlib.suppress(OSError):
+                (folder / FAILED_TEST).write_text(f"{item.nodeid}\n", encoding="utf-8")
+            lines += [f"Repeat its faults: {rerun_command(folders.resolve(folder))}", f"Report: {_report(folder)}"]
+        text = "\n".join(filter(None, lines))
+        if add_section := getattr(report.longrepr, "addsection", None):
+            add_section("Onethrone", text)
+        else:
+            report.sections.append(("Onethrone", text))
+
+    def pytest_keyboard_interrupt(self, excinfo: pytest.ExceptionInfo[BaseException]) -> None:
+        self.interruption = KeyboardInterrupt()
+
+
+# ---- options ---------------------------------------------------------------------------------------------------------
+
+
+def _request(item: pytest.Item) -> Request:
+    scope, options = _options(item)
+    return Request(item.getparent(SCOPES[scope]) or item, options)
+
+
+def _may_share(request: Request, item: pytest.Item) -> bool:
+    """Whether the shared cluster can stay up during this test."""
+    if request.owner not in item.listchain():
+        return False
+    if not {SHARED, "onethrone_cluster", "onethrone_options"} & {*getattr(item, "fixturenames", ())}:
+        return True
+    try:
+        return _request(item) == request
+    except UsageError:  # the test reports it
+        return False
+
+
+def _options(item: pytest.Item) -> tuple[str, dict[str, Any]]:
+    """The scope of the test's cluster, and its keywords.  Raises UsageError."""
+    config = item.config
+    options = _keywords(config, {name: config.getini(f"onethrone_{name}") for name in KEYWORDS}, _ini_folder(config))
+    for node in item.listchain():
+        for marker in reversed([marker for marker in node.own_markers if marker.name == "onethrone"]):
+            if len(marker.args) + ("system" in marker.kwargs) > 1:
+                remedy = 'Write onethrone(system=..., hosts="lab:3").'
+                raise UsageError("only the system can be given without a keyword", where=node.nodeid, remedy=remedy)
+            options |= dict(zip(["system"], marker.args, strict=False)) | dict(marker.kwargs)
+    given = {name: config.getoption(f"onethrone_{name}") for name in KEYWORDS}
+    options |= _keywords(config, given, config.invocation_params.dir)
+    if config.getoption("onethrone_yes_i_own_these_hosts"):
+        options["own_hosts"] = True
+    scope = options.pop("scope", "function")
+    if scope not in tuple(SCOPES):
+        raise UsageError(f"there is no scope {scope!r}", where=item.nodeid, remedy=f"Use one of: {', '.join(SCOPES)}.")
+    return scope, {name: value for name, value in options.items() if value is not None or name not in KEYWORDS}
+
+
+def _ini_folder(config: pytest.Config) -> Path:
+    return config.inipath.parent if config.inipath else config.invocation_params.dir
+
+
+def _keywords(config: pytest.Config, texts: dict[str, str | None], folder: Path) -> dict[str, Any]:
+    """The settings that are given, as keywords.  Their paths are relative to `folder`."""
+    keywords: dict[str, Any] = {name: text for name, text in texts.items() if text}
+    for name in keywords.keys() & {"results", "ssh_config"}:
+        keywords[name] = folder / Path(keywords[name]).expanduser()
+    if keywords.get("system", "").endswith(".toml") and (folder / keywords["system"]).is_file():
+        keywords["system"] = str(folder / keywords["system"])
+    if "seed" in keywords:
+        keywords["seed"] = _number(config, "seed", keywords["seed"])
+    return keywords
+
+
+def _setting(config: pytest.Config, name: str) -> str:
+    return str(config.getoption(f"onethrone_{name}") or config.getini(f"onethrone_{name}"))
+
+
+def _where(config: pytest.Config, name: str) -> str:
+    key = f"onethrone_{name}"
+    return f"--{key.replace('_', '-')}" if config.getoption(key) else key
+
+
+def _number(config: pytest.Config, name: str, text: str) -> int:
+    if not re.fullmatch("[0-9]{1,10}", text) or int(text) > SEED_MAX:
+        raise UsageError(f"{text!r} is not a number from 0 to {SEED_MAX}", where=_where(config, name))
+    return int(text)
+
+
+def _fails_unknown(config: pytest.Config) -> bool:
+    choice = _setting(config, "unknown") or "warn"
+    if choice not in ("warn", "fail"):
+        raise UsageError(f"{choice!r} is neither warn nor fail", where=_where(config, "unknown"))
+    return choice == "fail"
+
+
+# ---- results ---------------------------------------------------------------------------------------------------------
+
+
+def _selector(node: pytest.Item | pytest.Collector) -> str:
+    """The node's id without the group that xdist appends."""
+    names = [each.name for each in node.listchain() if not isinstance(each, pytest.Session | pytest.Directory)]
+    return "::".join([node.nodeid.partition("::")[0], *names[1:]]) if names else ""
+
+
+def _folder_name(node: pytest.Item | pytest.Collector) -> str:
+    """Such as `test_failover-etcd-3fa2c1`.  The digest tells tests of the same name apart."""
+    selector = _selector(node)
+    words = re.findall("[A-Za-z0-9][A-Za-z0-9_.]*", node.name.removesuffix(".py")) if selector else ["session"]
+    digest = hashlib.sha256(selector.encode(errors="replace")).hexdigest()[:6]
+    return f"{'-'.join(words)[:50] or 'test'}-{digest}"
+
+
+def _prune(folder: Path, keep: int, before: str) -> None:
+    """Remove a test's oldest runs.  Those of this session stay, and passing runs never push a failed one out."""
+    runs = sorted((run for run in folder.glob("[0-9]*T[0-9]*Z*") if run.name < before), reverse=True)
+    failed = [run for run in runs if (run / FAILED_TEST).exists()]
+    for run in [*failed[keep:], *[run for run in runs if run not in failed][keep:]]:
+        shutil.rmtree(run, ignore_errors=True)
+
+
+def _report(folder: Path) -> Path:
+    return folders.resolve(folder) / "report.html"
+
+
+def _pytest_command(node: pytest.Item | pytest.Collector, seed: int) -> str:
+    """The command that runs a cluster's tests again.  Like every command that we print, it gives no consent."""
+    config, selector = node.config, _selector(node)
+    tests = [config.cwd_relative_nodeid(selector)] if selector else config.args
+    given = {name: config.getoption(f"onethrone_{name}") for name in (*KEYWORDS, "unknown")} | {"seed": str(seed)}
+    options = [f"--onethrone-{name.replace('_', '-')}={value}" for name, value in given.items() if value]
+    return shlex.join(["pytest", *tests, *options])
+
+
+def _hide_our_frames(error: pytest.ExceptionInfo[BaseException]) -> bool:
+    """Leave only the user's frames in a traceback.  Returns False, and changes nothing, if there are none."""
+
+    def is_users(entry: Any) -> bool:
+        package = entry.frame.f_globals.get("__name__", "").partition(".")[0]
+        return package not in ("onethrone", "_pytest", "pluggy", "contextlib")
+
+    frames = error.traceback.filter(is_users)
+    if frames:
+        error.traceback = frames
+    return bool(frames)

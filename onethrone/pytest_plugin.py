@@ -1,0 +1,106 @@
+"""The pytest plug-in: a marker, fixtures and options.  pytest loads it by itself; docs/pytest.md is the guide.
+
+Example:
+    ```python
+    import pytest
+    from onethrone import Cluster
+
+
+    @pytest.mark.onethrone(hosts="lab:3")
+    def test_failover(cluster: Cluster) -> None:
+        old = cluster.leader()
+        with cluster.partition(old):
+            cluster.wait_for_leader(other_than=old)
+    ```
+"""
+
+# Every suite in the environment loads this file, with whatever pytest it has.  So it only declares things, and imports
+# `_pytest_clusters`, which does the work, when a test first asks for one of the fixtures.
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+if TYPE_CHECKING:
+    from onethrone._pytest_clusters import Clusters
+    from onethrone.cluster import Cluster
+
+__all__ = ["UnknownVerdictWarning"]
+
+_SETTINGS = {
+    "system": ("SYSTEM", "Test this system, such as NAME@VERSION or ./thing.toml. Default: the marker's."),
+    "hosts": ("HOSTS", "Run clusters on these hosts: lab:N, containers:N or A,B,C. Default: the marker's, or a lab."),
+    "ssh_config": ("PATH", "Reach existing hosts with this OpenSSH config. Default: your own."),
+    "seed": ("N", "Give every cluster this seed. Default: the marker's, or a new one for each cluster."),
+    "results": ("PATH", "Save runs in this folder. Default: results, in pytest's rootdir."),
+    "keep_runs": ("N", "Of each test's earlier runs, keep the last N that failed and the last N others. Default: 3."),
+    "unknown": ("warn|fail", "Warn about a test whose verdict is unknown, or fail it. Default: warn."),
+}
+_CONSENT = "Allow faults on hosts that Onethrone did not create. You confirm that you have the owner's permission."
+
+
+class UnknownVerdictWarning(UserWarning):
+    """Onethrone could not decide whether the promises held during a test."""
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    group = parser.getgroup("onethrone", "clusters under faults (Onethrone)")
+    for name, (metavar, text) in _SETTINGS.items():
+        group.addoption(f"--onethrone-{name.replace('_', '-')}", metavar=metavar, help=text)
+        parser.addini(f"onethrone_{name}", text.replace("the marker's, or ", "").replace("the marker's", "ours"))
+    group.addoption("--onethrone-yes-i-own-these-hosts", action="store_true", help=_CONSENT)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line(
+        "markers",
+        "onethrone(system=None, scope='function', **options): describe the cluster that the fixture `cluster` starts. "
+        "The options are those of onethrone.Cluster.  With scope='class', 'module' or 'session', tests share it.",
+    )
+
+
+def pytest_runtest_protocol(item: pytest.Item) -> None:
+    """Remember the running test: a fixture of a wider scope cannot ask pytest for it."""
+    vars(item.config)["_onethrone_item"] = item
+
+
+@pytest.fixture
+def cluster(request: pytest.FixtureRequest, onethrone_cluster: Cluster) -> Cluster:
+    """A running `onethrone.Cluster`, as the marker `onethrone` describes it.  A violated promise fails the test."""
+    if hasattr(request, "param"):
+        pytest.fail("`cluster` takes no parameter. Use pytest.param(..., marks=pytest.mark.onethrone(...)).", False)
+    return onethrone_cluster
+
+
+@pytest.fixture
+def onethrone_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """The fixture `cluster`, for suites that have a `cluster` of their own."""
+    __tracebackhide__ = True
+    yield from _clusters(request.config).for_test(request)
+
+
+@pytest.fixture(scope="session")
+def onethrone_shared_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """The cluster that tests share, for your fixtures of a wider scope.  They are torn down whenever it ends."""
+    __tracebackhide__ = True
+    yield from _clusters(request.config).shared(request, vars(request.config)["_onethrone_item"])
+
+
+@pytest.fixture
+def onethrone_options(request: pytest.FixtureRequest) -> dict[str, Any]:
+    """Keywords for `onethrone.run` or `onethrone.Cluster`, from the marker, the ini file and the command line."""
+    __tracebackhide__ = True
+    return _clusters(request.config).options_for(request.node)
+
+
+def _clusters(config: pytest.Config) -> Clusters:
+    from onethrone._pytest_clusters import Clusters
+
+    clusters: Clusters | None = config.pluginmanager.get_plugin("onethrone-clusters")
+    if clusters is None:
+        clusters = Clusters(config)
+        config.pluginmanager.register(clusters, "onethrone-clusters")
+    return clusters
