@@ -48,6 +48,7 @@ nav:
       - system-files.md
       - leases.md
       - python-plug-ins.md
+      - pytest.md
       - hosts.md
       - your-cluster.md
       - preflight.md

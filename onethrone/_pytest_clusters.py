@@ -328,7 +328,7 @@ def _options(item: pytest.Item) -> tuple[str, dict[str, Any]]:
     given = {name: config.getoption(f"onethrone_{name}") for name in KEYWORDS}
     options |= _keywords(config, given, config.invocation_params.dir)
     if config.getoption("onethrone_yes_i_own_these_hosts"):
-        options["own_hosts"] = True
+        options["yes_i_own_these_hosts"] = True
     scope = options.pop("scope", "function")
     if scope not in tuple(SCOPES):
         raise UsageError(f"there is no scope {scope!r}", where=item.nodeid, remedy=f"Use one of: {', '.join(SCOPES)}.")

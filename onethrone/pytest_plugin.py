@@ -46,7 +46,9 @@ class UnknownVerdictWarning(UserWarning):
     """Onethrone could not decide whether the promises held during a test."""
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
+def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
+    # pytest would rewrite the asserts of our whole package, which doubles the time to import it.  There is no switch.
+    getattr(pluginmanager.rewrite_hook, "_must_rewrite", set()).discard("onethrone")
     group = parser.getgroup("onethrone", "clusters under faults (Onethrone)")
     for name, (metavar, text) in _SETTINGS.items():
         group.addoption(f"--onethrone-{name.replace('_', '-')}", metavar=metavar, help=text)
@@ -62,7 +64,8 @@ def pytest_configure(config: pytest.Config) -> None:
     )
 
 
-def pytest_runtest_protocol(item: pytest.Item) -> None:
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
     """Remember the running test: a fixture of a wider scope cannot ask pytest for it."""
     vars(item.config)["_onethrone_item"] = item
 
