@@ -196,7 +196,9 @@ class Clusters:
         message = f"The verdict is unknown:{lines}\nReport: {_report(use.cluster.folder)}"
         if self.fail_unknown:
             pytest.fail(message, pytrace=False)
-        warnings.warn_explicit(message, UnknownVerdictWarning, str(use.owner.path), (use.owner.reportinfo()[1] or 0) + 1)
+        warnings.warn_explicit(
+            message, UnknownVerdictWarning, str(use.owner.path), (use.owner.reportinfo()[1] or 0) + 1
+        )
 
     def recover(self, item: pytest.Item, use: Use) -> None:
         """Make the shared cluster healthy for the next test: the teardown of this one may have injected faults."""
