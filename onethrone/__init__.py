@@ -16,6 +16,8 @@ The names in `__all__` are public (docs/api.md), and so are these modules:
 
 `onethrone.harness`, `onethrone.nemesis`, `onethrone.checker` and `onethrone.node` are the four folders at the top of
 the repository.  They are internal, and may change in any release.
+
+PYTEST_DONT_REWRITE: otherwise pytest warns if a program imports this package before it calls `pytest.main`.
 """
 
 # Import nothing here: a lab's supervisor loads this file without site-packages, and every command waits for it.

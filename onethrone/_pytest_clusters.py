@@ -25,6 +25,7 @@ from collections.abc import Generator, Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
+from types import TracebackType
 from typing import Any, NamedTuple
 
 import pytest
@@ -45,6 +46,8 @@ OUR_ERRORS = (HarnessError, PromiseViolated, UsageError, WaitTimeout)
 FAILED_TEST = "failed-test.txt"
 """The file in a run's folder that names the test that failed during the run."""
 
+_NOT_THE_USERS = ("onethrone", "_pytest", "pluggy", "pytest_timeout", "contextlib")
+
 
 class Request(NamedTuple):
     """The cluster that a test asks for.  Tests with equal requests share one."""
@@ -62,6 +65,8 @@ class Use:
     owner: pytest.Item | pytest.Collector
     seed: int
     broken: bool = False
+    """No other test may use it."""
+    violated: bool = False
     reported: set[str] = field(default_factory=set)
     """The codes of the reasons for an unknown verdict that a test has already reported."""
 
@@ -76,6 +81,8 @@ class TestState:
     checked: bool = False
     verdict: str = ""
     """To show below a failure of the test's own."""
+    has_story: bool = False
+    """The failure already shows a `PromiseViolated`, which names a report and a command of its own."""
 
 
 _STATE = pytest.StashKey[TestState]()
@@ -141,7 +148,7 @@ class Clusters:
             raise UsageError(
                 "this test asks for a cluster, but has no marker that describes it",
                 where=item.nodeid,
-                remedy='Add @pytest.mark.onethrone(system=..., hosts="lab:3"), or set onethrone_system in the ini file.',
+                remedy='Add @pytest.mark.onethrone(system=..., hosts="lab:3"), or set the ini key onethrone_system.',
             )
         options = self.completed(request)
         cluster = Cluster(**options)
@@ -153,13 +160,14 @@ class Clusters:
 
     def close(self, use: Use) -> None:
         """Raises what no test has reported yet.  After Ctrl-C there is no test to report it to."""
-        if self.interruption:
+        was_running = use.cluster.running
+        try:
             use.cluster.close(self.interruption)
-        elif use.broken and not use.cluster.running:
-            with contextlib.suppress(*OUR_ERRORS):
-                use.cluster.close()
-        else:
-            self.report_unknown(use, use.cluster.close())
+        except PromiseViolated as error:
+            if not use.violated or hasattr(error, "__notes__"):  # the notes say what could not be healed
+                raise
+        if was_running and not (use.violated or self.interruption):
+            self.report_unknown(use, use.cluster.result)
 
     def end_shared(self) -> None:
         """Tear the shared cluster down before pytest would, with the fixtures that depend on it."""
@@ -180,12 +188,19 @@ class Clusters:
         """Judge the history so far.  Raises if that fails the test."""
         state = _state(item)
         state.checked = use.broken = True
-        if not use.cluster.running and use.cluster.closed:
-            return
-        run = use.cluster.check()
-        state.verdict = run.summary
-        self.report_unknown(use, run)
-        use.broken = run.valid is False
+        try:
+            run = use.cluster.check() if use.cluster.running else None
+        except PromiseViolated:
+            use.violated = True
+            raise
+        finally:
+            if not use.cluster.running:
+                use.cluster.close()  # says why it has ended, unless the test has closed it
+        if run:
+            state.verdict = run.summary if run.valid is False or run.warnings else "No promise was violated."
+            use.violated = run.valid is False
+            self.report_unknown(use, run)
+            use.broken = use.violated
 
     def report_unknown(self, use: Use, run: Run) -> None:
         reasons = [reason for reason in run.warnings if reason.code not in use.reported]
@@ -230,7 +245,7 @@ class Clusters:
             try:
                 self.check_test(item)
             except (*OUR_ERRORS, UnknownVerdictWarning, pytest.fail.Exception) as error:
-                _state(item).verdict = str(error)
+                _state(item).verdict, _state(item).has_story = str(error), isinstance(error, PromiseViolated)
             raise
         self.check_test(item)
 
@@ -261,11 +276,13 @@ class Clusters:
     ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         error = call.excinfo
         ours = error is not None and error.errisinstance(OUR_ERRORS) and not self.config.getoption("fulltrace", False)
-        has_frames = not (error and ours) or _hide_our_frames(error)
+        has_frames = not (error and ours) or _cut_our_frames(error.tb)
         report = yield
         if report.failed:
             if error and not has_frames:
                 report.longrepr = error.getrepr(style="value", chain=False)
+            if error and error.errisinstance(PromiseViolated):
+                _state(item).has_story = True
             self.explain(item, report)
         if call.when == "teardown":
             item.stash[_STATE] = TestState()  # a plug-in may run the test again
@@ -282,12 +299,13 @@ class Clusters:
             command = _pytest_command(item, state.options["seed"])
         else:
             return
-        lines = [state.verdict, f"Repeat the test: {command}"]
+        lines = [state.verdict]
         if folder:
             with contextlib.suppress(OSError):
                 (folder / FAILED_TEST).write_text(f"{item.nodeid}\n", encoding="utf-8")
-            lines += [f"Repeat its faults: {rerun_command(folders.resolve(folder))}", f"Report: {_report(folder)}"]
-        text = "\n".join(filter(None, lines))
+            if not state.has_story:
+                lines += [f"Report: {_report(folder)}", f"Repeat: {rerun_command(folders.resolve(folder))}"]
+        text = "\n".join(filter(None, [*lines, f"Repeat the test: {command}"]))
         if add_section := getattr(report.longrepr, "addsection", None):
             add_section("Onethrone", text)
         else:
@@ -413,14 +431,13 @@ def _pytest_command(node: pytest.Item | pytest.Collector, seed: int) -> str:
     return shlex.join(["pytest", *tests, *options])
 
 
-def _hide_our_frames(error: pytest.ExceptionInfo[BaseException]) -> bool:
-    """Leave only the user's frames in a traceback.  Returns False, and changes nothing, if there are none."""
-
-    def is_users(entry: Any) -> bool:
-        package = entry.frame.f_globals.get("__name__", "").partition(".")[0]
-        return package not in ("onethrone", "_pytest", "pluggy", "contextlib")
-
-    frames = error.traceback.filter(is_users)
-    if frames:
-        error.traceback = frames
-    return bool(frames)
+def _cut_our_frames(traceback: TracebackType | None) -> bool:
+    """End a traceback at the user's last frame.  Returns False, and changes nothing, if it has no such frame."""
+    last = None
+    while traceback:
+        if traceback.tb_frame.f_globals.get("__name__", "").partition(".")[0] not in _NOT_THE_USERS:
+            last = traceback
+        traceback = traceback.tb_next
+    if last:
+        last.tb_next = None
+    return last is not None

@@ -13,6 +13,7 @@ Example:
 from __future__ import annotations
 
 import contextlib
+import os
 import random
 from collections.abc import Iterator, Sequence
 from functools import cached_property
@@ -32,11 +33,13 @@ from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.rerun import report_path, rerun_command
 from onethrone.harness.plan import own, written_schedule
+from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.keywords import check_keywords, in_keywords, keywords_in_errors
 from onethrone.harness.plan.written_schedule import ScheduleData
 from onethrone.harness.report.leader_changes import Election, leader_changes
 from onethrone.harness.results import verdict_file
 from onethrone.harness.runs.options import Options, RunOptions, StrPath, plan_of, results_of, run_path
+from onethrone.harness.runs.reservation import reserved
 from onethrone.harness.workloads.interface import OperationFailed
 from onethrone.harness.workloads.own import Client, Operation
 from onethrone.nemesis.schedule import SEED_MAX, ScheduleError
@@ -183,6 +186,7 @@ def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
         progress = Progress(quiet=True)
         for notice in notices:
             progress.log(in_keywords(notice))
+        resources.enter_context(reserved(host_spec(plan.hosts), progress.log, os.getpid()))
         outcome = execute(plan, results_of(given).absolute(), progress, keep=bool(given.get("keep")))
     where = f"The run so far is in {outcome.folder.path}."
     if outcome.interrupted:

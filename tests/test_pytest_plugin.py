@@ -212,8 +212,7 @@ SHARED = """
         cluster.wait_until(lambda: False, timeout_s=0.1)
 
     def test_leaves_a_fault(cluster):
-        cluster.forgotten = cluster.pause("n2")
-        cluster.forgotten.__enter__()
+        cluster.pause("n2")
 
     def test_is_healed(cluster, client):
         assert len(cluster.followers()) == 2
@@ -226,7 +225,7 @@ SHARED = """
     def test_is_replaced(cluster, client):
         assert client == cluster.folder != folders[0]
 
-    @pytest.mark.xfail(raises=onethrone.PromiseViolated, strict=True)
+    @pytest.mark.xfail(raises=onethrone.errors.PromiseViolated, strict=True)
     def test_known_bug(cluster):
         cluster.note("boom!")
     """
@@ -290,7 +289,7 @@ def test_a_violation_fails_the_test_and_the_process_is_left_alone(project: Proje
     (run,) = project.runs()
     assert json.loads((run / "results.json").read_text())["valid"] is False
     assert "Repeat the test: pytest test_bug.py::test_bug --onethrone-seed=5" in cases["test_bug"].text
-    assert f"onethrone run --schedule {run.relative_to(project.folder)}" in cases["test_bug"].text
+    assert f"onethrone run --schedule {run}" in cases["test_bug"].text
     assert (run / "failed-test.txt").read_text() == "test_bug.py::test_bug\n"
 
 

@@ -5,7 +5,8 @@ The rules:
 1.  A host is its name and its OpenSSH config.  Each has a lock file in the user's state folder.
 2.  The process that runs the cluster holds the locks.  The kernel releases them, however that process ends.
 3.  Locks are taken in the order of the hosts' names, so two clusters on overlapping hosts cannot wait for each other.
-4.  Hosts that are created for one run need no lock.
+4.  A test's process does not wait for itself.  Its pid is in the lock file, and its second cluster is refused.
+5.  Hosts that are created for one run need no lock.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from onethrone.harness import HarnessError
+from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import user_dirs
 from onethrone.harness.hosts.provision.interface import HostSpec
 
@@ -26,23 +27,29 @@ WAIT_S = 3600.0
 """Seconds that a cluster waits for its hosts."""
 POLL_S = 0.1
 LOG_EVERY_S = 10.0
+_REMEDY = "End that cluster first, or give this one other hosts."
 
 
 @contextlib.contextmanager
-def reserved(spec: HostSpec, log: Callable[[str], object], wait_s: float = WAIT_S) -> Iterator[None]:
+def reserved(spec: HostSpec, log: Callable[[str], object], owner: int, wait_s: float = WAIT_S) -> Iterator[None]:
     """Wait until no other cluster uses these hosts, and keep others off them for the block.
 
+    Args:
+        owner: The pid of the test's process.
+
     Raises:
+        UsageError: The owner already has a cluster on one of them.
         HarnessError: A host is still in use after `wait_s`.
     """
     deadline = time.monotonic() + wait_s
     with contextlib.ExitStack() as stack:
         for host in () if spec.provisioned else sorted(spec.names):
             path, next_log = _lock_path(spec, host), 0.0
-            while not _try_lock(path, stack):
+            while not _try_lock(path, owner, stack):
+                if _owner(path) == str(owner):
+                    raise UsageError(f"this process already has a cluster on {host}", remedy=_REMEDY)
                 if time.monotonic() >= deadline:
-                    remedy = "End that cluster first, or give this one other hosts."
-                    raise HarnessError(f"another cluster still uses {host} after {wait_s:g} s", remedy=remedy)
+                    raise HarnessError(f"another cluster still uses {host} after {wait_s:g} s", remedy=_REMEDY)
                 if time.monotonic() >= next_log:
                     log(f"waiting for {host}: another cluster uses it")
                     next_log = time.monotonic() + LOG_EVERY_S
@@ -55,11 +62,18 @@ def _lock_path(spec: HostSpec, host: str) -> Path:
     return user_dirs.state() / "reservations" / hashlib.sha256(os.fsencode(f"{config}\0{host}")).hexdigest()[:16]
 
 
-def _try_lock(path: Path, stack: contextlib.ExitStack) -> bool:
+def _owner(path: Path) -> str:
+    try:
+        return path.read_text(encoding="ascii")
+    except FileNotFoundError:
+        return ""
+
+
+def _try_lock(path: Path, owner: int, stack: contextlib.ExitStack) -> bool:
     """Lock the file until the stack closes, and remove it then.  Returns False if somebody else has it."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        file = path.open("ab")
+        file = path.open("ab", buffering=0)
     except OSError as error:
         remedy = "Set XDG_STATE_HOME to a folder that you can write to."
         raise HarnessError(f"{path}: the hosts cannot be reserved: {error.strerror}", remedy=remedy) from None
@@ -67,6 +81,8 @@ def _try_lock(path: Path, stack: contextlib.ExitStack) -> bool:
         fcntl.flock(attempt.enter_context(file), fcntl.LOCK_EX | fcntl.LOCK_NB)
         if os.path.samestat(os.fstat(file.fileno()), path.stat()):  # or its last holder has just removed it
             attempt.callback(path.unlink, missing_ok=True)
+            file.truncate(0)
+            file.write(b"%d" % owner)
             stack.enter_context(attempt.pop_all())
             return True
     return False

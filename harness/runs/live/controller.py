@@ -23,6 +23,7 @@ import msgspec
 from onethrone.harness import HarnessError, UsageError, WaitTimeout
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import LOG, Progress
+from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.keywords import in_keywords, keywords_in_errors
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs import run
@@ -32,6 +33,7 @@ from onethrone.harness.runs.live.channel import HEARTBEAT_S, Channel, Message, e
 from onethrone.harness.runs.live.session import Session
 from onethrone.harness.runs.live_nemesis import LiveNemesis
 from onethrone.harness.runs.options import Options, plan_of, results_of
+from onethrone.harness.runs.reservation import reserved
 from onethrone.harness.workloads.registers import Workload
 
 REQUESTS_END_S = 60.0
@@ -92,6 +94,7 @@ class Controller:
             _refuse_schedule(plan)
             for notice in notices:
                 self._progress.log(notice)
+            resources.enter_context(reserved(host_spec(plan.hosts), self._progress.log, self._parent))
             keep = bool(options.get("keep"))
             outcome = run.execute(plan, results_of(options).absolute(), self._progress, keep=keep, live=self._serve)
         if plan.promises and (self._interruption == ORPHANED or os.getppid() != self._parent):
