@@ -6,8 +6,10 @@ A host becomes the first of these that applies (`nemesis.target_lists` has the s
 
 1.  `@f1`, if fault f1 hit it and is still in force;
 2.  `leader`, if it leads; with a lease, `acting` or `store-leader`;
-3.  `@f1`, if fault f1 singled it out earlier;
-4.  `follower`, except the servers that rules 1 and 3 know; with a lease, `waiting` or `voter`.
+3.  `follower preferring @f1`, if f1 was the last fault to single it out.  That server may lead in a repeat;
+4.  `follower`, except the servers that rules 1 and 3 know.
+
+With a lease, `waiting` or `voter` takes the place of `follower`.
 
 Times are those that the run took, and count as minimums.  A wait becomes the condition of the next step: `after` for a
 start, `until` for a stop.  So the conditions give a slower cluster its time, and `--repeat times` drops them.
@@ -119,7 +121,7 @@ class Recording:
 
     def _terms(self, hosts: Sequence[str], view: ClusterView) -> list[Term]:
         held = {
-            host: _reference(fault_id, servers, host)
+            host: str(_reference(fault_id, servers, host))
             for fault_id, servers in reversed(self._in_force.items())
             for host in servers
         }
@@ -127,10 +129,9 @@ class Recording:
         if word in _WHOLE_ROLES or (word and not held and self._known.keys().isdisjoint(hosts)):
             return [Term(word)]
         roles = {view.leader: STORE_LEADER, view.holder: ACTING} if view.candidates else {view.leader: "leader"}
-        known = {host: str(reference) for host, reference in self._known.items() if host not in roles}
-        known |= {host: str(self._known.get(host, reference)) for host, reference in held.items()}
-        names = roles | known
-        return [Term(names[host]) if host in names else _other(host, known, view) for host in hosts]
+        earlier = {host: str(reference) for host, reference in self._known.items() if host not in roles}
+        names = roles | held
+        return [Term(names[host]) if host in names else _other(host, held, earlier, view) for host in hosts]
 
 
 def _reference(fault_id: str, hosts: Sequence[str], host: str) -> Reference:
@@ -145,8 +146,8 @@ def _group(hosts: set[str], view: ClusterView) -> str:
     return next((word for word, members in groups.items() if members == hosts), "")
 
 
-def _other(host: str, known: dict[str, str], view: ClusterView) -> Term:
-    """Rule 4: a server that does not lead, and that no fault has hit."""
+def _other(host: str, held: dict[str, str], earlier: dict[str, str], view: ClusterView) -> Term:
+    """Rules 3 and 4, given the references to the servers that are under a fault, and to those that were."""
     if host in view.candidates:
         word, peers = WAITING, set(view.candidates)
     elif host in view.observers:
@@ -154,7 +155,9 @@ def _other(host: str, known: dict[str, str], view: ClusterView) -> Term:
     else:
         word, peers = "voter" if view.candidates else "follower", set(view.voters)
     excluded = [STORE_LEADER] if word == "voter" and view.leader else []
-    return Term(word, (*excluded, *sorted(name for peer, name in known.items() if peer in peers)))
+    others = held if host in earlier else earlier | held
+    excluded += sorted(name for peer, name in others.items() if peer in peers)
+    return Term(word, tuple(excluded), earlier.get(host, ""))
 
 
 def _without_chance(resolved: ResolvedFault, view: ClusterView) -> tuple[str, tuple[str, ...]]:

@@ -6,6 +6,7 @@ The model.  `targets` is a list of *terms*, separated by commas.  `nemesis.targe
     n2, host:db-1                 a host by its name; only names like n2 need no prefix
     @f1                           the servers that fault f1 was aimed at
     @f1.2                         the second of them
+    follower preferring @f1       that server, if the word could choose it now; otherwise any that it could
     follower except @f1 and n3    any of the above, without some servers
 
 The rules:
@@ -47,13 +48,15 @@ _ONE_OF = {
 
 
 class Term(NamedTuple):
-    """One item of a list: what it names, and the names after `except`."""
+    """One item of a list: what it names, the names after `except`, and the name after `preferring`."""
 
     name: str
     excluded: tuple[str, ...] = ()
+    preferred: str = ""
 
     def __str__(self) -> str:
-        return f"{self.name} except {' and '.join(self.excluded)}" if self.excluded else self.name
+        name = f"{self.name} preferring {self.preferred}" if self.preferred else self.name
+        return f"{name} except {' and '.join(self.excluded)}" if self.excluded else name
 
 
 class Reference(NamedTuple):
@@ -71,7 +74,8 @@ def parse(targets: str) -> list[Term]:
     terms = []
     for text in targets.split(",") if targets else ():
         name, keyword, excluded = " ".join(text.split()).partition(" except ")
-        terms.append(Term(name, tuple(excluded.split(" and ")) if keyword else ()))
+        name, _, preferred = name.partition(" preferring ")
+        terms.append(Term(name, tuple(excluded.split(" and ")) if keyword else (), preferred))
     return terms
 
 
@@ -81,8 +85,8 @@ def join(terms: Iterable[Term]) -> str:
 
 
 def names(targets: str) -> list[str]:
-    """Every word, host and reference in a list, also those after `except`."""
-    return [name for term in parse(targets) for name in (term.name, *term.excluded)]
+    """Every word, host and reference in a list, also those after `preferring` and `except`."""
+    return [name for term in parse(targets) for name in (term.name, *filter(None, [term.preferred]), *term.excluded)]
 
 
 def host_of(name: str) -> str:
@@ -127,18 +131,17 @@ class Heirs:
         kept: list[Term] = []
         while pending:
             term = pending.pop(0)
-            name = self._current(term.name)
-            reference = reference_of(name)
-            if reference is None or reference.fault not in self._left_out:
-                excluded = dict.fromkeys(map(self._current, term.excluded))
-                kept.append(Term(name, tuple(other for other in excluded if not self._is_gone(other))))
+            reference = self._gone(term.preferred or term.name)
+            if reference is None:
+                excluded = dict.fromkeys(self._current(name) for name in term.excluded if not self._gone(name))
+                kept.append(Term(self._current(term.name), tuple(excluded), self._current(term.preferred)))
                 continue
-            inherited = self._inherited(reference)
-            if fault_id and not (kept or pending or term.excluded):
+            inherited = self._inherited(reference, term)
+            if fault_id and not (kept or pending) and (term.preferred or not term.excluded):
                 self._heirs[reference] = Reference(fault_id)
             elif fault_id and len(inherited) == 1 and one_each([*kept, *inherited]):
                 self._heirs[reference] = Reference(fault_id, len(kept) + 1)
-            pending[:0] = [Term(other.name, other.excluded + term.excluded) for other in inherited]
+            pending[:0] = inherited
         return join(kept)
 
     def _current(self, name: str) -> str:
@@ -151,17 +154,21 @@ class Heirs:
             return str(Reference(whole.fault, whole.position or reference.position))
         return str(self._heirs.get(reference, reference))
 
-    def _is_gone(self, name: str) -> bool:
-        reference = reference_of(name)
-        return reference is not None and reference.fault in self._left_out
+    def _gone(self, name: str) -> Reference | None:
+        """The reference that this name is, if its fault was left out and has no heir."""
+        reference = reference_of(self._current(name))
+        return reference if reference is not None and reference.fault in self._left_out else None
 
-    def _inherited(self, reference: Reference) -> list[Term]:
-        """The terms that take the place of a reference.  An heir waits for no event, so it has no `reporter`."""
-        terms = [
-            term._replace(name="random") if term.name == "reporter" else term
-            for term in self._left_out[reference.fault]
+    def _inherited(self, reference: Reference, term: Term) -> list[Term]:
+        """The terms that take the place of one with this reference.  An heir has no event, and so no `reporter`."""
+        terms = self._left_out[reference.fault]
+        if reference.position:
+            only = terms[min(reference.position, len(terms)) - 1]
+            terms = [only._replace(name=_ONE_OF.get(only.name, only.name))]
+        if term.preferred:
+            first = terms[0]
+            return [term._replace(preferred=first.name if reference_of(first.name) else first.preferred)]
+        return [
+            Term("random" if old.name == "reporter" else old.name, old.excluded + term.excluded, old.preferred)
+            for old in terms
         ]
-        if not reference.position:
-            return terms
-        term = terms[min(reference.position, len(terms)) - 1]
-        return [term._replace(name=_ONE_OF.get(term.name, term.name))]

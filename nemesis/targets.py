@@ -90,6 +90,8 @@ ACTING, WAITING, STORE, STORE_LEADER = "acting", "waiting", "store", "store-lead
 CANDIDATE = "candidate"
 LEASE_TARGETS = (ACTING, WAITING, "candidates", STORE, STORE_LEADER)
 """The targets that mean nothing without a lease."""
+_ANY_ONE = ("follower", WAITING, "voter", "observer", "random")
+"""Targets that mean any one server of a role."""
 _VIEW_FIELDS = {
     "leader": "leader",
     "majority-with-leader": "leader",
@@ -132,7 +134,9 @@ def pick(target: str, view: ClusterView, rng: random.Random) -> Targets:
 
 def problem(targets: str) -> str:
     """Why these targets are not valid in any schedule; empty if they may be."""
-    for name in () if targets in TARGETS else target_lists.names(targets):
+    if targets in TARGETS:
+        return ""
+    for name in target_lists.names(targets):
         if not (name in TARGETS or target_lists.host_of(name) or target_lists.reference_of(name)):
             return (
                 f"there is no target {name!r}; there are: {', '.join(TARGETS)}; "
@@ -140,6 +144,8 @@ def problem(targets: str) -> str:
             )
         if name == REPORTER:
             return f"{REPORTER} has to stand alone"
+    if any(term.preferred and term.name not in _ANY_ONE for term in target_lists.parse(targets)):
+        return f"only these targets have a choice, and can prefer a server: {', '.join(_ANY_ONE)}"
     return ""
 
 
@@ -151,10 +157,22 @@ def _pick_list(targets: str, view: ClusterView, rng: random.Random) -> Targets:
     reasons = []
     for term in target_lists.parse(targets):
         excluded = {host for name in term.excluded for host in _pick_name(name, view, set(), rng).hosts}
-        chosen = _pick_name(term.name, view, excluded.union(hosts), rng)
+        excluded.update(hosts)
+        if term.preferred and (preferred := _preferred(term, view, excluded, rng)):
+            excluded = set(view.servers) - preferred
+        chosen = _pick_name(term.name, view, excluded, rng)
         hosts += chosen.hosts
         reasons.append(term._replace(name=chosen.reason))
     return Targets(tuple(hosts), target_lists.join(reasons))
+
+
+def _preferred(term: target_lists.Term, view: ClusterView, excluded: set[str], rng: random.Random) -> set[str]:
+    """The servers that a term prefers, and that have the role of its word."""
+    unfit = excluded | view.broken
+    if term.name in ("follower", WAITING):
+        unfit |= {str(view.holder if view.candidates else view.leader)}
+    role = {"voter": view.voters, "observer": view.observers}.get(term.name, hosts_of(term.name, view))
+    return set(_pick_name(term.preferred, view, set(), rng).hosts).intersection(role) - unfit
 
 
 def _pick_name(name: str, view: ClusterView, excluded: set[str], rng: random.Random) -> Targets:

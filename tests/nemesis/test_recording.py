@@ -40,7 +40,8 @@ def record(view: ClusterView, *steps: str) -> Schedule:
     [
         (LED, ["kill n1", "pause n1"], ["leader", "@f1"]),
         (LED, ["kill n1", "stop f1", "pause n1"], ["leader", "leader"]),
-        (LED, ["kill n1", "stop f1", "leader n2", "pause n1"], ["leader", "@f1"]),
+        (LED, ["kill n1", "stop f1", "leader n2", "pause n1"], ["leader", "follower preferring @f1"]),
+        (LED, ["kill n2", "stop f1", "kill n1", "kill n3"], ["follower", "leader", "follower except @f1 and @f2"]),
         (LED, ["kill n2", "stop f1", "leader n2", "pause n2", "kill n2"], ["follower", "leader", "@f2"]),
         (LED, ["kill n2", "kill n3"], ["follower", "follower except @f1"]),
         (LED, ["kill n3, n1", "pause n1"], ["follower, leader", "@f1.2"]),

@@ -35,6 +35,8 @@ def kills(*targets: str) -> Schedule:
         ("@f9", ()),
         ("follower except @f1", ("db-4",)),
         ("all  except leader and @f1.1", ("n1", "db-4")),
+        ("follower preferring @f1.2", ("n1",)),
+        ("follower preferring @f2 except @f1", ("db-4",)),
         ("@f2, leader", ("n2",)),
         ("leader except @f2", ()),
         ("@f1, follower", ("n3", "n1", "db-4")),
@@ -67,6 +69,7 @@ def test_a_link_of_a_reference_to_nobody_is_not_drawn_at_random() -> None:
         (("all except",), "there is no target 'all except'"),
         (("host:",), "there is no target 'host:'"),
         (("leader, reporter",), "reporter has to stand alone"),
+        (("leader preferring n1",), "only these targets have a choice"),
         (("@f1",), "fault f1: @f1: no fault f1 starts before it"),
         (("all except @f2", "leader"), "no fault f2 starts before it"),
         (("leader", "@f1.2"), "f1 is aimed only at leader"),
@@ -109,6 +112,7 @@ def test_a_reference_exposes_only_the_role_of_its_fault() -> None:
         (("leader", "follower except @f1"), ["follower"]),
         (("leader, follower", "@f1.2", "@f1.1", "@f1.2"), ["follower", "leader", "@f2"]),
         (("followers", "@f1", "@f1.2"), ["followers", "@f2.2"]),
+        (("leader", "follower preferring @f1", "@f1"), ["follower", "@f2"]),
         (("followers", "@f1.2"), ["follower"]),
     ],
 )
@@ -120,7 +124,14 @@ def test_the_first_fault_that_refers_to_a_removed_one_inherits_its_targets(
 
 
 def test_every_subset_of_a_schedule_with_references_is_valid() -> None:
-    schedule = kills("leader, follower", "@f1.2", "minority except @f2", "@f3, @f1.1", "@f4.2, @f2", "all except @f5")
+    schedule = kills(
+        "leader, follower",
+        "@f1.2",
+        "minority except @f2",
+        "@f3, @f1.1",
+        "@f4.2, @f2",
+        "voter preferring @f5 except @f2",
+    )
     waiting = Fault("f7", "kill", 7, 1, "reporter", when=When("elected", "@f2", within_s=1))
     faults = (*schedule.faults, waiting, Fault("f8", "pause", 9, 1, "@f7"))
     for size in range(len(faults) + 1):
