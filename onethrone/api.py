@@ -161,6 +161,22 @@ class Run:
         with _as_usage_errors():
             yield from unprefixed(history.read(self._path))
 
+    def write_ci_files(self, *, junit: StrPath | None = None, summary: StrPath | None = None) -> None:
+        """Write what `--junit` and `--summary` write.
+
+        Args:
+            junit: The file for JUnit XML, which is replaced.
+            summary: The file for a summary in Markdown, which is appended to.
+
+        Raises:
+            UsageError: A file cannot be written, or the history is gone.
+        """
+        from onethrone.harness.report.ci_files import CiFiles
+
+        ci = CiFiles(None if junit is None else Path(junit), None if summary is None else Path(summary))
+        with _as_library():
+            ci.write_run(self._path, self.verdict)
+
 
 def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
     """Run a cluster on hosts, inject faults, and judge the history, as `onethrone run` does.

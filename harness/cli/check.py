@@ -23,6 +23,7 @@ from onethrone.checker.results import Result, Violation
 from onethrone.checker.summary import label
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
+from onethrone.harness.cli import ci_options
 from onethrone.harness.cli.options import PROMISE, TRUST, RunPath
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.progress import working
@@ -31,6 +32,7 @@ from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import is_campaign, resolve
 
 if TYPE_CHECKING:
+    from onethrone.harness.report.ci_files import CiFiles
     from onethrone.harness.report.story import Story
 
 VIOLATIONS_SHOWN = 10
@@ -41,7 +43,8 @@ VIOLATIONS_SHOWN = 10
 @PROMISE
 @TRUST
 @click.option("--json", "as_json", is_flag=True, help="Print the whole verdict as one JSON object.")
-def command(path: Path, promises: tuple[str, ...], trusted: bool, as_json: bool) -> None:
+@ci_options.given
+def command(path: Path, promises: tuple[str, ...], trusted: bool, as_json: bool, ci: CiFiles | None) -> None:
     """Judge a run's history again. PATH is a run's folder or a history.jsonl.
 
     Exits with 0 if every promise held, 1 if one was broken, and 2 if the history does not show enough to tell.
@@ -49,11 +52,15 @@ def command(path: Path, promises: tuple[str, ...], trusted: bool, as_json: bool)
     Given a campaign's folder, it prints the campaign's verdict, from the verdicts that its runs got at the time.
     """
     if is_campaign(path):
+        from onethrone.harness.campaign import junit, markdown
         from onethrone.harness.cli.campaign import check_campaign
 
         if promises:
             raise UsageError("a campaign is not checked again", where="--promise", remedy="Give one of its runs.")
-        sys.exit(check_campaign(resolve(path), as_json))
+        code = check_campaign(resolve(path), as_json)
+        if ci:
+            ci.write(junit.of_campaign(resolve(path)), markdown.of_campaign(resolve(path)))
+        sys.exit(code)
     try:
         verdict = check_with_progress(path, promises, trusted, run_own=True)
     except HistoryError as error:
@@ -61,11 +68,15 @@ def command(path: Path, promises: tuple[str, ...], trusted: bool, as_json: bool)
         click.echo(f"onethrone: {message}", err=True)
         if as_json:
             click.echo(json.dumps({"error": message}))
+        if ci:
+            ci.write_error(message)
         sys.exit(exit_codes.WRONG_INPUT)
     text = verdict_file.text(verdict) if as_json else f"{verdict.summary}\n"
     with warn_on_error(f"{path}: the verdict's details cannot be shown"):
         text = text if as_json else render(verdict, _causes(path, verdict))
     click.echo(text, nl=False)
+    if ci:
+        ci.write_run(resolve(path), verdict)
     sys.exit(exit_codes.of(verdict.valid))
 
 

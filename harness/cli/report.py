@@ -21,11 +21,13 @@ from onethrone.harness.common.progress import working
 from onethrone.harness.common.rerun import report_path, rerun_command
 from onethrone.harness.common.terminal import OutputLost
 from onethrone.harness.export.formats import EXPORT_FORMATS, export
-from onethrone.harness.report.markdown import run_markdown
+from onethrone.harness.report.junit import run_junit
+from onethrone.harness.report.markdown import run_markdown, run_summary
 from onethrone.harness.report.page import write_report
 from onethrone.harness.results import folder as folders
 
-FORMATS = ("html", "md", *EXPORT_FORMATS)
+TEXT_FORMATS = ("md", "summary", "junit")
+FORMATS = ("html", *TEXT_FORMATS, *EXPORT_FORMATS)
 
 
 @click.command()
@@ -53,19 +55,21 @@ def report(
     \b
       onethrone report results/latest                 a page; prints its path
       onethrone report results/latest --to md         for an issue tracker
+      onethrone report results/latest --to summary    for the page of a CI job
+      onethrone report results/latest --to junit      for the test reports of CI
       onethrone report results/latest --to edn        for Jepsen's checkers
       onethrone report results/latest --to perfetto   for ui.perfetto.dev
       onethrone report results/latest --to shiviz --since 9 --until 12
 
-    PATH is a run's folder, a history.jsonl or, for html and md, a campaign's folder.  For html and md, the history is
-    checked again.  The exit code says only whether the report was written.
+    PATH is a run's folder or a history.jsonl.  For html, md, summary and junit, the history is checked again, and PATH
+    may also be a campaign's folder.  The exit code says only whether the report was written.
     """
     _check_options(form, group, since, until, as_json)
     try:
         if form in EXPORT_FORMATS:
             _export(path, form, out, since, until)
-        elif form == "md":
-            _markdown(path, out, as_json)
+        elif form in TEXT_FORMATS:
+            _text(path, form, out, as_json)
         elif folders.is_campaign(path):
             _campaign_page(path, out, group, as_json)
         else:
@@ -80,7 +84,7 @@ def report(
             raise OutputLost(sys.stdout, "standard output", error) from None
         raise UsageError(
             f"the report cannot be written: {error.strerror or error}",
-            where=str(out or ("standard output" if form == "md" else report_path(path))),
+            where=str(out or ("standard output" if form in TEXT_FORMATS else report_path(path))),
             remedy="Choose another file with --out.",
         ) from None
 
@@ -123,11 +127,20 @@ def _campaign_page(folder: Path, out: Path | None, group: str | None, as_json: b
     click.echo(json.dumps({"report": str(report_path(folder)), "valid": valid}) if as_json else report_path(folder))
 
 
-def _markdown(path: Path, out: Path | None, as_json: bool) -> None:
-    """Print the Markdown, or write it to `out`.  Raises HistoryError, UsageError, OSError."""
-    from onethrone.harness.campaign.markdown import of_campaign
+def _render(path: Path, form: str) -> str:
+    from onethrone.harness.campaign import junit, markdown
 
-    text = of_campaign(path) if folders.is_campaign(path) else run_markdown(path, check_with_progress(path))
+    if folders.is_campaign(path):
+        return junit.of_campaign(path).decode() if form == "junit" else markdown.of_campaign(path)
+    verdict = check_with_progress(path)
+    if form == "junit":
+        return run_junit(folders.resolve(path), verdict).decode()
+    return run_markdown(path, verdict) if form == "md" else run_summary(folders.resolve(path), verdict)
+
+
+def _text(path: Path, form: str, out: Path | None, as_json: bool) -> None:
+    """Print the Markdown or the XML, or write it to `out`.  Raises HistoryError, UsageError, OSError."""
+    text = _render(path, form)
     if out is not None:
         files.write_atomically(out, text.encode())
     if as_json:

@@ -6,12 +6,12 @@ import json
 import sys
 from contextlib import ExitStack, nullcontext, redirect_stdout
 from pathlib import Path
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 import msgspec
 
-from onethrone.harness.cli import lease_options
+from onethrone.harness.cli import ci_options, lease_options
 from onethrone.harness.cli.options import (
     JSON,
     MAX_DOWN,
@@ -34,6 +34,9 @@ from onethrone.harness.plan.file import read
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs.options import Options, plan_of, schedule_file, untrusted
 from onethrone.nemesis.schedule import SEED_MAX
+
+if TYPE_CHECKING:
+    from onethrone.harness.report.ci_files import CiFiles
 
 _KEYWORDS = {
     "plan_path": "plan",
@@ -119,9 +122,10 @@ _KEYWORDS = {
 )
 @click.option("--keep", is_flag=True, help="Leave the hosts up after the run, with the files of its servers on them.")
 @click.option("--dry-run", is_flag=True, help="Print what would be done on each host, and when. Do nothing.")
+@ci_options.given
 @JSON
 @click.option("--quiet", is_flag=True, help="Print nothing but the result.")
-def run(dry_run: bool, as_json: bool, quiet: bool, **values: Any) -> int:
+def run(dry_run: bool, ci: CiFiles | None, as_json: bool, quiet: bool, **values: Any) -> int:
     """Run a cluster on hosts, inject faults, and judge the result.
 
     \b
@@ -161,6 +165,8 @@ def run(dry_run: bool, as_json: bool, quiet: bool, **values: Any) -> int:
             click.echo(f"\n{briefing(outcome.folder.path, outcome.verdict)}", err=True)
     if as_json and outcome.repair:
         click.echo(f"onethrone: {outcome.repair}", err=True)
+    if ci:
+        ci.write_run(outcome.folder.path, outcome.verdict, "\n".join(filter(None, [outcome.failure, outcome.repair])))
     return outcome.exit_code
 
 

@@ -12,14 +12,16 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 import msgspec
 
 from onethrone.checker.catalog import CODES
 from onethrone.checker.plural import plural
+from onethrone.checker.results import Valid
 from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.cli import ci_options
 from onethrone.harness.cli.compile import LONG_RUNS, LONG_S, suggest_compiling
 from onethrone.harness.cli.options import REPEAT, RESULTS, Duration, RunPath, dask_workers
 from onethrone.harness.common import exit_codes
@@ -47,6 +49,9 @@ from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSet
 from onethrone.harness.simulator.source_run import SourceRun, load_source_run
 from onethrone.harness.simulator.sweep import LISTED_MAX, Sweep, SweepSpec, SweepTally, classify, wilson
 from onethrone.nemesis.schedule import SEED_MAX, ScheduleError
+
+if TYPE_CHECKING:
+    from onethrone.harness.report.ci_files import CiFiles
 
 SAVED_MAX = 10
 """Maximum number of failing seeds whose folders a sweep saves. The others are listed with their commands."""
@@ -79,6 +84,7 @@ class _Options:
     scheduler: str | None
     results: Path
     name: str
+    ci: CiFiles | None
     as_json: bool
     quiet: bool
 
@@ -164,6 +170,7 @@ class _Options:
 @click.option("--scheduler", metavar="tcp://HOST:PORT", help="Run on the workers of this Dask cluster.")
 @RESULTS
 @click.option("--name", default="simulated", help="Name of the runs' folder in the results.")
+@ci_options.given
 @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
 @click.option("--quiet", is_flag=True, help="Print nothing but the result.")
 def simulate_command(**values: Any) -> int:
@@ -193,14 +200,14 @@ def simulate_command(**values: Any) -> int:
     sizes = (spec.servers,) if fixed_size else SIZES
     try:
         if seed is not None:
-            return _run_one(saver, saver.recipe(seed), options.as_json)
+            return _run_one(saver, saver.recipe(seed), options)
         if spec.schedule is None:  # a length that is too short is one error, not one for each seed
             schedule_for_seed(0, spec.servers, spec.settings, draw_parameters(0))
         progress = Progress(quiet=options.quiet)
         if spec.bug == "all":
             return _find_all_bugs(spec, sizes, options, progress)
         if spec.bug and not (options.many or options.scheduler):
-            return _find_one_bug(saver, sizes, progress, options.as_json)
+            return _find_one_bug(saver, sizes, progress, options)
         return _run_sweep(saver, source, options, progress)
     except ScheduleError as error:
         raise UsageError(str(error)) from None
@@ -230,11 +237,18 @@ def _find_all_bugs(spec: SweepSpec, sizes: Sequence[int], options: _Options, pro
         suggest_compiling()
     with progress.as_current():
         result = find_all_bugs(spec, seeds, options.workers, progress.log, sizes, options.guided)
-    click.echo(json.dumps(result.to_json()) if options.as_json else result.summary)
-    return exit_codes.of(result.valid)
+    return _conclude(options, result.valid, result.summary, result.to_json())
 
 
-def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: Progress, as_json: bool) -> int:
+def _conclude(options: _Options, valid: Valid, text: str, result: dict[str, Any]) -> int:
+    """Report the result of many runs, and return its exit code."""
+    click.echo(json.dumps(result) if options.as_json else text)
+    if options.ci:
+        options.ci.write_verdict(valid, text)
+    return exit_codes.of(valid)
+
+
+def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: Progress, options: _Options) -> int:
     """Search for one planted bug, and save the run that shows it."""
     saver.check_place()
     if saver.spec.guided:
@@ -247,25 +261,24 @@ def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: Progress, as
         text = (
             f"{search.bug} broke no {search.promise} in {plural(search.runs, 'run')}, {search.took_s:.1f} s of a core"
         )
-        click.echo(json.dumps(BugSearchResults((search,)).to_json()) if as_json else text)
-        return exit_codes.of("unknown")
+        return _conclude(options, "unknown", text, BugSearchResults((search,)).to_json())
     progress.log(f"{search.description} of a core")
     saver.spec = saver.spec._replace(servers=search.servers)
-    return _run_one(saver, search.recipe if search.guided else saver.recipe(search.recipe.seed), as_json)
+    return _run_one(saver, search.recipe if search.guided else saver.recipe(search.recipe.seed), options)
 
 
 # ---- one seed --------------------------------------------------------------------------------------------------------
 
 
-def _run_one(saver: _RunSaver, recipe: RunRecipe, as_json: bool) -> int:
+def _run_one(saver: _RunSaver, recipe: RunRecipe, options: _Options) -> int:
     saver.check_branches(recipe)
     started, seed = time.monotonic(), recipe.seed
     run, folder = saver.run_and_save(recipe)
     wall_s = time.monotonic() - started
-    if not as_json:  # the explanation takes seconds
+    if not options.as_json:  # the explanation takes seconds
         click.echo(run.verdict.summary)
     explained = saver.explain(recipe, run, folder)
-    if as_json:
+    if options.as_json:
         result = {
             "valid": run.valid,
             "summary": run.verdict.summary,
@@ -289,6 +302,8 @@ def _run_one(saver: _RunSaver, recipe: RunRecipe, as_json: bool) -> int:
         click.echo(f"{run.seconds:.1f} simulated seconds, {plural(run.messages, 'message')}, in {wall_s:.2f} s")
         click.echo(report_in(folder) or folder)
         click.echo(f"again: {saver.command(seed, folder)}")
+    if options.ci:
+        options.ci.write_run(folder, run.verdict, "\n".join(run.failures))
     return exit_codes.of(run.valid)
 
 
@@ -417,8 +432,7 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
     with progress.as_current():
         saved = _save_failing(saver, tally)
     result = _sweep_json(saver, source, tally, saved, workers)
-    click.echo(json.dumps(result) if options.as_json else _format_sweep(result))
-    return exit_codes.of(tally.valid)
+    return _conclude(options, tally.valid, _format_sweep(result), result)
 
 
 def _is_long(spec: SweepSpec, seeds: Iterable[int], until_s: float) -> bool:

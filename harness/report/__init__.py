@@ -12,7 +12,8 @@ lets only our own blocks run or style, so text from a host stays text even if a 
     clients                   latency and throughput
     next_steps, doubts        the commands to continue with, and why a verdict is unknown
     drawing, lanes, faults    what the script draws on the timeline
-    markdown                  the same report as a bug report
+    markdown                  the same report as a bug report, and its summary for CI
+    junit, ci_files           JUnit XML, and the files that CI reads
 """
 
 from onethrone.harness.report.page import report_run, write_report

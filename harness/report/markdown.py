@@ -18,6 +18,7 @@ import msgspec
 
 from onethrone.checker.history import read
 from onethrone.checker.plural import plural
+from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.report.build import build
@@ -33,6 +34,8 @@ PROOFS_MAX = 10
 LINE_MAX = 1000
 LOG_LINE_MAX = 300
 """Maximum lengths of a quoted op, and of a quoted line of a log."""
+SUMMARY_MAX = 20_000
+"""Maximum length of one text in a summary.  GitHub drops the summary of a step if it exceeds 1 MiB."""
 
 
 def run_markdown(path: Path, verdict: Verdict) -> str:
@@ -53,6 +56,41 @@ def run_markdown(path: Path, verdict: Verdict) -> str:
         *_proof(path, verdict),
     ]
     return "\n\n".join(parts) + "\n"
+
+
+def run_summary(path: Path, verdict: Verdict, failure: str = "") -> str:
+    """The short form, for the page of a CI job.  `failure` is what kept the harness from finishing."""
+    view, system = build(path, verdict), system_and_version(path)
+    word = "invalid" if verdict.valid is False else "valid" if verdict.valid is True and not failure else "unknown"
+    seed = f", seed {view['run']['seed']}" if view["run"]["seed"] else ""
+    rows = (f"| {text(result.name)} | {_status(result)} |" for result in verdict.results)
+    parts = [
+        f"## {text(system or view['run']['name'])}{text(seed)}: {word}",
+        text(truncate(failure, SUMMARY_MAX)),
+        text(truncate(verdict.summary, SUMMARY_MAX)),
+        "\n".join(["| promise | result |", "|---|---|", *rows]),
+        *(_story(view["opening"]) if verdict.valid is False else ()),
+        *_finding(view),
+        "### Not shown" if verdict.reasons else "",
+        "\n".join(f"- {text(truncate(reason, LINE_MAX))}" for reason in verdict.reasons[:PROOFS_MAX]),
+        fenced([f"$ {rerun_command(path)}"], "console"),
+    ]
+    return "\n\n".join(filter(None, parts)) + "\n"
+
+
+def verdict_summary(output: str) -> str:
+    """The same for a terminal's output, whose first sentence is the verdict."""
+    headline, *lines = re.sub(r"\A(.*?\.) ", "\\1\n", truncate(output, SUMMARY_MAX)).splitlines()
+    return f"## {text(headline)}\n" + (f"\n{fenced(lines, 'text')}\n" if lines else "")
+
+
+def status_of(result: Result) -> str:
+    """A promise's status, for a reader who does not know that "reported" is a status."""
+    return "measured, not judged" if result.status == "reported" else result.status
+
+
+def _status(result: Result) -> str:
+    return f"**broken {plural(result.violation_count, 'time')}**" if result.status == "invalid" else status_of(result)
 
 
 def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterator[str]:

@@ -31,6 +31,7 @@ from pathlib import Path
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import user_dirs
 from onethrone.harness.common.progress import working
+from onethrone.harness.hosts.provision import restrictions
 from onethrone.harness.hosts.provision.interface import MissingTool, refuse_missing
 from onethrone.harness.hosts.provision.linux import PATH, as_root
 
@@ -122,6 +123,7 @@ class Recipe:
         """The image's folder.  It is built now if it is missing; raises UsageError if that fails."""
         path = _images_dir() / self.name
         if not path.is_dir():
+            restrictions.require_user_namespace()
             with _scratch_dir() as scratch, working(f"building the image {self.name}", at_most_s=BUILD_DEADLINE_S):
                 self._build(scratch)
                 with contextlib.suppress(OSError):  # another process may have been faster
@@ -271,4 +273,5 @@ def _run(command: Sequence[str], scratch: Path) -> None:
     if code:
         reasons = [line for line in lines if line.startswith(("dpkg: error", "E:", "tar:"))] or lines[-1:]
         reason = reasons[0].removeprefix("E: ")[:300] if reasons else f"{command[0]} ended with {code}"
-        raise UsageError(f"no image can be made: {reason}")
+        problem = f"no image can be made: {reason}"
+        raise restrictions.refusal(problem) if restrictions.are_in_force() else UsageError(problem)

@@ -13,7 +13,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import pwd
 import secrets
 import select
 import shutil
@@ -31,7 +30,7 @@ from typing import IO, Any
 import onethrone
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common.progress import working
-from onethrone.harness.hosts.provision import container_host, lab_files, power, supervisor
+from onethrone.harness.hosts.provision import container_host, lab_files, power, restrictions, supervisor
 from onethrone.harness.hosts.provision.interface import (
     HOSTS_MAX,
     Hosts,
@@ -110,6 +109,7 @@ class Lab:
         if not 1 <= hosts <= HOSTS_MAX:
             raise UsageError(f"a lab of {hosts} hosts", remedy=f"Ask for 1 to {HOSTS_MAX}.")
         path = _choose_directory(directory)
+        restrictions.require_user_namespace()
         for other in DEFAULT_PARENT.glob(f"{PREFIX}*"):
             if supervisor.is_abandoned(str(other)):
                 _sweep(other)
@@ -446,42 +446,6 @@ def _startup_error(message: str) -> Exception:
     """The error for a lab that did not start, with the remedy."""
     if message.startswith(container_host.NO_ENGINE):
         return UsageError(message, remedy="Install podman and crun, or use --hosts lab:5, which needs neither.")
-    if os.geteuid() == 0:
-        if "ermission" in message or "not permitted" in message:
-            return UsageError(
-                f"root may not make namespaces here: {message}",
-                remedy="In a container, start it with --privileged.",
-            )
-        return HarnessError(f"the lab did not come up: {message}")
-    user = pwd.getpwuid(os.geteuid()).pw_name if _has_name() else str(os.geteuid())
-    remedies = []
-    for name in ("/etc/subuid", "/etc/subgid"):
-        if not _has_sub_ids(name, user):
-            remedies.append(f"as root: usermod --add-subuids 100000-165535 --add-subgids 100000-165535 {user}")
-            break
-    for setting, bad, good in (
-        ("kernel/unprivileged_userns_clone", "0", "1"),
-        ("kernel/apparmor_restrict_unprivileged_userns", "1", "0"),
-        ("user/max_user_namespaces", "0", "10000"),
-    ):
-        with contextlib.suppress(OSError):
-            if Path("/proc/sys", setting).read_text().strip() == bad:
-                remedies.append(f"allow user namespaces, as root: sysctl -w {setting.replace('/', '.')}={good}")
-    remedies.append("or run as root" if remedies else "Run as root, or find out what forbids user namespaces here.")
-    return UsageError(f"a lab cannot be made without root here: {message}", remedy="; ".join(remedies))
-
-
-def _has_name() -> bool:
-    try:
-        pwd.getpwuid(os.geteuid())
-    except KeyError:
-        return False
-    return True
-
-
-def _has_sub_ids(file: str, user: str) -> bool:
-    try:
-        lines = Path(file).read_text().splitlines()
-    except OSError:
-        return False
-    return any(line.split(":")[0] in (user, str(os.geteuid())) for line in lines)
+    if "ermission" in message or "not permitted" in message or restrictions.are_in_force():
+        return restrictions.refusal(message)
+    return HarnessError(f"the lab did not come up: {message}")

@@ -1,0 +1,70 @@
+"""The options --junit and --summary, which the commands with a verdict share."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from onethrone.harness import HarnessError, UsageError, describe_unexpected
+
+if TYPE_CHECKING:
+    from onethrone.harness.report.ci_files import CiFiles
+
+_JUNIT = click.option(
+    "--junit",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="Write the result to this file as JUnit XML, for the test reports of CI.",
+)
+_SUMMARY = click.option(
+    "--summary",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="Append a summary in Markdown to this file, such as $GITHUB_STEP_SUMMARY.",
+)
+
+
+def given(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options to a command, which gets them as the argument `ci`: None if there is nothing to write.
+
+    The command writes its result.  If it raises instead, the files report the error.
+    """
+
+    @functools.wraps(command)
+    def with_files(*arguments: Any, junit: Path | None, summary: Path | None, **values: Any) -> Any:
+        if not (junit or summary) or values.get("dry_run"):
+            return command(*arguments, ci=None, **values)
+        ci = _begin(junit, summary, values.get("name") or "run")
+        try:
+            return command(*arguments, ci=ci, **values)
+        except (Exception, KeyboardInterrupt) as error:
+            with contextlib.suppress(UsageError):  # the first error matters more
+                ci.write_error(_describe(error))
+            raise
+
+    return _JUNIT(_SUMMARY(with_files))
+
+
+def _begin(junit: Path | None, summary: Path | None, name: str) -> CiFiles:
+    from onethrone.harness.report.ci_files import CiFiles  # slow to import
+
+    if Path() in (junit, summary):  # an unset variable of a shell
+        raise UsageError("it names no file", where="--junit" if junit == Path() else "--summary")
+    if junit == summary:
+        raise UsageError("--junit and --summary name the same file", remedy="Give each its own.")
+    ci = CiFiles(junit, summary, name)
+    ci.begin()
+    return ci
+
+
+def _describe(error: BaseException) -> str:
+    if isinstance(error, KeyboardInterrupt):
+        return "interrupted"
+    if isinstance(error, UsageError | HarnessError | click.ClickException):
+        return str(error)
+    return f"the harness failed: {describe_unexpected(error)}"

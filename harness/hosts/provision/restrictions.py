@@ -1,0 +1,96 @@
+"""What forbids namespaces on this machine, and what to do about it.  Standard library only.
+
+The kernel gives the same "Operation not permitted" for most of these, and "No space left on device" for a limit of 0.
+So we ask the settings themselves, but only after an attempt has failed: an AppArmor profile may exempt this program,
+and most seccomp filters allow namespaces.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pwd
+import re
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+from onethrone.harness import UsageError
+from onethrone.harness.hosts.provision.linux import PATH, as_root
+
+PROBE_DEADLINE_S = 30.0
+_CAP_SYS_ADMIN = 21
+
+_SYSCTLS = tuple((f"user.max_{kind}_namespaces", "0", "10000") for kind in ("net", "mnt", "pid", "uts", "ipc"))
+_SYSCTLS_WITHOUT_ROOT = (
+    ("kernel.apparmor_restrict_unprivileged_userns", "1", "0"),  # Ubuntu since 24.04
+    ("kernel.unprivileged_userns_clone", "0", "1"),  # Debian up to 10, and hardened kernels
+    ("user.max_user_namespaces", "0", "10000"),
+)
+"""Each has a name, the value that forbids namespaces, and one that allows them."""
+
+
+def require_user_namespace() -> None:
+    """Raise UsageError if this user needs a user namespace and gets none.  Call it before `as_root` is used.
+
+    Where the kernel refuses, `unshare --map-auto` (util-linux 2.38) leaves a child that holds its pipes open for ever.
+    """
+    if os.geteuid() != 0 and (failure := _failure_of(["unshare", "--user", "true"])):
+        raise refusal(failure)
+
+
+def are_in_force() -> bool:
+    """Whether an attempt to make the namespaces of a host fails."""
+    return bool(_failure_of(as_root("unshare", "--net", "--mount", "--pid", "--uts", "--ipc", "--fork", "true")))
+
+
+def _failure_of(command: list[str]) -> str:
+    with contextlib.suppress(OSError, subprocess.TimeoutExpired):  # that proves no restriction
+        result = subprocess.run(
+            command, capture_output=True, text=True, timeout=PROBE_DEADLINE_S, check=False, env={"PATH": PATH}
+        )
+        return (result.stderr.strip() or "unshare failed") if result.returncode else ""
+    return ""
+
+
+def refusal(failure: str) -> UsageError:
+    """The error for an attempt to make namespaces that ended with `failure`: a line for each restriction."""
+    is_root = os.geteuid() == 0
+    problem = "root may not make namespaces here" if is_root else "hosts cannot be made without root here"
+    fallback = "In a container, start it with --privileged." + ("" if is_root else " Otherwise, run as root.")
+    lines = list(_restrictions(is_root)) or [fallback]
+    other_way = "Or use hosts that exist: --hosts n1,n2,n3."
+    return UsageError("\n".join([f"{problem} ({failure})", *lines, other_way]))
+
+
+def _restrictions(is_root: bool) -> Iterator[str]:
+    for name, forbidding, allowing in _SYSCTLS if is_root else (*_SYSCTLS_WITHOUT_ROOT, *_SYSCTLS):
+        if _read(f"/proc/sys/{name.replace('.', '/')}").strip() == forbidding:
+            yield f"{name} is {forbidding}. To allow namespaces, run: sudo sysctl -w {name}={allowing}"
+    status = dict(re.findall(r"^(\w+):\s*(\w+)$", _read("/proc/self/status"), re.MULTILINE))
+    if not int(status.get("CapBnd", "-1"), 16) >> _CAP_SYS_ADMIN & 1 or status.get("Seccomp") == "2":
+        yield "A seccomp filter or a missing CAP_SYS_ADMIN may forbid them. In Docker, use --privileged."
+    if not is_root and status.get("NoNewPrivs") == "1":
+        yield "This process has no_new_privs, so newuidmap cannot work. Start its container or service without that."
+    user = _user_name()
+    if not is_root and not all(_has_sub_ids(file, user) for file in ("/etc/subuid", "/etc/subgid")):
+        ranges = "--add-subuids 100000-165535 --add-subgids 100000-165535"
+        yield f"{user} has no ids in /etc/subuid or /etc/subgid. To add them, run: sudo usermod {ranges} {user}"
+
+
+def _user_name() -> str:
+    try:
+        return pwd.getpwuid(os.geteuid()).pw_name
+    except KeyError:
+        return str(os.geteuid())
+
+
+def _has_sub_ids(file: str, user: str) -> bool:
+    return any(line.split(":")[0] in (user, str(os.geteuid())) for line in _read(file).splitlines())
+
+
+def _read(file: str) -> str:
+    try:
+        return Path(file).read_text(errors="replace")
+    except OSError:
+        return ""
