@@ -174,7 +174,7 @@ class Run:
         from onethrone.harness.report.ci_files import CiFiles
 
         ci = CiFiles(None if junit is None else Path(junit), None if summary is None else Path(summary))
-        with _as_library():
+        with as_library():
             ci.write_run(self._path, self.verdict)
 
 

@@ -1,4 +1,4 @@
-"""Run a failing case as a regression test.  The tests that `onethrone shrink` writes import only this module.
+"""Run a failing case as a regression test.  The tests that `onethrone shrink` writes use this module.
 
 Example:
     ```python
@@ -17,10 +17,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from onethrone.harness.shrink.case_file import SavedCase, parse
 
-__all__ = ["CaseRun", "FailingCase", "failing_case"]
+if TYPE_CHECKING:
+    from onethrone.api import Run
+
+__all__ = ["CaseRun", "FailingCase", "failing_case", "held"]
 
 
 @dataclass(frozen=True)
@@ -84,3 +88,20 @@ def failing_case(text: str) -> FailingCase:
         UsageError: The text is not a valid case.  The message names the field that is wrong.
     """
     return FailingCase(parse(text))
+
+
+def held(run: Run, promise: str) -> bool:
+    """Whether a run shows that one promise held, by the rule that `shrink` and `bisect` use.
+
+    A short schedule often leaves other promises untested, so that its run as a whole is unknown.
+
+    Args:
+        run: A run that is over.
+        promise: A name such as "durability".
+
+    Returns:
+        False if the promise was violated, or not judged, or if a doubt concerns it or the whole run.
+    """
+    from onethrone.harness.experiments.bisect.bisection import outcome_of
+
+    return outcome_of(run.verdict, promise) == "held"

@@ -267,6 +267,7 @@ def _with_limits(plan: Plan | None, run: Path, max_down: int | None, never: tupl
 
 
 def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
+    from onethrone.harness.experiments import regression_test
     from onethrone.harness.experiments.shrink import Effort, shrink_on_hosts
     from onethrone.harness.report.next_steps import story_of
 
@@ -276,16 +277,19 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     progress = Progress(quiet=options.quiet)
     with signals.handled(signals.TERMINATING, _Interrupt()), progress.as_current():
         shrunk = shrink_on_hosts(plan, schedule, promises, suspects, folder, effort, progress.log)
+    test = next(map(str, (folder / regression_test.FOLDER).glob("test_*.py")), None)
     if options.as_json:
-        paths = {"folder": str(folder), "schedule": str(folder / "schedule.json")}
+        paths = {"folder": str(folder), "test": test, "schedule": str(folder / "schedule.json")}
         click.echo(json.dumps(msgspec.to_builtins(shrunk) | paths))
     else:
         faults, runs = plural(shrunk.faults_before, "fault"), plural(shrunk.runs, "run")
         click.echo(f"{faults} -> {shrunk.faults}: {shrunk.promise} is broken, after {runs} in {shrunk.took_s:g} s")
         click.echo(shrunk.rates)
         with warn_on_error("its story cannot be told"):
-            click.echo(story_of(folder / "failing"))
+            click.echo(story_of(folder / "failing", shrunk.promise))
         click.echo(report_in(folder / "failing") or folder / "failing")
+        if test:
+            click.echo(f"test:  {test}")
         click.echo(f"again: onethrone run --schedule {shlex.quote(str(folder))}")
     return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.VALID
 

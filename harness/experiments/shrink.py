@@ -17,11 +17,13 @@ fail every time. So:
     schedule.json   plan.toml    the smallest case: `onethrone run --schedule FOLDER` runs it again
     search.json                  the result so far (`harness.results.shrink_file`)
     tried.jsonl     runs/        the trials
+    test/                        the smallest case as a pytest file (`harness.experiments.regression_test`)
     failing                      a link to a failing run of the smallest case
 """
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import time
 from collections import Counter
@@ -32,17 +34,20 @@ from typing import NamedTuple
 import msgspec
 
 from onethrone.checker.catalog import CODES
-from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.history import JSON_ERRORS, HistoryError
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.progress import Progress, working
+from onethrone.harness.experiments import regression_test
 from onethrone.harness.experiments.bisect.bisection import Outcome, outcome_of
 from onethrone.harness.experiments.suspects import Suspects, condensed
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.report.next_steps import story_of
 from onethrone.harness.results import shrink_file
+from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.shrink_file import ShrunkOnHosts
 from onethrone.harness.runs.run import execute
 from onethrone.harness.runs.run_schedule import over_limits
@@ -259,6 +264,15 @@ class HostSearch:
         shrink_file.save(result, self._folder)
         return result
 
+    def write_test(self, result: ShrunkOnHosts) -> None:
+        """Write the smallest case as a test.  Raises OSError."""
+        _, smallest = self._best()
+        assert smallest is not None
+        story = ""
+        with contextlib.suppress(HistoryError):
+            story = story_of(self._folder / FAILING, result.promise)
+        regression_test.write(self._plan, smallest, result, story, self._folder)
+
 
 def shrink_on_hosts(
     plan: Plan,
@@ -302,6 +316,8 @@ def shrink_on_hosts(
             f"{plural(result.runs, 'run')}",
             remedy="To continue, give the same --out with more --tries, more --runs or a larger --budget.",
         )
+    with warn_on_error(f"{out}: the test cannot be written"):
+        search.write_test(result)
     return result
 
 

@@ -146,9 +146,9 @@ def briefing(folder: Path, verdict: Verdict) -> str:
     return "\n\n".join(filter(None, [story, finding and finding.sentence, f"{step.label}:\n  {step.command}"]))
 
 
-def story_of(folder: Path) -> str:
-    """For a terminal: the story of a run's worst violation; empty if it has none.  Raises HistoryError."""
-    worst_first = recheck(folder).worst_first
+def story_of(folder: Path, promise: str = "") -> str:
+    """For a terminal: the story of a run's worst violation, or a promise's; empty if none.  Raises HistoryError."""
+    worst_first = [violation for violation in recheck(folder).worst_first if promise in ("", violation.promise)]
     return str(tell(Record.of(read(folder), worst_first), worst_first[0])) if worst_first else ""
 
 

@@ -175,7 +175,7 @@ def _describe_schedule(schedule: Schedule) -> Iterator[str]:
         at_least = "at least " if schedule.conditional else ""
         yield f"{faults} in {at_least}{schedule.duration_s:g} s, counted from the first leader on:"
     for fault in schedule.faults:
-        yield f"  {fault.at_s:6.1f} s  {fault.id:<4} {_describe_fault(schedule, fault)}"
+        yield f"  {fault.at_s:6.1f} s  {fault.id:<4} {describe_fault(schedule, fault)}"
     yield ""
     yield from _describe_conditions(schedule)
     for kind in dict.fromkeys(fault.kind for fault in schedule.faults):
@@ -196,7 +196,8 @@ def _describe_conditions(schedule: Schedule) -> Iterator[str]:
     yield ""
 
 
-def _describe_fault(schedule: Schedule, fault: Fault) -> str:
+def describe_fault(schedule: Schedule, fault: Fault) -> str:
+    """What a fault does and for how long, in a few words."""
     targets = f" ({fault.targets})" if fault.targets else ""
     params = "".join(f", {name} {value}" for name, value in fault.params.items())
     waits = "" if fault.when is None else f', when it reports "{fault.when.event}"'

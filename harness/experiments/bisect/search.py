@@ -20,6 +20,7 @@ further runs then has a beta-binomial distribution.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Literal, NamedTuple
@@ -76,6 +77,4 @@ def releases_left(states: Sequence[State]) -> int:
 
 def miss_probability(broken: int, runs: int, clean: int) -> float:
     """The probability that a bad release passes `clean` runs, if bad releases failed in `broken` of `runs`."""
-    from scipy import stats
-
-    return float(stats.betabinom.pmf(0, clean, broken + 1, runs - broken + 1))
+    return math.prod(((runs - broken + 1 + passed) / (runs + 2 + passed) for passed in range(clean)), start=1.0)
