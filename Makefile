@@ -149,8 +149,12 @@ stalls: $(TOOLS) host-packages test-packages ## Planted bugs and correct systems
 findings: $(TOOLS) host-packages test-packages ## Reproduce each bug of docs/findings.md three times (40 minutes)
 	$(BIN)/python -m tests.findings
 
-lint-workflow: ## Check the GitHub workflow; needs actionlint
-	actionlint .github/workflows/*.yml
+shrunk-test: $(TOOLS) host-packages ## The test that shrink writes fails on pysyncobj 0.3.14, and passes on 0.3.17 (30 minutes)
+	$(PYTEST) tests/findings/test_shrunk_test.py
+
+lint-workflow: ## Check our workflow and the recipes for CI; needs actionlint and check-jsonschema
+	actionlint .github/workflows/*.yml examples/ci/github-actions.yml
+	check-jsonschema --builtin-schema vendor.gitlab-ci examples/ci/gitlab-ci.yml
 
 audit: ## Look up known vulnerabilities of the locked packages; needs the internet
 	$(PYTHON) -m venv build/audit

@@ -52,6 +52,7 @@ nav:
       - hosts.md
       - your-cluster.md
       - preflight.md
+      - ci.md
       - campaigns.md
       - failover.md
       - report.md

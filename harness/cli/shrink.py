@@ -267,7 +267,7 @@ def _with_limits(plan: Plan | None, run: Path, max_down: int | None, never: tupl
 
 
 def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
-    from onethrone.harness.experiments import regression_test
+    from onethrone.harness.experiments import pytest_file
     from onethrone.harness.experiments.shrink import Effort, shrink_on_hosts
     from onethrone.harness.report.next_steps import story_of
 
@@ -277,7 +277,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     progress = Progress(quiet=options.quiet)
     with signals.handled(signals.TERMINATING, _Interrupt()), progress.as_current():
         shrunk = shrink_on_hosts(plan, schedule, promises, suspects, folder, effort, progress.log)
-    test = next(map(str, (folder / regression_test.FOLDER).glob("test_*.py")), None)
+    test = next(map(str, (folder / pytest_file.FOLDER).glob("test_*.py")), None)
     if options.as_json:
         paths = {"folder": str(folder), "test": test, "schedule": str(folder / "schedule.json")}
         click.echo(json.dumps(msgspec.to_builtins(shrunk) | paths))

@@ -17,7 +17,7 @@ fail every time. So:
     schedule.json   plan.toml    the smallest case: `onethrone run --schedule FOLDER` runs it again
     search.json                  the result so far (`harness.results.shrink_file`)
     tried.jsonl     runs/        the trials
-    test/                        the smallest case as a pytest file (`harness.experiments.regression_test`)
+    test/                        the smallest case as a pytest file (`harness.experiments.pytest_file`)
     failing                      a link to a failing run of the smallest case
 """
 
@@ -40,7 +40,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.progress import Progress, working
-from onethrone.harness.experiments import regression_test
+from onethrone.harness.experiments import pytest_file
 from onethrone.harness.experiments.bisect.bisection import Outcome, outcome_of
 from onethrone.harness.experiments.suspects import Suspects, condensed
 from onethrone.harness.plan.file import save
@@ -271,7 +271,7 @@ class HostSearch:
         story = ""
         with contextlib.suppress(HistoryError):
             story = story_of(self._folder / FAILING, result.promise)
-        regression_test.write(self._plan, smallest, result, story, self._folder)
+        pytest_file.write(self._plan, smallest, result, story, self._folder)
 
 
 def shrink_on_hosts(

@@ -85,6 +85,7 @@ def test_a_schedule_is_shrunk_to_the_fault_that_breaks_the_promise(
     assert left.id == "f2"
     assert load(tmp_path / "small" / "plan.toml").nemesis.schedule == str(tmp_path / "small" / "schedule.json")
     assert (tmp_path / "small" / "failing").resolve().is_dir()
+    assert "\nRUNS = 3\n" in (tmp_path / "small" / "test" / "test_etcd_unique_leader.py").read_text()
 
 
 def test_a_failure_that_comes_every_second_time_needs_two_tries(shrink: Callable[..., ShrunkOnHosts]) -> None:

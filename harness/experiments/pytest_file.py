@@ -39,8 +39,6 @@ from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.lease import file as system_file
 from onethrone.nemesis.schedule import Schedule
 
-__test__ = False  # despite its name, this module has no tests for pytest to collect
-
 FOLDER = "test"
 MISS_MAX = 0.05
 """The accepted probability that the test passes on a bad release."""
@@ -106,7 +104,8 @@ def test_{name}_holds(onethrone_options):
         else:
             unknown.append(outcome)
         if len(unknown) > UNKNOWN_RUNS_MAX:
-            pytest.fail("\\n\\n".join([f"{{len(unknown)}} runs cannot tell whether {{PROMISE}} holds.", *unknown]), False)
+            problem = f"{{len(unknown)}} runs cannot tell whether {{PROMISE}} holds."
+            pytest.fail("\\n\\n".join([problem, *unknown]), pytrace=False)
 '''
 
 

@@ -1,0 +1,43 @@
+# Copy this to .github/workflows/onethrone.yml.
+name: Onethrone
+
+on: [push, pull_request]
+
+permissions:
+  contents: read
+
+env:
+  # Onethrone is not on PyPI. Name a checkout, a wheel, or git+URL@COMMIT of its repository.
+  ONETHRONE_SOURCE: ./vendor/onethrone
+
+jobs:
+  faults:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - name: Install the packages for hosts, and the system under test
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes --no-install-recommends \
+            python3-venv openssh-server openssh-client nftables iproute2 faketime uidmap etcd-server
+      - name: Allow user namespaces
+        run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Install Onethrone
+        run: |
+          python3 -m venv .venv
+          .venv/bin/pip install pytest "$ONETHRONE_SOURCE"
+      - name: Inject a minute of faults
+        run: |
+          .venv/bin/onethrone run --system etcd --hosts lab:3 --time-limit 60 \
+            --junit results/junit.xml --summary "$GITHUB_STEP_SUMMARY"
+      - name: Run your own tests
+        if: ${{ !cancelled() }}
+        run: .venv/bin/pytest tests --onethrone-results results --junitxml results/pytest.xml
+      - name: Keep the runs
+        if: ${{ failure() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: onethrone-results
+          path: results
+          retention-days: 14

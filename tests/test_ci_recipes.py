@@ -1,0 +1,18 @@
+"""The recipes of docs/ci.md are the files of examples/ci, and their options exist.  `make lint-workflow` lints them."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from onethrone.harness.cli.run import run
+from tests.support.paths import ROOT
+
+
+@pytest.mark.parametrize("name", ["github-actions.yml", "gitlab-ci.yml"])
+def test_the_page_shows_a_recipe_that_runs(name: str) -> None:
+    recipe = (ROOT / "examples" / "ci" / name).read_text(encoding="utf-8")
+    assert f"```yaml\n{recipe}```" in (ROOT / "docs" / "ci.md").read_text(encoding="utf-8")
+    (command,) = re.findall(r"onethrone run (.*)", recipe.replace("\\\n", ""))
+    run.make_context("run", command.split())
