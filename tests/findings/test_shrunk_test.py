@@ -48,7 +48,7 @@ def test_it_comes_from_a_real_search_and_tells_the_releases_apart(tmp_path: Path
     """`make shrunk-test`.  By design, the bad release slips through in up to 5 % of the attempts."""
     for file in (PLAN, SCHEDULE):
         shutil.copy(file, tmp_path / ("plan.toml" if file == PLAN else "schedule.json"))
-    options = ("--promise", "durability", "--failures", 2, "--tries", 3, "--budget", "30m", "--json")
+    options = ("--promise", "durability", "--failures", 2, "--tries", 3, "--budget", "6m", "--json")
     shrunk = python(tmp_path, "onethrone", "shrink", "schedule.json", "--out", "small", *options)
     assert shrunk.returncode == 0, shrunk.stderr
     written = tmp_path / json.loads(shrunk.stdout)["test"]

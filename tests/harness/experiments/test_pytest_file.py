@@ -25,6 +25,12 @@ STALE_VOTER = schedules.load(TESTS / "findings" / "stale-voter.json")
 HOSTILE = '"""\nraise SystemExit\r{1/0}\\N \x00\u2028\U0001f600\\'
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _marker(pytestconfig: pytest.Config) -> None:
+    """The plug-in registers it only where Onethrone was installed with its entry point."""
+    pytestconfig.addinivalue_line("markers", "onethrone")
+
+
 def plan_for(options: Any) -> tuple[Plan, Schedule | None]:
     with ExitStack() as resources:
         plan, _ = plan_of(options, resources, dry_run=True)

@@ -19,7 +19,7 @@ from onethrone.harness.experiments import shrink as on_hosts
 from onethrone.harness.experiments.shrink import Effort, shrink_on_hosts
 from onethrone.harness.experiments.suspects import Suspects, condensed, find_suspects
 from onethrone.harness.plan.file import load
-from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import ShrunkOnHosts
@@ -70,7 +70,8 @@ def shrink(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, schedule: Schedule) 
         monkeypatch.setattr(on_hosts, "execute", hosts.execute)
         monkeypatch.setattr(on_hosts, "time", SimpleNamespace(monotonic=lambda: float(hosts.runs)))
         effort = Effort(tries, failures, budget_s, runs_max)
-        return shrink_on_hosts(Plan(system=system), schedule, promises, suspects, tmp_path / "small", effort, print)
+        plan = Plan(system=system, hosts=HostsPlan(make="lab:5"))
+        return shrink_on_hosts(plan, schedule, promises, suspects, tmp_path / "small", effort, print)
 
     return shrunk
 
