@@ -19,6 +19,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from onethrone.checker.catalog import CODES, rank
+from onethrone.checker.history.own import PREFIX
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Result, Violation, format_age
 from onethrone.checker.vocabulary import Vocabulary
@@ -99,6 +100,9 @@ def damage_of(results: Sequence[Result], words: Vocabulary) -> list[Damage]:
 def _sentence(violations: Sequence[Violation], result: Result, words: Vocabulary) -> str:
     """The violations have one code, and the worst is first."""
     worst = violations[0]
+    if worst.code.startswith(PREFIX):
+        times = f" {result.violation_count:,} times" if result.violation_count > 1 else ""
+        return f"Your promise {worst.promise} was broken{times}."
     if worst.code not in CODES:  # from a version without codes, or a later one
         return f"The promise {worst.promise} was broken."
     groups = {violation.group for violation in violations if violation.group is not None}

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.catalog import MEASURED_ONLY, OPT_IN
+from onethrone.checker.catalog import ALL_PROMISES, MEASURED_ONLY, OPT_IN
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.damage import damage_of, describe_overlap, missing_writes, worst_first
 from onethrone.checker.history import History
@@ -192,6 +192,7 @@ def summarize(
         parts = [_describe_limits(results, limits), pace, expiry, longest]
     else:
         parts = [longest, _describe_reads(results["linearizable-reads"], words)]
+    parts.append(_describe_own(results))
     parts.append(untested and f"Not tested: {untested}.")
     if unclaimed:
         broken = f"{join_with_and([result.name for result in unclaimed])} broke (not claimed by the system)"
@@ -270,6 +271,12 @@ def _describe_lease_held(results: Mapping[str, Result]) -> list[str]:
     if "lease-expiry" in held:
         phrases.append("no leader that was cut off outlasted its lease")
     return phrases
+
+
+def _describe_own(results: Mapping[str, Result]) -> str:
+    """A sentence on the user's own promises that held; or nothing."""
+    held = [name for name, result in results.items() if name not in ALL_PROMISES and result.status == "valid"]
+    return f"Your promise{'s' * (len(held) > 1)} {join_with_and(held)} held." if held else ""
 
 
 def _describe_limits(results: Mapping[str, Result], limits: Sequence[Violation]) -> str:

@@ -12,7 +12,6 @@ from typing import Any
 import onethrone
 
 
-# --8<-- [start:promise]
 def no_put_is_lost(ops: Iterable[onethrone.Op]) -> Iterator[onethrone.Violation]:
     """Every acknowledged put is in every final list."""
     puts = [op for op in ops if op.f == "put" and op.type == "ok"]
@@ -24,10 +23,8 @@ def no_put_is_lost(ops: Iterable[onethrone.Op]) -> Iterator[onethrone.Violation]
         for put in puts:
             if put.index < final.index and put.value not in keys:
                 yield onethrone.Violation(f"{final.server} lost the key {put.value}", [put, final])
-    # --8<-- [end:promise]
 
 
-# --8<-- [start:workload]
 class Puts(onethrone.Client):
     """Puts unique keys through etcd's HTTP gateway, and lists them at the end."""
 
@@ -52,5 +49,3 @@ class Puts(onethrone.Client):
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         with opener.open(f"{self.url}/{method}", body.encode(), timeout=5) as response:
             return json.load(response)
-
-    # --8<-- [end:workload]

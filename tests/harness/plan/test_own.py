@@ -1,0 +1,187 @@
+"""Promises and workloads of one's own: from options to a plan, and from a run's folder back to the code."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import onethrone
+from onethrone.checker.history.own import FIRST_PROCESS
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import plan as campaigns
+from onethrone.harness.plan import own
+from onethrone.harness.plan.file import load, save
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.trust import Untrusted
+from onethrone.harness.results import verdict_file
+from onethrone.harness.runs.options import plan_of
+from tests.checker.story import good
+from tests.support.outputs import command, texts
+
+CHECKS = '''
+import onethrone
+open(__file__ + ".loaded", "w").close()
+
+def no_put_fails(ops):
+    """Every put <succeeds>."""
+    print("this is not JSON")
+    return [onethrone.Violation("a put failed", [op]) for op in ops if op.f == "put" and op.type == "fail"]
+
+class Puts(onethrone.Client):
+    def generate(self): return "put", 1
+    def invoke(self, op): pass
+'''
+NAME = "no-put-fails"
+
+
+def at_the_top(ops: object) -> None:
+    pass
+
+
+@pytest.fixture(autouse=True)
+def checks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "own_checks.py").write_text(CHECKS)
+    yield tmp_path / "own_checks.py"
+    sys.modules.pop("own_checks", None)
+    (tmp_path / "own_checks.py").unlink()
+
+
+@pytest.fixture
+def run(checks: Path) -> Path:
+    """A run that broke the promise, with a note."""
+    folder, reference = checks.parent / "run", f"{checks}:no_put_fails"
+    folder.mkdir()
+    story = good(promises={NAME: reference})
+    story.add("controller", "info", "note", {"text": "<b>now</b>"}, at=2.4)
+    story.add(FIRST_PROCESS, "invoke", "own:put", "k", at=2.5)
+    story.add(FIRST_PROCESS, "fail", "own:put", "k", at=2.6, error="no leader")
+    story.write(folder / "history.jsonl")
+    save(planned().replace(promises=(reference,)), folder / "plan.toml")
+    return folder
+
+
+def planned(**options: Any) -> Plan:
+    with ExitStack() as resources:
+        return plan_of(options, resources)[0]  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("module", ["own_checks.py", "own_checks"])
+def test_a_plan_names_code_so_that_it_is_found_from_anywhere(module: str, checks: Path) -> None:
+    plan = planned(promises=[f"{module}:no_put_fails", at_the_top], workload=f"{module}:Puts")
+    assert plan.promises == (f"{checks}:no_put_fails", f"{Path(__file__).resolve()}:at_the_top")
+    assert plan.workload.client == f"{checks}:Puts"
+
+
+def test_a_plan_file_names_code_beside_itself_and_options_replace_it(checks: Path, monkeypatch: Any) -> None:
+    file = checks.with_name("mine.toml")
+    file.write_text('promises = ["own_checks.py:no_put_fails"]\nworkload.client = "own_checks.py:Puts"\n')
+    monkeypatch.chdir("/")
+    assert planned(plan=file, hosts="lab:3").promises == (f"{checks}:no_put_fails",)
+    plan = planned(plan=file, hosts="lab:3", promises=["none"], workload="default")
+    assert (plan.promises, plan.workload.is_default) == (None, True)
+    assert not planned(workload=None).workload.is_default
+
+
+def test_a_closure_is_found_only_while_it_lives() -> None:
+    promises = [lambda ops: ()]
+    (reference,) = own.promise_references(promises)
+    assert own.load(reference, "promise") is promises.pop()
+    with pytest.raises(UsageError, match="top level of a module"):
+        own.load(reference, "promise")
+    plan = Plan(promises=(reference,))
+    assert own.for_search(plan, "durability").promises is None
+    with pytest.raises(UsageError):
+        own.for_search(plan, "lambda")
+
+
+@pytest.mark.parametrize(
+    ("options", "why"),
+    [
+        ({"promises": ["own_checks.py:no_put_fail"]}, "did you mean"),
+        ({"promises": ["other.py:f"]}, "no such file"),
+        ({"promises": ["nobody"]}, "is installed"),
+        ({"promises": ["own_checks.py:Puts"]}, "not a promise"),
+        ({"promises": [lambda ops: (), lambda ops: ()]}, "two promises are called lambda"),
+        ({"workload": "own_checks.py:no_put_fails"}, "not a workload"),
+        ({"workload": onethrone.Client}, "needs a method generate"),
+    ],
+)
+def test_wrong_code_is_refused_before_the_run(options: dict[str, Any], why: str) -> None:
+    with pytest.raises(UsageError, match=why):
+        planned(**options)
+
+
+def test_entry_points_are_listed_and_need_no_trust(checks: Path, monkeypatch: Any, capsys: Any) -> None:
+    (info := checks.with_name("mine-1.dist-info")).mkdir()
+    (info / "METADATA").write_text("Name: mine\nVersion: 1\n")
+    (info / "entry_points.txt").write_text("[onethrone.promises]\nputs-work = own_checks:no_put_fails\nbad = no:no\n")
+    monkeypatch.syspath_prepend(checks.parent)
+    rows = {row["name"]: row for row in json.loads(command(capsys, "list", "promises", "--json")[1])["promises"]}
+    assert rows["puts-work"]["description"] == "Every put <succeeds>."
+    assert rows["bad"]["description"].startswith("Cannot be loaded")
+    (file := checks.with_name("plan.toml")).write_text('promises = ["puts-work"]\n')
+    assert load(file, of_run=True).promises == ("puts-work",)
+
+
+def test_check_runs_the_promises_of_your_own_run_again(run: Path, capsys: Any) -> None:
+    code, out, _ = command(capsys, "check", run, "--json")
+    assert (code, json.loads(out)["results"][NAME]["valid"]) == (1, False)
+    (violation,) = onethrone.check(run).violations
+    assert (violation.promise, violation.time_s, [op.f for op in violation.ops]) == (NAME, 2.6, ["put"])
+
+
+def test_a_foreign_run_brings_no_code_without_trust(run: Path, checks: Path, capsys: Any) -> None:
+    copy = shutil.copytree(run, run.with_name("copy"))
+    code, out, _ = command(capsys, "check", copy)
+    assert (code, "add --trust" in out) == (2, True)
+    assert command(capsys, "report", copy)[0] in (0, None)
+    with pytest.raises(Untrusted, match="no_put_fails"):
+        load(copy / "plan.toml", of_run=True)
+    assert planned(plan=copy / "plan.toml", promises=[]).promises is None
+    assert not checks.with_suffix(".py.loaded").exists()
+    assert command(capsys, "check", copy, "--trust")[0] == 1
+
+
+def test_the_seal_of_a_plan_does_not_cover_other_code_in_the_history(run: Path, checks: Path) -> None:
+    save(planned(), run / "plan.toml")
+    assert [reason.code for reason in onethrone.check(run).unknown] == ["promise-not-loaded"]
+    assert not checks.with_suffix(".py.loaded").exists()
+
+
+def test_reports_show_the_saved_result_and_the_notes(run: Path, checks: Path, capsys: Any) -> None:
+    verdict_file.write(onethrone.check(run).verdict, run / "results.json")
+    checks.write_text("raise SystemExit")
+    copy = shutil.copytree(run, run.with_name("copy"))
+    command(capsys, "report", copy)
+    page = (copy / "report.html").read_text()
+    assert "Every put &lt;succeeds&gt;." in page
+    assert "put (yours)" in page
+    assert "<b>now</b>" in texts('<section id="your-notes".*?</section>', page)[0]
+    markdown = command(capsys, "report", copy, "--to", "md")[1]
+    assert 'Your put "k" fails (no leader).' in markdown
+    assert "The test notes" in markdown
+    assert ":f :own/put" in command(capsys, "report", copy, "--to", "edn")[1]
+    events = json.loads(command(capsys, "report", copy, "--to", "perfetto")[1])["traceEvents"]
+    assert {"<b>now</b>", "own:put: fail", NAME} <= {event["name"] for event in events}
+
+
+def test_a_campaign_runs_own_code_on_hosts_only(checks: Path) -> None:
+    file = checks.with_name("night.toml")
+    text = '[hosts]\nensembles = ["lab:5"]\n[[targets]]\npromises = ["own_checks.py:no_put_fails"]\n'
+    file.write_text(text)
+    plan = campaigns.load(file)
+    assert plan.targets[0].on == ("hosts",)
+    run = campaigns.any_run(plan, plan.targets[0])
+    assert run is not None
+    assert run.promises == (f"{checks}:no_put_fails",)
+    file.write_text(text.replace("fails", "fail") + 'on = ["simulator"]\n')
+    with pytest.raises(UsageError, match=r"(?s)(?=.*the simulator runs no promises)(?=.*did you mean)"):
+        campaigns.load(file)
