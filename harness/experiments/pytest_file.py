@@ -7,7 +7,8 @@
 The rules:
 
 1.  A case on hosts does not fail every time.  The test passes only after so many runs that a bad release would have
-    failed one of them with a probability of 95 %, by the estimate that `bisect` uses.
+    failed one of them with a probability of 95 %, by the estimate that `bisect` uses.  The case's first failure
+    does not count: of the many cases that a search tries, some fail by luck.
 2.  A run counts only if it shows that the promise held.  Others are repeated a few times, and then the test fails.
 3.  The test gives no consent to touch hosts.
 4.  The case may come from anybody's run, so none of its text can become code.
@@ -42,7 +43,7 @@ from onethrone.nemesis.schedule import Schedule
 FOLDER = "test"
 MISS_MAX = 0.05
 """The accepted probability that the test passes on a bad release."""
-RUNS_MAX = 50
+RUNS_MAX = 60
 WIDTH = 120
 
 _TABLES = ("hosts", "attach", "ensemble", "time", "nemesis", "workload", "bounds")
@@ -112,12 +113,14 @@ def test_{name}_holds(onethrone_options):
 def runs_needed(failures: int, runs: int) -> int:
     """The number of runs for a case that failed in `failures` of `runs`.
 
-    >>> runs_needed(3, 3), runs_needed(2, 3), runs_needed(1, 3), runs_needed(1, 100)
-    (3, 5, 13, 50)
+    >>> runs_needed(3, 3), runs_needed(2, 3), runs_needed(1, 1), runs_needed(1, 3), runs_needed(1, 100)
+    (3, 9, 19, 57, 60)
     """
-    return next(
-        (count for count in range(1, RUNS_MAX) if miss_probability(failures, runs, count) <= MISS_MAX), RUNS_MAX
-    )
+    return next((count for count in range(1, RUNS_MAX) if _risk(failures, runs, count) <= MISS_MAX), RUNS_MAX)
+
+
+def _risk(failures: int, runs: int, passes: int) -> float:
+    return round(miss_probability(failures - 1, runs - 1, passes), 9)
 
 
 def write(plan: Plan, schedule: Schedule, shrunk: ShrunkOnHosts, story: str, out: Path) -> Path:
@@ -160,12 +163,12 @@ def write(plan: Plan, schedule: Schedule, shrunk: ShrunkOnHosts, story: str, out
 
 
 def _arithmetic(failures: int, tries: int, runs: int) -> str:
-    factors = [f"{tries - failures + 1 + index}/{tries + 2 + index}" for index in range(runs)]
+    factors = [f"{tries - failures + 1 + index}/{tries + 1 + index}" for index in range(runs)]
     product = " * ".join(factors if runs <= 5 else [*factors[:2], "...", factors[-1]])
     return (
-        f"This schedule broke the promise in {failures} of {plural(tries, 'run')}. By Laplace's rule of succession, "
-        f"that release passes {plural(runs, 'more run')} with a probability of {product} = "
-        f"{100 * miss_probability(failures, tries, runs):.1f} %. To lower that risk, raise RUNS."
+        f"This schedule broke the promise in {failures} of {plural(tries, 'run')}. It was chosen for its first "
+        f"failure, so only {failures - 1} of {tries - 1} count. By Laplace's rule of succession, that release then "
+        f"passes {runs} runs in a row with a probability of {product} = {100 * _risk(failures, tries, runs):.1f} %."
     )
 
 
