@@ -17,7 +17,6 @@ import shutil
 import sys
 import threading
 import time
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -38,6 +37,7 @@ from onethrone.harness.plan.schema import Plan, WorkloadPlan
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.live.channel import decode_error
 from onethrone.harness.runs.live.proxy import Ended, Proxy
+from onethrone.harness.runs.live.reported import ReportedViolations
 from onethrone.harness.runs.options import Options, RunOptions, StrPath
 from onethrone.harness.workloads.endpoints import Endpoint
 from onethrone.harness.workloads.own import Operation, OwnOperations, OwnWorkload
@@ -114,7 +114,7 @@ class Cluster:
         self._facts: dict[str, Any] = {}
         self._numbers = itertools.count(1)
         self._judging = threading.RLock()
-        self._reported: Counter[object] = Counter()
+        self._reported = ReportedViolations()
         self._stale_checkpoint: Path | None = None
         self._is_closed = False
         self._result: api.Run | None = None
@@ -252,6 +252,12 @@ class Cluster:
     def _misuse(self, message: str, remedy: str = "") -> UsageError:
         return UsageError(message, remedy="\n  ".join(filter(None, (remedy, self._call("describe")))))
 
+    def _as_json(self, value: Any) -> Any:
+        try:
+            return _plain(value)
+        except UsageError as error:
+            raise self._misuse(error.message) from None
+
     # ---- what it is doing --------------------------------------------------------------------------------------------
 
     @property
@@ -382,8 +388,7 @@ class Cluster:
                 self._call("undo", number=number, at_once=at_once)
 
         try:
-            proxy.post("expect", number=number)
-            return Fault(undo, **self._call(do, number=number, **_plain(arguments)))
+            return Fault(undo, **self._call(do, number=number, **self._as_json(arguments)))
         except BaseException:  # after Ctrl-C or a test's timeout, the fault may still begin
             proxy.post("undo", number=number, at_once=True)
             raise
@@ -392,7 +397,7 @@ class Cluster:
 
     def endpoint(self, host: str, port: int | None = None) -> Endpoint:
         """An address on this machine that leads to a TCP port of this host.  Default: the system's port for clients."""
-        return Endpoint(self._call("endpoint", **_plain({"host": host, "port": port})))
+        return Endpoint(self._call("endpoint", **self._as_json({"host": host, "port": port})))
 
     def endpoints(self, port: int | None = None) -> list[Endpoint]:
         """The `endpoint` of every server, in the order of `hosts`.  With a lease, those of the store."""
@@ -416,7 +421,7 @@ class Cluster:
         return self._operations.operation(f, value, server)
 
     def _record(self, process: int, kind: str, f: str, value: Any, server: str | None, error: str | None) -> None:
-        self._call("record", process=process, kind=kind, f=f, value=value, server=_plain(server), error=error)
+        self._call("record", process=process, kind=kind, f=f, value=value, server=self._as_json(server), error=error)
 
     # ---- judging -----------------------------------------------------------------------------------------------------
 
@@ -459,15 +464,7 @@ class Cluster:
                 folder.parent.rmdir()
 
     def _raise_new_violations(self, run: api.Run) -> None:
-        counts: Counter[object] = Counter()
-        new = []
-        for violation in sorted(run.verdict.worst_first, key=lambda violation: violation.time):
-            identity = _identity(violation)
-            counts[identity] = 1 if violation.promise == "durability" else counts[identity] + 1
-            if counts[identity] > self._reported[identity]:
-                new.append(violation)
-        self._reported |= counts
-        if new:
+        if new := self._reported.add(run.verdict.violations):
             raise PromiseViolated(_describe(run, new), run, with_ops(new, run.ops()))
 
 
@@ -492,13 +489,6 @@ def _describe(run: api.Run, new: Sequence[Violation]) -> str:
     summary = f"{worst.promise}: {worst.message}\nEarlier checks have raised {older} more." if older else run.summary
     story = tell(Record.of(history.read(run.folder), violations), worst)
     return f"{summary}\n\n{story}\n\nReport: {run.report or run.folder}\nRepeat: {run.command}"
-
-
-def _identity(violation: Violation) -> object:
-    """What stays the same of a violation as the history grows.  Every later final read lacks the same values again."""
-    if violation.promise == "durability":
-        return violation.code, *violation.servers, *map(violation.numbers.get, ("first", "lost", "values"))
-    return violation.promise, violation.code, violation.group, min(violation.ops, default=None)
 
 
 def _now_s() -> float:

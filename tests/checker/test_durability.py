@@ -133,3 +133,16 @@ def test_where_two_servers_list_their_values_the_third_has_to(tmp_path: Path) ->
     story.end(at=5.0)
     reasons = [reason.message for reason in story.check(tmp_path).unknown if reason.code == "no-final-read"]
     assert reasons == ["durability: no final read of n3; on n3: corrupt snapshot"]
+
+
+@pytest.mark.parametrize("faults_follow", [False, True])
+def test_the_reads_of_a_checkpoint_are_not_final_if_faults_follow(faults_follow: bool, tmp_path: Path) -> None:
+    story = Story(3)
+    story.create(1, at=1.0)
+    story.phase("everyone", at=3.0)
+    for host in ("n1", "n2", "n3"):
+        story.read_all(host, [[1, 1]], at=3.5)
+    if faults_follow:
+        story.phase("storm", at=4.0)
+    story.end(at=5.0)
+    assert ("no-final-read" in [reason.code for reason in story.check(tmp_path).unknown]) == faults_follow

@@ -12,11 +12,12 @@ import threading
 import time
 from dataclasses import dataclass, field
 from types import SimpleNamespace
-from typing import Protocol
+from typing import Any, Protocol
 
-from paramiko import Channel, ChannelException, SSHException, Transport, auth_handler, buffered_pipe, packet
+from paramiko import Channel, ChannelException, Message, SSHException, Transport, auth_handler, buffered_pipe, packet
 from paramiko import channel as channels
 from paramiko import transport as transports
+from paramiko.common import cMSG_CHANNEL_CLOSE
 
 from onethrone.harness import ConnectionLost, DeadlinePassed, HostError
 
@@ -55,6 +56,28 @@ class Deadline:
     @property
     def passed(self) -> bool:
         return time.monotonic() >= self._until
+
+
+class SilentAfterClose:
+    """The transport of one channel that several threads use.  It drops whatever would follow the channel's close.
+
+    paramiko makes a message under the channel's lock, and sends it outside.  So a close can overtake data or an end of
+    file.  sshd then receives a message for a channel that is gone, and ends the whole connection.
+    """
+
+    def __init__(self, transport: Any) -> None:
+        self._transport = transport
+        self._lock = threading.RLock()
+        self._is_closed = False
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._transport, name)
+
+    def _send_user_message(self, message: Message) -> None:
+        with self._lock:
+            if not self._is_closed:
+                self._is_closed = message.asbytes().startswith(cMSG_CHANNEL_CLOSE)
+                self._transport._send_user_message(message)
 
 
 class ControlMaster(Protocol):

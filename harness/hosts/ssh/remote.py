@@ -49,7 +49,7 @@ from paramiko import Channel, ChannelException, SSHException
 
 from onethrone.harness import ConnectionLost, ConnectionRefused, DeadlinePassed, HostError, UsageError
 from onethrone.harness.hosts.ssh import SshTransport, connect, openssh
-from onethrone.harness.hosts.ssh.connection import Deadline, SshConnection
+from onethrone.harness.hosts.ssh.connection import Deadline, SilentAfterClose, SshConnection
 from onethrone.harness.hosts.ssh.process import CHUNK_BYTES, RemoteProcess, Streams, enforce_deadline, send_some
 
 _CONNECT = {"paramiko": connect.connect, "openssh": openssh.connect}
@@ -377,7 +377,7 @@ class Remote:
         deadline = Deadline(deadline_s)
         connection = self._connected(deadline)
         try:
-            return connection.transport.open_channel(
+            channel = connection.transport.open_channel(
                 "direct-tcpip", (host, port), ("127.0.0.1", 0), timeout=max(0.001, deadline.remaining_s())
             )
         except ChannelException as error:
@@ -392,6 +392,8 @@ class Remote:
             ) from None
         except (SSHException, EOFError, OSError) as error:
             raise connection.failed(f"{host} port {port} did not answer", error, deadline) from None
+        vars(channel)["transport"] = SilentAfterClose(connection.transport)
+        return channel
 
 
 def _with_marker(marker: str, command: str) -> str:

@@ -10,5 +10,5 @@ controller's, so they go on.  The rules:
 2.  When the controller dies or hangs, every call raises.  The hosts heal themselves, as in any run.
 3.  The controller dates every op.  A call returns once its op is in the history.
 
-The test's process imports only `channel` and `proxy`.
+The test's process imports only `channel`, `proxy` and `reported`.
 """

@@ -157,9 +157,8 @@ class Controller:
         with self._lock:
             if (session := self._session) is None or session.closing.is_set():
                 return
-            if request["do"] == "expect":
-                session.expect(**request["arguments"])
-                return
+            if request["do"] in ("fault", "storm"):
+                session.expect(request["arguments"]["number"])
             thread = threading.Thread(target=self._answer, args=(session, request), daemon=True)
             self._requests.add(thread)
             thread.start()

@@ -72,6 +72,10 @@ class Proxy:
         threading.Thread(target=self._receive, name="onethrone-receive", daemon=True).start()
 
     @property
+    def pid(self) -> int:
+        return self._process.pid
+
+    @property
     def running(self) -> bool:
         return not self._exited.is_set()
 

@@ -111,7 +111,7 @@ class Session:
     # ---- faults ------------------------------------------------------------------------------------------------------
 
     def expect(self, number: int) -> None:
-        """Comes before `fault` and `storm`, so that an `undo` cannot overtake them."""
+        """Call this before `fault` and `storm` get their thread, so that an `undo` cannot overtake them."""
         self._begun[number] = Future()
 
     def fault(self, number: int, kind: str, targets: list[str], **arguments: Any) -> dict[str, Any]:

@@ -33,7 +33,10 @@ class ClusterStatus:
             acting = next((host for host in self._monitor.acting() if not self._monitor.is_paused(host)), None)
             return None if acting in other_than else acting
         leaders = [self._leader_of(name, other_than) for name in self._groups(group)]
-        return Counter(leaders).most_common(1)[0][0] if leaders and None not in leaders else None
+        if not leaders or None in leaders:
+            return None
+        target = self._monitor.view().leader  # on a tie, agree with the faults' target "leader"
+        return target if target in leaders else Counter(leaders).most_common(1)[0][0]
 
     def followers(self, leader: str, group: str | None = None) -> list[str]:
         """The other voters that run, whether or not they have joined the leader yet; or the waiting candidates."""
@@ -57,12 +60,13 @@ class ClusterStatus:
         )
 
     def find_group(self, text: str | None) -> str | None:
-        """The name of the group that has this name or label.  Raises UsageError."""
+        """The name of the group that has this name or label, such as "stream a" or "a".  Raises UsageError."""
         if text is None:
             return None
         labels = {name: self._monitor.labels.get(name, name) for name in self._groups(None) if name is not None}
-        if name := next((name for name, label in reversed(labels.items()) if text in (name, label)), None):
-            return name
+        for name, label in reversed(labels.items()):
+            if text in (name, label, label.partition(" ")[2]):
+                return name
         known = join_names(list(labels.values())[:GROUPS_LISTED]) if labels else "none"
         raise UsageError(f"there is no group {text!r}", remedy=f"The cluster has {known}.")
 

@@ -9,6 +9,7 @@ import subprocess
 import threading
 import time
 from pathlib import Path
+from typing import Any
 
 import pytest
 from paramiko import Channel
@@ -120,3 +121,16 @@ def test_a_host_that_forbids_forwarding_is_told_apart(tmp_path: Path, ssh: SshTr
         pytest.raises(HostError, match="AllowTcpForwarding"),
     ):
         remote.forward("127.0.0.1", 1)
+
+
+def test_a_message_that_a_close_has_overtaken_does_not_cost_the_connection(remote: Remote) -> None:
+    address = f"{network()}.1"
+    with socket.create_server((address, 0)) as server:
+        channel: Any = remote.forward(address, server.getsockname()[1])
+        end_of_file = channel._send_eof()  # `shutdown`, up to where another thread may take over
+        channel.close()
+        server.accept()[0].close()
+    wait_until(lambda: channel.transport._channels.get(channel.chanid) is None)
+    channel.transport._send_user_message(end_of_file)
+    channel.transport.global_request("keepalive@openssh.com")
+    assert channel.transport.is_active()

@@ -1,0 +1,91 @@
+"""Live clusters whose test or controller dies."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import onethrone
+from onethrone.errors import HarnessError, PromiseViolated
+from tests.support.lab_runs import until
+from tests.support.processes import wait_for_exit
+
+pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.timeout(900)]
+
+DEADLINE_S = 240
+
+
+def test_a_check_sees_the_acts_that_a_host_holds_back_and_a_dead_controller_is_an_error(tmp_path: Path) -> None:
+    def acts() -> int:
+        return sum(op.f == "act" for op in cluster.check().ops())
+
+    candidate = 'while :; do test "$(hostname)" = n1 && echo ACT; sleep 0.05; done'
+    cluster = onethrone.Cluster(store="none", candidate=candidate, lease_time_s=1, hosts="lab:2", results=tmp_path)
+    with pytest.raises(HarnessError, match="was killed by signal 9"), cluster:  # noqa: PT012
+        assert (cluster.leader(), cluster.followers(), cluster.endpoints()) == ("n1", ["n2"], [])
+        with contextlib.suppress(PromiseViolated):  # a candidate may stall on a busy machine
+            cluster.wait_until(lambda: acts() >= 3, timeout_s=DEADLINE_S)  # from now on, a host records one in 30 s
+            for _ in range(2):
+                before = acts()
+                cluster.wait_until(lambda: acts() > before, timeout_s=25)  # noqa: B023
+        os.kill(cluster._started().pid, signal.SIGKILL)
+        cluster.wait_until(lambda: False, timeout_s=DEADLINE_S)
+
+
+SCRIPT = """
+import os, sys, time, onethrone
+
+def nothing_is_paused(ops):
+    return [onethrone.Violation("a pause", [op]) for op in ops if op.f == "pause"][:1]
+
+if __name__ == "__main__":
+    with onethrone.Cluster(promises=[nothing_is_paused], workload=None) as cluster, cluster.pause("n1"):
+        fork = os.fork()
+        if not fork:
+            os.close(1), os.close(2)
+            sys.stdin.read()
+            os._exit(0)
+        print(cluster._started().pid, cluster.folder, "paramiko" in sys.modules, flush=True)
+        while True:
+            time.sleep(0.1)
+"""
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL], ids=lambda number: number.name)
+def test_after_a_signal_the_run_is_healed_and_judged_although_a_fork_holds_the_pipes(
+    tmp_path: Path, number: signal.Signals
+) -> None:
+    handler = "import signal; signal.signal(signal.SIGINT, signal.default_int_handler)"
+    (tmp_path / "script.py").write_text(handler + SCRIPT)
+    stdin, keeps_the_fork = os.pipe()
+    pipes = {"stdin": stdin, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    with subprocess.Popen([sys.executable, "script.py"], cwd=tmp_path, text=True, **pipes) as process:  # type: ignore[call-overload]
+        try:
+            controller, folder, has_paramiko = process.stdout.readline().split()
+            process.send_signal(number)
+            errors = wait_for_exit(process, DEADLINE_S)[1]
+            until(lambda: has_exited(controller), DEADLINE_S, "the controller exits")
+        finally:
+            process.kill()
+            os.close(stdin)
+            os.close(keeps_the_fork)
+    run = onethrone.load(folder)
+    assert has_paramiko == "False"
+    assert ("PromiseViolated" in errors) == (number == signal.SIGINT)
+    assert [violation.message for violation in run.violations] == ["a pause"]
+    assert [(op.type, op.value["step"]) for op in run.ops() if op.f == "pause"][-1] == ("ok", "stop")
+    assert "ended-early" in [reason.code for reason in run.warnings]
+    assert not [op for op in run.ops() if op.f == "create"]
+
+
+def has_exited(pid: str) -> bool:
+    """A zombie has no command line."""
+    with contextlib.suppress(OSError):
+        return b"live.controller" not in Path(f"/proc/{pid}/cmdline").read_bytes()
+    return True
