@@ -44,11 +44,15 @@ OPERATIONS = ("write", "read", "read_all")
 READ_ALL_MAX = 16 << 20
 """Maximum number of bytes that `read_all` may print."""
 STDERR_MAX = 4 << 20
+PIPE_MAX = 64 << 10
+"""Number of bytes that a pipe holds."""
 QUOTED_MAX = 400
 """Maximum number of bytes of a client's output that an error quotes."""
 SESSIONS_MAX = 256
 START_S = 20.0
 """Maximum number of seconds from a driver's start to its first answer."""
+EXIT_S = 5.0
+"""Maximum number of seconds to wait for the exit code of a driver that has closed its stdout."""
 RESTART_PAUSE_S = 1.0
 """Seconds between a start that failed and the next one."""
 BIND_S = 5.0
@@ -77,19 +81,30 @@ class Client:
             self.running.add(self)
         assert self._process.stdin is not None
         assert self._process.stdout is not None
-        self._stdin, self._stdout = self._process.stdin, self._process.stdout
-        os.set_blocking(self._stdin.fileno(), False)
+        assert self._process.stderr is not None
+        self._stdin, self._stdout, self._stderr_pipe = self._process.stdin, self._process.stdout, self._process.stderr
+        for pipe in (self._stdin, self._stderr_pipe):
+            os.set_blocking(pipe.fileno(), False)
         self._stderr = b""
-        self._copier = threading.Thread(target=self._copy_stderr, args=(self._process.stderr,), daemon=True)
-        self._copier.start()
+        self._stderr_lock = threading.Lock()
+        threading.Thread(target=self._follow_stderr, daemon=True).start()
 
-    def _copy_stderr(self, pipe: IO[bytes]) -> None:
-        with pipe:
-            while data := pipe.read(1 << 16):
+    def _follow_stderr(self) -> None:
+        while select.select([self._stderr_pipe], [], []) and self._copy_stderr():
+            pass
+        with self._stderr_lock:
+            self._stderr_pipe.close()
+
+    def _copy_stderr(self) -> bool:
+        """Copy all that the pipe holds now.  Returns False at its end, which a daemon may put off for ever."""
+        with self._stderr_lock:
+            data = b"" if self._stderr_pipe.closed else self._stderr_pipe.read(PIPE_MAX)
+            if data:
                 self._stderr = (self._stderr + data)[-QUOTED_MAX:]
                 with contextlib.suppress(OSError):  # a full disk must not block the client
                     if os.fstat(2).st_size < STDERR_MAX:
                         os.write(2, data)
+        return data != b""  # None: it is empty for now
 
     def run(self, within_s: float, bytes_max: int, session: socket.socket) -> Response:
         """Wait for a command to exit.  Raises NoAnswer."""
@@ -114,7 +129,7 @@ class Client:
             raise NoAnswer(f"the client printed a line that nobody asked for: {_quote(output)}")
         while b"\n" not in output[-(1 << 16) :]:
             if not self._receive(output, deadline, bytes_max, session):
-                code, stderr = self._exit(1.0)
+                code, stderr = self._exit(EXIT_S)
                 how = "closed its stdout" if code is None else f"exited with code {code}"
                 raise NoAnswer(f"the client {how}: {stderr}" if stderr else f"the client {how}")
         line, _, rest = output.partition(b"\n")
@@ -137,7 +152,7 @@ class Client:
         """The exit code, or None if the process still runs, and the end of its stderr."""
         with contextlib.suppress(subprocess.TimeoutExpired):
             self._process.wait(max(0.01, within_s))
-            self._copier.join(0.2)
+        self._copy_stderr()  # without it, a read that failed could pass for one that found nothing
         return self._process.returncode, self.stderr
 
     @property

@@ -100,7 +100,7 @@ def retry(commands: Commands, key: str, within_s: float) -> bytes:
         if last.code == 0:
             return last.stdout
         check_server(commands)
-        if last.code is not None or last.quoted or not failure:  # the deadline cuts the last attempt short
+        if last.code is not None or not failure or last.quoted not in failure:  # the deadline cuts the last one short
             ended = "it did not end" if last.code is None else f"exit code {last.code}"
             failure = f"({ended}): {last.quoted or 'it printed nothing'}"
         if time.monotonic() + RETRY_S >= deadline:

@@ -15,6 +15,7 @@ from typing import Any
 
 from onethrone.harness.systems.toml_system import clients_on_host, commands_on_host
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
+from tests.support.deadlines import wait_until
 
 USER = "nobody"
 
@@ -68,4 +69,15 @@ def running(python: str, start: str, **more: Any) -> Iterator[Server]:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
-        shutil.rmtree(folder)
+        remove_folder(folder)
+
+
+def remove_folder(folder: Path) -> None:
+    """Commands in sessions of their own outlive a killed server for a moment, and may still create files."""
+
+    def is_removed() -> bool:
+        shutil.rmtree(folder, ignore_errors=True)
+        return not folder.exists()
+
+    wait_until(is_removed)
+    assert not folder.exists()

@@ -14,6 +14,8 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.systems.toml_system.clients import CommandClients, parse_values
+from onethrone.harness.systems.toml_system.clients_on_host import Client
+from onethrone.harness.systems.toml_system.commands_on_host import Commands
 from onethrone.harness.workloads.interface import ClientNotStarted, OperationFailed, OutcomeUnknown, RegisterClient
 from tests.harness.systems.toml_system.on_host import Server, running
 from tests.support.addresses import network
@@ -158,6 +160,17 @@ def test_a_command_that_exits_with_0_is_not_believed_when_it_prints_an_error() -
         for value, error in {1: "'key 1 not found', not 1", 2: "'3', not 2", 3: "on stderr: refused"}.items():
             with pytest.raises(OutcomeUnknown, match=error):
                 session().read(value)
+
+
+def test_a_commands_stderr_is_complete_although_the_thread_that_copies_it_is_late(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Client, "_follow_stderr", lambda _: None)
+    (tmp_path / "data").mkdir()
+    (tmp_path / "commands.json").write_text('{"user": "root"}')
+    client = Client(Commands(str(tmp_path / "commands.json")), "echo refused >&2")
+    with contextlib.closing(client), socket.create_server(("127.0.0.1", 0)) as quiet:
+        assert client.run(60, 100, quiet) == {"code": 0, "stdout": "", "stderr": "refused"}
 
 
 @pytest.mark.parametrize(

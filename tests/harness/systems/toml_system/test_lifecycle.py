@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -31,6 +30,7 @@ from onethrone.harness.systems.interface import (
 from onethrone.harness.systems.toml_system.schema import read
 from onethrone.harness.systems.toml_system.system import TomlSystem
 from onethrone.nemesis import storm
+from tests.harness.systems.toml_system.on_host import remove_folder
 from tests.support.lab_runs import until
 from tests.support.pythons import PYTHONS
 
@@ -99,7 +99,7 @@ def create() -> Iterator[Create]:
     root = Path(tempfile.mkdtemp(prefix="lifecycle-"))
     root.chmod(0o755)  # commands run as another user
     with contextlib.ExitStack() as stack:
-        stack.callback(shutil.rmtree, root)
+        stack.callback(remove_folder, root)
 
         def servers(text: str, python: str = sys.executable) -> Servers:
             created = Servers(root, text, python)
@@ -158,7 +158,10 @@ def test_init_waits_for_ready_but_not_for_a_server_that_needs_init_first(create:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("init", "message"),
-    [("echo no quorum >&2; exit 3", "(exit code 3): no quorum"), ("echo hm; sleep 600", "(it did not end): hm")],
+    [
+        ("echo no quorum >&2; test -e tried && sleep 600; touch tried; exit 3", "(exit code 3): no quorum"),
+        ("echo hm; sleep 600", "(it did not end): hm"),
+    ],
 )
 def test_an_init_that_never_succeeds_is_quoted(create: Create, init: str, message: str) -> None:
     servers = create(f"{LEADS}init = '{init}'")
