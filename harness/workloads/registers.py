@@ -338,6 +338,7 @@ class _Reader(_ClientThread):
         with self._workload._news:
             if self._overdue_at is not None and self._workload._is_paused(self._host):
                 self._overdue_at = time.monotonic() + self._workload._deadline_s
+                return
             if self._overdue_at is None or time.monotonic() < self._overdue_at:
                 return
             self._abandoned, self._overdue_at, client = True, None, self._client
