@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import socket
 import time
 
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown, SocketLike
@@ -63,8 +64,10 @@ def remaining_s(deadline: float) -> float:
 
 def disconnect(connection: SocketLike) -> None:
     """Close a connection, and wake any thread that is blocked on it."""
-    with contextlib.suppress(OSError, EOFError):  # it may be closed already
-        connection.shutdown(2)
+    # For an SSH channel, `close` does both.  An EOF could follow another thread's CLOSE (`ssh.remote`, rule 6).
+    if isinstance(connection, socket.socket):
+        with contextlib.suppress(OSError):  # it may be closed already
+            connection.shutdown(socket.SHUT_RDWR)
     with contextlib.suppress(OSError, EOFError):
         connection.close()
 

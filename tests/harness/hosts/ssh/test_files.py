@@ -17,6 +17,7 @@ from paramiko import Channel
 from onethrone.harness import ConnectionRefused, HostError, UsageError
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.remote import PUT, Remote
+from onethrone.harness.workloads.connections import disconnect
 from tests.support.addresses import network
 from tests.support.deadlines import SLACK_S, wait_until
 from tests.support.sshd import Sshd
@@ -112,6 +113,28 @@ def test_a_connection_is_forwarded_and_a_refused_one_is_called_so(
     with pytest.raises(ConnectionRefused):
         remote.forward(address, port)
     assert caplog.text == ""
+
+
+def test_two_threads_that_end_one_forwarded_connection_leave_the_others_alone(
+    remote: Remote, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The second one overtakes the first, which is about to send its first message."""
+    address = f"{network()}.1"
+    with socket.create_server((address, 0)) as server:
+        channel, other = (remote.forward(address, server.getsockname()[1]) for _ in range(2))
+        transport = channel.get_transport()
+        send = transport._send_user_message  # type: ignore[attr-defined]
+
+        def send_late(message: object) -> None:
+            monkeypatch.setattr(transport, "_send_user_message", send)
+            disconnect(channel)
+            remote.run("true")
+            send(message)
+
+        monkeypatch.setattr(transport, "_send_user_message", send_late)
+        disconnect(channel)
+        remote.run("true")
+        assert not other.closed
 
 
 def test_a_host_that_forbids_forwarding_is_told_apart(tmp_path: Path, ssh: SshTransport) -> None:
