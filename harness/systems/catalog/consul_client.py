@@ -3,28 +3,41 @@
 python3 client.py READS     answer "write 7", "read 7" and "read_all", line by line
 """
 
+import contextlib
 import http.client
 import json
 import sys
 import time
 from typing import Any
 
-server = http.client.HTTPConnection("127.0.0.1", 8500)
+ALIVE = 1
+FIRST_READ_S = 2
+"""A request that was forwarded to a leader who is cut off hangs for 30 s.  Meanwhile no other client would start."""
+
+server = http.client.HTTPConnection("127.0.0.1", 8500, timeout=FIRST_READ_S)
 
 
 def request(method: str, path: str) -> Any:
-    """Send one request to the key-value store.  Returns the decoded response, or None if there is no such key."""
-    server.request(method, f"/v1/kv/{path}")
+    """Send one request to this server.  Returns the decoded response, or None if there is no such key."""
+    server.request(method, f"/v1/{path}")
     response = server.getresponse()
     body = response.read().decode()
     if response.status not in (200, 404):
         raise http.client.HTTPException(body)
-    return json.loads(body) if response.status == 200 else None
+    return json.loads(body or "null") if response.status == 200 else None
+
+
+def rejoin() -> None:
+    """After a partition, Consul's gossip reconnects only every 30 s.  Until then this server forwards nothing."""
+    for member in request("GET", "agent/members"):
+        if member["Status"] != ALIVE:
+            with contextlib.suppress(http.client.HTTPException):  # it may be down
+                request("PUT", f"agent/join/{member['Addr']}")
 
 
 def catch_up() -> None:
     """Write a marker, and wait until this server has it, and so every earlier write."""
-    marker = f"markers/{time.time_ns()}"
+    marker = f"kv/markers/{time.time_ns()}"
     request("PUT", marker)
     while not request("GET", f"{marker}?stale"):
         time.sleep(0.05)
@@ -32,11 +45,12 @@ def catch_up() -> None:
 
 def answer(reads: str, operation: str, value: str = "") -> list[str]:
     if operation == "write":
-        return ["ok"] if request("PUT", f"values/{value}") else ["info", "not acknowledged"]
+        return ["ok"] if request("PUT", f"kv/values/{value}") else ["info", "not acknowledged"]
     if operation == "read":
-        return ["ok", value] if request("GET", f"values/{value}?{reads}") else ["ok"]
+        return ["ok", value] if request("GET", f"kv/values/{value}?{reads}") else ["ok"]
+    rejoin()
     catch_up()
-    return ["ok", *(key.removeprefix("values/") for key in request("GET", "values/?keys&stale") or ())]
+    return ["ok", *(key.removeprefix("values/") for key in request("GET", "kv/values/?keys&stale") or ())]
 
 
 def serve(reads: str) -> None:
@@ -50,6 +64,9 @@ def serve(reads: str) -> None:
             # A write that was sent may commit, even after "leadership lost".
             in_doubt = line.startswith("write") and not isinstance(error, ConnectionRefusedError)
             print("info" if in_doubt else "fail", *str(error).split(), flush=True)
+        if server.timeout:  # later reads may wait for a paused server
+            server.close()
+            server.timeout = None
 
 
 if __name__ == "__main__":
