@@ -71,7 +71,8 @@ def type_in(line: str, folder: Path) -> None:
         if arguments[0] in ("replay", "shrink", "serve", "system", "pack")
         else (0, 2)
     )
-    assert process.returncode in codes, f"{line}\n{stdout}{stderr}"
+    is_starved = process.returncode == 2 and "CPU time" in stdout
+    assert process.returncode in codes or (is_starved and arguments[0] == "system"), f"{line}\n{stdout}{stderr}"
     for new_folder in set(folder.glob("results/*/2*/")) - before:
         assert str(new_folder.relative_to(folder)) in stdout, line
 

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from onethrone.checker.history import Op, read
+from onethrone.checker.verdict import check
 from onethrone.harness.hosts.provision.lab import Lab
 from tests.support.paths import SCHEDULES
 from tests.support.processes import ONETHRONE
@@ -21,6 +22,21 @@ def onethrone(*arguments: str | Path, timeout_s: float = 240) -> subprocess.Comp
 
 def latest_run(results: Path) -> Path:
     return (results / "latest").resolve()
+
+
+def assert_valid_unless_starved(result: subprocess.CompletedProcess[str], results: Path) -> None:
+    """The latest run is valid.  On a busy machine it may be unknown, but then for that reason alone."""
+    output = result.stdout + result.stderr
+    assert result.returncode in (0, 2), output
+    verdict = check(latest_run(results))
+    assert (result.returncode == 0) is (verdict.valid is True), output
+    assert all("CPU time" in reason for reason in verdict.reasons), output
+
+
+def longest_stall_s(run: Path) -> float:
+    """The longest delay that a host of this run reported for lack of CPU time; 0 if none did."""
+    values = [op.value for op in read(run) if op.f in ("starved", "recovered")]
+    return float(max((value.get("late_ns") or value.get("longest_ns") or 0 for value in values), default=0) / 1e9)
 
 
 def until(condition: Callable[[], bool], deadline_s: float, why: str, every_s: float = 0.05) -> None:

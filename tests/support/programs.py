@@ -28,12 +28,11 @@ follows = 'leader is (?P<leader>\w+) in epoch (?P<epoch>\d+)'
 
 [claims]
 unique-leader = "always"
+convergence = "60s"
 """
 CORRECT = '#!/bin/sh\nwhile true; do echo "leader is n1 in epoch 1"; sleep 0.2; done\n'
-USURPER = CORRECT.replace("while", "leader=n1; [ ! -e begun ] || leader=$1; touch begun\nwhile").replace(
-    "is n1", "is $leader"
-)
-"""After a restart it takes epoch 1 for itself."""
+USURPER = CORRECT.replace("while", '[ ! -e begun ] || echo "leader is $1 in epoch 1"; touch begun\nwhile')
+"""After a restart it takes epoch 1 for itself, for a moment."""
 
 
 def write_toy(folder: Path, builds: Mapping[str, str | bytes]) -> Path:

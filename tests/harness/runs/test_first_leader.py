@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.history import read
-from tests.support.lab_runs import onethrone
+from tests.support.lab_runs import assert_valid_unless_starved, onethrone
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 SYSTEM = r"""
-detect_s = 0.5
+detect_s = 2
 start = '''
 case {host} in
 n1) sleep 0.5; echo "I am 5f3a81c2-7d10-4c55-9d0e-2b1f6a7c8d90"; echo '{"role": "leader", "term": "1"}';;
@@ -29,6 +29,7 @@ no_leader = 'no leader'
 [claims]
 unique-leader = "always"
 """
+"""The run waits three times `detect_s` for n3 to follow.  That is also the time that a slow n2 has."""
 SCHEDULE = {
     "schema": 2,
     "seed": 1,
@@ -46,7 +47,7 @@ def test_a_run_begins_although_one_server_names_no_leader_and_another_names_it_t
     system.write_text(SYSTEM)
     schedule.write_text(json.dumps(SCHEDULE))
     result = onethrone("run", "--system", system, "--hosts", "lab:3", "--schedule", schedule, "--results", results)
-    assert result.returncode == 0, result.stdout + result.stderr
+    assert_valid_unless_starved(result, results)
     ops = list(read(results / "latest"))
     assert any(op.f == "pause" and op.type == "ok" for op in ops)
     states = {op.process: (op.value["role"], op.value["leader"]) for op in ops if op.f == "state"}

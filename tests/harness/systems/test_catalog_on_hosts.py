@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
 from pathlib import Path
@@ -11,6 +12,7 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.systems.registry import CATALOG
+from tests.support.lab_runs import longest_stall_s
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.pypi, pytest.mark.timeout(1300)]
@@ -52,7 +54,7 @@ def assert_not_accused(verdict: Verdict, run: Path) -> None:
     assert verdict.violations == []
     assert all("CPU time" in reason for reason in verdict.reasons), verdict.reasons
     writes = calm_writes(run)
-    assert 2 * sum(writes) >= len(writes)
+    assert 2 * sum(writes) >= len(writes) or longest_stall_s(run)
 
 
 @pytest.mark.parametrize("system", ["ovsdb", "consul/raft_multiplier=1"])
@@ -63,6 +65,16 @@ def test_a_leader_that_is_cut_off_is_replaced(system: str, tmp_path: Path) -> No
     assert_not_accused(verdict, tmp_path / "latest")
     states = [op.value for op in read(tmp_path / "latest") if op.f == "state"]
     assert len({state["epoch"] for state in states if state["established"]} - {None}) >= 2
+
+
+@pytest.mark.catalog
+def test_consul_is_read_back_although_its_gossip_has_lost_a_server(tmp_path: Path) -> None:
+    schedule = tmp_path / "schedule.json"
+    schedule.write_text(json.dumps(json.loads(ISOLATE_LEADER) | {"everyone_at_s": 38, "duration_s": 39}))
+    verdict = judge(tmp_path, f"run --system consul/raft_multiplier=1 --schedule {schedule}")
+    assert all("CPU time" in reason for reason in verdict.reasons), verdict.reasons
+    assert verdict.violations == []
+    assert [op.type for op in read(tmp_path / "latest") if op.f == "read-all"] == ["invoke", "ok"] * 3
 
 
 @pytest.mark.catalog

@@ -16,6 +16,19 @@ from onethrone.harness.workloads.operations import Caller, Operations
 from tests.harness.workloads.replicas import HOSTS, Replicas, Session
 
 
+class Clock:
+    """Time passes only in `sleep`."""
+
+    def __init__(self) -> None:
+        self._now_s = 0.0
+
+    def monotonic(self) -> float:
+        return self._now_s
+
+    def sleep(self, seconds: float) -> None:
+        self._now_s += seconds
+
+
 class Run:
     """The values 1 to 3 are acknowledged."""
 
@@ -29,8 +42,8 @@ class Run:
     def session(self, host: str) -> Session:
         return Session(self.replicas, host, 60)
 
-    def finish(self, deadline_s: float = 60, *, leader_reads: bool = False) -> dict[str, str]:
-        return FinalReads(HOSTS, self.operations, self.session, "n1", leader_reads=leader_reads).run(deadline_s)
+    def finish(self, *, leader_reads: bool = False) -> dict[str, str]:
+        return FinalReads(HOSTS, self.operations, self.session, "n1", leader_reads=leader_reads).run(30)
 
     def final_reads(self) -> dict[str | None, object]:
         return {op.server: op.value for op in read(self.path) if (op.f, op.type) == ("read-all", "ok")}
@@ -38,7 +51,7 @@ class Run:
 
 @pytest.fixture
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
-    monkeypatch.setattr(final_reads, "PATIENCE_S", 0.02)
+    monkeypatch.setattr(final_reads, "time", Clock())
     with Writer(tmp_path / "history.jsonl") as history:
         yield Run(tmp_path / "history.jsonl", history)
 
@@ -59,7 +72,7 @@ def test_a_follower_that_lags_is_asked_until_it_has_caught_up(run: Run) -> None:
 
 def test_a_follower_that_stays_behind_has_no_final_read(run: Run) -> None:
     run.replicas.behind, run.replicas.copies["n3"] = {"n3"}, {1}
-    assert run.finish(0.3) == {
+    assert run.finish() == {
         "n3": "read_all lacks 3 committed values (the first is 2); the server may not have caught up"
     }
     assert "n3" not in run.final_reads()
@@ -81,7 +94,7 @@ def test_values_that_no_server_has_are_lost(run: Run) -> None:
 
 def test_a_read_all_that_stops_after_one_page_loses_nothing(run: Run) -> None:
     run.replicas.listing = lambda host: {*sorted(run.replicas.copies[host])[-2:]}
-    assert "(the first is 1), but read finds that one" in run.finish(0.3)["n1"]
+    assert "(the first is 1), but read finds that one" in run.finish()["n1"]
     assert run.final_reads() == {}
 
 
@@ -93,9 +106,9 @@ def test_followers_may_refuse_only_if_the_system_says_so(run: Run) -> None:
 
     run.replicas.listing = listing
     assert run.finish(leader_reads=True) == {}
-    assert run.finish(0.3) == {"n2": "not the leader", "n3": "not the leader"}
+    assert run.finish() == {"n2": "not the leader", "n3": "not the leader"}
     run.replicas.leader = ""
-    assert list(run.finish(0.3, leader_reads=True)) == [*HOSTS]
+    assert list(run.finish(leader_reads=True)) == [*HOSTS]
 
 
 def test_a_refusal_is_an_error_if_a_follower_has_answered(run: Run) -> None:
@@ -105,7 +118,7 @@ def test_a_refusal_is_an_error_if_a_follower_has_answered(run: Run) -> None:
         return run.replicas.copies[host]
 
     run.replicas.listing = listing
-    assert run.finish(0.3, leader_reads=True) == {"n3": "corrupt snapshot"}
+    assert run.finish(leader_reads=True) == {"n3": "corrupt snapshot"}
 
 
 def test_an_empty_list_proves_nothing_while_no_other_request_works(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -116,5 +129,5 @@ def test_an_empty_list_proves_nothing_while_no_other_request_works(run: Run, mon
 
     monkeypatch.setattr(Session, "read", refuse)
     run.replicas.leader, run.replicas.listing = "", lambda host: set()
-    assert list(run.finish(0.3)) == [*HOSTS]
+    assert list(run.finish()) == [*HOSTS]
     assert run.final_reads() == {}

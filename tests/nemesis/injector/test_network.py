@@ -283,7 +283,7 @@ def test_a_host_that_dies_sends_nothing_any_more_not_even_a_reset(three: Ensembl
 
 
 ECHO = (
-    "import socket, threading; s = socket.create_server(('', 7000)); print('up', flush=True)\n"
+    "import socket, threading; s = socket.create_server(('', 7000))\n"
     "def echo(c):\n"
     "    while data := c.recv(1): c.sendall(data)\n"
     "while True: threading.Thread(target=echo, args=s.accept()[:1]).start()"
@@ -303,7 +303,7 @@ def test_a_refusal_resets_old_and_new_connections_at_once(
     three: Ensemble, packets: Packets, refusing: list[str]
 ) -> None:
     three.start("n1", ECHO)
-    wait_for(lambda: "up" in three.sh("n1", "cat /run/onethrone/out"), "the server listens")
+    wait_for(lambda: three.sh("n1", "ss -Htln sport = :7000"), "the server listens")
     client, bystander = (three.remotes[host].spawn(["python3", "-u", "-c", ECHO_CLIENT]) for host in ("n2", "n3"))
 
     def ask(process: RemoteProcess, line: bytes) -> bytes | None:
@@ -323,7 +323,6 @@ def test_a_refusal_resets_old_and_new_connections_at_once(
     client.close()
     bystander.close()
     three.ask("n1", "stop")
-    three.sh("n1", "rm /run/onethrone/out")
 
 
 def test_rules_of_somebody_else_are_as_they_were(three: Ensemble) -> None:

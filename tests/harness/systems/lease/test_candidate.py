@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -11,6 +11,7 @@ from onethrone.harness.campaign import plan as campaigns
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import system_of
 from onethrone.harness.runs import run_schedule
+from onethrone.nemesis.injector import processes
 from onethrone.nemesis.injector.processes import BRIEF_LIVES, RESTART_MAX_S, ServerProcess, check_definition
 
 
@@ -37,13 +38,14 @@ def test_a_campaign_skews_them_only_on_request(folder: Path, fault_sets: str) ->
     assert ("clock" in campaigns.unsupported_faults(plan, plan.targets[0])) == (not fault_sets)
 
 
-def test_a_crash_loop_backs_off_and_a_long_life_ends_that(tmp_path: Path) -> None:
+def test_a_crash_loop_backs_off_and_a_long_life_ends_that(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(processes, "time", SimpleNamespace(monotonic=lambda: 0.0))
     server = ServerProcess(str(tmp_path), check_definition({"argv": ["false"], "restart_s": 1}), print)
 
     def delay_s(life_s: float) -> int:
-        server._started_at = time.monotonic() - life_s
+        server._started_at = -life_s
         server.plan_restart()
-        return round((server.restart_at or 0) - time.monotonic())
+        return round(server.restart_at or 0)
 
     assert [delay_s(0) for _ in range(BRIEF_LIVES + 5)] == [*[1] * BRIEF_LIVES, 2, 4, 8, RESTART_MAX_S, RESTART_MAX_S]
     assert [delay_s(60), delay_s(0)] == [1, 1]

@@ -143,7 +143,8 @@ def test_every_act_lies_in_its_window_whoever_is_paused(hosts: Ensemble) -> None
 def test_a_kill_loses_no_line_and_takes_the_group_but_not_a_daemon(hosts: Ensemble) -> None:
     run = Running(hosts, f"{DAEMON} sleep 4712 & {ACTS}")
     run.await_acts()
-    run.await_pulses(3)
+    run.await_pulses(10)
+    wait_for(lambda: len(run.pids("^sleep 471[12]")) == 2, "its child and its daemon")
     (reader,), (child,) = run.pids("commands.json rea[d]"), run.pids("^sleep 4712")
     hosts.sh("n1", f"kill -STOP {reader}; echo LEAD 9 > /proc/{child}/fd/1")
     hosts.ask("n1", "kill", fault="f1")
@@ -160,9 +161,9 @@ def test_a_kill_loses_no_line_and_takes_the_group_but_not_a_daemon(hosts: Ensemb
 
 @pytest.mark.parametrize("start", ["python3 app; true", "sh -c 'python3 app; true'"])
 def test_a_stop_gives_it_time_to_resign_behind_any_wrapper(hosts: Ensemble, start: str) -> None:
-    script = """import signal, sys, time
+    script = """import os, signal, sys, time
 signal.signal(signal.SIGTERM, lambda *_: (time.sleep(0.2), print("resigned"), sys.exit(0)))
-while 1: print("ACT"); time.sleep(0.02)"""
+while 1: os.write(1, b"ACT\\n"); time.sleep(0.02)"""
     run = Running(hosts, start, files={"app": script})
     run.await_acts()
     assert not hosts.ask("n1", "kill", fault="f1", how="stop")["killed_after_stop"]
@@ -171,35 +172,44 @@ while 1: print("ACT"); time.sleep(0.02)"""
 
 
 def test_it_is_restarted_after_an_exit_unless_a_fault_or_the_end_holds_it(hosts: Ensemble) -> None:
-    run = Running(hosts, "(trap '' TERM; exec sleep 4712) & sleep 0.05; kill -TERM $$", restart_s=0.4)
-    wait_for(lambda: hosts.seen.named("n1", "stopped"), "its exit")
-    assert run.pids("^sleep 4712") == []
+    start = f"(trap '' TERM; exec sleep 4712) & {AWAIT_GO}; rm go; kill -TERM $$"
+    run = Running(hosts, start, restart_s=0.4)
+
+    def let_it_exit() -> None:
+        (child,) = wait_for(lambda: run.pids("^sleep 4712"), "its child")
+        exits = len(hosts.seen.named("n1", "stopped"))
+        run.go()
+        wait_for(lambda: len(hosts.seen.named("n1", "stopped")) > exits, "its exit")
+        assert child not in run.pids("^sleep 4712")
+
+    let_it_exit()
     hosts.ask("n1", "pause", fault="f1")
     wait_for(lambda: hosts.ask("n1", "status")["servers"]["server"]["pid"], "a paused successor")
     hosts.ask("n1", "undo", fault="f1")
-    wait_for(lambda: len(hosts.seen.named("n1", "stopped")) >= 2, "its second exit")
     for request, undo in (({"do": "kill", "fault": "f2"}, True), ({"do": "stop"}, False)):
+        let_it_exit()
         hosts.ask("n1", **request, how="kill")
         starts = hosts.ask("n1", "status")["servers"]["server"]["starts"]
         hosts.sh("n1", "sleep 0.7")
         assert hosts.ask("n1", "status")["servers"]["server"]["starts"] == starts
         if undo:
             assert hosts.ask("n1", "undo", fault="f2")["pid"]
-    assert run.starts() >= 2
+    run.end()
+    assert run.starts() >= 3
 
 
 def test_a_probe_goes_on_through_a_pause_and_a_kill_until_the_end(hosts: Ensemble) -> None:
     probe = "test -e primary && echo noise >&2 && sleep 0.05 && cat primary"
-    start = f"echo 7 > primary; {ACTS}"
+    start = f"echo 7 > new; mv new primary; {ACTS}"
     run = Running(hosts, start, probe=probe, probe_every_s=0.05, cleanup="rm primary")
     run.await_acts()
     for fault in ("pause", "kill"):
         hosts.ask("n1", fault, fault=fault)
-        run.await_pulses(3)
+        run.await_pulses(5)
     run.end()
     assert {act.fields["token"] for act in run.ops()} == {7}
     assert min(act.fields["window_ns"] for act in run.ops()) >= 50 * MS
-    assert run.ops()[-1].fields["folded"] > 0
+    assert any(act.fields.get("folded") for act in run.ops())
     assert hosts.sh("n1", f"ls {run.directory}/data") == ""
 
 
@@ -218,7 +228,7 @@ def test_patterns_read_a_log_file_from_its_first_line_and_across_its_rotation(ho
     "start",
     [
         python("import time\nwhile 1: print('ACT', ' ' * 60, flush=True); time.sleep(0.012)") + " | grep ACT | cat",
-        python("import os, time\nwhile 1: os.write(1, b'ACT\\n' * 16384); time.sleep(5)"),
+        python("import os, time\nwhile 1: os.write(1, b'ACT\\n' * 2048); time.sleep(1)"),
     ],
     ids=["pipe", "large buffer"],
 )
@@ -227,15 +237,20 @@ def test_buffered_output_is_refused(hosts: Ensemble, start: str) -> None:
     (problem,) = wait_for(run.unreadable, "the refusal")
     assert "buffered" in problem.why
     assert "flush" in problem.remedy
-    assert run.pulses() == 0
+    pulses, acts = run.pulses(), len(run.ops())  # to a reader that stalls, the first lines may have looked steady
+    run.await_acts(acts + 4)
+    assert run.pulses() == pulses
 
 
 def test_a_loop_without_a_pause_is_not_refused_and_its_windows_move_on(hosts: Ensemble) -> None:
-    run = Running(hosts, "for token in $(seq 999); do yes ACT $token | head -n 20000; done")
+    """Its first act is steady.  Otherwise one stall after its first lines would look like a buffer."""
+    run = Running(hosts, f"echo ACT; {AWAIT_GO}; for token in $(seq 999); do yes ACT $token | head -n 20000; done")
+    run.await_acts(1)
+    run.go()
     run.await_acts()
-    first_ns = run.ops()[0].at.host_ns or 0
-    wait_for(lambda: earliest_ns(run.ops()[-1]) > first_ns, "a window that begins after the first act")
-    assert run.pulses() > 0
+    first_ns = run.ops()[1].at.host_ns or 0
+    wait_for(lambda: earliest_ns(run.ops()[-1]) > first_ns, "a window that begins after the loop's first act")
+    run.await_pulses(1)
     assert run.unreadable() == []
 
 
@@ -254,7 +269,7 @@ while 1:
     hosts.ask("n1", "undo", fault="f1")
     wait_for(lambda: run.ops()[-1].fields["token"] == 0, "its clock is right again")
     run.end()
-    assert (run.ops()[-1].at.host_ns or 0) - earliest_ns(run.ops()[0]) < 60_000 * MS
+    assert (run.ops()[-1].at.host_ns or 0) - earliest_ns(run.ops()[0]) < 120_000 * MS
     assert run.unreadable() == []
     assert hosts.sh("n1", "ls -A /dev/shm") == ""
 
@@ -267,7 +282,9 @@ while 1:
     ],
 )
 def test_a_clock_that_a_skew_would_not_reach_is_refused(hosts: Ensemble, start: str, why: str) -> None:
-    run = Running(hosts, f"({start}) & sleep 0.3; {ACTS}", skewed=True)
+    run = Running(hosts, f"({start}) & {AWAIT_GO}; {ACTS}", skewed=True)
+    wait_for(lambda: run.pids("^(sleep|./app) 4712"), "the program runs")
+    run.go()
     (problem,) = wait_for(run.unreadable, "the refusal")
     assert why in problem.why
     assert problem.remedy

@@ -8,7 +8,7 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import CONVERGED, Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.support.lab_runs import faults, latest_run, onethrone
 
@@ -38,6 +38,7 @@ epoch = '(?P<epoch>\d+)'
 
 [claims]
 stored = "always"
+convergence = "60s"
 """
 """The servers learn their epoch from `init`, and n3 stores another one."""
 FAULTS = (
@@ -55,7 +56,7 @@ def run(folder: Path, plan: str, *options: str) -> tuple[int, str]:
 
 
 def test_an_initialized_cluster_steps_down_fills_its_disk_and_has_its_disks_compared(tmp_path: Path) -> None:
-    Schedule(1, 3, 4.0, 0.1, 1.0, 2.0, FAULTS).save(tmp_path / "faults.json")
+    Schedule(1, 3, 1.2, 0.1, 1.0, 1.1, FAULTS, until=CONVERGED).save(tmp_path / "faults.json")
     code, output = run(tmp_path, 'nemesis.schedule = "faults.json"')
     assert code == 1, output
     folder = latest_run(tmp_path / "results")
@@ -66,9 +67,9 @@ def test_an_initialized_cluster_steps_down_fills_its_disk_and_has_its_disks_comp
 
 
 def test_an_init_that_fails_ends_the_run_before_the_first_fault_and_accuses_nobody(tmp_path: Path) -> None:
-    code, output = run(tmp_path, "time.start_s = 5", "--set", "init=echo no quorum; false")
+    code, output = run(tmp_path, "time.start_s = 10", "--set", "init=echo no quorum; false")
     assert code == 255, output
-    assert "n1: `init` did not succeed within 5 s (exit code 1): no quorum" in output
+    assert "n1: `init` did not succeed within 10 s (exit code 1): no quorum" in output
     folder = latest_run(tmp_path / "results")
     assert not [op for op in read(folder) if op.process == "nemesis"]
     assert check(folder).valid == "unknown"
