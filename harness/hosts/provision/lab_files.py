@@ -44,6 +44,8 @@ Host {name}
   UserKnownHostsFile {directory}/known_hosts
   GlobalKnownHostsFile /dev/null
   StrictHostKeyChecking yes
+  # A login never leaves this machine, and OpenSSH's first choice takes five times the CPU.
+  KexAlgorithms curve25519-sha256,curve25519-sha256@libssh.org
   ProxyCommand {nsenter} {user}-F -t {pid} {arguments}
 
 """
@@ -51,8 +53,9 @@ Host {name}
 
 LOGIN = "login-to-{pid}"
 """The name of the shell that waits for a login to the host with this process.  nsenter must not wait itself: it stops
-when its child is stopped, and never resumes."""
-_WAITING = f"""/bin/sh -c '"$@"; exit' {LOGIN}"""
+when its child is stopped, and never resumes.  The shell outlasts a SIGTERM to its group, to reap its child: a lab
+cannot end until then, and process 1 of a container may take seconds to reap an orphan."""
+_WAITING = f"""/bin/sh -c 'trap : TERM; "$@"; exit' {LOGIN}"""
 
 _PROXY_ARGUMENTS = {
     "lab": "-m -u -i -n -p -- {waiting} {sshd} -i -f /etc/ssh/sshd_config -E /var/log/sshd.log",

@@ -180,6 +180,7 @@ def end_proxy(proxy: subprocess.Popen[bytes]) -> None:
     for number in (signal.SIGTERM, signal.SIGKILL):
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(proxy.pid, number)
+            os.killpg(proxy.pid, signal.SIGCONT)  # a stopped process does not act on SIGTERM
         try:
             proxy.wait(2)
         except subprocess.TimeoutExpired:
