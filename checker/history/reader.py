@@ -153,7 +153,7 @@ class History(Iterable[Op]):
         """
         self.notes, self.cut, self.missing = [], False, 0
         with self.open() as file:
-            line, last_index, tail = 1, -1, b""
+            line, last_index, tail = 1, -1, bytearray()
             while chunk := self._read(file, _CHUNK_BYTES):
                 if self.on_progress is not None:
                     self.on_progress(_share_read(file))
@@ -165,14 +165,14 @@ class History(Iterable[Op]):
                             self.path, line, f"the line is longer than {LINE_BYTES_MAX} bytes: not a history"
                         )
                     continue
-                whole, tail = tail + memoryview(chunk)[:end], chunk[end:]
+                whole, tail = b"".join((tail, memoryview(chunk)[:end])), bytearray(chunk[end:])
                 ops = self._decode(whole, line)
                 line += len(ops)
                 last_index = self._check_indexes(ops, last_index, line - len(ops))
                 yield ops
                 del ops  # two chunks at a time would not fit into the cache
             if tail:
-                ops = self._decode_last(tail, line)
+                ops = self._decode_last(bytes(tail), line)
                 self._check_indexes(ops, last_index, line)
                 yield ops
 
