@@ -31,15 +31,13 @@ from packaging.requirements import Requirement
 from onethrone import systems
 from tests.support import ordinary_user
 from tests.support.campaigns import QUICK
-from tests.support.paths import ROOT
+from tests.support.paths import ROOT, SCHEDULES
 
 pytestmark = pytest.mark.slow
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
 OTHER_PYTHON = os.environ.get("ONETHRONE_WHEEL_PYTHON")
 PIP = (sys.executable, "-m", "pip", "--disable-pip-version-check")
-SHORTEST_S = 31
-"""The shortest run with the default settings: a storm and both recovery phases."""
 DEADLINE_S = 300.0
 USERS_MODULES = ("node.py", "harness.py", "nemesis.py", "checker/__init__.py")
 
@@ -217,7 +215,8 @@ def test_the_workers_of_a_campaign_and_of_an_exploration(user: User) -> None:
 
 @pytest.mark.lab
 def test_a_run_on_a_lab(user: User) -> None:
-    user.run("onethrone", "run", "--hosts", "lab:3", "--time-limit", str(SHORTEST_S), "--seed", "7")
+    shutil.copy(SCHEDULES / "held-cut.json", user.home)
+    user.run("onethrone", "run", "--hosts", "lab:3", "--schedule", "held-cut.json")
     run = user.home / "results/latest"
     assert json.loads((run / "results.json").read_text())["valid"] is True
     assert "<style>" in (run / "report.html").read_text(encoding="utf-8")

@@ -29,7 +29,7 @@ FAST_SERVER = "--set tick_ms=200 --set max_notification_interval_ms=500 --time-l
 SHORTER = {
     r"run --hosts \S+ --bug": FAST_SERVER,
     r"run .*pysyncobj": "--set connection_retry_s=1 --set leader_fallback_s=3",
-    r"run .*thing.toml": "--time-limit 50",
+    r"run .*thing.toml": "--time-limit 25",
     r"simulate .*--seeds": "--seeds 0:2 --no-explain",
     r"explore": "--until 1s",
     r"shrink": "--runs 20 --no-explain",

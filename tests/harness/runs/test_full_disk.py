@@ -12,10 +12,12 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.harness import HarnessError
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.run import judge
 from tests.checker.story import good
-from tests.support.processes import ONETHRONE
+from tests.support.lab_runs import on_host, onethrone, onethrone_processes
+from tests.support.paths import SCHEDULES
 
 pytestmark = pytest.mark.lab
 
@@ -46,16 +48,11 @@ def fill(location: Path) -> None:
             pass
 
 
-def run(results: Path) -> subprocess.CompletedProcess[str]:
-    argv = ["run", "--hosts", "lab:3", "--time-limit", "40", "--results", str(results)]
-    return subprocess.run([*ONETHRONE, *argv], capture_output=True, text=True, timeout=240, check=False)
-
-
 def test_a_run_that_cannot_begin_is_refused_in_one_sentence_and_leaves_no_folder(disk: Callable[[str], Path]) -> None:
     results = disk("64k") / "results"
     (results / "onethrone").mkdir(parents=True)
     fill(results.parent)
-    result = run(results)
+    result = onethrone("run", "--hosts", "lab:3", "--time-limit", "40", "--results", results)
     assert result.returncode in (254, 255)
     assert "No space left on device" in result.stderr
     assert "harness failed" not in result.stderr
@@ -64,13 +61,24 @@ def test_a_run_that_cannot_begin_is_refused_in_one_sentence_and_leaves_no_folder
 
 
 @pytest.mark.slow
-def test_a_run_whose_disk_fills_up_is_judged_by_what_was_recorded(disk: Callable[[str], Path]) -> None:
-    results = disk("80k")
-    result = run(results)
+def test_a_run_whose_disk_fills_up_is_judged_by_what_was_recorded_and_leaves_clean_hosts(
+    disk: Callable[[str], Path], tmp_path: Path
+) -> None:
+    results, plan = disk("96k"), tmp_path / "plan.toml"
+    plan.write_text("workload.rate_per_s = 60\n")
+    with Lab.up(3, tmp_path / "lab") as lab:
+        hosts = ("-F", lab.ssh_config, "--hosts", "n1,n2,n3")
+        result = onethrone(
+            "run", *hosts, "--plan", plan, "--schedule", SCHEDULES / "pause-one.json", "--results", results
+        )
+        for host in lab.hosts:
+            assert "onethrone" not in on_host(lab, host, "nft list tables")
+            assert onethrone_processes(lab, host) == []
     assert result.returncode == 255, result
     assert "history.jsonl: the history cannot be written: No space left on device" in result.stderr
     assert "Unknown: " in result.stdout + result.stderr
     assert "OSError" not in result.stderr
+    assert "Traceback" not in result.stderr
     (folder,) = (path for path in (results / "onethrone").iterdir() if not path.is_symlink())
     assert sum(1 for _ in read(folder)) > 5
     assert not list(folder.glob("**/.*"))

@@ -26,6 +26,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 SCHEDULE = SCHEDULES / "one-cut.json"
 LEASE_S = 6.0
+SHORT_FINAL_READS = pytest.mark.parametrize("run", [20], indirect=True)
 
 
 @pytest.fixture(scope="module")
@@ -53,14 +54,15 @@ def until(condition: Callable[[], Any], why: str, deadline_s: float = 90) -> Any
 class Run:
     """A run under way: the cut of its schedule is over, and everybody follows a leader."""
 
-    def __init__(self, lab: Lab, folder: Path, *, lease_s: float = LEASE_S) -> None:
+    def __init__(self, lab: Lab, folder: Path, collect_s: float) -> None:
         self.lab = lab
         self.ssh_config = folder / "ssh_config"
         self.ssh_config.write_text(lab.ssh_config.read_text())
         self.results = folder / "results"
+        (folder / "plan.toml").write_text(f"time.collect_s = {collect_s}\n")
         self.process = subprocess.Popen(
             [*ONETHRONE, "run", "-F", str(self.ssh_config), "--hosts", "n1,n2,n3", "--results", str(self.results),
-             "--schedule", str(SCHEDULE), "--lease", str(lease_s)],
+             "--schedule", str(SCHEDULE), "--lease", str(LEASE_S), "--plan", str(folder / "plan.toml")],
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
         )  # fmt: skip
         try:
@@ -104,8 +106,9 @@ class Run:
 
 
 @pytest.fixture
-def run(lab: Lab, tmp_path: Path) -> Iterator[Run]:
-    created = Run(lab, tmp_path)
+def run(lab: Lab, tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Run]:
+    """Its parameter is `collect_s`.  The run waits half of that for a server that cannot answer its final read."""
+    created = Run(lab, tmp_path, getattr(request, "param", 60))
     yield created
     created.kill()
     until(lambda: not any(ours(lab, host) for host in lab.hosts), "no process of the run is left")
@@ -148,11 +151,9 @@ def write(run: Run, host: str, script: str, *arguments: object) -> None:
 def test_lines_that_cannot_be_read_are_ops_and_what_comes_after_them_is_recorded(run: Run) -> None:
     write(run, "n2", HOSTILE)
     until(lambda: sum(op.f == "unreadable" for op in run.ops()) == 6, "every line is an op")
-    received = sum(op.process == "n2" for op in run.ops())
-    on_host(run.lab, "n2", f"pkill -9 -f '{run.directory}/[o]nethrone-node.pyz'")
-    until(lambda: sum(op.process == "n2" for op in run.ops()) > received, "n2 is heard after them")
     verdict, _ = run.end()
     accuses_nobody(verdict)
+    assert "stopped" in [op.f for op in run.ops() if op.process == "n2"], "n2 is heard after them"
     streams = run.ops()[-1].value["streams"]
     assert streams["n2"]["sent"] == streams["n2"]["received"] + 6
     assert streams["n1"]["sent"] == streams["n1"]["received"]
@@ -169,6 +170,7 @@ def test_a_second_leader_of_an_epoch_after_lines_that_cannot_be_read_is_a_violat
     assert "unique-leader" in verdict.broken
 
 
+@SHORT_FINAL_READS
 @pytest.mark.parametrize("leases", [1.5, 3.5])
 def test_a_controller_that_stood_still_for_longer_than_a_lease_knows_nothing(run: Run, leases: float) -> None:
     run.stand_still(leases * LEASE_S)
@@ -177,15 +179,7 @@ def test_a_controller_that_stood_still_for_longer_than_a_lease_knows_nothing(run
     assert re.search("undid every fault|it is lost", output), output
 
 
-def test_where_an_injector_was_killed_the_host_is_lost_at_once_and_nobody_is_accused(run: Run) -> None:
-    run.kill_injector("n2")
-    until(lambda: "n2: it is lost" in log(run), "the loss is said")
-    assert run.process.poll() is None
-    verdict, output = run.end()
-    accuses_nobody(verdict)
-    assert "n2: it is lost" in output
-
-
+@SHORT_FINAL_READS
 def test_injectors_killed_while_the_controller_stood_still_accuse_nobody(run: Run) -> None:
     run.process.send_signal(signal.SIGSTOP)
     for host in ("n1", "n2"):
@@ -196,14 +190,17 @@ def test_injectors_killed_while_the_controller_stood_still_accuse_nobody(run: Ru
     accuses_nobody(verdict)
 
 
-def test_a_server_whose_injector_and_watchdog_were_killed_is_ended_by_the_controller(run: Run) -> None:
+def test_a_host_whose_injector_and_watchdog_were_killed_is_lost_at_once_and_its_server_is_ended(run: Run) -> None:
     on_host(run.lab, "n2", "pkill -9 -f '[o]nethrone-injector.pyz serve'")
     stays = [line for line in ours(run.lab, "n2") if "onethrone-node.pyz" in line]
     assert stays, "nobody is left who would end it"
+    until(lambda: "n2: it is lost" in log(run), "the loss is logged")
+    assert run.process.poll() is None
     strange = subprocess.Popen(["ssh", "-F", run.lab.ssh_config, "n2", "exec sleep 611"], stdin=subprocess.DEVNULL)
     try:
         verdict, output = run.end()
         accuses_nobody(verdict)
+        assert "n2: it is lost" in output
         assert re.search(r"n2: ended the server that its injector left \(process \d+\)", output), output
         assert ours(run.lab, "n2") == []
         assert "sleep 611" in on_host(run.lab, "n2", "ps -eo args=")
@@ -213,18 +210,23 @@ def test_a_server_whose_injector_and_watchdog_were_killed_is_ended_by_the_contro
         strange.wait(20)
 
 
-def test_a_config_that_vanishes_and_a_connection_that_breaks_make_a_lost_host_and_a_verdict(run: Run) -> None:
+def test_when_every_host_is_lost_the_run_ends_with_a_verdict(run: Run) -> None:
+    """n1 and n3 lose their injectors.  The connection to n2 breaks, and the config for a new one is gone."""
+    for host in ("n1", "n3"):
+        run.kill_injector(host)
     run.ssh_config.unlink()
     # The last of these words kills the session that it came through.
     subprocess.run(
         ["ssh", "-F", run.lab.ssh_config, "n2", "pkill -KILL -f '^sshd: root'"],
         capture_output=True, timeout=60, check=False,
     )  # fmt: skip
-    until(lambda: "n2: it is lost" in log(run), "the loss is said", 30)
     verdict, output = run.end()
     accuses_nobody(verdict)
     assert "ssh_config" in output
     assert "n2: its injector is lost, and it cannot be healed now" in output
+    end = run.ops()[-1].value
+    assert end["complete"] is False
+    assert all(f"{host}: it is lost" in end["reason"] for host in run.lab.hosts)
 
 
 CLOSE = (
@@ -233,6 +235,7 @@ CLOSE = (
 )
 
 
+@SHORT_FINAL_READS
 def test_servers_whose_ports_a_firewall_closed_during_the_run_are_not_accused_of_having_no_leader(run: Run) -> None:
     for host in run.lab.hosts:
         on_host(run.lab, host, CLOSE)
@@ -247,16 +250,6 @@ def test_servers_whose_ports_a_firewall_closed_during_the_run_are_not_accused_of
 
 def log(run: Run) -> str:
     return (run.results / "latest" / "controller.log").read_text()
-
-
-def test_when_every_host_is_lost_the_run_ends(run: Run) -> None:
-    for host in run.lab.hosts:
-        run.kill_injector(host)
-    verdict, _ = run.end()
-    accuses_nobody(verdict)
-    end = run.ops()[-1].value
-    assert end["complete"] is False
-    assert all(f"{host}: it is lost" in end["reason"] for host in run.lab.hosts)
 
 
 def test_nothing_of_this_is_said_where_nobody_interferes(run: Run) -> None:

@@ -113,9 +113,10 @@ def run_with(bug: str, schedule: str, folder: Path) -> Path:
     """A run that ends invalid.
 
     Clients are slow: an epoch in which nothing is written leaves no trace in a log, so it is easily forgotten.
+    A leader that never steps down answers no final read, and the run waits half of `collect_s` for it.
     """
     plan = folder / "plan.toml"
-    plan.write_text("[hosts]\nmake = 'lab:5'\n[workload]\nworkers = 1\nrate_per_s = 0.1\n")
+    plan.write_text("[hosts]\nmake = 'lab:5'\n[workload]\nworkers = 1\nrate_per_s = 0.1\n[time]\ncollect_s = 20\n")
     finished = onethrone(
         "run", "--plan", plan, "--schedule", SCHEDULES / schedule, "--bug", bug, "--results", folder, "--json"
     )
@@ -181,7 +182,7 @@ def test_a_failure_on_hosts_is_repeated_from_its_journals_shrunk_and_kept_as_a_t
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("schedule", ["kill-all.json", "isolate-leader.json"])
+@pytest.mark.parametrize("schedule", ["kill-all.json", "held-cut.json"])
 def test_the_correct_server_breaks_nothing_under_the_schedules_that_show_the_bugs(
     schedule: str, tmp_path: Path
 ) -> None:
@@ -251,26 +252,6 @@ def test_a_bad_schedule_is_refused_before_anything_is_done_to_a_host(tmp_path: P
     assert finished.returncode == 254, finished.stderr
     assert "bad.json: this is not JSON" in finished.stderr
     assert not (tmp_path / "results").exists()
-
-
-@pytest.mark.slow
-def test_a_disk_that_fills_up_ends_the_run_with_a_clear_error_and_clean_hosts(lab: Lab, tmp_path: Path) -> None:
-    small = tmp_path / "small"
-    small.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=40k", "tmpfs", small], check=True, timeout=30)
-    try:
-        finished = onethrone(
-            "run", "-F", lab.ssh_config, "--hosts", "n1,n2,n3", "--results", small / "results",
-            "--schedule", SCHEDULES / "pause-one.json",
-        )  # fmt: skip
-    finally:
-        subprocess.run(["umount", small], check=True, timeout=30)
-    assert finished.returncode == 255, finished.stdout + finished.stderr
-    assert "No space left on device" in finished.stderr
-    assert "Traceback" not in finished.stderr
-    for host in lab.hosts:
-        assert "onethrone" not in on_host(lab, host, "nft list tables")
-        assert onethrone_processes(lab, host) == []
 
 
 # ---- nothing grows -------------------------------------------------------------------------------------------------

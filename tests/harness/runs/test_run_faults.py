@@ -14,8 +14,9 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 
 def test_restarts_full_disks_and_a_leader_that_is_asked_to_go_are_applied_and_break_nothing(tmp_path: Path) -> None:
-    schedule = SCHEDULES / "whole-ensemble.json"
-    result = onethrone("run", "--hosts", "lab:3", "--schedule", schedule, "--results", tmp_path)
+    schedule, plan = SCHEDULES / "whole-ensemble.json", tmp_path / "plan.toml"
+    plan.write_text("workload.rate_per_s = 60\n")  # a full disk refuses no write until the log's last page is full
+    result = onethrone("run", "--hosts", "lab:3", "--plan", plan, "--schedule", schedule, "--results", tmp_path)
     assert result.returncode in (0, 2), result.stdout + result.stderr  # acts as short as these need not prove anything
     ops = list(read(latest_run(tmp_path)))
     answers = [op for op in ops if op.process == "nemesis" and op.type != "invoke"]

@@ -11,11 +11,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.paths import SCHEDULES
 from tests.support.processes import ONETHRONE
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 HOSTS = ["n1", "n2", "n3"]
+SCHEDULE = str(SCHEDULES / "held-cut.json")
 
 
 def masters(directory: str) -> list[str]:
@@ -33,7 +35,7 @@ def masters(directory: str) -> list[str]:
 
 def test_a_run_holds_one_master_per_host_and_leaves_none(tmp_path: Path) -> None:
     with tempfile.TemporaryDirectory(dir="/tmp") as temporary:
-        command = [*ONETHRONE, "run", "--hosts", "lab:3", "--ssh", "openssh", "--time-limit", "32", "--seed", "7"]
+        command = [*ONETHRONE, "run", "--hosts", "lab:3", "--ssh", "openssh", "--schedule", SCHEDULE]
         run = subprocess.Popen(
             [*command, "--quiet", "--results", str(tmp_path)],
             stdout=subprocess.PIPE,

@@ -53,7 +53,7 @@ class HostKind:
 
 ON_REQUEST = [pytest.mark.vms, pytest.mark.timeout(1800)]
 MADE = [
-    pytest.param(HostKind("lab:3"), id="lab"),
+    pytest.param(HostKind("lab:3"), id="lab", marks=ON_REQUEST),  # nearly every other lab test runs on this kind
     pytest.param(HostKind("lab:3", ordinary=True), id="lab-without-root"),
     pytest.param(HostKind("containers:3", Recipe()), id="containers", marks=pytest.mark.containers),
     pytest.param(
