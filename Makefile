@@ -15,6 +15,7 @@ unexport PYTHONDONTWRITEBYTECODE PYTHONUNBUFFERED
 # Stamps of two installations: what Onethrone needs to run, and that with the tools for tests and docs.
 RUNTIME := $(VENV)/.runtime
 TOOLS := $(VENV)/.tools
+BYTECODE := $(VENV)/.bytecode
 
 SEED ?= 7
 
@@ -30,7 +31,7 @@ EXTRA := browser or compiler or containers or pypi or pypy or shells or slow or 
 ON_REQUEST := attach or benchmark or catalog or leases or long_journey or vms
 
 test: $(TOOLS) host-packages ## Style, types, unit tests, journeys and a real run; needs only what `make run` needs
-	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
+	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest SPARE_TESTERS=1 MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
 test-all: test ## That, and the slow tests, real systems, the browser, containers, the compiled build and the docs
 	@$(MAKE) test-packages
@@ -185,18 +186,25 @@ search: compiled ## docs/search-trials.md and docs/bugs.md (4 hours, resumable)
 
 # Tests on a lab mostly wait for hosts, and the others mostly compute.  So the two halves run side by side, and the
 # second yields the processor to the first, whose servers have deadlines.  TESTERS is the number of processes in each
-# half: with four runs on hosts at once on two cores, some servers miss their deadlines.
+# half: with four runs on hosts at once on two cores, some servers miss their deadlines.  In the first tier the second
+# half gets a spare process: it ends last, and two processes that sometimes wait do not fill two cores.
 TESTERS ?= 2
-PARALLEL = -n $(TESTERS) --dist loadfile --durations=10
+SPARE_TESTERS = 0
+PARALLEL = --dist loadfile --durations=10
 
 pytest:
 	@$(MAKE) --jobs=2 --keep-going pytest-lab pytest-rest
 
-pytest-lab:
-	$(PYTEST) $(PARALLEL) -m 'lab and ($(MARKERS))'
+pytest-lab: $(BYTECODE)
+	$(PYTEST) -n $(TESTERS) $(PARALLEL) -m 'lab and ($(MARKERS))'
 
-pytest-rest:
-	nice -n 5 $(PYTEST) $(PARALLEL) -m 'not lab and ($(MARKERS))'
+pytest-rest: $(BYTECODE)
+	nice -n 5 $(PYTEST) -n $$(($(TESTERS) + $(SPARE_TESTERS))) $(PARALLEL) -m 'not lab and ($(MARKERS))'
+
+# Compiling the tests takes 15 s.  Without this step, every process does that at the same time.  They report any errors.
+$(BYTECODE): $(TOOLS)
+	@$(BIN)/python -m pytest --collect-only >/dev/null || true
+	@touch $@
 
 # Where no image can be built, the tests of containers are skipped, and pytest lists them with the reason.
 image: $(RUNTIME)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import gc
+from collections.abc import Generator, Iterator
 from typing import TYPE_CHECKING
 
 import pytest
@@ -11,6 +12,16 @@ if TYPE_CHECKING:
     from tests.support.ensembles import Servers
 
 pytest.register_assert_rewrite("tests.support")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Keep the garbage collector from scanning all modules and tests again and again, which took 8% of the time."""
+    gc.set_threshold(5000, 10, 20)
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
 
 
 @pytest.fixture(scope="module", autouse=True)

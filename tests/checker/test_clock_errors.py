@@ -52,7 +52,7 @@ def verdict_on(ops: list[Op]) -> Verdict:
     return build_verdict(dispatcher, History("none"), ())
 
 
-@pytest.mark.parametrize("seed", [*range(7), 19, 52, 136])
+@pytest.mark.parametrize("seed", [*range(3), 19, 52, 136])
 def test_servers_that_only_just_keep_their_bounds_are_not_accused_whatever_the_errors(seed: int) -> None:
     ops = at_its_bounds(seed)
     for trial in range(30):

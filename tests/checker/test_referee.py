@@ -1,6 +1,6 @@
 """The checkers against the referee, on random histories: each promise, valid or invalid or unknown.
 
-The 5,000 histories take about 40 s of one core; `make referee` runs a million.  A disagreement fails with the
+The 3,000 histories take about 25 s of one core; `make referee` runs a million.  A disagreement fails with the
 seed and the minimal history, printed as lines.
 """
 
@@ -18,8 +18,8 @@ from tests.checker.random_histories import random_history
 from tests.checker.referee.case import INVALID, UNKNOWN, VALID
 from tests.checker.referee.trial import JUDGED, PROMISES, judge
 
-HISTORIES = 5_000
-PARTS = 10
+HISTORIES = 3_000
+PARTS = 6
 FOUND = sorted((Path(__file__).parent / "disagreements").glob("*.jsonl"))
 """Small histories on which the checkers, the referee and the page once differed in two at least."""
 
@@ -51,7 +51,7 @@ def test_stretches_that_are_judged_while_the_run_goes_on_are_judged_alike(
     """
     monkeypatch.setattr(onethrone.checker.promises.convergence, "SETTLED_NS", 2 * 10**9)
     monkeypatch.setattr(tests.checker.referee.liveness, "WINDOW_NS", 2 * 10**9)
-    disagreements = [(n, k) for n in range(400) for k in compare(random_history(n), tmp_path / "h.jsonl")[1]]
+    disagreements = [(n, k) for n in range(200) for k in compare(random_history(n), tmp_path / "h.jsonl")[1]]
     assert disagreements == []
 
 

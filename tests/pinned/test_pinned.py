@@ -294,7 +294,9 @@ def differences(want: Digests, found: Digests) -> list[str]:
     return [f"{words[item]}: {item}" for item in sorted(words)]
 
 
-@pytest.mark.parametrize("section", SECTIONS)
+@pytest.mark.parametrize(
+    "section", [pytest.param(name, marks=[pytest.mark.slow] if name == "odd_verdicts" else []) for name in SECTIONS]
+)
 def test_what_the_program_computes_is_what_was_pinned(section: str) -> None:
     found = SECTIONS[section]()
     if os.environ.get(REPIN) == "1":

@@ -86,6 +86,7 @@ class Sshd:
             "IdentitiesOnly": "yes",
             "UserKnownHostsFile": str(self.known_hosts),
             "GlobalKnownHostsFile": "/dev/null",
+            "KexAlgorithms": "curve25519-sha256,curve25519-sha256@libssh.org",  # the default takes five times the CPU
         } | changes
         lines = ["Host here", *(f"  {name} {value}" for name, value in settings.items()), *more]
         self.config.write_text("\n".join(lines) + "\n")
