@@ -25,6 +25,8 @@ def durability(case: Case) -> str:
     for op in case.ops:
         if op["process"] == "controller" and op["f"] == "phase":
             phase = fields_of(op)["phase"]
+            if phase == "storm":
+                read_at_the_end, last_errors = set(), {}
         if not is_client(op) or op["f"] not in CLIENTS:
             continue
         f, value = op["f"], op.get("value")

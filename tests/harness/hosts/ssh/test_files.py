@@ -155,5 +155,5 @@ def test_a_message_that_a_close_has_overtaken_does_not_cost_the_connection(remot
         server.accept()[0].close()
     wait_until(lambda: channel.transport._channels.get(channel.chanid) is None)
     channel.transport._send_user_message(end_of_file)
-    channel.transport.global_request("keepalive@openssh.com")
+    remote.run("true")
     assert channel.transport.is_active()
