@@ -66,7 +66,10 @@ class Recording:
         shape, hosts = _without_chance(resolved, view)
         if not hosts:
             return resolved
-        targets = target_lists.join(self._terms(hosts, view))
+        terms = dict(zip(hosts, self._terms(hosts, view), strict=True))
+        if shape not in ("link", "one-way"):  # "follower except @f1, leader" would read as two exceptions
+            hosts = tuple(sorted(hosts, key=lambda host: bool(terms[host].excluded)))
+        targets = self._word_for_all(hosts, view) or target_lists.join(terms[host] for host in hosts)
         return replace(resolved, fault=replace(request, targets=targets, shape=shape), targets=hosts, reason=targets)
 
     def start(self, fault: Fault, at_s: float, hosts: Sequence[str] = ()) -> None:
@@ -119,15 +122,18 @@ class Recording:
         self._last_step_s = round(max(at_s, self._last_step_s + STEP_S), 3)
         return self._last_step_s
 
+    def _word_for_all(self, hosts: Sequence[str], view: ClusterView) -> str:
+        """One word for these servers, if no earlier fault tells one of them from another; otherwise ""."""
+        word = _group(set(hosts), view) if len(hosts) > 1 else ""
+        are_alike = not any(self._in_force.values()) and self._known.keys().isdisjoint(hosts)
+        return word if word in _WHOLE_ROLES or are_alike else ""
+
     def _terms(self, hosts: Sequence[str], view: ClusterView) -> list[Term]:
         held = {
             host: str(_reference(fault_id, servers, host))
             for fault_id, servers in reversed(self._in_force.items())
             for host in servers
         }
-        word = _group(set(hosts), view) if len(hosts) > 1 else ""
-        if word in _WHOLE_ROLES or (word and not held and self._known.keys().isdisjoint(hosts)):
-            return [Term(word)]
         roles = {view.leader: STORE_LEADER, view.holder: ACTING} if view.candidates else {view.leader: "leader"}
         earlier = {host: str(reference) for host, reference in self._known.items() if host not in roles}
         names = roles | held

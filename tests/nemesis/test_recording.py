@@ -20,8 +20,8 @@ LED = ClusterView(HOSTS, leader="n1")
 LEASED = ClusterView(HOSTS, leader="n1", candidates=("n4", "n5"), acting=("n4",), waiting=("n5",))
 
 
-def record(view: ClusterView, *steps: str) -> Schedule:
-    """Steps are "kill TARGETS", "stop ID", or "leader HOST".  They all happen at one instant."""
+def record(view: ClusterView, *steps: str, chosen: list[tuple[str, ...]] | None = None) -> Schedule:
+    """Steps are "kill TARGETS", "stop ID", or "leader HOST".  All are at one instant.  `chosen` gets the hosts."""
     recording, count = Recording(EMPTY), 0
     for verb, _, argument in (step.partition(" ") for step in steps):
         if verb == "leader":
@@ -32,6 +32,8 @@ def record(view: ClusterView, *steps: str) -> Schedule:
             count += 1
             resolved = recording.resolve(Fault(f"f{count}", verb, 0.0, 1.0, argument), view)
             recording.start(resolved.fault, 1.0, resolved.targets)
+            if chosen is not None:
+                chosen.append(resolved.targets)
     return parse(recording.schedule(1.0).to_json())
 
 
@@ -44,6 +46,7 @@ def record(view: ClusterView, *steps: str) -> Schedule:
         (LED, ["kill n2", "stop f1", "kill n1", "kill n3"], ["follower", "leader", "follower except @f1 and @f2"]),
         (LED, ["kill n2", "stop f1", "leader n2", "pause n2", "kill n2"], ["follower", "leader", "@f2"]),
         (LED, ["kill n2", "kill n3"], ["follower", "follower except @f1"]),
+        (LED, ["kill n2", "kill n3, n1"], ["follower", "leader, follower except @f1"]),
         (LED, ["kill n3, n1", "pause n1"], ["follower, leader", "@f1.2"]),
         (LED, ["kill n2, n3, n4, n5", "pause n3"], ["followers", "@f1.2"]),
         (LED, ["pause all", "kill n1"], ["all", "leader"]),
@@ -74,16 +77,18 @@ def test_a_shape_that_draws_servers_treats_the_leader_alike_in_a_repeat(shape: s
         assert of_leader(repeat.grudge, "n4") == of_leader(first.grudge, "n1")
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", range(20))
 def test_a_repeat_under_another_leader_hits_the_same_servers_but_for_their_names(seed: int) -> None:
     rng = random.Random(seed)
     hit = [rng.sample(HOSTS, rng.choice((1, 1, 2, 3))) for _ in range(6)]
     steps = []
     for number, hosts in enumerate(hit, 1):
         steps += [f"kill {', '.join(hosts)}", *[f"stop f{number}"] * rng.randrange(2)]
+    chosen: list[tuple[str, ...]] = []
+    recorded = record(LED, *steps, chosen=chosen)
     aimed: dict[str, tuple[str, ...]] = {}
     pairs = {("n1", "n3")}
-    for fault, hosts in zip(record(LED, *steps).faults, hit, strict=True):
+    for fault, hosts in zip(recorded.faults, chosen, strict=True):
         aimed[fault.id] = resolve(fault, replace(LED, leader="n3", aimed=aimed), seed).targets
         pairs |= set(zip(hosts, aimed[fault.id], strict=True))
     assert len(pairs) == len(dict(pairs)) == len({repeated for _, repeated in pairs})

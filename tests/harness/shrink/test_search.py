@@ -195,3 +195,20 @@ def test_a_trigger_becomes_a_time_or_as_simple_as_it_may_be() -> None:
     assert fault.when is not None
     assert (fault.when.server, fault.when.nth, fault.when.after_ms, fault.targets) == ("", 2, 0, "reporter")
     assert fault.when.within_s < 1
+
+
+def test_a_case_keeps_the_hosts_that_it_names_and_the_server_that_two_faults_share() -> None:
+    case = case_of(4)
+    faults = tuple(
+        msgspec.structs.replace(fault, targets=targets)
+        for fault, targets in zip(case.faults, ("leader", "@f1", "@f1", "n4"), strict=True)
+    )
+    case = msgspec.structs.replace(case, schedule=msgspec.structs.replace(case.schedule, faults=faults))
+
+    def fails(case: Case) -> bool:
+        targets = {fault.id: fault.targets for fault in case.faults}
+        return "f2" in targets and targets.get("f3", "").startswith("@") and targets.get("f4") == "n4"
+
+    best = search(case, fails).best
+    assert [fault.targets for fault in best.faults] == ["leader", "@f2", "n4"]
+    assert best.schedule.servers == 4
