@@ -181,7 +181,7 @@ def _converted(violation: Any, name: str, run: RunOp, end: int) -> results.Viola
         raise TypeError("the ops of a Violation have to be ops of the history")
     time = max((op.time for op in ops), default=end) if violation.time_s is None else round(violation.time_s * 1e9)
     indexes = sorted({op.index for op in ops})
-    hosts = {*violation.servers} or {op.server or op.process for op in ops}
+    hosts = {*violation.servers} or {op.server or str(op.process) for op in ops}
     return results.Violation(
         name,
         _one_line(str(violation.message)).rstrip(".") or "it gives no reason",

@@ -65,7 +65,8 @@ def _promises() -> Iterator[Row]:
     from onethrone.checker.vocabulary import ZAB
     from onethrone.harness.report.violations import statement_of
 
-    yield from ({"name": name, "description": statement_of(name, ZAB), "built_in": True} for name in ALL_PROMISES)
+    for name in ALL_PROMISES:
+        yield {"name": name, "description": statement_of(name, ZAB), "built_in": True}
     yield from _own("promise")
 
 

@@ -15,6 +15,7 @@ import click
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import RunPath
 from onethrone.harness.common import exit_codes
+from onethrone.harness.results.verdict_file import saved_promises
 
 
 @click.command()
@@ -77,7 +78,7 @@ def replay(
         )
         return exit_codes.VALID if same else exit_codes.INVALID
 
-    result = replay_run(run, server, planted_bug)
+    result = replay_run(run, server, planted_bug, saved_promises(run))
     if as_json:
         click.echo(json.dumps(result.to_json()))
     else:

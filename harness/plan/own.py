@@ -67,7 +67,7 @@ def name_of(reference: str) -> str:
 def promise_references(promises: Iterable[own.PromiseFunction | str]) -> tuple[str, ...]:
     """The references of promises that you gave as objects or as text.  Raises UsageError if one cannot be loaded."""
     if isinstance(promises, str) or not isinstance(promises, Iterable):
-        promises = [promises]  # type: ignore[list-item]
+        promises = [promises]
     references = tuple(_reference(promise, "promise") for promise in promises if promise != "none")
     references = tuple(dict.fromkeys(references))
     for problem in name_problems(references):

@@ -15,6 +15,7 @@ from typing import Any
 from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.history import JSON_ERRORS, History, HistoryError, Op, describe_json_error, read
 from onethrone.checker.inconclusive import find_horizon
+from onethrone.checker.own import OwnPromises
 from onethrone.checker.plural import plural
 from onethrone.checker.verdict import Verdict, build_verdict, check
 from onethrone.harness import UsageError
@@ -125,7 +126,9 @@ class Replay:
         }
 
 
-def replay_run(run: Path, only: str | None = None, bug: str | None = None) -> Replay:
+def replay_run(
+    run: Path, only: str | None = None, bug: str | None = None, promises: OwnPromises | None = None
+) -> Replay:
     """Replay all journals of a run, or only those of one host, optionally with another bug. Raises UsageError."""
     hosts = journals(run, only)
     history, ensemble, states, complete, notes = read_history(run)
@@ -151,7 +154,7 @@ def replay_run(run: Path, only: str | None = None, bug: str | None = None) -> Re
             f"another version of the server ran: {', '.join(sorted(others))}; this is {agent.code_version()}"
         )
     if history is not None and replay.same and only is None and bug is None and not replay.missing:
-        _judge_again(replay, history)
+        _judge_again(replay, history, promises)
     return replay
 
 
@@ -240,9 +243,9 @@ def _events(path: Path) -> list[Any] | None:
     return states
 
 
-def _judge_again(replay: Replay, history: History) -> None:
+def _judge_again(replay: Replay, history: History, promises: OwnPromises | None) -> None:
     try:
-        read_history = check(history.path)
+        read_history = check(history.path, promises=promises)
     except HistoryError as error:
         raise UsageError(str(error), remedy="Put the run's history back, or remove the file.") from None
     repeated = {index: value for server in replay.servers for index, value in server.repeated.items()}
@@ -254,7 +257,7 @@ def _judge_again(replay: Replay, history: History) -> None:
         routing.feed(ops)
     if routing.run is None:
         return
-    replay.verdict = build_verdict(routing, history, history)
+    replay.verdict = build_verdict(routing, history, history, promises)
     replay.verdict_same = replay.verdict.to_dict()["results"] == read_history.to_dict()["results"]
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.common import files
 from onethrone.harness.results import run_op, version
@@ -38,10 +39,14 @@ def recheck(path: Path, on_progress: Callable[[float], None] | None = None) -> V
 
     Raises HistoryError.
     """
+    return check(path, on_progress, saved_promises(path))
+
+
+def saved_promises(path: Path) -> dict[str, Result]:
+    """By name, the results that the user's own promises got when this run, or history, was judged."""
     names = run_op.own_promises(path)
     saved = read((path if path.is_dir() else path.parent) / "results.json") if names else None
-    results = [result for result in saved.results if result.name in names] if saved else []
-    return check(path, on_progress, {result.name: result for result in results})
+    return {result.name: result for result in saved.results if result.name in names} if saved else {}
 
 
 def write(verdict: Verdict, file: Path) -> None:
