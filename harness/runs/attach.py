@@ -47,7 +47,8 @@ def attach(plan: Plan, cluster: Cluster, directory: str) -> tuple[AttachedSystem
     }
     ensemble = Ensemble(nodes, config.observers, config.groups, config.weights)
     system = registry.create(plan.system, config.settings, ensemble)
-    return AttachedSystem(system, ensemble, servers, config.states, config.leader_groups), ensemble
+    attached = AttachedSystem(system, ensemble, servers, config.states, config.leader_groups, config.client_ports)
+    return attached, ensemble
 
 
 def _address(host: str, configured: str, cluster: Cluster) -> str:

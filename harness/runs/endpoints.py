@@ -43,7 +43,7 @@ class Endpoints:
             raise UsageError(
                 f"{host} runs a candidate, not the store", remedy="Name a host of the store, or give port=."
             )
-        if not (port := self._profile.default_port):
+        if not (port := self._profile.client_ports.get(host, self._profile.default_port)):
             raise UsageError(f"{self._profile.name} does not say which port its clients use", remedy="Give port=.")
         return port
 

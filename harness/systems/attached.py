@@ -134,6 +134,7 @@ class ConfiguredServers:
         states: The current state of each server that answered a query, by host.  With many leaders, its state in
             each of its groups.
         leader_groups: With many leaders, the groups that the run judges.
+        client_ports: Each server's port for clients, by host, if `settings` does not have it.
     """
 
     settings: Any
@@ -144,6 +145,7 @@ class ConfiguredServers:
     weights: Mapping[str, int] = field(default_factory=dict)
     states: Mapping[str, StateReport | Sequence[StateReport]] = field(default_factory=dict)
     leader_groups: Sequence[GroupCreated] = ()
+    client_ports: Mapping[str, int] = field(default_factory=dict)
 
 
 @runtime_checkable
@@ -190,8 +192,10 @@ class AttachedSystem:
         servers: Mapping[str, RunningServer],
         states: Mapping[str, StateReport | Sequence[StateReport]],
         leader_groups: Sequence[GroupCreated] = (),
+        client_ports: Mapping[str, int] | None = None,
     ) -> None:
-        """For `states` and `leader_groups`, see `ConfiguredServers`."""
+        """For the last three, see `ConfiguredServers`."""
+        self._client_ports = client_ports or {}
         self.leader_groups = leader_groups
         self._system = system
         self._states = states
@@ -207,7 +211,13 @@ class AttachedSystem:
         for promise in PROMISE_NAMES:
             if promise not in (*JUDGED, *MEASURED_ONLY):
                 claims[promise] = PromiseClaim(promise, "reported", why=reason)
-        return dataclasses.replace(profile, claims=tuple(claims.values()), ports=(), client_port=profile.default_port)
+        return dataclasses.replace(
+            profile,
+            claims=tuple(claims.values()),
+            ports=(),
+            client_port=profile.default_port,
+            client_ports=self._client_ports,
+        )
 
     def identity(self, host: str) -> str:
         return self._system.identity(host)

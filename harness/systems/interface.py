@@ -527,6 +527,7 @@ class Profile:
         libraries: The candidates' programs and packages, each with its release or "".
         usual_hosts: The number of hosts for the store and the candidates, if the user names none.
         client_port: The port to which endpoints lead.  Default: the first TCP port of `ports` that peers do not use.
+        client_ports: By host, a port that takes the place of `client_port`.
     """
 
     name: str
@@ -565,6 +566,7 @@ class Profile:
     libraries: Mapping[str, str] = field(default_factory=dict)
     usual_hosts: int = 0
     client_port: int | None = None
+    client_ports: Mapping[str, int] = field(default_factory=dict)
 
     @property
     def default_port(self) -> int:

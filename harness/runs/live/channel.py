@@ -66,7 +66,7 @@ def encode_error(error: BaseException, context: str = "") -> Message:
     if kind is None:
         failure = harness.HarnessError(f"the controller failed: {harness.describe_unexpected(error)}")
         return encode_error(failure, context)
-    fields = {name: value for name, value in vars(error).items() if isinstance(value, str | int | list | None)}
+    fields: Message = {name: value for name, value in vars(error).items() if isinstance(value, str | int | list | None)}
     text = "\n  ".join(filter(None, (fields.get("remedy", str(error)), context)))
     if "remedy" in fields:
         return {"class": kind.__name__, "args": [fields["message"]], "fields": fields | {"remedy": text}}

@@ -62,7 +62,7 @@ class Session:
 
     def describe(self) -> str:
         """What the cluster is doing, for the end of an error."""
-        faults = [f"{fault.id} {fault.kind} of {join_names(fault.hosts)}" for fault in self._nemesis.in_force()]
+        faults = [f"{fault.id} {fault.kind} of {join_names([*fault.hosts])}" for fault in self._nemesis.in_force()]
         lines = [
             f"Cluster: {self._status.describe()}.",
             f"Faults in force: {'; '.join(faults) or 'none'}.",

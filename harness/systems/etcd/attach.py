@@ -85,6 +85,7 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         {},
         [host for host, member in members.items() if member.learner],
         states={host: member.raft.report() for host, member in members.items()},
+        client_ports={host: member.port for host, member in members.items()},
     )
 
 

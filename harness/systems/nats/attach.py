@@ -122,6 +122,7 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         {},
         leader_groups=groups,
         states={host: member.states for host, member in members.items()},
+        client_ports={host: member.varz.port for host, member in members.items()},
     )
 
 
