@@ -20,6 +20,7 @@ import random
 import re
 import shlex
 import shutil
+import sys
 import warnings
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass, field
@@ -92,6 +93,10 @@ def _state(item: pytest.Item) -> TestState:
     return item.stash.setdefault(_STATE, TestState())
 
 
+def _uses(item: pytest.Item, *fixtures: str) -> bool:
+    return any(name in fixtures for name in getattr(item, "fixturenames", ()))
+
+
 class Clusters:
     """The clusters of one pytest process.  It is registered as a plug-in when a test first needs it."""
 
@@ -102,7 +107,7 @@ class Clusters:
         self.keep_runs = _number(config, "keep_runs", _setting(config, "keep_runs") or "3")
         self.sharing: tuple[Request, pytest.FixtureRequest] | None = None
         self.shared_use: Use | None = None
-        self.interruption: BaseException | None = None
+        self.interrupted = False
 
     # ---- fixtures ----------------------------------------------------------------------------------------------------
 
@@ -115,7 +120,9 @@ class Clusters:
             with self.running(request, item) as use:
                 yield use.cluster
         else:
-            yield fixture.getfixturevalue(SHARED)
+            cluster = fixture.getfixturevalue(SHARED)
+            _state(item).use = self.shared_use
+            yield cluster
 
     def shared(self, fixture: pytest.FixtureRequest, item: pytest.Item) -> Iterator[Cluster]:
         request = _request(item)
@@ -130,7 +137,6 @@ class Clusters:
             yield self.shared_use.cluster
 
     def options_for(self, item: pytest.Item) -> dict[str, Any]:
-        self.end_shared()
         options = _state(item).options = self.completed(Request(item, _options(item)[1]))
         return dict(options)
 
@@ -160,13 +166,18 @@ class Clusters:
 
     def close(self, use: Use) -> None:
         """Raises what no test has reported yet.  After Ctrl-C there is no test to report it to."""
+        if self.interrupted:
+            use.cluster.close(interruption := KeyboardInterrupt())
+            for note in getattr(interruption, "__notes__", ()):
+                print(note, file=sys.stderr)
+            return
         was_running = use.cluster.running
         try:
-            use.cluster.close(self.interruption)
+            use.cluster.close()
         except PromiseViolated as error:
             if not use.violated or hasattr(error, "__notes__"):  # the notes say what could not be healed
                 raise
-        if was_running and not (use.violated or self.interruption):
+        if was_running and not use.violated:
             self.report_unknown(use, use.cluster.result)
 
     def end_shared(self) -> None:
@@ -180,7 +191,7 @@ class Clusters:
 
     def use_of(self, item: pytest.Item) -> Use | None:
         state = _state(item)
-        if {SHARED, "onethrone_cluster"} & {*getattr(item, "fixturenames", ())} or state.use:
+        if _uses(item, SHARED, "onethrone_cluster") or state.use:
             state.use = self.shared_use or state.use
         return state.use
 
@@ -215,16 +226,19 @@ class Clusters:
             message, UnknownVerdictWarning, str(use.owner.path), (use.owner.reportinfo()[1] or 0) + 1
         )
 
-    def recover(self, item: pytest.Item, use: Use) -> None:
-        """Make the shared cluster healthy for the next test: the teardown of this one may have injected faults."""
-        if not _state(item).checked:
-            self.check(item, use)
+    def hand_over(self, item: pytest.Item, use: Use | None, nextitem: pytest.Item | None) -> None:
+        """Make the shared cluster healthy for the next test, or end it.  A teardown may have injected faults."""
+        if not (self.sharing and nextitem and _may_share(self.sharing[0], nextitem)):
+            self.end_shared()
             return
         try:
-            use.cluster.heal()
-            use.cluster.wait_for_convergence()
-        except OUR_ERRORS:
-            use.broken = True
+            if use and not _state(item).checked:
+                self.check(item, use)
+            elif use and not use.broken:
+                use.broken = not _recovers(use.cluster)
+        finally:
+            if use and use.broken:
+                self.end_shared()
 
     # ---- hooks -------------------------------------------------------------------------------------------------------
 
@@ -259,16 +273,11 @@ class Clusters:
         use = self.use_of(item)
         try:
             yield
+        except KeyboardInterrupt:
+            use = None  # no time to recover
+            raise
         finally:
-            goes_on = False
-            try:
-                if self.sharing and nextitem and _may_share(self.sharing[0], nextitem):
-                    if use and not use.broken:
-                        self.recover(item, use)
-                    goes_on = not (use and use.broken)
-            finally:
-                if not goes_on:
-                    self.end_shared()
+            self.hand_over(item, use, nextitem)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(
@@ -311,8 +320,17 @@ class Clusters:
         else:
             report.sections.append(("Onethrone", text))
 
-    def pytest_keyboard_interrupt(self, excinfo: pytest.ExceptionInfo[BaseException]) -> None:
-        self.interruption = KeyboardInterrupt()
+    def pytest_keyboard_interrupt(self) -> None:
+        self.interrupted = True
+
+
+def _recovers(cluster: Cluster) -> bool:
+    try:
+        cluster.heal()
+        cluster.wait_for_convergence()
+    except OUR_ERRORS:
+        return False
+    return True
 
 
 # ---- options ---------------------------------------------------------------------------------------------------------
@@ -327,8 +345,8 @@ def _may_share(request: Request, item: pytest.Item) -> bool:
     """Whether the shared cluster can stay up during this test."""
     if request.owner not in item.listchain():
         return False
-    if not {SHARED, "onethrone_cluster", "onethrone_options"} & {*getattr(item, "fixturenames", ())}:
-        return True
+    if not _uses(item, SHARED, "onethrone_cluster"):
+        return not _uses(item, "onethrone_options")  # its own run may need the hosts
     try:
         return _request(item) == request
     except UsageError:  # the test reports it
@@ -338,7 +356,8 @@ def _may_share(request: Request, item: pytest.Item) -> bool:
 def _options(item: pytest.Item) -> tuple[str, dict[str, Any]]:
     """The scope of the test's cluster, and its keywords.  Raises UsageError."""
     config = item.config
-    options = _keywords(config, {name: config.getini(f"onethrone_{name}") for name in KEYWORDS}, _ini_folder(config))
+    options: dict[str, Any] = {}
+    defaults = _keywords(config, {name: config.getini(f"onethrone_{name}") for name in KEYWORDS}, _ini_folder(config))
     for node in item.listchain():
         for marker in reversed([marker for marker in node.own_markers if marker.name == "onethrone"]):
             if len(marker.args) + ("system" in marker.kwargs) > 1:
@@ -349,10 +368,19 @@ def _options(item: pytest.Item) -> tuple[str, dict[str, Any]]:
     options |= _keywords(config, given, config.invocation_params.dir)
     if config.getoption("onethrone_yes_i_own_these_hosts"):
         options["yes_i_own_these_hosts"] = True
+    options = _with_defaults(options, defaults)
     scope = options.pop("scope", "function")
     if scope not in tuple(SCOPES):
         raise UsageError(f"there is no scope {scope!r}", where=item.nodeid, remedy=f"Use one of: {', '.join(SCOPES)}.")
     return scope, {name: value for name, value in options.items() if value is not None or name not in KEYWORDS}
+
+
+def _with_defaults(options: dict[str, Any], defaults: dict[str, Any]) -> dict[str, Any]:
+    """Add the ini file's keywords, less those that would contradict the others."""
+    unfit = {"system"} if options.keys() & {"store", "candidate", "plan"} else set()
+    if ":" in str(options.get("hosts")):  # hosts that are created bring their own config
+        unfit.add("ssh_config")
+    return {name: value for name, value in defaults.items() if name not in unfit} | options
 
 
 def _ini_folder(config: pytest.Config) -> Path:

@@ -152,6 +152,10 @@ def test_options_add_up_and_mistakes_are_explained_and_old_runs_are_removed(proj
                 assert [onethrone_options[key] for key in ("system", "hosts", "seed")] == ["test", hosts, 0]
                 assert "/" not in onethrone_options["name"]
 
+        @pytest.mark.onethrone(candidate="./mine")
+        def test_default_system_is_not_for_a_lease(onethrone_options):
+            assert "system" not in onethrone_options
+
         def test_old_runs(request):
             from onethrone._pytest_clusters import _folder_name
             folder = pathlib.Path("results", _folder_name(request.node))
@@ -177,7 +181,16 @@ def test_options_add_up_and_mistakes_are_explained_and_old_runs_are_removed(proj
     )
     cases = project.run("--strict-markers", "--strict-config", "--onethrone-seed=0")
     errors = {"test_keyword": "did you mean hosts", "test_scope": "no scope 'modul'", "test_not_shared": "Add scope="}
-    passed = dict.fromkeys(["test_ini", "test_closest[lab:2]", "test_closest[a/b]", "test_old_runs"], "passed")
+    passed = dict.fromkeys(
+        [
+            "test_ini",
+            "test_closest[lab:2]",
+            "test_closest[a/b]",
+            "test_old_runs",
+            "test_default_system_is_not_for_a_lease",
+        ],
+        "passed",
+    )
     assert outcomes(cases) == passed | dict.fromkeys(errors, "error") | {"test_skipped": "skipped"}
     for name, words in errors.items():
         assert words in cases[name].text
@@ -185,6 +198,13 @@ def test_options_add_up_and_mistakes_are_explained_and_old_runs_are_removed(proj
 
 
 # ---- with clusters ---------------------------------------------------------------------------------------------------
+
+UNKNOWN = """
+    def crashes(ops):
+        raise ValueError("no verdict from me")
+
+    @pytest.mark.onethrone(promises=[crashes], workload=None)
+    """
 
 SHARED = """
     def nobody_says_boom(ops):
@@ -295,21 +315,11 @@ def test_a_violation_fails_the_test_and_the_process_is_left_alone(project: Proje
 
 @pytest.mark.lab
 @pytest.mark.slow
-@pytest.mark.parametrize(("choice", "outcome"), [("warn", "passed"), ("fail", "failure")])
-def test_an_unknown_verdict_warns_or_fails(project: Project, choice: str, outcome: str) -> None:
-    project.write(
-        "test_unknown.py",
-        """
-        def crashes(ops):
-            raise ValueError("no verdict from me")
-
-        @pytest.mark.onethrone(hosts="lab:1", promises=[crashes], workload=None)
-        def test_unknown(cluster): ...
-        """,
-    )
-    assert outcomes(project.run(f"--onethrone-unknown={choice}")) == {"test_unknown": outcome}
-    assert "no verdict from me" in project.output
-    assert ("UnknownVerdictWarning" in project.output) == (choice == "warn")
+def test_an_unknown_verdict_fails_the_test_on_request(project: Project) -> None:
+    project.write("test_unknown.py", UNKNOWN + "def test_unknown(cluster): ...")
+    cases = project.run("--onethrone-unknown=fail")
+    assert outcomes(cases) == {"test_unknown": "failure"}
+    assert "no verdict from me" in cases["test_unknown"].text
 
 
 @pytest.fixture(scope="module")
@@ -374,17 +384,17 @@ def test_however_pytest_ends_the_hosts_are_healed(
 def test_workers_take_turns_on_given_hosts_even_after_one_is_killed(project: Project, lab: Lab) -> None:
     project.write(
         "test_turns.py",
-        """
-        @pytest.mark.onethrone(workload=None)
-        @pytest.mark.parametrize("turn", [1, 2])
-        def test_turn(cluster, turn):
-            with cluster.partition("n1"), pytest.raises(FileExistsError):
-                os.mkdir("first")
-                os.kill(os.getpid(), 9)
-        """,
+        UNKNOWN
+        + """@pytest.mark.parametrize("turn", [1, 2])
+    def test_turn(cluster, turn):
+        with cluster.partition("n1"), pytest.raises(FileExistsError):
+            os.mkdir("first")
+            os.kill(os.getpid(), 9)
+    """,
     )
     cases = project.run(*on(lab), "-p", "xdist", "-n", "2")
     assert sorted(outcomes(cases).values()) == ["error", "passed"]
     assert "crashed while running" in project.output
+    assert "UnknownVerdictWarning" in project.output
     assert_nothing_is_left(project, lab)
     assert len(project.runs()) == 2
