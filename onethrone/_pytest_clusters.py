@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import os
 import random
 import re
 import shlex
@@ -33,14 +34,18 @@ import pytest
 
 from onethrone.api import Run
 from onethrone.cluster import Cluster
-from onethrone.errors import HarnessError, PromiseViolated, UsageError, WaitTimeout
+from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarning, UsageError, WaitTimeout
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.results import folder as folders
 from onethrone.nemesis.schedule import SEED_MAX
-from onethrone.pytest_plugin import UnknownVerdictWarning
 
 SHARED = "onethrone_shared_cluster"
-SCOPES = {"function": pytest.Item, "class": pytest.Class, "module": pytest.Module, "session": pytest.Session}
+SCOPES: dict[str, Any] = {
+    "function": pytest.Item,
+    "class": pytest.Class,
+    "module": pytest.Module,
+    "session": pytest.Session,
+}
 KEYWORDS = ("system", "hosts", "ssh_config", "seed", "results")
 """The settings of the command line and the ini file that are keywords of a cluster."""
 OUR_ERRORS = (HarnessError, PromiseViolated, UsageError, WaitTimeout)
@@ -56,6 +61,10 @@ class Request(NamedTuple):
     owner: pytest.Item | pytest.Collector
     """The test, class, module or session with which the cluster ends."""
     options: dict[str, Any]
+
+    @property
+    def is_shared(self) -> bool:
+        return not isinstance(self.owner, pytest.Item)
 
 
 @dataclass
@@ -112,11 +121,11 @@ class Clusters:
     # ---- fixtures ----------------------------------------------------------------------------------------------------
 
     def for_test(self, fixture: pytest.FixtureRequest) -> Iterator[Cluster]:
-        item = fixture.node
+        item: pytest.Item = fixture.node
         request = _request(item)
         if self.sharing and self.sharing[0] != request:
             self.end_shared()
-        if request.owner is item:
+        if not request.is_shared:
             with self.running(request, item) as use:
                 yield use.cluster
         else:
@@ -127,7 +136,7 @@ class Clusters:
     def shared(self, fixture: pytest.FixtureRequest, item: pytest.Item) -> Iterator[Cluster]:
         request = _request(item)
         self.sharing = request, fixture  # before anything can fail, because pytest caches errors too
-        if request.owner is item:
+        if not request.is_shared:
             raise UsageError(
                 f"{SHARED} needs a cluster that tests share",
                 where=item.nodeid,
@@ -222,9 +231,8 @@ class Clusters:
         message = f"The verdict is unknown:{lines}\nReport: {_report(use.cluster.folder)}"
         if self.fail_unknown:
             pytest.fail(message, pytrace=False)
-        warnings.warn_explicit(
-            message, UnknownVerdictWarning, str(use.owner.path), (use.owner.reportinfo()[1] or 0) + 1
-        )
+        line = use.owner.location[1] if isinstance(use.owner, pytest.Item) else None
+        warnings.warn_explicit(message, UnknownVerdictWarning, str(use.owner.path), (line or 0) + 1)
 
     def hand_over(self, item: pytest.Item, use: Use | None, nextitem: pytest.Item | None) -> None:
         """Make the shared cluster healthy for the next test, or end it.  A teardown may have injected faults."""
@@ -300,6 +308,7 @@ class Clusters:
     def explain(self, item: pytest.Item, report: pytest.TestReport) -> None:
         """Add the verdict and the next steps to a failure, in a way that reaches the JUnit file too."""
         state = _state(item)
+        folder: Path | None
         if state.use:
             folder, command = state.use.cluster.folder, _pytest_command(state.use.owner, state.use.seed)
         elif state.options:
@@ -453,7 +462,8 @@ def _report(folder: Path) -> Path:
 def _pytest_command(node: pytest.Item | pytest.Collector, seed: int) -> str:
     """The command that runs a cluster's tests again.  Like every command that we print, it gives no consent."""
     config, selector = node.config, _selector(node)
-    tests = [config.cwd_relative_nodeid(selector)] if selector else config.args
+    path = os.path.relpath(node.path, config.invocation_params.dir)
+    tests = ["::".join([path, *selector.split("::", 1)[1:]])] if selector else config.args
     given = {name: config.getoption(f"onethrone_{name}") for name in (*KEYWORDS, "unknown")} | {"seed": str(seed)}
     options = [f"--onethrone-{name.replace('_', '-')}={value}" for name, value in given.items() if value]
     return shlex.join(["pytest", *tests, *options])

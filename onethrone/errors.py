@@ -36,6 +36,7 @@ __all__ = [
     "HarnessError",
     "HostError",
     "PromiseViolated",
+    "UnknownVerdictWarning",
     "UnusableHosts",
     "UsageError",
     "WaitTimeout",
@@ -58,3 +59,11 @@ class PromiseViolated(AssertionError):
 
     def __reduce__(self) -> tuple[object, ...]:
         return type(self), (self.args[0], self.run, self.violations)
+
+
+class UnknownVerdictWarning(UserWarning):
+    """The pytest plug-in could not decide whether the promises held during a test."""
+
+
+for _name in __all__:  # tracebacks then show the name under which you can import the error
+    globals()[_name].__module__ = __name__

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from onethrone._pytest_clusters import Clusters
     from onethrone.cluster import Cluster
 
-__all__ = ["UnknownVerdictWarning"]
+__all__: list[str] = []
 
 _SETTINGS = {
     "system": ("SYSTEM", "Test this system, such as NAME@VERSION or ./thing.toml. Default: the marker's."),
@@ -40,10 +40,6 @@ _SETTINGS = {
     "unknown": ("warn|fail", "Warn about a test whose verdict is unknown, or fail it. Default: warn."),
 }
 _CONSENT = "Allow faults on hosts that Onethrone did not create. You confirm that you have the owner's permission."
-
-
-class UnknownVerdictWarning(UserWarning):
-    """Onethrone could not decide whether the promises held during a test."""
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:

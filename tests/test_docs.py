@@ -18,6 +18,7 @@ from typing import Any
 import click
 import pytest
 
+from onethrone import pytest_plugin
 from onethrone.harness.cli.commands import onethrone as program
 from onethrone.harness.plan.schema import Plan
 from onethrone.nemesis import schedule
@@ -244,6 +245,12 @@ def test_command_lines_that_a_page_shows_are_accepted(page: Path) -> None:
     assert {command: problem for command, problem in problems.items() if problem} == {}
 
 
+PYTEST_OPTIONS = {
+    *("--dist", "--junitxml", "--log-cli-level", "--pdb", "--onethrone-yes-i-own-these-hosts"),
+    *(f"--onethrone-{name.replace('_', '-')}" for name in pytest_plugin._SETTINGS),
+}
+
+
 def every_option() -> set[str]:
     options = {"-h", "--help"}
     pending: list[click.Command] = [program]
@@ -259,8 +266,8 @@ def every_option() -> set[str]:
 
 @every_page
 def test_options_that_a_page_names_exist(page: Path) -> None:
-    options = every_option()
-    named = {match for word in words_in_code(page) if (match := word.split()[0]).startswith("--")}
+    options = every_option() | PYTEST_OPTIONS | {"--privileged"}  # of Docker
+    named = {match for word in words_in_code(page) if (match := word.split()[0].partition("=")[0]).startswith("--")}
     assert named - options == set()
 
 

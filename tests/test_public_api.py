@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from onethrone import errors, systems
+from onethrone import errors, harness, systems
 from tests.support.paths import ROOT
 
 PUBLIC = sorted(f"onethrone.{file.stem}" for file in (ROOT / "onethrone").glob("[!_]*.py"))
@@ -44,8 +44,17 @@ def function_gaps(function: Any, doc: str | None) -> Iterator[str]:
     yield from (f"{function.__qualname__} lacks {gap}" for gap in gaps)
 
 
+def source_of(cls: type) -> str:
+    """`onethrone.errors` claims the errors of `harness` as its own, which misleads `inspect`."""
+    if getattr(harness, cls.__name__, None) is not cls:
+        return inspect.getsource(cls)
+    return next(
+        part for part in inspect.getsource(harness).split("\n\n\n") if part.startswith(f"class {cls.__name__}(")
+    )
+
+
 def class_gaps(cls: type) -> Iterator[str]:
-    doc, source = cls.__doc__ or "", inspect.getsource(cls)
+    doc, source = cls.__doc__ or "", source_of(cls)
     if doc.partition("\n")[0] not in source or not doc:  # a dataclass invents a docstring
         yield f"{cls.__name__} lacks a docstring"
     for field in dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ():

@@ -192,6 +192,7 @@ def test_options_add_up_and_mistakes_are_explained_and_old_runs_are_removed(proj
         "passed",
     )
     assert outcomes(cases) == passed | dict.fromkeys(errors, "error") | {"test_skipped": "skipped"}
+    assert "onethrone.harness" not in (project.folder / "junit.xml").read_text()
     for name, words in errors.items():
         assert words in cases[name].text
         assert not re.search(r"\.py:\d", cases[name].text), "a traceback"
@@ -316,10 +317,11 @@ def test_a_violation_fails_the_test_and_the_process_is_left_alone(project: Proje
 @pytest.mark.lab
 @pytest.mark.slow
 def test_an_unknown_verdict_fails_the_test_on_request(project: Project) -> None:
-    project.write("test_unknown.py", UNKNOWN + "def test_unknown(cluster): ...")
+    name = "test_" + "with_a_long_näme_" * 20
+    project.write("test_unknown.py", UNKNOWN + f"def {name}(cluster): ...")
     cases = project.run("--onethrone-unknown=fail")
-    assert outcomes(cases) == {"test_unknown": "failure"}
-    assert "no verdict from me" in cases["test_unknown"].text
+    assert outcomes(cases) == {name: "failure"}
+    assert "no verdict from me" in cases[name].text
 
 
 @pytest.fixture(scope="module")

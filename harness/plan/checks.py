@@ -32,8 +32,8 @@ MIN_PARTICIPANTS = 3
 """Two participants tolerate no failure, so there is nothing that a nemesis could leave running."""
 
 MAX_PATH = 60
-"""Maximum length of the directory and the name together: a host's injector has its Unix socket below them, whose whole
-path may have 107 characters."""
+"""Maximum length of the directory and the run's name together on a host, where a longer name is cut.  The injector has
+its Unix socket below them, and the path of a socket may have 107 characters."""
 
 _DIRECTORY = re.compile(r"(/[A-Za-z0-9._-]+)+")
 
@@ -137,10 +137,8 @@ def _directory_problems(plan: Plan) -> list[Problem]:
         result.append(
             Problem("hosts", "directory", f"an absolute path of letters, digits, '.', '_', '-', not {directory!r}")
         )
-    if len(directory) + len(plan.name) > MAX_PATH:
-        result.append(
-            Problem("", "name", f"at most {MAX_PATH} characters together with [hosts] directory; use a shorter name")
-        )
+    if len(directory) >= MAX_PATH:
+        result.append(Problem("hosts", "directory", f"at most {MAX_PATH - 1} characters; use a shorter path"))
     return result
 
 

@@ -54,6 +54,7 @@ from onethrone.harness.common import exit_codes, files, signals
 from onethrone.harness.common.progress import LogFile, Progress
 from onethrone.harness.hosts import STATE_DIRECTORY, reachability
 from onethrone.harness.plan import generator
+from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
@@ -293,7 +294,8 @@ class _Run:
             screen.view(folder.history, folder.schedule, progress),
             open_cluster(plan, progress, keep=self.keep) as cluster,
         ):
-            directory = f"{plan.hosts.directory}/{folder.path.parent.name}-{folder.path.name}"
+            name = folder.path.parent.name[: MAX_PATH - len(plan.hosts.directory)]
+            directory = f"{plan.hosts.directory}/{name}-{folder.path.name}"
             system, ensemble = self.create_system(cluster, directory)
             capabilities = run_schedule.usable_capabilities(cluster.capabilities, system)
             faults: Schedule | Repertoire

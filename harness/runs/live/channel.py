@@ -62,7 +62,7 @@ class Channel:
 
 def encode_error(error: BaseException, context: str = "") -> Message:
     """An error as the nearest of the public classes, with `context` at its end.  Any other is a HarnessError."""
-    kind = next((kind for kind in type(error).__mro__ if kind.__module__ == harness.__name__), None)
+    kind = next((kind for kind in type(error).__mro__ if getattr(harness, kind.__name__, None) is kind), None)
     if kind is None:
         failure = harness.HarnessError(f"the controller failed: {harness.describe_unexpected(error)}")
         return encode_error(failure, context)

@@ -80,7 +80,7 @@ def test_every_wrong_key_of_a_plan_is_named_with_the_nearest_right_one(tmp_path:
         ("[hosts]\nnames = ['a', 'b', 'c']\naddresses = ['10.0.0.1']", "[hosts] addresses: needs a table of strings"),
         ("[hosts]\nmake = 'lab:3'\ndirectory = 'relative'", "an absolute path"),
         ("[hosts]\nmake = 'lab:3'\ndirectory = '/tmp/../etc'", "an absolute path"),
-        ("[hosts]\nmake = 'lab:3'\ndirectory = '/tmp/%s'" % ("x" * 60), "use a shorter name"),
+        ("[hosts]\nmake = 'lab:3'\ndirectory = '/tmp/%s'" % ("x" * 60), "use a shorter path"),
         ("[hosts]\nmake = 'lab:3'\n[time]\nlimit_s = 0", "limit_s: above 0, at most 604800, not 0"),
         ("[hosts]\nmake = 'lab:3'\n[time]\nlimit_s = inf", "not inf"),
         ("[hosts]\nmake = 'lab:3'\n[time]\nstart_s = nan", "not nan"),
