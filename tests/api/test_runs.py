@@ -53,8 +53,8 @@ def test_its_command_and_its_folder_repeat_a_run_also_in_another_thread(killed: 
 
 def test_unknown_does_not_pass_an_assertion() -> None:
     run = onethrone.simulate(seed=1, servers=3, schedule=[])
-    assert not run.valid
     assert run.valid == "unknown"
+    assert not run.valid
     assert ("no-fault" in [reason.code for reason in run.unknown], run.warnings) == (True, [])
 
 
