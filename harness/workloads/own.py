@@ -90,14 +90,25 @@ class Client:
     """Returns 1, 2, 3, and so on.  No two calls in a run return the same number."""
 
     def open(self, endpoint: Endpoint) -> None:
-        """Connect to the server.  If this raises, a new instance tries again."""
+        """Connect to the server.  If this raises, a new instance tries again.
+
+        Args:
+            endpoint: Where this process reaches the server.
+        """
 
     def generate(self) -> tuple[str, Any]:
-        """Return the name and the value of the next operation, such as `("put", self.unique())`."""
+        """Choose the next operation.
+
+        Returns:
+            Its name and its value, such as `("put", self.unique())`.
+        """
         raise NotImplementedError(f"{type(self).__name__} needs a method generate")
 
     def invoke(self, op: Operation) -> None:
         """Perform the operation once, and assign its result, if it has one, to `op.value`.
+
+        Args:
+            op: One that `generate` or `final` returned.
 
         Raises:
             OperationFailed: It certainly did not happen.  After any other exception, its outcome is unknown.
@@ -105,7 +116,11 @@ class Client:
         raise NotImplementedError(f"{type(self).__name__} needs a method invoke")
 
     def final(self) -> Iterable[tuple[str, Any]]:
-        """Return the reads to invoke on each server once all faults are healed.  They may be tried again."""
+        """Choose the reads to invoke on each server once all faults are healed.  They may be tried again.
+
+        Returns:
+            The name and the value of each.
+        """
         return ()
 
     def close(self) -> None:

@@ -272,7 +272,7 @@ def test_every_text_of_a_plan_was_thought_about() -> None:
     keys = {*text_keys(Plan), *text_keys(campaigns.CampaignPlan)} - {"ensemble.weights.x"}
     assert {key for key in keys if trust.unsafe_values({key: "a:b; c"})} == {
         *("system", "systems.x", "hosts.systems.x", "hosts.make", "hosts.names", "hosts.ensembles", "notify.url"),
-        *("hosts.ssh_config", "hosts.power_command", "hosts.directory"),
+        *("hosts.ssh_config", "hosts.power_command", "hosts.directory", "promises", "workload.client"),
         *("attach.unit", "attach.container", "attach.pid_file", "attach.start", "attach.log"),
     }
 
