@@ -1,0 +1,13 @@
+"""Our own election: three replicas of node.py compete for a lease in Redis."""
+
+import pytest
+
+import onethrone
+
+
+@pytest.mark.onethrone(store="redis", candidate="python3 node.py", pypi=["redis==6.4.0"], lease_time_s=4)
+def test_another_replica_takes_over(cluster: onethrone.Cluster) -> None:
+    old = cluster.leader()
+    with cluster.kill(old):
+        cluster.wait_for_leader(other_than=old)
+    # Onethrone now checks that no two replicas ever acted at once.
