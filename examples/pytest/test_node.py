@@ -4,8 +4,10 @@ import pytest
 
 import onethrone
 
+PACKAGES = ["redis==6.4.0", "async-timeout==5.0.1"]
 
-@pytest.mark.onethrone(store="redis", candidate="python3 node.py", pypi=["redis==6.4.0"], lease_time_s=4)
+
+@pytest.mark.onethrone(store="redis", candidate="python3 node.py", pypi=PACKAGES, lease_time_s=4)
 def test_another_replica_takes_over(cluster: onethrone.Cluster) -> None:
     old = cluster.leader()
     with cluster.kill(old):
