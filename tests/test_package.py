@@ -28,6 +28,7 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
+import onethrone
 from onethrone import systems
 from tests.support import ordinary_user
 from tests.support.campaigns import QUICK
@@ -220,3 +221,25 @@ def test_a_run_on_a_lab(user: User) -> None:
     run = user.home / "results/latest"
     assert json.loads((run / "results.json").read_text())["valid"] is True
     assert "<style>" in (run / "report.html").read_text(encoding="utf-8")
+
+
+@pytest.fixture(scope="module")
+def project(venv: Path) -> User:
+    """A copy of examples/pytest, whose requirements are added to the environment.  So its tests come last."""
+    home = Path(shutil.copytree(ROOT / "examples/pytest", venv.parent / "project"))
+    ordinary_user.own(home)
+    check_call(*PIP, "--python", venv / "bin/python", "install", "pip", "--requirement", home / "requirements.txt")
+    return User(venv, home)
+
+
+@pytest.mark.lab
+@pytest.mark.pypi
+@pytest.mark.system
+@pytest.mark.parametrize("workers", ["0", "2"])
+def test_a_project_takes_real_clients_and_its_own_candidate_through_a_failover(project: User, workers: str) -> None:
+    results = project.home / f"results-{workers}"
+    assert "3 passed" in project.run("python", "-m", "pytest", "-n", workers, f"--onethrone-results={results}")
+    runs = [onethrone.load(folder) for folder in results.glob("test_*/2*")]
+    assert len(runs) == 3
+    for run in runs:
+        assert len({election.new_leader for election in run.elections}) >= 2, run.summary
