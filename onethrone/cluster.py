@@ -1,6 +1,8 @@
 """A live cluster for your own tests: inject faults, wait for leaders, and connect your own clients.
 
-    with onethrone.Cluster("etcd", hosts="lab:3") as cluster:
+    from onethrone import Cluster
+
+    with Cluster("etcd", hosts="lab:3") as cluster:
         old = cluster.leader()
         with cluster.partition(old):
             cluster.wait_for_leader(other_than=old)
@@ -101,7 +103,7 @@ class Cluster:
 
     Args:
         system: The system under test.  Default: Onethrone's own server.
-        **options: See `Options`.  `kinds` names the faults that need preparation before the servers start, and
+        options: See `Options`.  `kinds` names the faults that need preparation before the servers start, and
             `workload=None` turns the system's usual clients off.
     """
 
@@ -126,7 +128,11 @@ class Cluster:
     # ---- start and end -----------------------------------------------------------------------------------------------
 
     def start(self) -> Self:
-        """Make or connect to the hosts, start the servers, and wait until they have a leader."""
+        """Make or connect to the hosts, start the servers, and wait until they have a leader.
+
+        Returns:
+            This cluster.
+        """
         if self._proxy is not None:
             raise UsageError("a cluster can be started only once", remedy="Make a new Cluster.")
         with api.as_library():
@@ -283,23 +289,50 @@ class Cluster:
         return self._result
 
     def status(self, group: str | None = None) -> dict[str, Status]:
-        """The role and epoch of each host now.  It does not wait."""
+        """Report what the servers are doing now, without waiting.
+
+        Args:
+            group: One of many groups.  Default: all of them.
+
+        Returns:
+            By host, its `role`, such as "leader", "follower", "looking", "paused" or "down", and its `epoch`.
+        """
         return {host: Status(*status) for host, status in self._call("status", group=group).items()}
 
     def leader(self, group: str | None = None) -> str:
-        """The host that leads, once one does.  With a lease, the candidate that acts."""
+        """Wait until there is a leader.
+
+        Args:
+            group: One of many groups.  Default: all of them.
+
+        Returns:
+            The host that leads.  With a lease, the candidate that acts.
+        """
         return self.wait_for_leader(group=group)
 
     def followers(self, group: str | None = None) -> list[str]:
-        """The other voters that run, once there is a leader.  With a lease, the candidates that wait."""
+        """Wait until there is a leader, and list the others.
+
+        Args:
+            group: One of many groups.  Default: all of them.
+
+        Returns:
+            The other voters that are neither down nor paused.  With a lease, the candidates that wait.
+        """
         return list(self._call("followers", group=group, timeout_s=self._timeout_s(None)))
 
     def wait_for_leader(
         self, other_than: str | Iterable[str] = (), *, group: str | None = None, timeout_s: float | None = None
     ) -> str:
-        """Wait for a leader that is none of these hosts, and return it.
+        """Wait for a leader, usually for a new one.
 
-        Without `group`, wait for such a leader in every group, and return the host that leads the most.
+        Args:
+            other_than: Hosts that do not count.
+            group: One of many groups.  Default: all of them.
+            timeout_s: The maximum wait, in seconds.
+
+        Returns:
+            The host that leads.  With many groups, the one that leads the most, once each has such a leader.
         """
         others = self._names([other_than])
         return str(self._call("leader", group=group, other_than=others, timeout_s=self._timeout_s(timeout_s)))
@@ -309,11 +342,22 @@ class Cluster:
 
         The healthy majority then follows one leader, and a leader without a quorum has stepped down.  Where there is
         no such majority, nobody has to lead.
+
+        Args:
+            timeout_s: The maximum wait, in seconds.
         """
         self._call("converge", timeout_s=None if timeout_s is None else self._timeout_s(timeout_s))
 
     def wait_until(self, predicate: Callable[[], T | None], *, timeout_s: float | None = None) -> T:
-        """Call `predicate` again and again until its result is true, and return that.  Its exceptions propagate."""
+        """Wait for a condition of your own.
+
+        Args:
+            predicate: Called 20 times a second.  Its exceptions propagate.
+            timeout_s: The maximum wait, in seconds.
+
+        Returns:
+            Its first true result.
+        """
         if not callable(predicate):
             raise self._misuse(f"wait_until needs a function, not {predicate!r:.100}", "Write `lambda: ...`.")
         timeout_s = self._timeout_s(timeout_s)
@@ -348,32 +392,71 @@ class Cluster:
 
         Args:
             kind: Any kind that `onethrone list faults` shows, such as "loss".
-            *targets: Hosts, lists of hosts, or targets such as "leader" and "minority".
+            targets: Hosts, lists of hosts, or targets such as "leader" and "minority".
             shape: For a fault of the network, which links it hits.  Default: those between the targets and the rest.
             for_s: The fault lasts this long, and ending it waits for that, unless the block raises.
-            **params: The kind's own parameters.
+            params: The kind's own parameters.
+
+        Returns:
+            The fault, with its `id` and the `hosts` that it was aimed at.
         """
         arguments = {"kind": kind, "targets": self._names(targets), "shape": shape, "for_s": for_s, "params": params}
         return self._begin("fault", arguments)
 
     def partition(self, *targets: str | Iterable[str], shape: str = "") -> Fault:
-        """Cut these servers off from the others.  Endpoints still reach them.  See `fault`."""
+        """Cut these servers off from the others.  Endpoints still reach them.  See `fault`.
+
+        Args:
+            targets: Hosts, lists of hosts, or targets such as "leader".
+            shape: Another shape of the cut, such as "one-way".
+
+        Returns:
+            The fault, which is in force.
+        """
         return self.fault("partition", *targets, shape=shape)
 
     def kill(self, *targets: str | Iterable[str]) -> Fault:
-        """Kill these servers with SIGKILL.  They start again when the fault ends.  See `fault`."""
+        """Kill these servers with SIGKILL.  They start again when the fault ends.  See `fault`.
+
+        Args:
+            targets: Hosts, lists of hosts, or targets such as "leader".
+
+        Returns:
+            The fault, which is in force.
+        """
         return self.fault("kill", *targets)
 
     def stop(self, *targets: str | Iterable[str]) -> Fault:
-        """Stop these servers gracefully.  They start again when the fault ends.  See `fault`."""
+        """Stop these servers gracefully.  They start again when the fault ends.  See `fault`.
+
+        Args:
+            targets: Hosts, lists of hosts, or targets such as "leader".
+
+        Returns:
+            The fault, which is in force.
+        """
         return self.fault("stop", *targets)
 
     def pause(self, *targets: str | Iterable[str]) -> Fault:
-        """Pause these servers with SIGSTOP.  See `fault`."""
+        """Pause these servers with SIGSTOP.  See `fault`.
+
+        Args:
+            targets: Hosts, lists of hosts, or targets such as "leader".
+
+        Returns:
+            The fault, which is in force.
+        """
         return self.fault("pause", *targets)
 
     def storm(self, kinds: str | Sequence[str] = ()) -> Fault:
-        """Inject faults that are drawn from the seed, in the background.  Default: the usual kinds."""
+        """Inject faults that are drawn from the seed, in the background.
+
+        Args:
+            kinds: The kinds to draw from.  Default: the usual ones.
+
+        Returns:
+            The storm.  It ends with its `with` block, or with its `heal`.
+        """
         return self._begin("storm", {"kinds": self._names([kinds.split(",") if isinstance(kinds, str) else kinds])})
 
     def heal(self) -> None:
@@ -396,15 +479,34 @@ class Cluster:
     # ---- your own clients --------------------------------------------------------------------------------------------
 
     def endpoint(self, host: str, port: int | None = None) -> Endpoint:
-        """An address on this machine that leads to a TCP port of this host.  Default: the system's port for clients."""
+        """Make a TCP port of a host reachable for clients on this machine.
+
+        Args:
+            host: One of `hosts`.
+            port: The port on the host.  Default: the system's port for clients.
+
+        Returns:
+            An address on loopback, which stays the same while the cluster runs.
+        """
         return Endpoint(self._call("endpoint", **self._as_json({"host": host, "port": port})))
 
     def endpoints(self, port: int | None = None) -> list[Endpoint]:
-        """The `endpoint` of every server, in the order of `hosts`.  With a lease, those of the store."""
+        """Make all servers reachable for clients on this machine.
+
+        Args:
+            port: The port on the host.  Default: the system's port for clients.
+
+        Returns:
+            The `endpoint` of each server, in the order of `hosts`.  With a lease, those of the store.
+        """
         return [self.endpoint(host, port) for host in self._fact("servers")]
 
     def note(self, text: str) -> None:
-        """Write a line into the history.  The report shows it on the timeline."""
+        """Write a line into the history.  The report shows it on the timeline.
+
+        Args:
+            text: What your test is doing.
+        """
         self._call("note", text=str(text))
 
     def operation(self, f: str, value: Any = None, *, server: str | None = None) -> AbstractContextManager[Operation]:
@@ -417,6 +519,9 @@ class Cluster:
             f: Its name, such as "put".
             value: What it is invoked with.
             server: The host that it is sent to, if you know.
+
+        Returns:
+            A context manager that yields the `Operation`.
         """
         return self._operations.operation(f, value, server)
 

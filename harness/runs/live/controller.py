@@ -69,7 +69,7 @@ class Controller:
         self._is_finishing = False
         """The run is ending, and an interruption could only spoil that."""
 
-    def run(self) -> Message:
+    def main(self) -> Message:
         """Do the run.  Returns the last message."""
         try:
             with signals.handled(signals.TERMINATING, signals.interrupt), keywords_in_errors():
@@ -203,7 +203,7 @@ def main(parent: int) -> None:
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     for number in signals.TERMINATING:
         signal.signal(number, lambda *_: None)
-    channel.send({"ended": Controller(channel, parent).run()})
+    channel.send({"ended": Controller(channel, parent).main()})
     channel.close(LAST_MESSAGE_S)
 
 

@@ -199,7 +199,7 @@ class Session:
         for host in hosts:
             if host not in self._phases.names:
                 raise UsageError(
-                    f"there is no host {host!r}", remedy=f"The hosts are {join_names(self._phases.names)}."
+                    f"there is no host {host!r}", remedy=f"The hosts are {join_names([*self._phases.names])}."
                 )
 
     def _check_open(self) -> None:
