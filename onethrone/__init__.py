@@ -89,6 +89,7 @@ else:
             return import_module(f"onethrone.{name}")
         if name not in _MODULES:
             raise AttributeError(f"module 'onethrone' has no attribute {name!r}", name=name)
+        import_module("onethrone.errors")  # it gives the errors their public names
         return getattr(import_module(f"onethrone.{_MODULES[name]}"), name)
 
     def __dir__() -> list[str]:

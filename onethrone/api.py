@@ -27,7 +27,7 @@ from onethrone.checker.history import HistoryError, Op
 from onethrone.checker.history.own import unprefixed
 from onethrone.checker.own import NotTested, PromiseFunction, Violation, with_ops
 from onethrone.checker.results import Reason, Valid
-from onethrone.errors import HarnessError, UsageError
+from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import embedding, exit_codes
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.progress import Progress
