@@ -172,7 +172,7 @@ def _without_chance(resolved: ResolvedFault, view: ClusterView) -> tuple[str, tu
     if shape == "bridge" and grudge:
         return shape, tuple(server for server in view.servers if server not in grudge)
     if shape == "halves" and grudge:
-        return "split", tuple(min(grudge.values(), key=len))
+        return "split", tuple(sorted(grudge.values(), key=len)[0])
     if shape in ("link", "one-way") and grudge:
         receiver, [sender] = next(iter(grudge.items()))
         return shape, (receiver, sender) if targets[:1] == (receiver,) else (sender, receiver)

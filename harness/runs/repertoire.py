@@ -143,7 +143,7 @@ class Repertoire:
         if target not in WORDS:
             raise UsageError(
                 f"there is no host or target {target!r}",
-                remedy=f"The hosts are {join_names(self._hosts)}. The targets are: {', '.join(WORDS)}.",
+                remedy=f"The hosts are {join_names(list(self._hosts))}. The targets are: {', '.join(WORDS)}.",
             )
         return target
 

@@ -55,7 +55,7 @@ def scheduled_ms(kind: str, results: Path) -> float:
     shape = {"shape": "isolate"} if kind == "partition" else {}
     faults = [{"kind": kind, "targets": "n1", "at_s": 1 + n / 2, "for_s": 0.1, **shape} for n in range(FAULTS)]
     run = onethrone.run(hosts="lab:3", schedule=faults, results=results)
-    times_s = [op.time_s for op in run.ops() if op.f == kind and op.value["step"] == "start"]
+    times_s = [op.time / 1e9 for op in run.ops() if op.f == kind and op.value["step"] == "start"]
     return 1000 * statistics.median(ok - invoke for invoke, ok in zip(times_s[::2], times_s[1::2], strict=True))
 
 

@@ -88,7 +88,7 @@ def test_a_repeat_under_another_leader_hits_the_same_servers_but_for_their_names
     recorded = record(LED, *steps, chosen=chosen)
     aimed: dict[str, tuple[str, ...]] = {}
     pairs = {("n1", "n3")}
-    for fault, hosts in zip(recorded.faults, chosen, strict=True):
+    for fault, original in zip(recorded.faults, chosen, strict=True):
         aimed[fault.id] = resolve(fault, replace(LED, leader="n3", aimed=aimed), seed).targets
-        pairs |= set(zip(hosts, aimed[fault.id], strict=True))
+        pairs |= set(zip(original, aimed[fault.id], strict=True))
     assert len(pairs) == len(dict(pairs)) == len({repeated for _, repeated in pairs})
