@@ -27,6 +27,8 @@ _MODULES = {
     "Cluster": "cluster",
     "Election": "api",
     "Endpoint": "cluster",
+    "Fault": "cluster",
+    "Status": "cluster",
     "Op": "api",
     "Client": "api",
     "NotTested": "api",
@@ -48,6 +50,7 @@ __all__ = [
     "Cluster",
     "Election",
     "Endpoint",
+    "Fault",
     "NotTested",
     "Op",
     "Operation",
@@ -55,6 +58,7 @@ __all__ = [
     "Options",
     "Reason",
     "Run",
+    "Status",
     "Violation",
     "check",
     "load",
@@ -79,7 +83,7 @@ if TYPE_CHECKING:
         run,
         simulate,
     )
-    from onethrone.cluster import Cluster, Endpoint
+    from onethrone.cluster import Cluster, Endpoint, Fault, Status
 else:
 
     def __getattr__(name: str) -> object:

@@ -69,7 +69,7 @@ class Request(NamedTuple):
 
 @dataclass
 class Use:
-    """A cluster, and what the tests have been told about it."""
+    """A cluster, and what has already been reported about it."""
 
     cluster: Cluster
     owner: pytest.Item | pytest.Collector

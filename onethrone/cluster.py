@@ -44,7 +44,7 @@ from onethrone.harness.runs.options import Options, RunOptions, StrPath
 from onethrone.harness.workloads.endpoints import Endpoint
 from onethrone.harness.workloads.own import Operation, OwnOperations, OwnWorkload
 
-__all__ = ["Cluster", "Endpoint"]
+__all__ = ["Cluster", "Endpoint", "Fault", "Status"]
 
 T = TypeVar("T")
 
@@ -75,6 +75,13 @@ class Fault:
     """
 
     def __init__(self, undo: Callable[[bool], None], id: str = "", hosts: Iterable[str] = ()) -> None:
+        """Only a `Cluster` creates faults.
+
+        Args:
+            undo: Ends the fault; at once if its argument is true.
+            id: Its name.
+            hosts: Its targets.
+        """
         self._undo = undo
         self.id = id
         self.hosts = tuple(hosts)

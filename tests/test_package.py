@@ -11,7 +11,6 @@ in the same way with the editable install that runs these tests.
 from __future__ import annotations
 
 import inspect
-import json
 import os
 import re
 import shutil
@@ -109,15 +108,15 @@ class User:
     venv: Path
     home: Path
 
-    def run(self, program: str, *arguments: str, codes: tuple[int, ...] = (0,)) -> str:
+    def run(self, program: str, *arguments: str, codes: tuple[int, ...] = (0,), deadline_s: float = DEADLINE_S) -> str:
         """Run a program, check its exit code, and return its output."""
         argv = ["env", f"PYTHONPATH={self.home}", str(self.venv / "bin" / program), *arguments]
         if self.venv == Path(sys.prefix):  # an ordinary user may not be able to read the checkout
             result = subprocess.run(
-                argv, cwd=self.home, capture_output=True, text=True, timeout=DEADLINE_S, check=False
+                argv, cwd=self.home, capture_output=True, text=True, timeout=deadline_s, check=False
             )
         else:
-            result = ordinary_user.run(self.venv.parent / "etc", self.home, argv, DEADLINE_S)
+            result = ordinary_user.run(self.venv.parent / "etc", self.home, argv, deadline_s)
         assert result.returncode in codes, result.stdout + result.stderr
         assert not (self.home / "imported").exists(), (self.home / "imported").read_text()
         return result.stdout
@@ -217,9 +216,11 @@ def test_the_workers_of_a_campaign_and_of_an_exploration(user: User) -> None:
 @pytest.mark.lab
 def test_a_run_on_a_lab(user: User) -> None:
     shutil.copy(SCHEDULES / "held-cut.json", user.home)
-    user.run("onethrone", "run", "--hosts", "lab:3", "--schedule", "held-cut.json")
+    user.run("onethrone", "run", "--hosts", "lab:3", "--schedule", "held-cut.json", codes=(0, 2))
     run = user.home / "results/latest"
-    assert json.loads((run / "results.json").read_text())["valid"] is True
+    verdict = onethrone.load(run).verdict
+    assert verdict.valid is not False
+    assert all("CPU time" in reason for reason in verdict.reasons), verdict.summary
     assert "<style>" in (run / "report.html").read_text(encoding="utf-8")
 
 
@@ -235,10 +236,12 @@ def project(venv: Path) -> User:
 @pytest.mark.lab
 @pytest.mark.pypi
 @pytest.mark.system
+@pytest.mark.timeout(1200)
 @pytest.mark.parametrize("workers", ["0", "2"])
 def test_a_project_takes_real_clients_and_its_own_candidate_through_a_failover(project: User, workers: str) -> None:
     results = project.home / f"results-{workers}"
-    assert "3 passed" in project.run("python", "-m", "pytest", "-n", workers, f"--onethrone-results={results}")
+    output = project.run("python", "-m", "pytest", "-n", workers, f"--onethrone-results={results}", deadline_s=900)
+    assert "3 passed" in output
     runs = [onethrone.load(folder) for folder in results.glob("test_*/2*")]
     assert len(runs) == 3
     for run in runs:

@@ -271,7 +271,7 @@ def test_each_failure_stays_with_its_test_on_a_shared_cluster(project: Project) 
     assert all("n1" in cases[name].text and "epoch" in cases[name].text for name in ("test_unknown_host", "test_wait"))
     assert "somebody said boom" in cases["test_violation"].text
     assert len(project.runs()) == 2
-    assert project.processes() == []
+    until(lambda: not project.processes(), DEADLINE_S, "every process has ended")
 
 
 @pytest.mark.lab

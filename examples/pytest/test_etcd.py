@@ -1,9 +1,11 @@
 """etcd3gw against three etcd members, with operations and a promise of our own."""
 
+import contextlib
 from collections.abc import Iterable, Iterator
 
 import etcd3gw
 import pytest
+from etcd3gw.exceptions import Etcd3Exception
 
 import onethrone
 
@@ -12,14 +14,29 @@ def connect(endpoint: onethrone.Endpoint) -> etcd3gw.Etcd3Client:
     return etcd3gw.client(endpoint.host, endpoint.port, timeout=30)
 
 
+def put(cluster: onethrone.Cluster, host: str, color: str) -> bool:
+    """Returns whether it succeeded.  A request fails if the leader changes meanwhile."""
+    with contextlib.suppress(Etcd3Exception), cluster.operation("put", color, server=host):
+        return connect(cluster.endpoint(host)).put("color", color)
+    return False
+
+
+def get(cluster: onethrone.Cluster, host: str) -> bool:
+    """Returns whether it succeeded.  The promise judges the value."""
+    with contextlib.suppress(Etcd3Exception), cluster.operation("get", server=host) as op:
+        op.value = b"".join(connect(cluster.endpoint(host)).get("color")).decode()
+        return True
+    return False
+
+
 def reads_see_the_last_put(ops: Iterable[onethrone.Op]) -> Iterator[onethrone.Violation]:
     """A read returns what was put last."""
-    put = None
+    last = None
     for op in ops:
         if (op.type, op.f) == ("ok", "put"):
-            put = op
-        elif (op.type, op.f) == ("ok", "get") and put and op.value != put.value:
-            yield onethrone.Violation(f"read {op.value!r} after {put.value!r} was put", ops=[put, op])
+            last = op
+        elif (op.type, op.f) == ("ok", "get") and last and op.value != last.value:
+            yield onethrone.Violation(f"read {op.value!r} after {last.value!r} was put", ops=[last, op])
 
 
 @pytest.mark.onethrone(system="etcd", hosts="lab:3", promises=[reads_see_the_last_put])
@@ -27,8 +44,6 @@ def test_the_old_leader_sees_what_was_put_while_it_was_dead(cluster: onethrone.C
     old = cluster.leader()
     with cluster.kill(old):
         new = cluster.wait_for_leader(other_than=old)
-        with cluster.operation("put", "blue"):
-            connect(cluster.endpoint(new)).put("color", "blue")
+        cluster.wait_until(lambda: put(cluster, new, "blue"), timeout_s=120)
     cluster.wait_for_convergence()
-    with cluster.operation("get") as op:
-        op.value = b"".join(connect(cluster.endpoint(old)).get("color")).decode()
+    cluster.wait_until(lambda: get(cluster, old), timeout_s=120)

@@ -247,7 +247,7 @@ class LiveNemesis(NemesisDriver):
             raise UsageError("a storm is running already", remedy="End it before you start another.")
         self._repertoire.check_kinds(kinds, self._kinds())
         faults: list[_Tracked] = []
-        self._spawn("", faults, partial(self._rage, self._draw(kinds), kinds, faults))
+        self._spawn("", faults, partial(self._walk_storms, self._draw(kinds), kinds, faults))
 
     def stop_storm(self) -> None:
         """End the storm, if there is one, and undo its faults.  Raises HarnessError if a host did not undo one."""
@@ -437,7 +437,7 @@ class LiveNemesis(NemesisDriver):
         self._storms += 1
         return schedule
 
-    def _rage(self, schedule: Schedule, kinds: Collection[str], faults: list[_Tracked]) -> None:
+    def _walk_storms(self, schedule: Schedule, kinds: Collection[str], faults: list[_Tracked]) -> None:
         """Walk through this storm, and through further ones."""
         while True:
             with self._lock:

@@ -84,7 +84,7 @@ def test_a_silent_run_is_healed_and_judged_before_ctrl_c_reaches_its_caller(tmp_
 @pytest.mark.slow
 def test_a_run_on_hosts_can_be_repeated_from_its_folder(tmp_path: Path) -> None:
     kill = {"kind": "kill", "targets": "leader", "until": "converged"}
-    run = onethrone.run(schedule=[kill], results=tmp_path, name="mine")
+    run = onethrone.run(schedule=[kill], seed=1, results=tmp_path, name="mine")
     assert run.valid is not False, run.summary
     assert run.folder.parent == tmp_path / "mine"
     assert "f1" in [election.fault for election in run.elections]

@@ -18,7 +18,6 @@ from pathlib import Path
 import pytest
 
 import onethrone
-from onethrone.cluster import Fault
 from tests.support.processes import ONETHRONE, wait_for_exit
 
 pytestmark = pytest.mark.benchmark
@@ -59,7 +58,7 @@ def scheduled_ms(kind: str, results: Path) -> float:
     return 1000 * statistics.median(ok - invoke for invoke, ok in zip(times_s[::2], times_s[1::2], strict=True))
 
 
-def called_ms(begin: Callable[[], Fault]) -> float:
+def called_ms(begin: Callable[[], onethrone.Fault]) -> float:
     """The median time until a call returns with its fault in place."""
     times_s = []
     for _ in range(FAULTS):

@@ -17,7 +17,8 @@ The rules, each learned from a failure (paramiko 5.1, OpenSSH 9.2; tests/harness
 4. Both streams are read while the command runs: more than 2 MiB in the unread one stops the command.
 5. A command has its deadline on the host as well (`timeout -k`): to close a channel ends nothing there.
 6. Never an EOF on a connection that others use: paramiko may send it after its CLOSE, and OpenSSH then drops the whole
-   connection.  A command reads /dev/null, or exactly the bytes it is given (`head -c`).
+   connection.  A command reads /dev/null, or exactly the bytes it is given (`head -c`).  Only a forwarded channel
+   may send one, since it sends nothing after its CLOSE (`SilentAfterClose`).
 7. A host key that is not known, or has changed, is refused.
 8. The config is OpenSSH's (`config.py`, `login.py`, `host_keys.py`), or `ssh` itself connects (`openssh.py`).
    Everything else is the same over both transports.

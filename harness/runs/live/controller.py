@@ -73,7 +73,7 @@ class Controller:
         """Do the run.  Returns the last message."""
         try:
             with signals.handled(signals.TERMINATING, signals.interrupt), keywords_in_errors():
-                for work in (self._receive, self._beat):
+                for work in (self._receive, self._send_heartbeats):
                     threading.Thread(target=work, daemon=True).start()
                 start = self._start.get()
                 self._start_id = start["id"]
@@ -139,7 +139,7 @@ class Controller:
                 self._dispatch(request)
         self._interrupt(ORPHANED)
 
-    def _beat(self) -> None:
+    def _send_heartbeats(self) -> None:
         """Also watches the parent: a fork of it may keep the pipe open."""
         while os.getppid() == self._parent:
             self._channel.send({}, optional=True)

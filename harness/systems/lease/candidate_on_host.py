@@ -60,9 +60,9 @@ else:
     import commands_on_host as common
 
 PULSES = "pulses"
+"""A file that grows by an empty line several times a second, while the candidate acts.  The reader locks it."""
 FLUSH = "flush"
 """The controller creates this file to have the latest act recorded now.  The reader then removes it."""
-"""A file that grows by an empty line several times a second, while the candidate acts.  The reader locks it."""
 KEEPERS_LOCK = "keepers.lock"
 MARK = b"\0" + common.PREFIX.encode()
 """Precedes what the stand-in and the keeper tell the reader.  They use the terminal, which keeps the order."""

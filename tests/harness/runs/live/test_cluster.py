@@ -43,7 +43,7 @@ def live(tmp_path_factory: pytest.TempPathFactory) -> Iterator[onethrone.Cluster
 
 
 def test_an_endpoint_outlives_its_server_and_a_block_heals_however_it_ends(live: onethrone.Cluster) -> None:
-    old = live.leader()
+    old = live.wait_for_leader(timeout_s=DEADLINE_S)
     endpoint = live.endpoint(old)
     with contextlib.suppress(ZeroDivisionError), live.kill(old) as fault:
         assert (fault.hosts, live.status()[old].role, ask(endpoint)) == ((old,), "down", b"")
@@ -52,6 +52,7 @@ def test_an_endpoint_outlives_its_server_and_a_block_heals_however_it_ends(live:
         raise ZeroDivisionError
     assert live.wait_until(lambda: ask(endpoint), timeout_s=DEADLINE_S) == b"imok"
     assert endpoint in live.endpoints()
+    live.wait_until(lambda: live.status()[old].role != "down", timeout_s=DEADLINE_S)
 
 
 def test_a_block_that_raises_does_not_wait_for_the_end_of_a_timed_fault(live: onethrone.Cluster) -> None:

@@ -28,7 +28,8 @@ def test_a_check_sees_the_acts_that_a_host_holds_back_and_a_dead_controller_is_a
     candidate = 'while :; do test "$(hostname)" = n1 && echo ACT; sleep 0.05; done'
     cluster = onethrone.Cluster(store="none", candidate=candidate, lease_time_s=1, hosts="lab:2", results=tmp_path)
     with pytest.raises(HarnessError, match="was killed by signal 9"), cluster:  # noqa: PT012
-        assert (cluster.leader(), cluster.followers(), cluster.endpoints()) == ("n1", ["n2"], [])
+        followers = cluster.wait_until(cluster.followers, timeout_s=DEADLINE_S)  # n2 may report its start late
+        assert (cluster.wait_for_leader(timeout_s=DEADLINE_S), followers, cluster.endpoints()) == ("n1", ["n2"], [])
         with contextlib.suppress(PromiseViolated):  # a candidate may stall on a busy machine
             cluster.wait_until(lambda: acts() >= 3, timeout_s=DEADLINE_S)  # from now on, a host records one in 30 s
             for _ in range(2):
