@@ -150,7 +150,7 @@ stalls: $(TOOLS) host-packages test-packages ## Planted bugs and correct systems
 findings: $(TOOLS) host-packages test-packages ## Reproduce each bug of docs/findings.md three times (40 minutes)
 	$(BIN)/python -m tests.findings
 
-shrunk: $(TOOLS) host-packages ## The test that shrink writes fails on pysyncobj 0.3.14, and passes on 0.3.17 (15 minutes)
+shrunk: $(TOOLS) host-packages ## The test that shrink writes fails on pysyncobj 0.3.14, and passes on 0.3.17 (20 minutes)
 	$(PYTEST) tests/findings/test_shrunk_test.py
 
 lint-workflow: ## Check our workflow and the recipes for CI; needs actionlint and check-jsonschema
