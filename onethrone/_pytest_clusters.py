@@ -33,7 +33,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from onethrone.api import Run
-from onethrone.cluster import Cluster
+from onethrone.cluster import Cluster, describe_unknown
 from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarning, UsageError, WaitTimeout
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.results import folder as folders
@@ -79,6 +79,12 @@ class Use:
     violated: bool = False
     reported: set[str] = field(default_factory=set)
     """The codes of the reasons for an unknown verdict that a test has already reported."""
+
+    def raise_caught_violation(self) -> None:
+        """A cluster raises each violation once, and the user's code may have caught it."""
+        if (error := self.cluster._violated) and not self.violated:
+            self.violated = self.broken = True
+            raise error
 
 
 @dataclass
@@ -186,6 +192,7 @@ class Clusters:
         except PromiseViolated as error:
             if not use.violated or hasattr(error, "__notes__"):  # the notes say what could not be healed
                 raise
+        use.raise_caught_violation()
         if was_running and not use.violated:
             self.report_unknown(use, use.cluster.result)
 
@@ -216,6 +223,7 @@ class Clusters:
         finally:
             if not use.cluster.running:
                 use.cluster.close()  # says why it has ended, unless the test has closed it
+        use.raise_caught_violation()
         if run:
             state.verdict = run.summary if run.valid is False or run.warnings else "No promise was violated."
             use.violated = run.valid is False
@@ -227,8 +235,7 @@ class Clusters:
         use.reported.update(reason.code for reason in reasons)
         if not reasons:
             return
-        lines = "".join(f"\n  {reason.message} ({reason.code})" for reason in reasons)
-        message = f"The verdict is unknown:{lines}\nReport: {_report(use.cluster.folder)}"
+        message = describe_unknown(reasons, _report(use.cluster.folder))
         if self.fail_unknown:
             pytest.fail(message, pytrace=False)
         line = use.owner.location[1] if isinstance(use.owner, pytest.Item) else None
@@ -243,6 +250,7 @@ class Clusters:
             if use and not _state(item).checked:
                 self.check(item, use)
             elif use and not use.broken:
+                use.raise_caught_violation()
                 use.broken = not _recovers(use.cluster)
         finally:
             if use and use.broken:
@@ -260,16 +268,24 @@ class Clusters:
             yield
         except pytest.exit.Exception:
             raise
-        except pytest.skip.Exception:
+        except (pytest.skip.Exception, pytest.xfail.Exception):
             self.check_test(item)
             raise
-        except (Exception, pytest.fail.Exception):
-            try:
-                self.check_test(item)
-            except (*OUR_ERRORS, UnknownVerdictWarning, pytest.fail.Exception) as error:
-                _state(item).verdict, _state(item).has_story = str(error), isinstance(error, PromiseViolated)
+        except (Exception, pytest.fail.Exception) as failure:
+            self.check_failed_test(item, failure)
             raise
         self.check_test(item)
+
+    def check_failed_test(self, item: pytest.Item, failure: BaseException) -> None:
+        """The verdict goes below the test's own failure.  But `xfail` must decide on a violation, if there is one."""
+        try:
+            self.check_test(item)
+        except (*OUR_ERRORS, UnknownVerdictWarning, pytest.fail.Exception) as error:
+            if error is failure:
+                return
+            if isinstance(error, PromiseViolated) and item.get_closest_marker("xfail"):
+                raise
+            _state(item).verdict, _state(item).has_story = str(error), isinstance(error, PromiseViolated)
 
     def check_test(self, item: pytest.Item) -> None:
         if use := self.use_of(item):
@@ -294,12 +310,14 @@ class Clusters:
         error = call.excinfo
         ours = error is not None and error.errisinstance(OUR_ERRORS) and not self.config.getoption("fulltrace", False)
         has_frames = not (error and ours) or _cut_our_frames(error.tb)
+        if error and error.errisinstance(PromiseViolated) and (use := _state(item).use):
+            use.violated |= error.value is use.cluster._violated
         report = yield
         if report.failed:
             if error and not has_frames:
                 report.longrepr = error.getrepr(style="value", chain=False)
             if error and error.errisinstance(PromiseViolated):
-                _state(item).has_story = True
+                _state(item).verdict, _state(item).has_story = "", True
             self.explain(item, report)
         if call.when == "teardown":
             item.stash[_STATE] = TestState()  # a plug-in may run the test again

@@ -19,6 +19,7 @@ import shutil
 import sys
 import threading
 import time
+import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -30,8 +31,8 @@ import msgspec
 from onethrone import api
 from onethrone.checker import history
 from onethrone.checker.own import with_ops
-from onethrone.checker.results import Violation
-from onethrone.errors import HarnessError, PromiseViolated, UsageError, WaitTimeout
+from onethrone.checker.results import Reason, Violation
+from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarning, UsageError, WaitTimeout
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan import own
 from onethrone.harness.plan.keywords import check_keywords
@@ -124,6 +125,8 @@ class Cluster:
         self._numbers = itertools.count(1)
         self._judging = threading.RLock()
         self._reported = ReportedViolations()
+        self._violated: PromiseViolated | None = None
+        """The last one raised.  The pytest plug-in fails a test that has caught it."""
         self._stale_checkpoint: Path | None = None
         self._is_closed = False
         self._result: api.Run | None = None
@@ -246,6 +249,8 @@ class Cluster:
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: TracebackType | None) -> None:
         self.close(error)
+        if error is None and (run := self._result) and run.valid is not False and run.warnings:
+            warnings.warn(describe_unknown(run.warnings, run.report or run.folder), UnknownVerdictWarning, stacklevel=2)
 
     def _call(self, do: str, /, **arguments: Any) -> Any:
         try:
@@ -577,7 +582,8 @@ class Cluster:
 
     def _raise_new_violations(self, run: api.Run) -> None:
         if new := self._reported.add(run.verdict.violations):
-            raise PromiseViolated(_describe(run, new), run, with_ops(new, run.ops()))
+            self._violated = PromiseViolated(_describe(run, new), run, with_ops(new, run.ops()))
+            raise self._violated
 
 
 def _without_own_code(options: Options) -> tuple[dict[str, Any], dict[str, Any]]:
@@ -601,6 +607,12 @@ def _describe(run: api.Run, new: Sequence[Violation]) -> str:
     summary = f"{worst.promise}: {worst.message}\nEarlier checks have raised {older} more." if older else run.summary
     story = tell(Record.of(history.read(run.folder), violations), worst)
     return f"{summary}\n\n{story}\n\nReport: {run.report or run.folder}\nRepeat: {run.command}"
+
+
+def describe_unknown(reasons: Iterable[Reason], report: Path) -> str:
+    """The text of an `UnknownVerdictWarning`."""
+    lines = "".join(f"\n  {reason.message} ({reason.code})" for reason in reasons)
+    return f"The verdict is unknown:{lines}\nReport: {report}"
 
 
 def _now_s() -> float:

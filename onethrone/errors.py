@@ -62,7 +62,7 @@ class PromiseViolated(AssertionError):
 
 
 class UnknownVerdictWarning(UserWarning):
-    """The pytest plug-in could not decide whether the promises held during a test."""
+    """Onethrone could not decide whether the promises held during a test, or in the block of a live cluster."""
 
 
 for _name in __all__:  # tracebacks then show the name under which you can import the error

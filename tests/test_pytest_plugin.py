@@ -241,7 +241,9 @@ SHARED = """
 
     def test_violation(cluster, client):
         cluster.note("boom!")
-        pytest.skip("a skip hides no violation")
+        with pytest.raises(AssertionError):
+            cluster.check()
+        pytest.skip("neither catching nor skipping hides a violation")
 
     def test_is_replaced(cluster, client):
         assert client == cluster.folder != folders[0]
@@ -249,6 +251,7 @@ SHARED = """
     @pytest.mark.xfail(raises=onethrone.errors.PromiseViolated, strict=True)
     def test_known_bug(cluster):
         cluster.note("boom!")
+        raise TimeoutError("a consequence of the bug")
     """
 
 

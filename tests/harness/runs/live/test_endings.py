@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import onethrone
-from onethrone.errors import HarnessError, PromiseViolated
+from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarning
 from tests.support.lab_runs import until
 from tests.support.processes import wait_for_exit
 
@@ -37,6 +37,16 @@ def test_a_check_sees_the_acts_that_a_host_holds_back_and_a_dead_controller_is_a
                 cluster.wait_until(lambda: acts() > before, timeout_s=25)  # noqa: B023
         os.kill(cluster._started().pid, signal.SIGKILL)
         cluster.wait_until(lambda: False, timeout_s=DEADLINE_S)
+
+
+def test_a_block_whose_promise_has_crashed_does_not_end_in_silence(tmp_path: Path) -> None:
+    def crashes(ops: object) -> None:
+        raise KeyError("typo")
+
+    cluster = onethrone.Cluster(promises=[crashes], workload=None, results=tmp_path)
+    with pytest.warns(UnknownVerdictWarning, match="typo") as warnings, cluster:
+        pass
+    assert __file__ in [warning.filename for warning in warnings]
 
 
 SCRIPT = """
