@@ -599,6 +599,7 @@ def _without_own_code(options: Options) -> tuple[dict[str, Any], dict[str, Any]]
 def _describe(run: api.Run, new: Sequence[Violation]) -> str:
     """The verdict, the story of the worst new violation, and where to go from here."""
     from onethrone.harness.report.causes.record import Record
+    from onethrone.harness.report.next_steps import needs_its_test
     from onethrone.harness.report.story import tell
 
     violations = run.verdict.worst_first
@@ -606,7 +607,8 @@ def _describe(run: api.Run, new: Sequence[Violation]) -> str:
     older = len(violations) - len(new)
     summary = f"{worst.promise}: {worst.message}\nEarlier checks have raised {older} more." if older else run.summary
     story = tell(Record.of(history.read(run.folder), violations), worst)
-    return f"{summary}\n\n{story}\n\nReport: {run.report or run.folder}\nRepeat: {run.command}"
+    repeat = "Repeat the faults, without your operations" if needs_its_test(run.folder, worst) else "Repeat"
+    return f"{summary}\n\n{story}\n\nReport: {run.report or run.folder}\n{repeat}: {run.command}"
 
 
 def describe_unknown(reasons: Iterable[Reason], report: Path) -> str:

@@ -1,6 +1,7 @@
 """What to do after a run: the commands that a report offers, the most useful first.
 
     invalid    try a known fix; shrink it, unless it is shrunk; run it again; bisect; send it
+               (no command repeats a test's own operations: if it rests on them, only check it again, or send it)
     unknown    run it again, for longer or on a quieter machine as its reason suggests
     valid      try another seed
 
@@ -18,6 +19,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from onethrone.checker.history import read
+from onethrone.checker.history.own import PREFIX, is_own
+from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command
@@ -89,6 +92,8 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline) -> list[NextSte
     simulated, again = (folder / "simulated.json").exists(), rerun_command(path)
     if not simulated and not (folder / "schedule.json").exists():
         return [NextStep("Check it again", again)]
+    if verdict.broken and needs_its_test(path, verdict.worst_first[0]):
+        return [_step("Check it again (only your test can repeat it)", "check", str(folder)), *_to_send(folder)]
     if verdict.valid is False:
         return list(_after_failure(folder, verdict, timeline, NextStep("Run it again", again)))
     if not simulated and {reason.code for reason in verdict.unknown} & _STARVED:
@@ -130,8 +135,30 @@ def _after_failure(folder: Path, verdict: Verdict, timeline: Timeline, again: Ne
     yield again
     if has_releases:
         yield _step("Find the release that fixes it", "bisect", name, "--versions", f"{version}..")
-    yield _step("Write a bug report", "report", name, "--to", "md")
-    yield _step("Pack it for a colleague", "pack", name)
+    yield from _to_send(folder)
+
+
+def _to_send(folder: Path) -> Iterator[NextStep]:
+    yield _step("Write a bug report", "report", str(folder), "--to", "md")
+    yield _step("Pack it for a colleague", "pack", str(folder))
+
+
+def needs_its_test(path: Path, violation: Violation) -> bool:
+    """Whether a violation rests on operations that a test made itself, which no schedule repeats.
+
+    In a run with a workload of the user's, we cannot tell them from the workload's, and assume that it repeats them.
+
+    Raises:
+        HistoryError: The history cannot be read.
+    """
+    if not violation.code.startswith(PREFIX):
+        return False
+    for op in read(path):
+        if op.f == "run" and as_dict(op.value).get("workload"):
+            return False
+        if is_own(op) and op.index in violation.ops:
+            return True
+    return False
 
 
 def briefing(folder: Path, verdict: Verdict) -> str:

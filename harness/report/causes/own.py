@@ -24,11 +24,12 @@ def around(group: Group, violation: Violation, proof: list[Op]) -> Cause:
     during = [fault for fault in earlier if timeline.until(fault) >= since][:2]
     faults = during or earlier[-1:]
     leaderships = [each for each in timeline.leaderships_of(timeline.group)[1:] if each.since <= until]
+    has_one_leader = timeline.lease is None and len(timeline.members) <= 1  # of many, we cannot know which matters
     ops = [StoryLine(op.time, describe_op(op, timeline.words), op.index, op.server) for op in proof[-1:] + proof[:-1]]
     lines = [
         *ops[:2],
         *(StoryLine(fault.took_effect, fault_clause(fault), fault.op, None, fault.id) for fault in faults),
-        *(elected_line(group, each) for each in leaderships[-1:] if timeline.lease is None),
+        *(elected_line(group, each) for each in leaderships[-1:] if has_one_leader),
         *ops[2:],
     ]
     names = join_names([f"{fault.id} ({fault.kind})" for fault in faults]) if faults and proof else ""

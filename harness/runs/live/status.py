@@ -67,7 +67,8 @@ class ClusterStatus:
         for name, label in reversed(labels.items()):
             if text in (name, label, label.partition(" ")[2]):
                 return name
-        known = join_names(list(labels.values())[:GROUPS_LISTED]) if labels else "none"
+        listed, more = list(labels.values())[:GROUPS_LISTED], len(labels) - GROUPS_LISTED
+        known = join_names([*listed, f"{more} more"] if more > 0 else listed) if labels else "none"
         raise UsageError(f"there is no group {text!r}", remedy=f"The cluster has {known}.")
 
     def _groups(self, group: str | None) -> list[str | None]:

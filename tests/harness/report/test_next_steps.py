@@ -5,19 +5,24 @@ from __future__ import annotations
 import gzip
 import re
 import shlex
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import click
 import pytest
 
-from onethrone.checker.history import read
+from onethrone.checker.history import Op, read
+from onethrone.checker.history.own import FIRST_PROCESS
+from onethrone.checker.own import Violation
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.cli.commands import onethrone
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.experiments.bisect.versions import select_releases
 from onethrone.harness.report.next_steps import KnownFinding, briefing, known_finding, next_steps
+from onethrone.harness.results import verdict_file
 from onethrone.harness.systems.findings import FINDINGS
+from tests.checker.story import good
 from tests.support.paths import HISTORIES, RECORDED, ROOT
 
 
@@ -150,3 +155,36 @@ def test_a_range_of_releases_may_be_open() -> None:
         select_releases("3..", ["1", "2", "3"])
     with pytest.raises(UsageError, match="there is no release"):
         select_releases("3..", [])
+
+
+def no_put(ops: Iterable[Op]) -> Iterator[Violation]:
+    return (Violation("a put", [op]) for op in ops if op.f == "put" and op.type == "ok")
+
+
+def run_with_a_put(folder: Path, workload: str = "", groups: int = 0) -> str:
+    """Write a run in which a put of the user's breaks their promise, and return its briefing."""
+    story = good(promises={"no-put": "checks.py:no_put"}, workload=workload, **({"groups": {}} if groups else {}))
+    for number in range(groups):
+        story.add("controller", "info", "group", {"group": f"g{number}", "members": ["n1", "n2", "n3"]}, at=0.001)
+    for op in story.ops:
+        if groups and op.f == "state":
+            op.value["group"] = f"g{groups - 1}"
+    story.add(FIRST_PROCESS, "invoke", "own:put", "k", at=3.1)
+    story.add(FIRST_PROCESS, "ok", "own:put", "k", at=3.2)
+    verdict = check(story.write(folder / "history.jsonl"), promises={"no-put": no_put})
+    verdict_file.write(verdict, folder / "results.json")
+    (folder / "schedule.json").write_text("{}")
+    (folder / "plan.toml").write_text('promises = ["checks.py:no_put"]')
+    return briefing(folder, verdict)
+
+
+def test_no_command_is_offered_to_repeat_the_operations_of_a_test(tmp_path: Path) -> None:
+    assert "onethrone shrink" in run_with_a_put(tmp_path, workload="checks.py:Puts")
+    assert "only your test can repeat it):\n  onethrone check" in run_with_a_put(tmp_path)
+    with pytest.raises(UsageError, match="shrink cannot repeat those"):
+        onethrone.main(["shrink", str(tmp_path)], standalone_mode=False)
+
+
+def test_the_story_of_an_own_promise_names_no_leader_of_many(tmp_path: Path) -> None:
+    assert "becomes the leader" in run_with_a_put(tmp_path)
+    assert "becomes the leader" not in run_with_a_put(tmp_path, groups=2)

@@ -74,6 +74,11 @@ def test_a_leadership_between_two_polls_is_seen(name: str, term: int) -> None:
     assert story(name, polls=False)[-2:] == [f"LEADING n2 {term}", "LOOKING"]
 
 
+@pytest.mark.parametrize(("name", "port"), [("consul", 8500), ("mongodb", 27017), ("nomad", 4646)])
+def test_endpoints_lead_to_the_port_for_clients(name: str, port: int) -> None:
+    assert create(name).profile().default_port == port
+
+
 def test_a_dry_run_of_mongodb_is_no_vote() -> None:
     votes = [(report.granted.epoch, report.granted.leader) for report in reports("mongodb") if report.granted]
     assert votes == [(2, "10.42.0.3:27017"), (3, "10.42.0.2:27017")]

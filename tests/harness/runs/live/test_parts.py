@@ -70,6 +70,10 @@ def test_with_groups_every_group_needs_a_leader_unless_one_is_named(monitor: Clu
     assert status.followers("n2", "g2") == ["n3"]
     with pytest.raises(UsageError, match="g1 and stream orders"):
         status.find_group("invoices")
+    for number in range(3, 13):
+        monitor.add_group(f"g{number}", HOSTS)
+    with pytest.raises(UsageError, match="and 2 more"):
+        status.find_group("invoices")
 
 
 def violation(promise: str, ops: list[int], **numbers: float) -> Violation:
