@@ -80,7 +80,7 @@ def test_a_shape_that_draws_servers_treats_the_leader_alike_in_a_repeat(shape: s
 @pytest.mark.parametrize("seed", range(20))
 def test_a_repeat_under_another_leader_hits_the_same_servers_but_for_their_names(seed: int) -> None:
     rng = random.Random(seed)
-    hit = [rng.sample(HOSTS, rng.choice((1, 1, 2, 3))) for _ in range(6)]
+    hit = [tuple(rng.sample(HOSTS, rng.choice((1, 1, 2, 3)))) for _ in range(6)]
     steps = []
     for number, hosts in enumerate(hit, 1):
         steps += [f"kill {', '.join(hosts)}", *[f"stop f{number}"] * rng.randrange(2)]

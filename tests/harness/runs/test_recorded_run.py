@@ -16,11 +16,13 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow]
 def test_what_a_test_did_is_repeated_on_hosts_and_in_the_simulator(tmp_path: Path) -> None:
     with onethrone.Cluster(hosts="lab:3", seed=1, results=tmp_path) as cluster:
         old = cluster.leader()
+        cluster.note("before the cut")
         with cluster.partition(old):
             cluster.wait_for_leader(other_than=old, timeout_s=120)
             with cluster.kill(old):
                 pass
     folder = cluster.result.folder
+    assert 'id="your-notes"' in (folder / "report.html").read_text(encoding="utf-8")
     cut, kill = schedules.load(folder / "schedule.json").faults
     assert (cut.after, kill.after, kill.targets) == ("converged", "converged", "@f1")
     for repeat in (
