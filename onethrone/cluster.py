@@ -173,7 +173,10 @@ class Cluster:
             port = own.load(plan.workload.own_client, "workload").port
             endpoints = dict(zip(self._facts["servers"], self.endpoints(port), strict=True))
             self._workload = own.workload_of(plan, endpoints, self._operations)
-            self._workload.start()
+            try:
+                self._workload.start()
+            except UsageError as error:  # the servers' logs often say why they refuse a client
+                raise self._misuse(error.message, error.remedy) from None
 
     def close(self, error: BaseException | None = None) -> None:
         """Heal the cluster, let it converge, stop it, and judge its history.  Later calls do nothing.

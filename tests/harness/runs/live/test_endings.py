@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 import onethrone
-from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarning
+from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarning, UsageError
+from onethrone.harness.workloads import own
 from tests.support.lab_runs import until
 from tests.support.processes import wait_for_exit
 
@@ -47,6 +48,24 @@ def test_a_block_whose_promise_has_crashed_does_not_end_in_silence(tmp_path: Pat
     with pytest.warns(UnknownVerdictWarning, match="typo") as warnings, cluster:
         pass
     assert __file__ in [warning.filename for warning in warnings]
+
+
+class Refused(onethrone.Client):
+    def open(self, endpoint: onethrone.Endpoint) -> None:
+        raise PermissionError("wrong password")
+
+    def generate(self) -> tuple[str, None]:
+        return "get", None
+
+    def invoke(self, op: onethrone.Operation) -> None: ...
+
+
+def test_a_client_that_opens_nowhere_leads_to_the_logs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(own, "FIRST_OPEN_S", 0.1)
+    cluster = onethrone.Cluster(workload=Refused, results=tmp_path)
+    with pytest.raises(UsageError, match="Refused opens on no host") as refusal:
+        cluster.start()
+    assert f"Run: {cluster.folder}" in str(refusal.value)
 
 
 SCRIPT = """
