@@ -9,7 +9,7 @@
 The rules:
 
 1.  The op `run` names the run's own promises.  One that is not checked makes the verdict unknown.
-2.  A promise that raises is unknown.  The violations that it has already yielded still count.
+2.  A failed `assert` is a violation.  Any other exception is unknown, but earlier violations still count.
 3.  A promise raises `NotTested` if the history has nothing for it to judge.
 4.  Violations are withdrawn if lines are missing from the history, or after a disk has lost synced data.
 
@@ -156,6 +156,8 @@ def _run(name: str, function: PromiseFunction, ops: Iterable[Op], run: RunOp, en
                 break
     except NotTested as error:
         untested = _one_line(str(error)) or "the history has nothing for it to judge"
+    except AssertionError as error:
+        violations.append(_converted(Violation(describe_error(error)), name, run, end))
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001 - also sys.exit(), pytest.fail() and pytest.skip()

@@ -12,6 +12,7 @@ from onethrone.checker.catalog import ALL_PROMISES, MEASURED_ONLY, OPT_IN
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.damage import damage_of, describe_overlap, missing_writes, worst_first
 from onethrone.checker.history import History
+from onethrone.checker.history.own import PREFIX
 from onethrone.checker.inconclusive import RunFacts
 from onethrone.checker.leases.excuses import EXCUSES
 from onethrone.checker.plural import join_with_and, plural
@@ -342,7 +343,9 @@ def _summarize_invalid(results: Sequence[Result], words: Vocabulary) -> Summary:
     in_headline = 2 if len(" ".join(damage[:2]).split()) < HEADLINE_WORDS_MAX else 1
     promises = ", ".join(dict.fromkeys(violation.promise for violation in violations))
     worst = f"{'The worst violation, at' if len(violations) > 1 else 'At'} {seconds(violations[0].time)} s"
-    text = f"Invalid: {' '.join(damage)} Broken: {promises}. {worst}: {violations[0].message}."
+    is_named = all(violation.code.startswith(PREFIX) for violation in violations)  # by the damage of own promises
+    broken = "" if is_named else f" Broken: {promises}."
+    text = f"Invalid: {' '.join(damage)}{broken} {worst}: {violations[0].message}."
     return Summary(text, f"Invalid: {' '.join(damage[:in_headline])}", "")
 
 

@@ -234,6 +234,7 @@ def _plan_on_hosts(run: Path, trusted: bool, promise: str) -> Plan | None:
     from onethrone.harness.plan import checks, own
     from onethrone.harness.plan.file import load, read
     from onethrone.harness.plan.trust import Trust
+    from onethrone.harness.report.next_steps import refuse_if_it_needs_its_test
     from onethrone.harness.simulator.source_run import broken_promises
     from onethrone.harness.systems import registry
 
@@ -246,22 +247,9 @@ def _plan_on_hosts(run: Path, trusted: bool, promise: str) -> Plan | None:
     if not is_own and {plan.system, *plan.hosts.systems.values()} == {registry.DEFAULT}:
         return None  # the simulator needs nothing that the plan brings
     if is_own:
-        _refuse_if_it_needs_its_test(file.parent, promise)
+        refuse_if_it_needs_its_test(file.parent, promise, "shrink")
     plan = checks.check(load(file, Trust(trusted), of_run=True), file)
     return own.for_search(plan, promise) if is_own or not registry.is_simulated(plans.system_name(plan)) else None
-
-
-def _refuse_if_it_needs_its_test(folder: Path, promise: str) -> None:
-    from onethrone.harness.report.next_steps import needs_its_test
-    from onethrone.harness.results.verdict_file import recheck
-
-    worst = next((violation for violation in recheck(folder).worst_first if violation.promise == promise), None)
-    if worst and needs_its_test(folder, worst):
-        raise UsageError(
-            f"{promise} broke in operations that your test made itself, and shrink cannot repeat those",
-            where=str(folder),
-            remedy="Make them in a workload of your own (docs/own-checks.md), and shrink a run of that.",
-        )
 
 
 def _with_limits(plan: Plan | None, run: Path, max_down: int | None, never: tuple[str, ...]) -> Plan | None:

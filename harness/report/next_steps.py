@@ -22,6 +22,7 @@ from onethrone.checker.history import read
 from onethrone.checker.history.own import PREFIX, is_own
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
+from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
@@ -143,6 +144,17 @@ def _to_send(folder: Path) -> Iterator[NextStep]:
     yield _step("Pack it for a colleague", "pack", str(folder))
 
 
+def refuse_if_it_needs_its_test(folder: Path, promise: str, command: str) -> None:
+    """Raise UsageError if a command that repeats the run's schedule could never break this promise again."""
+    worst = next((violation for violation in recheck(folder).worst_first if violation.promise == promise), None)
+    if worst and needs_its_test(folder, worst):
+        raise UsageError(
+            f"{promise} broke in operations that your test made itself, and {command} cannot repeat those",
+            where=str(folder),
+            remedy=f"Make them in a workload of your own (docs/own-checks.md), and {command} a run of that.",
+        )
+
+
 def needs_its_test(path: Path, violation: Violation) -> bool:
     """Whether a violation rests on operations that a test made itself, which no schedule repeats.
 
@@ -156,7 +168,7 @@ def needs_its_test(path: Path, violation: Violation) -> bool:
     for op in read(path):
         if op.f == "run" and as_dict(op.value).get("workload"):
             return False
-        if is_own(op) and op.index in violation.ops:
+        if is_own(op) and (op.index in violation.ops or not violation.ops):
             return True
     return False
 

@@ -53,7 +53,7 @@ def test_a_violation_makes_the_run_invalid(tmp_path: Path) -> None:
     (violation,) = verdict.violations
     assert (violation.promise, violation.code, violation.servers) == ("mine", "own:mine", ["n2"])
     assert (violation.time, len(violation.ops)) == (2_600_000_000, 1)
-    assert verdict.summary.startswith("Invalid: Your promise mine was broken. Broken: mine. At 2.6 s: put k failed.")
+    assert verdict.summary.startswith("Invalid: Your promise mine was broken. At 2.6 s: put k failed.")
     assert verdict.to_dict()["results"]["mine"]["description"] == "Every put succeeds."
 
 
@@ -87,6 +87,15 @@ def test_a_faulty_promise_is_unknown(tmp_path: Path, promise: Callable[..., Any]
     verdict = judged(with_put(), tmp_path, promise)
     assert (verdict.valid, [reason.code for reason in verdict.unknown]) == ("unknown", ["promise-failed"])
     assert why in verdict.summary
+
+
+def test_a_failed_assert_is_a_violation(tmp_path: Path) -> None:
+    def no_puts(ops: Iterable[Op]) -> None:
+        assert not any(op.own for op in ops), "there is a put"
+
+    (violation,) = judged(with_put(), tmp_path, no_puts).violations
+    assert violation.message.startswith("AssertionError: there is a put")
+    assert judged(good(), tmp_path, no_puts).valid is True
 
 
 def test_violations_before_an_exception_count(tmp_path: Path) -> None:

@@ -73,6 +73,7 @@ KINDS: dict[str, Callable[[], Path]] = {
     "TOML system, untrusted": partial(unpack, "toml-system"),
     "lease": partial(unpack, "lease"),
     "lease, untrusted": partial(unpack, "lease"),
+    "live cluster": partial(unpack, "live-cluster"),
     "attached": attached,
     "attached, untrusted": attached,
     "interrupted": partial(unpack, "interrupted"),

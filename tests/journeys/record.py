@@ -22,6 +22,8 @@ import tomllib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from onethrone import Cluster
+from onethrone.errors import PromiseViolated, WaitTimeout
 from onethrone.harness.hosts.provision.lab import Lab
 from tests.support.campaigns import until
 from tests.support.processes import ONETHRONE
@@ -147,6 +149,20 @@ def lease() -> None:
     _onethrone("run --system etcdctl.toml --set lease_s=3 --kinds partition,stop --seed 1 --time-limit 30", 1)
 
 
+def live_cluster() -> None:
+    """A test's faults, with a note and an operation of its own."""
+    Path("plan.toml").write_text(FEW_WRITES + FAST_SERVER)
+    cluster = Cluster(plan="plan.toml", hosts="lab:3", bug="never-steps-down", seed=1)
+    with contextlib.suppress(PromiseViolated), cluster:
+        with cluster.kill(cluster.followers()[0]), cluster.operation("put", "k"):
+            cluster.note("a follower is down")
+        cluster.wait_for_convergence()
+        with cluster.partition(cluster.leader()), contextlib.suppress(WaitTimeout):
+            cluster.wait_for_convergence()
+    if cluster.result.valid is not False:
+        sys.exit(f"the planted bug was not found: {cluster.result.summary}")
+
+
 def attached() -> None:
     shutil.copy(USURPER, ".")
     with usurpers(Path.cwd()):
@@ -184,6 +200,7 @@ RECORDINGS = {
         many_groups,
         toml_system,
         lease,
+        live_cluster,
         attached,
         campaign,
         campaign_without_plan,

@@ -183,6 +183,9 @@ def test_no_command_is_offered_to_repeat_the_operations_of_a_test(tmp_path: Path
     assert "only your test can repeat it):\n  onethrone check" in run_with_a_put(tmp_path)
     with pytest.raises(UsageError, match="shrink cannot repeat those"):
         onethrone.main(["shrink", str(tmp_path)], standalone_mode=False)
+    releases = ["--system", "pysyncobj", "--versions", "0.3.14,0.3.17", "--hosts", "lab:3", "--trust"]
+    with pytest.raises(UsageError, match="bisect cannot repeat those"):
+        onethrone.main(["bisect", str(tmp_path), *releases], standalone_mode=False)
 
 
 def test_the_story_of_an_own_promise_names_no_leader_of_many(tmp_path: Path) -> None:
