@@ -279,6 +279,7 @@ def _build_into(folder: Path, sources: Sources) -> None:
             copy = workspace / "onethrone" / path
             copy.parent.mkdir(parents=True, exist_ok=True)
             copy.write_bytes(content)
+        (workspace / "onethrone/__init__.py").write_bytes(b"")  # or mypy follows the public names into all our code
         command = [sys.executable, "-m", __name__, *(name.replace(".", "/") + ".py" for name in module_names(sources))]
         result = subprocess.run(
             command, cwd=workspace, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace", check=False
