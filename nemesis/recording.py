@@ -1,4 +1,4 @@
-"""Records faults that were asked for one by one as a schedule, which repeats them whoever leads next time.
+"""Records faults that were asked for one by one as a schedule, which repeats them with any leader.
 
 The model.  A test names hosts, and waits for leaders.  A schedule can do neither, so `Recording` translates.
 
@@ -41,7 +41,7 @@ from onethrone.nemesis.targets import ACTING, STORE, STORE_LEADER, WAITING, Clus
 STEP_S = 0.001
 """The least time between two steps, so that a repeat keeps their order."""
 _WHOLE_ROLES = ("all", "candidates", STORE)
-"""Targets that are the same servers whoever leads, and so tell no server from another."""
+"""Targets that mean the same servers with any leader, and so single out none."""
 
 
 class Recording:

@@ -64,6 +64,7 @@ class Request(NamedTuple):
 
     @property
     def is_shared(self) -> bool:
+        """Whether the cluster outlives a single test."""
         return not isinstance(self.owner, pytest.Item)
 
 
@@ -127,6 +128,7 @@ class Clusters:
     # ---- fixtures ----------------------------------------------------------------------------------------------------
 
     def for_test(self, fixture: pytest.FixtureRequest) -> Iterator[Cluster]:
+        """The fixture `cluster`: a new cluster, or the shared one."""
         item: pytest.Item = fixture.node
         request = _request(item)
         if self.sharing and self.sharing[0] != request:
@@ -140,6 +142,7 @@ class Clusters:
             yield cluster
 
     def shared(self, fixture: pytest.FixtureRequest, item: pytest.Item) -> Iterator[Cluster]:
+        """The fixture `onethrone_shared_cluster`.  `item` is the test that first needs it.  Raises UsageError."""
         request = _request(item)
         self.sharing = request, fixture  # before anything can fail, because pytest caches errors too
         if not request.is_shared:
@@ -152,6 +155,7 @@ class Clusters:
             yield self.shared_use.cluster
 
     def options_for(self, item: pytest.Item) -> dict[str, Any]:
+        """The fixture `onethrone_options`."""
         options = _state(item).options = self.completed(Request(item, _options(item)[1]))
         return dict(options)
 
@@ -165,6 +169,7 @@ class Clusters:
 
     @contextlib.contextmanager
     def running(self, request: Request, item: pytest.Item) -> Iterator[Use]:
+        """Start a cluster, and close it when the block ends.  Raises UsageError if nothing describes one."""
         if not (item.get_closest_marker("onethrone") or "system" in request.options):
             raise UsageError(
                 "this test asks for a cluster, but has no marker that describes it",

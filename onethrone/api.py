@@ -309,7 +309,7 @@ def check(path: StrPath, *, promises: Sequence[PromiseFunction | str] = (), trus
 
 
 def load(path: StrPath) -> Run:
-    """Read a run with the verdict that it got at the time.  This runs no code of the run, whoever made it.
+    """Read a run with the verdict that it got at the time.  This runs no code from its folder, even if you made it.
 
     Args:
         path: A run's folder, or a pack.  If it has no verdict in today's format, its history is judged now.
