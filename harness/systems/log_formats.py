@@ -1,0 +1,148 @@
+"""How a system's log is read when no run wrote it: what `onethrone import` needs to know about a system.
+
+The model.  A line of a log has three layers, and each is read by code that knows nothing of the others:
+
+    [pod/zk-1/zookeeper] 2031-03-04 10:00:00,400 [myid:2] - INFO  [main:QuorumPeer@100] - LOOKING
+    `---- envelope ----' `------------------------- layout -----------------------------' `message'
+
+The envelope and the layout make a `Record`.  A system's `LogFormat` reads the messages.  Runs and attached clusters use
+the same readers, so a message has one meaning wherever it was found.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Literal, Protocol
+
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.systems.interface import HostTime, ServerReport
+from onethrone.harness.systems.log_layout import Level
+
+
+@dataclass(frozen=True, slots=True)
+class Timestamp:
+    """A time as a log writes it.
+
+    Attributes:
+        ns: Nanoseconds since 1970.  Without a zone the time counts as UTC, and without a year as one of 1972.
+        resolution_ns: The unit of its last digit.  The true time is up to that much later.
+        has_zone: Whether the log states its offset from UTC.
+        has_year: Whether the log states the year.
+    """
+
+    ns: int
+    resolution_ns: int
+    has_zone: bool
+    has_year: bool = True
+
+
+@dataclass(slots=True)
+class Record:
+    """One line of a log, with its envelope and its layout taken apart.
+
+    Attributes:
+        line: The line as the server wrote it, without the envelope.
+        message: That line without its time, level, thread and logger.  Of a JSON object, its message field.
+        time: The best time that the layout or the envelope gives.  None if neither has one, as in a stack trace.
+        level: The level, if the line states one.
+        context: The rest of the layout as it is written, such as the thread and the logger.
+        fields: The fields of a line of JSON.
+        source: What the envelope calls the writer: a pod, a container or a host.  Empty without such an envelope.
+    """
+
+    line: str
+    message: str
+    time: Timestamp | None = None
+    level: Level | None = None
+    context: str = ""
+    fields: Mapping[str, Any] = field(default_factory=dict)
+    source: str = ""
+
+
+SymptomKind = Literal[
+    "peer-refused",
+    "peer-closed",
+    "peer-timeout",
+    "peer-unresolved",
+    "peer-lost",
+    "peer-back",
+    "leader-timeout",
+    "lost-quorum",
+    "stall",
+    "slow-disk",
+    "transfer",
+    "store-lost",
+]
+
+
+@dataclass(frozen=True, slots=True)
+class Symptom:
+    """A server noticed something that may explain an election.  It becomes a `symptom` op, which no checker reads.
+
+    Attributes:
+        at: When it was logged.
+        kind: What it noticed (docs/history.md).  `peer-lost` stands for a lost peer if the log does not say how.
+        line: The line, truncated.
+        peer: A name of the other server, if there is one.
+        duration_s: How long a stall or a slow write lasted.
+        group: In a system with many leaders, the group that it is about.
+    """
+
+    at: HostTime
+    kind: SymptomKind
+    line: str
+    peer: str | None = None
+    duration_s: float | None = None
+    group: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ServerNames:
+    """Several names stand for one server of the cluster, such as its id, its name and its address.
+
+    Attributes:
+        names: The names, the most readable first.  A single name says only that there is such a server.
+        is_self: Whether that server wrote the line.
+        cluster: The id of its cluster, if the line gives one.
+    """
+
+    names: Sequence[str]
+    is_self: bool = False
+    cluster: str = ""
+
+
+class MessageReader(Protocol):
+    """Reads one server's messages in order, across its restarts.  The first may be from the middle of its life."""
+
+    def read(self, record: Record, at: HostTime) -> Iterable[ServerReport | Symptom | ServerNames]:
+        """The reports that this record completes.  `at` is its time, which the reports carry."""
+
+
+class LogFormat(Protocol):
+    """The messages of one system.
+
+    Attributes:
+        name: What `--system` calls it.
+        title: What reports call it.
+        words: The system's words for a leader, an epoch and so on.
+        has_epochs: Whether its default level shows the epoch of a leader.  If not, `unique-leader` is not judged.
+        standing_leader: See `Profile.standing_leader`.
+        run_as: The system that a run can start to repeat an incident, or "" if there is none.
+    """
+
+    name: str
+    title: str
+    words: Vocabulary
+    has_epochs: bool
+    standing_leader: bool
+    run_as: str
+
+    def recognizes(self, record: Record) -> bool:
+        """Whether this is a message of this system, and of no other."""
+
+    def writer(self, record: Record) -> str | None:
+        """The name of the server that wrote this record, if the record itself says so."""
+
+    def reader(self, identity: str) -> MessageReader:
+        """A reader for one server.  Its reports call that server `identity`: a result of `writer`, or any name."""
