@@ -73,6 +73,7 @@ SymptomKind = Literal[
     "slow-disk",
     "transfer",
     "store-lost",
+    "no-data",
 ]
 
 
@@ -105,11 +106,13 @@ class ServerNames:
         names: The names, the most readable first.  A single name says only that there is such a server.
         is_self: Whether that server wrote the line.
         cluster: The id of its cluster, if the line gives one.
+        version: Its release, if that is logged apart from its start.
     """
 
     names: Sequence[str]
     is_self: bool = False
     cluster: str = ""
+    version: str = ""
 
 
 class MessageReader(Protocol):
