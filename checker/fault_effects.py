@@ -9,6 +9,8 @@ effect                          while it may be active                  while it
 `{"paused": ["n1"]}`            n1 is unhealthy                         n1 is silent, and keeps its state
 `{"clock": ["n1"]}`             n1 is unhealthy
 `{"disk": ["n1"]}`              n1 is unhealthy
+`{"data": ["n1"]}`              n1 is unhealthy, and may lose what it
+                                had stored (`checker.forgetting`)
 `{"drops": {"n1": ["n2"]}}`     n1 may not receive from n2              n1 does not receive from n2
 `{"degraded": {"n1": ["n2"]}}`  n1 may have a lossy link from n2
 any other                       no majority has to have a leader
@@ -34,15 +36,15 @@ import operator
 from collections.abc import Iterable
 from typing import Any
 
-ON_HOSTS = ("down", "paused", "clock", "disk")
+ON_HOSTS = ("down", "paused", "clock", "disk", "data")
 ON_LINKS = ("drops", "degraded")
 
 MEMO_MAX = 1000
 """Maximum number of entries in the memo table of `cut_links`."""
 
 Effect = tuple[str, ...]
-"""One effect as a tuple: ("down", host), ("paused", host), ("clock", host), ("disk", host), ("drops", receiver,
-sender), ("degraded", receiver, sender), or ("unknown", name).
+"""One effect as a tuple: ("down", host), ("paused", host), ("clock", host), ("disk", host), ("data", host),
+("drops", receiver, sender), ("degraded", receiver, sender), or ("unknown", name).
 """
 
 

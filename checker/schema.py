@@ -420,6 +420,7 @@ class FaultOp(msgspec.Struct, gc=False):
     effects: list[dict[str, Any]] | None = None
     runs_ordinarily: bool | None = None
     forgets: bool | None = None
+    corrupts: bool | None = None
     evidence: dict[str, Any] | None = None
     effects_after: int = msgspec.field(default=0, name="*after")
     """The fault's effects after this step, as a set of the run's `effects`."""
