@@ -1,0 +1,248 @@
+"""What imported logs show: who led when, each gap between two leaders, and flapping.  Nothing here is judged.
+
+The model.  No fault is on record, and some servers have no log.  So all that we have are claims: a server says that it
+leads, or whom it follows.
+
+    n3  (no log)
+    n1  follows n3 ------------------| looking . . . . . . . | follows n2 -------
+    n2  follows n3 --------------| looking . . . . . . | leads epoch 6 ==========
+        n3 leads, as they say    |<------- gap ------->|
+
+The rules:
+
+1.  A leader is known from its own log, or else from a follower's.  A follower that names no epoch is not believed
+    against the leader's own log.
+2.  A leader is lost when it says so, when too many servers have left it for a quorum, when the last server that we
+    know of has left it, or when it has a successor.
+3.  If the leader itself logged nothing, the gap begins with the first sign of its loss in another log.  It may have
+    failed earlier, by up to the system's timeout.
+4.  The gap ends with the next claim.  If a follower makes it, the leader was elected earlier.
+5.  A system that elects only when it has a job for a leader has no gaps.
+
+`incident_causes` finds the cause of each gap.  All times are nanoseconds of the history.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from onethrone.checker.history import Op, ordered, read
+from onethrone.harness.common.timeline import Timeline, Transition
+from onethrone.harness.report.incident_causes import Loss, Signs
+from onethrone.harness.report.incident_file import Flapping, Gap, Incident, Leader
+
+SECOND_NS = 1_000_000_000
+LEADERS_MAX = 5_000
+"""Maximum number of leaders and gaps of a summary, together."""
+FLAPPING_MIN = 3
+FLAPPING_NS = 120 * SECOND_NS
+"""Flapping is at least this many losses of a leader, each within this time of the gap before it."""
+LOG_END_NS = 30 * SECOND_NS
+"""A server's log speaks for it until this long after its last op."""
+NOTICE_NS = 10 * SECOND_NS
+"""Servers that leave a silent leader within this time of each other have noticed the same failure."""
+
+
+def of_history(path: Path) -> Incident:
+    """The summary of a history, or of a run's folder.  Raises HistoryError."""
+    return of_ops(read(path), {op.process: op.time for op in read(path) if isinstance(op.process, str)})
+
+
+def of_ops(ops: Iterable[Op], last_times: dict[str, int]) -> Incident:
+    """The summary of a history.  `last_times` has the time of each server's last op."""
+    timeline, signs, incident = Timeline(window_ns=0), Signs(), Incident()
+    groups: dict[str | None, _Group] = {}
+    for op in ordered(op for op in ops if isinstance(op.process, str)):
+        if len(incident.leaders) + len(incident.gaps) >= LEADERS_MAX:
+            incident.is_complete = False
+            break
+        signs.feed(op)
+        for state in (event for event in timeline.feed(op) if isinstance(event, Transition)):
+            signs.enter(state)
+            if state.is_report and state.group not in groups:
+                groups[state.group] = _Group(state.group, timeline, incident, signs, last_times)
+            for group in [groups[state.group]] if state.is_report else groups.values():
+                group.enter(state)
+    incident.length_ns = timeline.now
+    for group in groups.values():
+        group.close()
+    if timeline.run and not timeline.run.standing_leader:
+        incident.gaps.clear()
+    incident.gaps.sort(key=lambda gap: gap.since)
+    incident.flapping = sorted(_flapping(incident.gaps), key=lambda flapping: flapping.since)
+    incident.symptoms = signs.counts()
+    incident.labels = {name: timeline.group_name(name) for name in groups if name is not None}
+    return incident
+
+
+class _Group:
+    """Follows the claims in one group, and adds its leaders and gaps to the incident."""
+
+    def __init__(
+        self, name: str | None, timeline: Timeline, incident: Incident, signs: Signs, last_times: dict[str, int]
+    ) -> None:
+        self._name, self._timeline, self._incident = name, timeline, incident
+        self._signs, self._last_times = signs, last_times
+        self._states: dict[str, Transition] = {}
+        self._recent: list[Leader] = []
+        """The last few leaders; the last is the current one, even during a gap."""
+        self._own: dict[str, Leader] = {}
+        """The leaderships that their own servers still claim."""
+        self._backers: set[str] = set()
+        self._leavers: dict[str, Transition] = {}
+        self._open: Loss | None = None
+        self._losses: list[Loss] = []
+        self._unheard: dict[str, Loss] = {}
+        """By old leader, the loss about which it has not reported yet."""
+
+    def enter(self, state: Transition) -> None:
+        """Takes the next transition of a server."""
+        host, before = state.host, self._states.get(state.host)
+        self._states[host] = state
+        named = self._named_leader(state)
+        if named != host:
+            self._own.pop(host, None)
+            if loss := self._unheard.pop(host, None):
+                loss.leaders_next = state
+        leader = self._leadership(state, named) if named else None
+        if leader is not None and leader is self._recent[-1]:
+            self._back(state, leader)
+        elif self._recent:
+            self._leave(state)
+        elif self._open is None and state.role == "LOOKING":
+            self._begin(state, None)
+        if self._open is not None:
+            self._open.note(before, state)
+
+    def close(self) -> None:
+        """Ends the open gap with the logs, and explains all gaps."""
+        if self._open is not None:
+            self._open.gap.until = self._timeline.now
+            self._open.gap.is_partial = not self._rules_out_a_quorum(self._open.gap.seen_by)
+        for loss in self._losses:
+            self._signs.explain(loss)
+
+    # ---- claims --------------------------------------------------------------------------------------------------
+
+    def _named_leader(self, state: Transition) -> str | None:
+        run = self._timeline.run
+        if state.role == "LEADING":
+            is_sure = state.established or (not self._timeline.words.zab and state.phase in (None, "broadcast"))
+            return state.host if is_sure else None
+        if state.role not in ("FOLLOWING", "OBSERVING") or state.phase in ("election", "discovery"):
+            return None
+        named = run.host(state.leader) if run and state.leader is not None else None
+        return None if named == state.host else named
+
+    def _leadership(self, state: Transition, named: str) -> Leader | None:
+        """The leadership that a claim is about, which may be new; None if we do not believe it."""
+        is_own, own = named == state.host, self._own.get(named)
+        names_epoch = state.epoch is not None and state.phase != "synchronization"
+        if own and (state.epoch is None or own.epoch in (None, state.epoch)):
+            leader = own
+        elif not is_own and not names_epoch and self._has_log(named, state.time):
+            return None
+        else:
+            leader = self._known(state, named) or self._succeed(state, named)
+        leader.epoch = state.epoch if leader.epoch is None else leader.epoch
+        if is_own:
+            self._own[named], leader.seen_by = leader, named
+        return leader
+
+    def _has_log(self, host: str, time: int) -> bool:
+        return host in self._states and time < self._last_times.get(host, 0) + LOG_END_NS
+
+    def _known(self, state: Transition, named: str) -> Leader | None:
+        for leader in reversed(self._recent):
+            if leader.host != named or (state.host == named and leader.seen_by == named and leader.epoch is None):
+                continue
+            if state.epoch is not None and leader.epoch == state.epoch:
+                return leader if state.host != named or leader.seen_by != named or leader is self._recent[-1] else None
+            is_current = leader is self._recent[-1] and (self._open is None or state.epoch is None)
+            if is_current and None in (state.epoch, leader.epoch):
+                return leader if self._open is None or named not in (state.host, *self._leavers) else None
+        return None
+
+    def _succeed(self, state: Transition, named: str) -> Leader:
+        if self._recent and self._open is None:
+            self._begin(state, self._recent[-1])
+        leader = Leader(named, state.epoch, state.time, None, state.op, state.host, self._name)
+        self._end(state, leader)
+        self._incident.leaders.append(leader)
+        self._recent = [*self._recent[-7:], leader]
+        self._backers = {host for host, other in self._states.items() if self._named_leader(other) == named}
+        self._leavers = {host: other for host, other in self._states.items() if other.role == "down" and host != named}
+        return leader
+
+    def _back(self, state: Transition, leader: Leader) -> None:
+        self._backers.add(state.host)
+        self._leavers.pop(state.host, None)
+        if self._open is not None and not self._is_lost(leader, state):
+            self._end(state, leader)
+            self._unheard.pop(leader.host, None)
+            leader.until = None
+
+    def _leave(self, state: Transition) -> None:
+        leader = self._recent[-1]
+        if state.host in self._backers or state.host == leader.host or not state.is_report:
+            self._backers.discard(state.host)
+            self._leavers.setdefault(state.host, state)
+            if self._open is None and self._is_lost(leader, state):
+                self._begin(state, leader)
+
+    def _is_lost(self, leader: Leader, state: Transition) -> bool:
+        if leader.host in self._leavers:
+            return True
+        return state.is_report and not self._backers if leader.seen_by != leader.host else self._lacks_quorum()
+
+    def _lacks_quorum(self) -> bool:
+        return bool(self._leavers) and self._rules_out_a_quorum(self._leavers)
+
+    def _rules_out_a_quorum(self, hosts: Iterable[str]) -> bool:
+        run = self._timeline.run
+        voters = self._timeline.members.get(self._name or "") or (run.voters if run else [])
+        return 2 * len(set(voters).difference(hosts)) <= len(voters)
+
+    # ---- gaps ----------------------------------------------------------------------------------------------------
+
+    def _begin(self, state: Transition, old: Leader | None) -> None:
+        own = self._leavers.get(old.host) if old else None
+        first = state
+        if old and not (own and own.role != "starting"):
+            recent = (left for left in self._leavers.values() if state.time - left.time <= NOTICE_NS)
+            first = min((left for left in recent if left.is_report), key=lambda left: left.time, default=state)
+        gap = Gap(first.time, first.time, old.host if old else None, group=self._name)
+        gap.began_earlier = not (own and own.role != "starting")
+        self._open = Loss(gap, first, old, own, [host for host, left in self._leavers.items() if not left.is_report])
+        for left in self._leavers.values():
+            self._open.note(None, left)
+        if old:
+            old.until = gap.since = max(gap.since, old.since)
+            if own is None:
+                self._unheard[old.host] = self._open
+        self._incident.gaps.append(gap)
+        self._losses.append(self._open)
+
+    def _end(self, state: Transition, leader: Leader) -> None:
+        if self._open is None:
+            return
+        gap, self._open.last = self._open.gap, state
+        gap.until, gap.new_leader, gap.new_epoch = max(gap.since, state.time), leader.host, leader.epoch
+        gap.is_same_leadership = leader is self._open.old
+        gap.ended_earlier = state.host != leader.host and not gap.is_same_leadership
+        gap.is_partial = gap.is_same_leadership and not self._rules_out_a_quorum(gap.seen_by)
+        self._open = None
+
+
+def _flapping(gaps: Iterable[Gap]) -> Iterator[Flapping]:
+    bursts: defaultdict[str | None, list[list[Gap]]] = defaultdict(list)
+    for gap in (gap for gap in gaps if gap.old_leader and not gap.is_partial):
+        of_group = bursts[gap.group]
+        if not of_group or gap.since - of_group[-1][-1].until > FLAPPING_NS:
+            of_group.append([])
+        of_group[-1].append(gap)
+    for burst in (burst for of_group in bursts.values() for burst in of_group if len(burst) >= FLAPPING_MIN):
+        leaderless_ns = sum(gap.length_ns for gap in burst)
+        yield Flapping(burst[0].since, burst[-1].until, len(burst), leaderless_ns, burst[0].group)

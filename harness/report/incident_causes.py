@@ -1,0 +1,199 @@
+"""Why there was no leader, as imported logs give it.  The logs know no faults, so this names what the servers saw.
+
+The cause of a gap is the first of these that fits:
+
+    stopped        the leader logged its shutdown
+    restarted      the next thing in its log is a start: it crashed, or was killed
+    transferred    it handed the lead over
+    stalled        it logged a stall or a slow write that covers the gap's beginning
+    store-lost     it lost the store that holds its lease
+    lost-quorum    it stepped down for lack of followers, or too many of them were down
+    deposed        it stepped down for another server's higher epoch, before the gap
+    resigned       it stepped down for another reason
+    disconnected   the others' connections to it were closed or refused
+    unresolved     they could not resolve a name
+    silent         they heard nothing from it in time
+
+A gap with no leader before it has the cause `start` if a server had just started.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from onethrone.checker.history import Op
+from onethrone.harness.common.timeline import Transition
+from onethrone.harness.report.formatting import as_dict, truncate
+from onethrone.harness.report.incident_file import Cause, Clue, Gap, Leader, SymptomCount
+
+NEAR_NS = 10_000_000_000
+"""A sign this close to a gap may explain it."""
+SAME_TIME_NS = 1_000_000_000
+STALL_MIN_S = 0.5
+"""A shorter stall explains no election."""
+STALL_MAX_NS = 600_000_000_000
+"""How long after a gap we look for the report of a stall."""
+SIGNS_MAX = 50_000
+"""Maximum number of symptoms, starts and stops that are kept to explain gaps."""
+SCANNED_MAX = 500
+"""Maximum number of them that are read for one gap, on either side of its beginning."""
+COUNTS_MAX = 1_000
+CLUES_MAX = 3
+LINE_MAX = 300
+
+_CLOSED = ("peer-closed", "peer-refused")
+
+
+@dataclass
+class Loss:
+    """A gap, with the transitions that explain it."""
+
+    gap: Gap
+    first: Transition
+    """The transition with which it began."""
+    old: Leader | None
+    leaders_next: Transition | None
+    """The first transition in which the old leader no longer led, however late."""
+    down: list[str]
+    last: Transition | None = None
+    """The transition with which it ended."""
+    attempts: Counter[str] = field(default_factory=Counter)
+
+    def note(self, before: Transition | None, state: Transition) -> None:
+        """Takes a server's transition during the gap."""
+        if state.host not in self.gap.seen_by:
+            self.gap.seen_by.append(state.host)
+        won = state.role == "LEADING" and (before is None or before.role != "LEADING")
+        campaigns = state.candidate_epoch not in (None, before and before.candidate_epoch)
+        self.attempts[state.host] += won or campaigns
+
+
+class Signs:
+    """The symptoms, starts and stops of a history.  Feed it in the order of time."""
+
+    def __init__(self) -> None:
+        self._signs: list[Clue] = []
+        self._counts: dict[tuple[str, str, str | None], SymptomCount] = {}
+
+    def feed(self, op: Op) -> None:
+        """Takes any op, and keeps it if it is a symptom."""
+        if op.f != "symptom":
+            return
+        value = as_dict(op.value)
+        peer, duration_s, count = value.get("peer"), value.get("duration_s"), value.get("count")
+        clue = Clue(str(op.process), op.time, op.index, str(value.get("kind")), _line(value.get("line")))
+        clue.peer = peer if isinstance(peer, str) else None
+        clue.duration_s = duration_s if isinstance(duration_s, int | float) and 0 <= duration_s < 1e9 else None
+        self._keep(clue)
+        key = (clue.host, clue.kind, clue.peer)
+        if key in self._counts or len(self._counts) < COUNTS_MAX:
+            total = self._counts.setdefault(key, SymptomCount(clue, op.time, 0))
+            total.last_time = op.time
+            total.count += count if type(count) is int and count > 0 else 1
+
+    def enter(self, state: Transition) -> None:
+        """Takes any transition, and keeps it if it is a start or a stop."""
+        if not state.is_report:
+            self._keep(_clue(state))
+
+    def _keep(self, clue: Clue) -> None:
+        if len(self._signs) < SIGNS_MAX:
+            self._signs.append(clue)
+
+    def counts(self) -> list[SymptomCount]:
+        """The symptoms, by their first occurrence."""
+        return list(self._counts.values())
+
+    def explain(self, loss: Loss) -> None:
+        """Fills in the gap's cause and its uncertainty.  A closed connection may date its beginning back."""
+        gap, signs = loss.gap, self._around(loss.gap)
+        causes = _of_old_leader(loss, signs) if loss.old else _without_old_leader(gap, signs)
+        gap.cause, clues = next(((cause, clues) for cause, clues in causes if clues), ("unknown", []))
+        began = _clue(loss.first)
+        if loss.old and gap.cause in ("restarted", "disconnected") and gap.began_earlier:
+            began = min([began, *_closed(loss, signs)], key=lambda clue: clue.time)
+            gap.since = max(began.time, loss.old.since)
+            loss.old.until = loss.old.until if gap.is_same_leadership else gap.since
+        gap.clues = list({clue.op: clue for clue in [*clues[: CLUES_MAX - 1], began]}.values())
+        gap.down = [host for host in loss.down if host != gap.old_leader]
+        gap.failed_elections = max(
+            (count - (host == gap.new_leader) for host, count in loss.attempts.items() if count > 1), default=0
+        )
+        gap.clocks = list(dict.fromkeys([began.host, loss.last.host if loss.last else began.host]))
+        if loss.last and len(gap.clocks) > 1:
+            gap.error_ns = loss.first.time_error + loss.last.time_error
+
+    def _around(self, gap: Gap) -> list[Clue]:
+        middle = bisect_left(self._signs, gap.since, key=lambda clue: clue.time)
+        first = bisect_left(self._signs, gap.since - NEAR_NS, key=lambda clue: clue.time)
+        end = bisect_right(self._signs, gap.until + STALL_MAX_NS, key=lambda clue: clue.time)
+        return self._signs[max(first, middle - SCANNED_MAX) : min(end, middle + SCANNED_MAX)]
+
+
+def _without_old_leader(gap: Gap, signs: list[Clue]) -> Iterator[tuple[Cause, list[Clue]]]:
+    during = [clue for clue in signs if clue.time <= gap.until]
+    starts = [clue for clue in during if clue.kind == "starting" and clue.time <= gap.since]
+    yield "start", starts if gap.new_leader else []
+    yield "unresolved", [clue for clue in during if clue.kind == "peer-unresolved"]
+    yield "disconnected", [clue for clue in during if clue.kind in _CLOSED]
+    yield "silent", [clue for clue in during if clue.kind in ("leader-timeout", "peer-timeout")]
+    yield "start", starts
+
+
+def _of_old_leader(loss: Loss, signs: list[Clue]) -> Iterator[tuple[Cause, list[Clue]]]:
+    """Each cause in its order, with the clues for it; there are none if it does not fit."""
+    gap, after = loss.gap, loss.leaders_next
+    own = [clue for clue in signs if clue.host == gap.old_leader and loss.old and clue.time >= loss.old.since]
+    stepped_down = after if after and after.is_report and after.time <= gap.since + NEAR_NS else None
+    moment = stepped_down.time if stepped_down else gap.since
+
+    def near(*kinds: str, within_ns: int = NEAR_NS) -> list[Clue]:
+        return [clue for clue in own if clue.kind in kinds and abs(clue.time - moment) <= within_ns]
+
+    yield "stopped", [clue for clue in near("down") if clue.time <= gap.since + 3 * SAME_TIME_NS]
+    yield "restarted", [_clue(after)] if after and after.role == "starting" else []
+    yield "transferred", near("transfer", within_ns=3 * SAME_TIME_NS)
+    yield "stalled", [clue for clue in own if clue.kind in ("stall", "slow-disk") and _covers(clue, gap.since)]
+    yield "store-lost", near("store-lost")
+    yield "lost-quorum", near("lost-quorum") if stepped_down or not after else []
+    yield "lost-quorum", [_clue(loss.first)] if loss.first.host != gap.old_leader and not loss.first.is_report else []
+    if after and not gap.began_earlier:
+        yield "deposed" if after.deposed_by else "resigned", [_clue(after)]
+    during = [clue for clue in signs if clue.time <= min(gap.until, gap.since + NEAR_NS) + SAME_TIME_NS]
+    about_it = [clue for clue in during if clue.peer in (gap.old_leader, None) and clue.host != gap.old_leader]
+    timeouts = [clue for clue in about_it if clue.kind in ("leader-timeout", "peer-timeout")]
+    closed = _closed(loss, during)
+    yield "disconnected", closed if closed and not (timeouts and timeouts[0].time <= closed[0].time) else []
+    yield "unresolved", [clue for clue in about_it if clue.kind == "peer-unresolved"]
+    yield "silent", timeouts
+
+
+def _closed(loss: Loss, signs: list[Clue]) -> list[Clue]:
+    """The connections to the old leader that were closed or refused by the gap's beginning, and stayed so."""
+    clues: list[Clue] = []
+    for clue in signs:
+        if clue.time > loss.gap.since + SAME_TIME_NS or (loss.old and clue.time < loss.old.since):
+            continue
+        if clue.peer == loss.gap.old_leader and clue.kind in _CLOSED:
+            clues.append(clue)
+        elif clue.peer == loss.gap.old_leader and clue.kind == "peer-back" and clue.time < loss.gap.since:
+            clues = [other for other in clues if other.host != clue.host]
+    return clues
+
+
+def _covers(stall: Clue, time: int) -> bool:
+    if stall.duration_s is None:
+        return abs(stall.time - time) <= NEAR_NS
+    began = stall.time - round(stall.duration_s * 1e9)
+    return stall.duration_s >= STALL_MIN_S and began - SAME_TIME_NS <= time <= stall.time + 2 * SAME_TIME_NS
+
+
+def _clue(state: Transition) -> Clue:
+    return Clue(state.host, state.time, state.op, state.role, _line(state.reason) if state.is_report else "")
+
+
+def _line(text: object) -> str:
+    return truncate(text, LINE_MAX) if isinstance(text, str) else ""

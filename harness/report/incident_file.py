@@ -1,0 +1,134 @@
+"""`incident.json`: the summary of imported logs.  A run that repeats the incident has a copy.
+
+Times are nanoseconds of the imported history.  `harness.report.incident` says how the summary is made.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Literal
+
+import msgspec
+
+from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.history.op import Time
+from onethrone.harness.common import files
+
+FILE_NAME = "incident.json"
+
+Cause = Literal[
+    "start", "stopped", "transferred", "restarted", "stalled", "store-lost", "lost-quorum", "deposed", "resigned",
+    "disconnected", "silent", "unresolved", "unknown",
+]  # fmt: skip
+"""Why there was no leader, as the logs give it (docs/incidents.md)."""
+
+
+class Leader(msgspec.Struct):
+    """One server's time as the leader."""
+
+    host: str
+    epoch: int | None
+    since: Time
+    until: Time | None
+    """When it was lost; None if it leads when the logs end."""
+    op: int
+    seen_by: str
+    """The server whose log shows it: the leader itself, or else a follower."""
+    group: str | None = None
+
+
+class Clue(msgspec.Struct):
+    """Something that a server logged about a gap."""
+
+    host: str
+    time: Time
+    op: int
+    kind: str
+    """The kind of a symptom, or else the role that the server entered, "starting" or "down"."""
+    line: str = ""
+    peer: str | None = None
+    duration_s: float | None = None
+
+
+class Gap(msgspec.Struct):
+    """A time without a leader."""
+
+    since: Time
+    until: Time
+    old_leader: str | None
+    """None if the logs show no leader before it."""
+    new_leader: str | None = None
+    """None if it lasts until the logs end."""
+    new_epoch: int | None = None
+    group: str | None = None
+    cause: Cause = "unknown"
+    clues: list[Clue] = []
+    """The lines that show the cause, the most telling first."""
+    error_ns: int = 0
+    """How far its length may be off, because its ends are on different clocks."""
+    clocks: list[str] = []
+    """The servers whose logs have its two ends; one if they are the same."""
+    began_earlier: bool = False
+    """Whether the old leader may have failed before any log shows it."""
+    ended_earlier: bool = False
+    """Whether the new leader may have been elected before any log shows it."""
+    seen_by: list[str] = []
+    """The servers that were without a leader, or down."""
+    down: list[str] = []
+    """The followers that were down when it began."""
+    is_partial: bool = False
+    """Whether the other servers may have had a leader all the time."""
+    is_same_leadership: bool = False
+    """Whether the servers went back to the old leader, and no log shows a new election."""
+    failed_elections: int = 0
+    """The most elections that one server began, or won, without a result."""
+
+    @property
+    def length_ns(self) -> int:
+        """Its length, as far as the logs show it."""
+        return self.until - self.since
+
+
+class Flapping(msgspec.Struct):
+    """Several losses of a leader in quick succession."""
+
+    since: Time
+    until: Time
+    losses: int
+    leaderless_ns: int
+    group: str | None = None
+
+
+class SymptomCount(msgspec.Struct):
+    """How often one server logged one kind of symptom about one peer."""
+
+    first: Clue
+    last_time: Time
+    count: int
+
+
+class Incident(msgspec.Struct):
+    """What the logs show.  Each list is in the order of time, and has all groups."""
+
+    leaders: list[Leader] = []
+    gaps: list[Gap] = []
+    flapping: list[Flapping] = []
+    symptoms: list[SymptomCount] = []
+    labels: dict[str, str] = {}
+    """What a sentence calls each group."""
+    length_ns: Time = 0
+    is_complete: bool = True
+    """False if there were too many leaders, so that it ends at `length_ns`, before the logs do."""
+
+
+def write(folder: Path, incident: Incident) -> None:
+    """Writes the whole file or none of it.  Raises OSError."""
+    files.write_atomically(folder / FILE_NAME, msgspec.json.format(msgspec.json.encode(incident), indent=2) + b"\n")
+
+
+def read(folder: Path) -> Incident | None:
+    """The incident in a folder; None if there is none, or it is damaged."""
+    try:
+        return msgspec.json.decode(files.read(folder / FILE_NAME), type=Incident)
+    except (OSError, *JSON_ERRORS):
+        return None
