@@ -243,6 +243,8 @@ class Dispatcher:
         self.run, self._fast_parser = run, FastParser(run)
         self.cluster = cluster = ClusterState(run, self.horizon)
         promises: list[Promise]
+        if not run.faults_known and self._promise_types is PROMISES:
+            self._promise_types = (UniqueLeader, Durability)
         if run.lease is not None and self._promise_types is PROMISES:
             self.lease_record = LeaseRecord(cluster)
             promises = [Durability(cluster), self.lease_record]

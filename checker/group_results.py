@@ -56,8 +56,8 @@ def group_verdicts(
             combine(result.valid for result in results.values() if result.decides),
             [result.name for result in results.values() if result.judged and result.valid is False],
             results["unique-leader"].stats["epochs"],
-            results["convergence"].stats["longest_without_leader_s"],
-            results["convergence"].stats["longest_leaderless_s"],
+            results["convergence"].stats.get("longest_without_leader_s", 0.0),
+            results["convergence"].stats.get("longest_leaderless_s", 0.0),
             labels.get(group, ""),
         )
         for group, results in by_group.items()

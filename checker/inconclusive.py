@@ -8,6 +8,7 @@ A history that tested nothing is never valid.  It is unknown when
 *   it has no `end`, so the run was cut off; the promises are still judged up to the cut;
 *   the run ended early (`end` with `complete: false`);
 *   no promise is judged;
+*   its faults are not known, because it was made from logs;
 *   events of a host are missing, lines are missing, or ops arrived too late to be sorted.
 
 Promises add reasons of their own (`Result.unknown`).
@@ -48,6 +49,7 @@ GIVE_UP_S = 10
 
 NO_FAULT = "no fault was verified"
 DISK_LIED = Reason("disk-lied", "an injected disk fault lost synced data")
+FAULTS_UNKNOWN = Reason("faults-unknown", "logs do not say which faults were active, so they cannot prove a run valid")
 
 NEEDS_COMPLETE_REPORTS = ("convergence", "stepping-down", "evidence")
 """Promises whose violations rest on the absence of a report."""
@@ -170,7 +172,7 @@ def missing_events(
         if not end.complete:
             why = f": {end.reason}" if end.reason else ""
             reasons.append(Reason("ended-early", f"the run ended early{why}"))
-        for host in run.ensemble:
+        for host in run.ensemble if run.faults_known else ():
             stream = end.streams.get(host)
             if stream is None or stream.sent is None or stream.received is None:
                 gaps[host] = f"it is unknown how many events {host} sent"

@@ -22,6 +22,7 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.fault_effects import InvalidEffect
 from onethrone.checker.history import Op, Process
+from onethrone.checker.imported import JUDGED
 from onethrone.checker.schema import (
     BOUND_MAX_S,
     RESERVED_NAMES,
@@ -258,11 +259,13 @@ def _check_run(run: RunOp) -> None:
             raise InvalidValue(f"promises: {name!r} is the name of a built-in promise")
     opt_in = [name for name in catalog.OPT_IN if name in promises]
     run.unjudged += [name for name in opt_in if name not in run.claimed and name not in run.unjudged]
+    if not run.faults_known:
+        run.unjudged += [name for name in promises if name not in JUDGED and name not in run.unjudged]
     for group, members in (run.groups or {}).items():
         _check_members(group, members, run)
     _check_ensemble(run)
     _check_quorum(run)
-    if run.bounds.convergence_s is None or run.bounds.stepping_down_s is None:
+    if run.faults_known and (run.bounds.convergence_s is None or run.bounds.stepping_down_s is None):
         _check_settings(run)
 
 
@@ -285,6 +288,8 @@ def _check_lease(run: RunOp, lease: LeaseTerms) -> None:
     voters = run.voters
     if not run.candidates:
         raise InvalidValue('lease: no host of the ensemble has the role "candidate"')
+    if not run.faults_known:
+        raise InvalidValue('lease: a run with a lease cannot be judged with "faults_known": false')
     if run.groups is not None:
         raise InvalidValue('lease: a run with a lease cannot have "groups"')
     if not lease.duration_s:

@@ -11,6 +11,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 
 from onethrone.checker.fault_effects import Effects
+from onethrone.checker.imported import Imported
 from onethrone.checker.quorums import Quorum
 from onethrone.checker.vocabulary import RAFT, ZAB, Vocabulary
 
@@ -53,6 +54,8 @@ class ServerEntry(msgspec.Struct):
     """The server's system, in an ensemble that mixes several."""
     uses: list[str] | None = None
     """For a candidate, the servers of the store whose addresses it has.  None means all."""
+    logged: bool = True
+    """False for a server of an imported history that only the others' logs mention."""
 
 
 class QuorumRule(msgspec.Struct):
@@ -170,6 +173,10 @@ class RunOp(msgspec.Struct, dict=True):
     """The user's own promises: name -> where its function is.  The checkers never load one."""
     workload: str = ""
     """Where the user's own client class is, if one took the place of ours."""
+    faults_known: bool = True
+    """False if faults may have been active that the history does not have.  Only `imported.JUDGED` is then judged."""
+    imported: Imported | None = None
+    """None unless the history was made from logs."""
     schema: int = SCHEMA
 
     @property
@@ -314,6 +321,8 @@ class State(msgspec.Struct, gc=False, kw_only=True):
     assumed: bool | None = None
     epoch_inferred: bool | None = None
     """The leader did not name its epoch.  `epoch`, if there is one, comes from an earlier report."""
+    recounted: bool | None = None
+    """In an imported history: the leaders before this one may belong to another cluster, or to an earlier one."""
 
     @property
     def is_established(self) -> bool:
@@ -453,5 +462,5 @@ SORTED_TYPES: tuple[type, ...] = (Phase, End, State, Started, Stopped, Stored, H
 CANDIDATE_TYPES: tuple[type, ...] = (Act, Lead, Want)
 """The value types of the ops that only candidates report.  They are sorted too, and change no cluster state."""
 
-UNSORTED_REPORTS = frozenset({"toggle", "complaint", "unreadable", "status", "ready"})
+UNSORTED_REPORTS = frozenset({"toggle", "complaint", "unreadable", "status", "ready", "symptom"})
 """The `f` of host ops that change no state, and so are not sorted."""

@@ -14,13 +14,14 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import group_results, inconclusive, own, summary
-from onethrone.checker.catalog import LIVENESS
+from onethrone.checker.catalog import LIVENESS, PROMISE_NAMES
 from onethrone.checker.cross_check import SuspectedViolation, cross_check
 from onethrone.checker.damage import Damage, damage_of, worst_first
 from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.fast_decoder import FastDecoder
 from onethrone.checker.group_results import combine
 from onethrone.checker.history import History, HistoryError, Op, read
+from onethrone.checker.imported import JUDGED
 from onethrone.checker.leases import judge as leases
 from onethrone.checker.promises.convergence import Convergence
 from onethrone.checker.promises.stepping_down import SteppingDown
@@ -191,6 +192,13 @@ def _finish_promises(
     by_group: dict[str | None, dict[str, Result]] = {}
     for name, group in dispatcher.by_group.items():
         by_group[name] = results = {promise.name: promise.finish() for promise in group.promises}
+        if not run.faults_known:
+            unjudged = {promise: Result(promise, True, judged=False) for promise in PROMISE_NAMES}
+            by_group[name] = results = unjudged | {
+                promise: results[promise] for promise in JUDGED if promise in results
+            }
+            if run.groups is not None and name is None:
+                del results["unique-leader"]
         for result in results.values():
             result.judged = result.judged and result.name not in run.unjudged
             inconclusive.withdraw(result, group.cluster.voters, gaps, late, hindered)
@@ -242,11 +250,12 @@ def build_verdict(
         run, facts.end, history.missing, dispatcher.order.late, dispatcher.unreadable, dispatcher.why_unreadable
     )
     hindered = inconclusive.hindered_hosts(run, facts.end)
+    reasons = reasons if run.faults_known else [inconclusive.FAULTS_UNKNOWN, *reasons]
     if dispatcher.lease_record is None:
         by_group = _finish_promises(dispatcher, run, gaps, hindered)
         results = by_group[None] if run.groups is None else group_results.merge_all(by_group, dispatcher.labels)
         limits: list[Violation] = []
-        vacuity = inconclusive.vacuity_reasons(results, facts, dispatcher.clusters)
+        vacuity = inconclusive.vacuity_reasons(results, facts, dispatcher.clusters) if run.faults_known else []
     else:
         by_group = {}
         results, limits, vacuity = leases.judge(dispatcher.lease_record, facts, gaps, hindered)

@@ -12,6 +12,9 @@ that does not say whether it is established is assumed to be unchanged.
 An epoch that is only inferred (`epoch_inferred`) may be out of date, so it never convicts.  Unless the leader goes on
 to name its epoch, the promise is unknown if another server led that epoch too, or if none could be inferred.
 
+If the faults are not known, as in an import, only two different servers convict: logs may repeat themselves.  A leader
+that is marked `recounted` starts the count of epochs again, as after a cluster was rebuilt.
+
 The order of two hosts' reports does not matter, so no clock error does.  Memory: one entry an epoch.
 """
 
@@ -48,6 +51,9 @@ class UniqueLeader:
         """epoch -> the hosts that may have led it, each with its op."""
         self._unnamed: list[Op] = []
         """The reports of long leaderships without any epoch."""
+        self._recounts: list[Reason] = []
+        self._earlier_epochs = 0
+        """The number of epochs that had a leader before the last `recounted`."""
 
     def feed(self, op: Op) -> None:
         """Processes the next op; see `SortedOpsPromise.feed`."""
@@ -102,8 +108,11 @@ class UniqueLeader:
 
     def _establish(self, op: Op, host: Process, epoch: int) -> None:
         self.established += 1
+        faults_known = self.cluster.run.faults_known
+        if op.value.recounted and not faults_known:
+            self._recount(op)
         first = self.owners.setdefault(epoch, (host, op.index))
-        if first[1] == op.index:
+        if first[1] == op.index or (first[0] == host and not faults_known):
             return
         words = self.cluster.run.words
         if first[0] != host:
@@ -118,8 +127,19 @@ class UniqueLeader:
             code, message, [first[1], op.index], servers, self.cluster.active_faults(), op.time, epoch=epoch
         )
 
+    def _recount(self, op: Op) -> None:
+        if len(self._recounts) < VIOLATIONS_MAX:
+            word = self.cluster.run.words.epoch
+            message = (
+                f"{op.process} led {word} {op.value.epoch} (op {op.index}), which had had a leader before, "
+                "but the logs do not prove that these were two servers of one cluster"
+            )
+            self._recounts.append(Reason("epochs-recounted", message, (str(op.process),)))
+        self._earlier_epochs += len(self.owners)
+        self.owners.clear()
+
     def finish(self) -> Result:
         """Returns the result, after the last op."""
-        doubts = self._doubts()
-        epochs = len(self.owners.keys() | self._inferred.keys())
+        doubts = self._doubts() + self._recounts
+        epochs = self._earlier_epochs + len(self.owners.keys() | self._inferred.keys())
         return self.violations.result({"epochs": epochs, "established": self.established}, doubts)

@@ -1,0 +1,1 @@
+"""Makes a run's folder from the logs of an incident (docs/incidents.md)."""
