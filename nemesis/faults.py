@@ -55,7 +55,7 @@ from onethrone.nemesis.kinds.freeze import Freeze
 from onethrone.nemesis.kinds.hold import Hold
 from onethrone.nemesis.kinds.host_clock import HostClockFault
 from onethrone.nemesis.kinds.host_kill import HostKill
-from onethrone.nemesis.kinds.interface import CONVERGED, Effects, Fault, FaultError, Kind, Param, Request, When
+from onethrone.nemesis.kinds.interface import CONVERGED, PORT, Effects, Fault, FaultError, Kind, Param, Request, When
 from onethrone.nemesis.kinds.kill import Kill
 from onethrone.nemesis.kinds.loss import PacketLoss
 from onethrone.nemesis.kinds.partition import Partition
@@ -164,7 +164,7 @@ class ResolvedFault(msgspec.Struct, frozen=True):
     @property
     def effects(self) -> Effects:
         """What it takes from whom, as the module's docstring lists it."""
-        return self.kind.effects(self.hosts, self.grudge)
+        return self.kind.effects(self.hosts, self.grudge, self.fault.params)
 
     def value(self, step: str) -> dict[str, Any]:
         """The value of the history op for `step`: "start" or "stop"."""
@@ -261,15 +261,23 @@ def _check_params(fault: Fault, kind: Kind) -> None:
         param = kind.params.get(name)
         if param is None:
             raise FaultError("params", f"{fault.kind} has no parameter {name!r}; it takes: {takes}")
-        if param.choices:
-            if value not in param.choices:
-                raise FaultError(f"params.{name}", f"{value!r} is none of: {', '.join(param.choices)}")
-        elif isinstance(value, bool) or not isinstance(value, int | float) or not param.low <= value <= param.high:
-            raise FaultError(f"params.{name}", f"{value!r} is not a number from {param.low:g} to {param.high:g}")
+        if problem := _value_problem(param, value):
+            raise FaultError(f"params.{name}", f"{value!r} {problem}")
     for name, param in kind.params.items():
         if name not in fault.params and not param.optional:
             raise FaultError("params", f"{fault.kind} needs {name} ({param.doc})")
     kind.check_params(fault)
+
+
+def _value_problem(param: Param, value: Any) -> str:
+    if param.choices:
+        return "" if value in param.choices else f"is none of: {', '.join(param.choices)}"
+    if param.text:
+        return "" if isinstance(value, str) and re.fullmatch(param.text, value) else f"is not {param.doc}"
+    is_number = isinstance(value, int) or (isinstance(value, float) and not param.whole)
+    if is_number and not isinstance(value, bool) and param.low <= value <= param.high:
+        return ""
+    return f"is not a {'whole ' * param.whole}number from {param.low:g} to {param.high:g}"
 
 
 def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
@@ -277,7 +285,7 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
     rng = targets.rng_of(seed, fault.id)
     hosts, reason = targets.pick(fault.targets, view, rng)
     if not KINDS[fault.kind].shaped:
-        return ResolvedFault(fault, hosts, hosts, reason)
+        return ResolvedFault(fault, hosts, hosts, reason, KINDS[fault.kind].grudge(hosts, view.candidates))
     if fault.targets and fault.targets not in targets.TARGETS and not hosts:
         return ResolvedFault(fault, hosts, hosts, reason)
     names_both_ends = fault.shape in ("link", "one-way") and "," in fault.targets and len(hosts) > 1
@@ -330,7 +338,7 @@ def catalog() -> str:
         "|---|---|---|---|---|",
     ]
     for kind in KINDS.values():
-        params = "; ".join(f"`{name}`: {_bounds(param)}" for name, param in kind.params.items())
+        params = "; ".join(f"`{name}`: {_bounds(param)}" for name, param in kind.params.items() if param != PORT)
         lines.append(f"| `{kind.name}` | {kind.doc} | {kind.needs or '-'} | {kind.effect} | {params or '-'} |")
     lines += ["", "## Targets", "", "| target | which servers |", "|---|---|"]
     lines += [f"| `{target}` | {_first_line(choice)} |" for target, choice in targets.TARGETS.items()]
@@ -357,7 +365,7 @@ def _when_bounds(name: str) -> str:
 
 
 def _bounds(param: Param) -> str:
-    bounds = ", ".join(param.choices) if param.choices else f"{param.low:g} to {param.high:g}"
+    bounds = ", ".join(param.choices) if param.choices else "text" if param.text else f"{param.low:g} to {param.high:g}"
     return f"{param.doc} ({bounds}{', optional' if param.optional else ''})"
 
 

@@ -10,6 +10,7 @@ from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.report.formatting import US, compact, format_field, truncate, visible
 from onethrone.nemesis.faults import KINDS, kind_noun
 from onethrone.nemesis.formatting import describe_trigger, join_names
+from onethrone.nemesis.kinds.interface import on_port
 
 LINKS_NAMED_MAX = 5
 """Maximum number of hosts whose links a description lists.  Above that, it counts the links."""
@@ -46,7 +47,8 @@ def cut_off(fault: InjectedFault) -> str:
         return ""
     smaller, larger = both
     verb = "refused by" if fault.kind == "refuse" else "cut off from"
-    return f"{join_names(smaller)} {'is' if len(smaller) == 1 else 'are'} {verb} {join_names(larger)}"
+    port = on_port(fault.parameters)
+    return f"{join_names(smaller)} {'is' if len(smaller) == 1 else 'are'} {verb} {join_names(larger)}{port}"
 
 
 def fault_name(fault: InjectedFault) -> str:
@@ -60,23 +62,24 @@ def fault_noun(fault: InjectedFault) -> str:
     """What a sentence calls the kind of fault: `kill`, `clock jump`, `packet loss`."""
     if change := fault.parameters.get("change"):
         return f"{fault.kind.replace('-', ' ')} {change}"
-    return kind_noun(fault.kind)
+    return kind_noun(fault.kind) + (f" (port {port})" if (port := fault.parameters.get("port")) else "")
 
 
 def summarize_fault(fault: InjectedFault) -> str:
     """The name of the fault, or else `partition: n3 is cut off from n1 and n2`."""
-    return f"{fault_noun(fault)}: {cut_off(fault)}" if cut_off(fault) else fault_name(fault)
+    return f"{kind_noun(fault.kind)}: {cut_off(fault)}" if cut_off(fault) else fault_name(fault)
 
 
 def describe_fault(fault: InjectedFault) -> str:
     """The fault in one line: `partition of n4 (shape: isolate, target: leader): n4 is cut off from n1 and n2`."""
     name, is_cut = fault_name(fault) + _choices(fault), style(fault) == "cut"
     verb = "receives nothing from" if is_cut else "has a degraded link from"
-    links = [f"{host} {verb} {join_names(peers)}" for host, peers in fault.links.items() if peers]
+    port = on_port(fault.parameters)
+    links = [f"{host} {verb} {join_names(peers)}{port}" for host, peers in fault.links.items() if peers]
     if cut_off(fault):
         return f"{name}: {cut_off(fault)}"
     if len(links) > LINKS_NAMED_MAX:
-        return f"{name}: {plural(sum(map(len, fault.links.values())), 'link')} {'cut' if is_cut else 'degraded'}"
+        return f"{name}: {plural(sum(map(len, fault.links.values())), 'link')} {'cut' if is_cut else 'degraded'}{port}"
     return f"{name}: {'; '.join(links)}" if links else name
 
 

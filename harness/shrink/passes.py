@@ -310,7 +310,7 @@ def params(schedule: Schedule, id_: str, name: str) -> Steps:
         _with_fault(schedule, old, params={n: v for n, v in old.params.items() if n != name}),
         f"{id_} has no {name}",
     )
-    if isinstance(value, int | float):
+    if isinstance(value, int | float) and not KINDS[old.kind].params[name].whole:
         for digits in (1, 2):
             rounded = type(value)(float(f"{value:.{digits}g}"))
             yield _with_fault(schedule, old, params={**old.params, name: rounded}), f"{id_} has {name} {rounded:g}"

@@ -82,7 +82,9 @@ class NetAction(Action):
         self._toggles: dict[str, list[int]] = {}
 
     def apply(self, request: dict[str, Any]) -> Operation:
-        fault_id, links = request["fault"], net.check_links(request.get("links"))
+        fault_id, port = request["fault"], net.check_port(request["port"]) if "port" in request else 0
+        clients = net.check_clients(request["clients"]) if "clients" in request else None
+        links = {} if clients and not request.get("links") else net.check_links(request.get("links"))
         flap = request.get("flap")
         if flap is not None:
             periods = [flap.get(name) if isinstance(flap, dict) else None for name in ("cut_ms", "whole_ms")]
@@ -90,8 +92,11 @@ class NetAction(Action):
                 raise Refused("flap: cut_ms and whole_ms have to be from 10 to 60000")
         yield from ()
         packet_queues.check_routes([address for address in links if address in request.get("routed", ())])
-        verified = set_net(self.host, fault_id, net.NetFault(self._with_queues(fault_id, links)))
-        net.abort_refused(links, self.host.rules.control)
+        fault = net.NetFault(self._with_queues(fault_id, links), port=port, clients=clients)
+        verified = set_net(self.host, fault_id, fault)
+        net.abort_refused(links, self.host.rules.control, port)
+        if clients:
+            verified["ports"] = clients.ports
         if fault_id in self.host.queues.faults:
             verified["queues"] = len(self.host.queues.faults[fault_id])
         if flap is not None:

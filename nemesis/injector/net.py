@@ -11,7 +11,7 @@ The rules:
     moment longer; those of ip and ip6 while a fault doubles packets, for which nftables has no rule in inet.  (netem
     can double packets, too.  But recent kernels allow it only where no other netem is on the device.)
 2.  Rules stand at priority -300, before those of a firewall, and drop, reset, or say which queue a packet leaves by;
-    loopback and the control path are accepted first, for our chains alone.
+    the control path and loopback are accepted first, for our chains alone.  Only a cut of clients reaches loopback.
 3.  Each rule carries a comment (fault, number, verb), by which it is found again when the table is read back, and adds
     to its fault's counter: how many packets a fault took is part of the evidence that it did anything.
 
@@ -24,6 +24,7 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import os
+import pwd
 import re
 import select
 import shutil
@@ -47,6 +48,8 @@ INET, DUP_FAMILIES = "inet", ("ip", "ip6")
 
 # Printed by `describe tcp dport`, which changes nothing: the end of an answer of `nft -i`.
 _END = b"payload expression, datatype inet_service"
+
+_LOOPBACK = 'oifname "lo"'
 
 MIN_BURST_BYTES = 3000  # two packets of Ethernet's size; less would let nothing through at all
 
@@ -196,12 +199,22 @@ def control_path(ssh_connection: str) -> ControlPath | None:
         return None
 
 
+class ClientCut(NamedTuple):
+    """Ports that nobody reaches, not even through loopback, except from some addresses and for one local user."""
+
+    ports: list[int]
+    spared_addresses: list[str]
+    spared_uid: int | None = None
+
+
 class NetFault(NamedTuple):
     """What one fault does here: links by the address that packets come from, or the whole host cut off."""
 
     links: dict[str, Link]
     isolate: bool = False
     cut: bool = True  # False in the half of a flap in which the links work
+    port: int = 0  # if set, only packets to or from this port
+    clients: ClientCut | None = None
 
 
 class Rules:
@@ -288,7 +301,7 @@ class Rules:
                 hook = "{ type filter hook %s priority -300; policy accept; }" % chain
                 commands += ["add chain %s %s %s" % (table, chain, hook), "flush chain %s %s" % (table, chain)]
             commands += ["add counter %s c_%s" % (table, fault_id) for fault_id in self.faults]
-            accepted = ['input iifname "lo" accept', 'output oifname "lo" accept']
+            accepted = []
             for peer in sorted(set(self.control)):
                 peer_family = "ip6" if ":" in peer.address else "ip"
                 if family == INET and peer_family == "ip6":  # or its neighbors forget the way there within a minute
@@ -298,7 +311,9 @@ class Rules:
                 if family in (INET, peer_family):
                     accepted.append("input %s saddr %s tcp dport %d accept" % (peer_family, peer.address, peer.port))
                     accepted.append("output %s daddr %s tcp sport %d accept" % (peer_family, peer.address, peer.port))
-            fault_rules = [rule.text for rule in rules if rule.family == family]
+            accepted += [rule.text for rule in rules if rule.family == family and rule.on_loopback]
+            accepted += ['input iifname "lo" accept', 'output oifname "lo" accept']
+            fault_rules = [rule.text for rule in rules if rule.family == family and not rule.on_loopback]
             commands += ["add rule %s %s" % (table, text) for text in accepted + fault_rules]
             if removed is not None and (family == INET or family in before):
                 commands.append("delete counter %s c_%s" % (table, removed))
@@ -325,6 +340,7 @@ class Rule(NamedTuple):
     family: str
     text: str
     comment: str
+    on_loopback: bool
 
 
 def _rules(fault_id: str, fault: NetFault) -> list[Rule]:
@@ -339,6 +355,7 @@ def _rules(fault_id: str, fault: NetFault) -> list[Rule]:
                 family,
                 '%s %s counter name c_%s %s comment "%s"' % (chain, match, fault_id, statement, comment),
                 comment,
+                match.startswith(_LOOPBACK),
             )
         )
     return rules
@@ -349,38 +366,53 @@ def _matches(fault: NetFault) -> list[tuple[str, str, str]]:
         return []
     if fault.isolate:
         return [("input", "", "isolate"), ("output", "", "isolate")]
-    matches = []
+    matches = _client_matches(fault.clients) if fault.clients else []
     for address, link in fault.links.items():
-        family = "ip6" if ":" in address else "ip"
-        source = "%s saddr %s" % (family, address)
-        if link.get("class"):
-            matches.append(("output", "%s daddr %s" % (family, address), "queue %s" % link["class"]))
-        if link.get("duplicate"):
-            match = "%s daddr %s %s" % (family, address, _share(link["duplicate"]["percent"]))
-            matches.append(("output", match, "duplicate %s" % address))
-        if link.get("drop"):
-            matches.append(("input", source, "drop"))
-        matches += _refusals(family, address) if link.get("refuse") else []
-        if link.get("loss_percent"):
-            matches.append(("input", "%s %s" % (source, _share(link["loss_percent"])), "loss"))
-        if link.get("bytes_per_s"):
-            rate = int(link["bytes_per_s"])
-            burst = max(MIN_BURST_BYTES, rate // 4)
-            limit = "limit rate over %d bytes/second burst %d bytes" % (rate, burst)
-            matches.append(("input", "%s %s" % (source, limit), "rate"))
+        for end in ("dport", "sport") if fault.port else ("",):
+            matches += _link_matches(address, link, end and " meta l4proto { tcp, udp } th %s %d" % (end, fault.port))
     return matches
 
 
-def _refusals(family: str, address: str) -> list[tuple[str, str, str]]:
-    """Whichever end sends first gets a reset, also on an established connection.  Resets themselves pass."""
-    return [
-        ("input", "%s saddr %s tcp flags & rst == 0" % (family, address), "reset"),
-        ("output", "%s daddr %s tcp flags & rst == 0" % (family, address), "reset"),
-        ("input", "%s saddr %s meta l4proto != tcp" % (family, address), "drop"),
-    ]
+def _link_matches(address: str, link: Link, port_match: str) -> list[tuple[str, str, str]]:
+    family = "ip6" if ":" in address else "ip"
+    source, destination = ("%s %s %s%s" % (family, end, address, port_match) for end in ("saddr", "daddr"))
+    matches = []
+    if link.get("class"):
+        matches.append(("output", destination, "queue %s" % link["class"]))
+    if link.get("duplicate"):
+        match = "%s %s" % (destination, _share(link["duplicate"]["percent"]))
+        matches.append(("output", match, "duplicate %s" % address))
+    if link.get("drop"):
+        matches.append(("input", source, "drop"))
+    if link.get("refuse"):  # whichever end sends first gets a reset, also on an established connection
+        matches.append(("input", source + " tcp flags & rst == 0", "reset"))
+        matches.append(("output", destination + " tcp flags & rst == 0", "reset"))
+        matches.append(("input", source + " meta l4proto != tcp", "drop"))
+    if link.get("loss_percent"):
+        matches.append(("input", "%s %s" % (source, _share(link["loss_percent"])), "loss"))
+    if link.get("bytes_per_s"):
+        rate = int(link["bytes_per_s"])
+        limit = "limit rate over %d bytes/second burst %d bytes" % (rate, max(MIN_BURST_BYTES, rate // 4))
+        matches.append(("input", "%s %s" % (source, limit), "rate"))
+    return matches
 
 
-def abort_refused(links: dict[str, Link], control: list[ControlPath]) -> None:
+def _client_matches(cut: ClientCut) -> list[tuple[str, str, str]]:
+    """Only a packet that is being sent has a user.  So where one is spared, loopback loses requests, not responses."""
+    ports = "{ %s }" % ", ".join(map(str, cut.ports))
+    if cut.spared_uid is None:
+        matches = [("output", "%s tcp %s %s" % (_LOOPBACK, end, ports), "drop") for end in ("dport", "sport")]
+    else:
+        matches = [("output", "%s tcp dport %s meta skuid != %d" % (_LOOPBACK, ports, cut.spared_uid), "drop")]
+    for family, version in (("ip", 4), ("ip6", 6)):
+        spared = ", ".join(address for address in cut.spared_addresses if (":" in address) == (version == 6))
+        for chain, remote, local in (("input", "saddr", "dport"), ("output", "daddr", "sport")):
+            others = "%s %s != { %s }" % (family, remote, spared) if spared else "meta nfproto ipv%d" % version
+            matches.append((chain, "%s tcp %s %s" % (others, local, ports), "drop"))
+    return matches
+
+
+def abort_refused(links: dict[str, Link], control: list[ControlPath], port: int = 0) -> None:
     """Abort the connections that exist on links that refuse, except for the control path.
 
     A client that awaits an answer sends nothing, so no rule can reset it, and it would hang as in a partition.  It
@@ -389,6 +421,7 @@ def abort_refused(links: dict[str, Link], control: list[ControlPath]) -> None:
     peers = " or ".join("dst [%s]" % address for address, link in links.items() if link.get("refuse"))
     if peers:
         spared = "".join(" and sport != :%d" % path.port for path in control)
+        spared += " and ( sport = :%d or dport = :%d )" % (port, port) if port else ""
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):
             command = ["ss", "--kill", "--tcp", "--numeric", "( %s )%s" % (peers, spared)]
             subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=ABORT_S, check=False)
@@ -438,3 +471,22 @@ def check_links(links: object) -> dict[str, Link]:
             raise Refused("links: %s: loss_percent is more than 100" % address)
         checked[literal] = link
     return checked
+
+
+def check_port(port: object) -> int:
+    """A port of a request.  Raises Refused."""
+    if isinstance(port, bool) or not isinstance(port, int) or not 0 < port < 1 << 16:
+        raise Refused("port: %r is not a whole number from 1 to 65535" % (port,))
+    return port
+
+
+def check_clients(clients: object) -> ClientCut:
+    """The `clients` of a request.  Raises Refused."""
+    if not isinstance(clients, dict) or not isinstance(clients.get("ports"), list) or not clients["ports"]:
+        raise Refused('"clients" has to be an object with a list of "ports"')
+    try:
+        addresses = [str(ipaddress.ip_address(address)) for address in clients.get("spared", ())]
+        uid = pwd.getpwnam(clients["user"]).pw_uid if clients.get("user") else None
+    except (ValueError, TypeError, KeyError) as error:
+        raise Refused("clients: %s" % error) from None
+    return ClientCut([check_port(port) for port in clients["ports"]], addresses, uid)

@@ -12,6 +12,8 @@ everything that the fault holds here, and verifies that.  Whatever a second faul
     stop        {"how": "stop" | "kill"}                    stop the server permanently; not a fault
     net         {"fault", "links": {address: what}, "flap": {"cut_ms", "whole_ms"}, "routed": [address]}
                 it is refused if there is no route to an address in "routed"
+                with "port", only what goes to or comes from that port
+                with "clients": {"ports", "spared": [address], "user"}, nobody else reaches these ports
                 what comes from there:  {"drop": true}, {"loss_percent": 5}, {"bytes_per_s": 1000}
                 what goes there:        {"slow": {"bytes_per_s"}}, {"delay": {"delay_ms", "jitter_ms"}},
                                         {"reorder": {"percent", "delay_ms"}}, {"duplicate" or "corrupt": {"percent"}},

@@ -121,6 +121,8 @@ class Param(NamedTuple):
         high: The highest value of a number, inclusive.
         choices: The allowed values, if it is a string and not a number.
         optional: Whether a fault may leave it out.
+        text: If it is free text, a regular expression that all of it must match.
+        whole: Whether it is a whole number that names something, such as a port.  The shrinker does not round it.
     """
 
     doc: str
@@ -128,6 +130,11 @@ class Param(NamedTuple):
     high: float = 0.0
     choices: tuple[str, ...] = ()
     optional: bool = False
+    text: str = ""
+    whole: bool = False
+
+
+PORT = Param("only connections to this port, in both directions", 1, 65_535, optional=True, whole=True)
 
 
 class FaultTemplate(NamedTuple):
@@ -226,12 +233,13 @@ class Kind:
         """
         return (fault,)
 
-    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Effects:
+    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
         """What a resolved fault takes from which servers.  The checker reads nothing else about it.
 
         Args:
             hosts: The hosts that it hits.
             grudge: For each host, the hosts whose packets it drops or degrades.  Empty for faults of servers.
+            params: The fault's parameters.
 
         Returns:
             Effects as `docs/history.md` defines them, such as `[{"down": ["n1"]}]`.
@@ -268,6 +276,15 @@ class Kind:
             One request for each host that has to act, by its name.
         """
         raise NotImplementedError
+
+    def grudge(self, hosts: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
+        """The links that a kind without a shape cuts as well.
+
+        Args:
+            hosts: The hosts that it hits.
+            candidates: The hosts that compete for a lease.
+        """
+        return {}
 
     def acting(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Sequence[str]:
         """The hosts that `requests` will name, for the limits to check before any address is known.
@@ -313,7 +330,7 @@ class OnServers(Kind):
     """The verb that follows one server, and several, when the fault begins."""
     stop_verbs: ClassVar[tuple[str, str]] = ("is started again", "are started again")
 
-    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Effects:
+    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
         return [] if self.effect == "-" else [{self.effect: list(hosts)}]
 
     def requests(
@@ -330,7 +347,10 @@ class OnServers(Kind):
 
 
 class OnLinks(Kind):
-    """A kind that acts on the links of a grudge: a host drops or loses what *comes to* it."""
+    """A kind that acts on the links of a grudge: a host drops or loses what *comes to* it.
+
+    Every such kind takes the parameter `port`.  Other traffic then passes, so the links are degraded and never cut.
+    """
 
     shaped = True
     needs = "nft"
@@ -340,9 +360,13 @@ class OnLinks(Kind):
     """Whether the kernel does it to what a host *sends* (queues: netem, tbf), so that the senders have to act."""
     link_state: ClassVar[str] = ""
     """The state of its links, to follow "are": "losing packets"."""
+    healed_state: ClassVar[str] = "back to normal"
 
-    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Effects:
-        return [{self.effect: grudge}]
+    def __init_subclass__(cls) -> None:
+        cls.params = {**cls.params, "port": cls.params.get("port", PORT)}
+
+    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
+        return [{"degraded" if "port" in params else self.effect: grudge}]
 
     def acting(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Sequence[str]:
         return list(_reversed(grudge)) if self.at_sender else hosts
@@ -369,7 +393,9 @@ class OnLinks(Kind):
         grudge: Mapping[str, Sequence[str]],
         addresses: Mapping[str, Sequence[str]],
     ) -> dict[str, Request]:
-        link, extra = self.link(fault.params), self.extra_fields(fault.params)
+        own = {name: value for name, value in fault.params.items() if name != "port"}
+        link = self.link(own)
+        extra = self.extra_fields(own) | {name: value for name, value in fault.params.items() if name == "port"}
         return {
             host: {
                 "do": "net",
@@ -383,7 +409,8 @@ class OnLinks(Kind):
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         links = describe_links(value.get("grudge") or {})
-        return f"{links} {self.link_state or f'disturbed ({self.name})'}" if begins else f"{links} back to normal"
+        state = (self.link_state or f"disturbed ({self.name})") if begins else self.healed_state
+        return f"{links} {state}{on_port(value)}"
 
 
 class AtSender(OnLinks):
@@ -393,6 +420,11 @@ class AtSender(OnLinks):
 
     def link(self, params: Params) -> dict[str, Any]:
         return {self.name: params}
+
+
+def on_port(params: Mapping[str, Any]) -> str:
+    """The words " on port 2888" if these parameters of a fault name a port; otherwise empty."""
+    return f" on port {params['port']}" if params.get("port") else ""
 
 
 def _reversed(grudge: Mapping[str, Sequence[str]]) -> dict[str, list[str]]:

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any
 
-from onethrone.nemesis.formatting import describe_links
 from onethrone.nemesis.kinds.interface import FaultTemplate, OnLinks, Params
 
 
@@ -13,6 +11,8 @@ class Partition(OnLinks):
     name = "partition"
     doc = "Packets between servers are dropped. The partition's shape determines on which links."
     effect = "drops"
+    link_state = "cut"
+    healed_state = "restored"
     deposing = (
         FaultTemplate(name, "leader", "isolate", rank=5),
         FaultTemplate(name, "majority-without-leader", "split", rank=6),
@@ -41,6 +41,3 @@ class Partition(OnLinks):
 
     def link(self, params: Params) -> dict[str, Any]:
         return {"drop": True}
-
-    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
-        return f"{describe_links(value.get('grudge') or {})} {'cut' if begins else 'restored'}"

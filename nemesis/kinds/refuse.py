@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any
 
-from onethrone.nemesis.formatting import describe_links
 from onethrone.nemesis.kinds.interface import FaultTemplate, OnLinks, Params
 
 
@@ -18,6 +16,8 @@ class Refuse(OnLinks):
         "Other packets are dropped."
     )
     effect = "drops"
+    link_state = "refusing connections"
+    healed_state = "restored"
     deposing = (FaultTemplate(name, "leader", "isolate"),)
     others = (
         FaultTemplate(name, "leader", "isolate", 0.05, 0.3),
@@ -33,6 +33,3 @@ class Refuse(OnLinks):
 
     def link(self, params: Params) -> dict[str, Any]:
         return {"refuse": True}
-
-    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
-        return f"{describe_links(value.get('grudge') or {})} {'refusing connections' if begins else 'restored'}"
