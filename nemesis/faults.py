@@ -84,6 +84,7 @@ __all__ = [
     "conflicts",
     "default_kinds",
     "kind_noun",
+    "mistakes",
     "register",
     "resolve",
 ]
@@ -196,30 +197,49 @@ class ResolvedFault(msgspec.Struct, frozen=True):
 
 def check(fault: Fault) -> None:
     """Validate a fault.  Raises FaultError, which names the wrong field and the valid values."""
+    for error in mistakes(fault):
+        raise error
+
+
+def mistakes(fault: Fault) -> list[FaultError]:
+    """Everything that is wrong with a fault, but for mistakes that only show once the others are corrected."""
+    errors = []
     kind = KINDS.get(fault.kind)
     if kind is None:
-        raise FaultError("kind", f"there is no kind {fault.kind!r}; there are: {', '.join(KINDS)}")
+        errors.append(FaultError("kind", f"there is no kind {fault.kind!r}; there are: {', '.join(KINDS)}"))
     if not _ID.fullmatch(fault.id):
-        raise FaultError("id", f"{fault.id!r} is not an id of at most 64 letters, digits and _")
+        errors.append(FaultError("id", f"{fault.id!r} is not an id of at most 64 letters, digits and _"))
     if not 0 <= fault.at_s < 1e7:
-        raise FaultError("at_s", f"{fault.at_s:g} is not a time since the beginning, in seconds")
+        errors.append(FaultError("at_s", f"{fault.at_s:g} is not a time since the beginning, in seconds"))
     if fault.for_s is not None and not 0 < fault.for_s < 1e7:
-        raise FaultError("for_s", f"{fault.for_s:g} is not a length of time, in seconds (null is permanent)")
-    _check_targets(fault, kind)
+        errors.append(FaultError("for_s", f"{fault.for_s:g} is not a length of time; without one it is permanent"))
+    if problem := targets.problem(fault.targets):
+        errors.append(FaultError("targets", problem))
+    if kind is None:
+        return errors
+    for rule in (_check_shape, _check_event, _check_params, _check_conditions):
+        try:
+            rule(fault, kind)
+        except FaultError as error:
+            errors.append(error)
+            if rule is _check_params:  # its conditions depend on its parts, and those on its parameters
+                return errors
+    return errors
+
+
+def _check_event(fault: Fault, kind: Kind) -> None:
     if fault.when is not None:
         _check_when(fault.when)
     elif fault.targets == targets.REPORTER:
         raise FaultError("targets", f"{targets.REPORTER} needs an event that the fault waits for: when")
-    _check_params(fault, kind)
-    if fault.when is not None and len(kind.parts(fault, 3)) > 1:
-        raise FaultError("when", f"a {fault.kind} is several faults in a row, which cannot wait for one event")
-    _check_conditions(fault, kind)
 
 
 def _check_conditions(fault: Fault, kind: Kind) -> None:
     for field, condition in (("after", fault.after), ("until", fault.until)):
         if condition not in ("", CONVERGED):
             raise FaultError(field, f"there is no condition {condition!r}; use {CONVERGED!r}")
+    if fault.when is not None and len(kind.parts(fault, 3)) > 1:
+        raise FaultError("when", f"a {fault.kind} is several faults in a row, which cannot wait for one event")
     if not fault.until:
         return
     if fault.for_s is None:
@@ -230,9 +250,7 @@ def _check_conditions(fault: Fault, kind: Kind) -> None:
         raise FaultError("until", f"a {fault.kind} is several faults in a row, which cannot be held")
 
 
-def _check_targets(fault: Fault, kind: Kind) -> None:
-    if problem := targets.problem(fault.targets):
-        raise FaultError("targets", problem)
+def _check_shape(fault: Fault, kind: Kind) -> None:
     if kind.shaped and fault.shape not in grudges.SHAPES:
         raise FaultError("shape", f"{fault.kind} needs a shape: {', '.join(grudges.SHAPES)}")
     if kind.shaped and not fault.targets and fault.shape in grudges.AIMED:

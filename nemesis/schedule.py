@@ -17,7 +17,7 @@ The rules of every schedule:
 4.  A *condition* makes the run wait for the cluster, and delays everything after it (`nemesis.timeline`).  In a
     schedule with conditions, all times are therefore minimums.
 
-A file is JSON, one fault a line:
+People write a schedule in a shorter form (`harness.plan.written_schedule`).  A saved file is JSON, one fault a line:
 
     {"schema": 2, "seed": 7, "servers": 5, "duration_s": 60.0, "calm_s": 3.0, "majority_at_s": 36.0,
      "everyone_at_s": 48.0, "faults": [
@@ -35,15 +35,16 @@ from __future__ import annotations
 import json
 import os
 import stat
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import pairwise
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
 from onethrone.nemesis import target_lists
-from onethrone.nemesis.faults import CONVERGED, KINDS, WHEN_BOUNDS, Fault, FaultError, check
+from onethrone.nemesis.faults import CONVERGED, KINDS, WHEN_BOUNDS, Fault
+from onethrone.nemesis.faults import mistakes as fault_mistakes
 from onethrone.nemesis.grudges import FROM_STORE
 from onethrone.nemesis.targets import LEASE_TARGETS, STORE, ClusterView, hosts_of, role_of
 
@@ -265,7 +266,12 @@ def _scaled(fault: Fault, scale: float) -> Fault:
 
 
 def load(path: Path) -> Schedule:
-    """The schedule of a file.  Raises ScheduleError."""
+    """The schedule of a file that has every key, as `Schedule.save` writes it.  Raises ScheduleError."""
+    return parse(read(path), str(path))
+
+
+def read(path: Path) -> bytes:
+    """The contents of a schedule's file.  Raises ScheduleError."""
     try:
         # A pipe is not waited for: it may never begin, or never end.
         with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
@@ -276,11 +282,11 @@ def load(path: Path) -> Schedule:
         raise ScheduleError(f"{path}: {error.strerror}") from None
     if len(text) > BYTES_MAX:
         raise ScheduleError(f"{path}: larger than {BYTES_MAX >> 20} MB, so not a schedule")
-    return parse(text, str(path))
+    return text
 
 
-def parse(text: bytes | str, where: str = "schedule") -> Schedule:
-    """The schedule of a file's text; `where` names it in errors.  Raises ScheduleError."""
+def decode(text: bytes | str, where: str) -> dict[str, Any]:
+    """The JSON object of a file of any release, with today's keys and without `schema`.  Raises ScheduleError."""
     try:
         document = json.loads(text)
     except (ValueError, RecursionError) as error:  # RecursionError: thousands of brackets
@@ -288,79 +294,72 @@ def parse(text: bytes | str, where: str = "schedule") -> Schedule:
         raise ScheduleError(f"{where}: this is not JSON, so not a schedule{at}") from None
     if not isinstance(document, dict) or not isinstance(document.get("faults"), list):
         raise ScheduleError(f'{where}: a schedule is an object with a list of "faults"')
-    if document.get("schema", 1) == 1:
-        document = {_NAMES_OF_SCHEMA_1.get(name, name): value for name, value in document.items()} | {"schema": SCHEMA}
-    if document["schema"] not in (SCHEMA, SCHEMA_WITH_CONDITIONS):
-        raise ScheduleError(f"{where}: schema: {document['schema']!r} is not known; this program reads schemas 1 to 3")
-    faults = [_fault(record, index, where) for index, record in enumerate(document["faults"])]
-    _check_keys(document, Schedule, where)
+    schema = document.pop("schema", 1)
+    if schema not in (1, SCHEMA, SCHEMA_WITH_CONDITIONS):
+        raise ScheduleError(f"{where}: schema: {schema!r} is not known; this program reads schemas 1 to 3")
+    return {_NAMES_OF_SCHEMA_1.get(name, name): value for name, value in document.items()} if schema == 1 else document
+
+
+def parse(text: bytes | str, where: str = "schedule") -> Schedule:
+    """The schedule of a saved file's text; `where` names it in errors.  Raises ScheduleError at the first mistake."""
     try:
-        schedule = msgspec.convert({**document, "faults": (), "schema": SCHEMA}, Schedule)
+        schedule = msgspec.convert(decode(text, where), Schedule)
     except msgspec.ValidationError as error:
         raise ScheduleError(f"{where}: {error}") from None
     except UnicodeEncodeError:
-        raise ScheduleError(f"{where}: {_LONE_SURROGATE}") from None
-    schedule = msgspec.structs.replace(schedule, faults=tuple(sorted(faults, key=lambda fault: fault.at_s)))
-    _check(schedule, where)
+        raise ScheduleError(f"{where}: a text in it has half of a character, such as \\ud800 alone") from None
+    for index, fault in enumerate(schedule.faults):
+        for mistake in fault_mistakes(fault):
+            raise ScheduleError(f"{where}: faults[{index}] ({fault.id}): {mistake.field}: {mistake}")
+    schedule = msgspec.structs.replace(schedule, faults=tuple(sorted(schedule.faults, key=lambda fault: fault.at_s)))
+    for fault_id, key, message in mistakes(schedule):
+        raise ScheduleError(": ".join(filter(None, (where, fault_id and f"fault {fault_id}", key, message))))
     return schedule
 
 
-_LONE_SURROGATE = "a text in it has half of a character, such as \\ud800 alone"
+class Mistake(NamedTuple):
+    """What is wrong with a key of a schedule.  `fault` is an id, or "" for a key of the schedule itself."""
+
+    fault: str
+    key: str
+    message: str
 
 
-def _fault(record: object, index: int, where: str) -> Fault:
-    name = record.get("id") if isinstance(record, dict) else None
-    location = f"{where}: faults[{index}]" + (f" ({name})" if name else "")
-    if isinstance(record, dict):
-        _check_keys(record, Fault, location)
-    try:
-        fault = msgspec.convert(record, Fault)
-        check(fault)
-    except msgspec.ValidationError as error:
-        raise ScheduleError(f"{location}: {error}") from None
-    except UnicodeEncodeError:
-        raise ScheduleError(f"{where}: faults[{index}]: {_LONE_SURROGATE}") from None
-    except FaultError as error:
-        raise ScheduleError(f"{location}: {error.field}: {error}") from None
-    return fault
-
-
-def _check_keys(record: Mapping[str, object], struct: type[msgspec.Struct], where: str) -> None:
-    """Explain the usual mistakes in a schedule that was written by hand better than msgspec would."""
-    keys = struct.__struct_encode_fields__
-    for key, value in record.items():
-        if key not in keys:
-            raise ScheduleError(f"{where}: there is no key {key!r}; there are: {', '.join(keys)}")
-        if key.endswith("_s") and isinstance(value, str):
-            raise ScheduleError(f"{where}: {key}: needs a number of seconds, without quotes or a unit, not {value!r}")
-
-
-def _check(schedule: Schedule, where: str) -> None:
-    _check_range(schedule.seed, 0, SEED_MAX, f"{where}: seed")
-    _check_range(schedule.lease_time_s, 0, DURATION_MAX_S, f"{where}: lease_time_s")
-    _check_range(
-        schedule.servers, CANDIDATES_MIN if schedule.lease_time_s else SERVERS_MIN, SERVERS_MAX, f"{where}: servers"
-    )
-    _check_range(schedule.duration_s, 0, DURATION_MAX_S, f"{where}: duration_s")
+def mistakes(schedule: Schedule) -> Iterator[Mistake]:
+    """Everything that breaks the rules of a schedule, given that each fault is valid alone."""
+    servers_min = CANDIDATES_MIN if schedule.lease_time_s else SERVERS_MIN
+    ranges = [("seed", schedule.seed, 0, SEED_MAX), ("servers", schedule.servers, servers_min, SERVERS_MAX)]
+    lengths_s = {key: getattr(schedule, key) for key in ("lease_time_s", "duration_s", "limit_s")}
+    lengths_s |= {f"waited_s: {name!r}": waited_s for name, waited_s in schedule.waited_s.items()}
+    for key, number, least, most in ranges + [(key, s, 0, int(DURATION_MAX_S)) for key, s in lengths_s.items()]:
+        if not least <= number <= most:
+            yield Mistake("", key, f"from {least} to {most}, not {number}")
+    if schedule.until not in ("", CONVERGED):
+        yield Mistake("", "until", f"there is no condition {schedule.until!r}; use {CONVERGED!r}")
     if not 0 <= schedule.calm_s <= schedule.majority_at_s <= schedule.everyone_at_s <= schedule.duration_s:
-        raise ScheduleError(f"{where}: 0 <= calm_s <= majority_at_s <= everyone_at_s <= duration_s does not hold")
-    _check_conditions(schedule, where)
+        yield Mistake("", "", "0 <= calm_s <= majority_at_s <= everyone_at_s <= duration_s does not hold")
+    elif schedule.until and not _ascending(schedule.majority_at_s, schedule.everyone_at_s, schedule.duration_s):
+        yield Mistake("", "until", "each recovery phase needs a length: majority_at_s < everyone_at_s < duration_s")
     seen: dict[str, Fault] = {}
+    conditional = schedule.conditional
     for fault in schedule.faults:
         if fault.id in seen:
-            raise ScheduleError(f"{where}: two faults have the id {fault.id!r}")
+            yield Mistake("", "", f"two faults have the id {fault.id!r}")
         for reference in filter(None, map(target_lists.reference_of, _names(fault))):
             if problem := _dangling(reference, seen.get(reference.fault)):
-                raise ScheduleError(f"{where}: fault {fault.id}: {reference}: {problem}")
+                yield Mistake(fault.id, "targets", f"{reference}: {problem}")
         seen[fault.id] = fault
-        limit = "everyone_at_s" if fault.for_s is None else "majority_at_s"
-        ends = fault.latest_s if fault.for_s is None else schedule.end_s(fault)
-        if ends > getattr(schedule, limit) + 1e-6:
-            field = "at_s" if fault.for_s is None else "for_s"
-            raise ScheduleError(
-                f"{where}: fault {fault.id}: {field}: it lasts until {ends:g} s, but has to be over by {limit}, "
-                f"{getattr(schedule, limit):g} s"
-            )
+        yield from _late_end(schedule, fault, conditional)
+
+
+def _late_end(schedule: Schedule, fault: Fault, conditional: bool) -> Iterator[Mistake]:
+    key, phase = ("at_s", "everyone_at_s") if fault.for_s is None else ("for_s", "majority_at_s")
+    end_s, limit_s = fault.latest_s if fault.for_s is None else schedule.end_s(fault), getattr(schedule, phase)
+    if end_s > limit_s + 1e-6:
+        yield Mistake(fault.id, key, f"it lasts until {end_s:g} s, but has to be over by {phase}, {limit_s:g} s")
+    # What ends at the instant at which it begins would end first (`nemesis.timeline`).
+    elif conditional and not _ascending(fault.at_s, schedule.end_s(fault)):
+        yield Mistake(fault.id, "", f"it has to start before its end, {schedule.end_s(fault):g} s")
 
 
 def _dangling(reference: target_lists.Reference, earlier: Fault | None) -> str:
@@ -377,28 +376,5 @@ def _dangling(reference: target_lists.Reference, earlier: Fault | None) -> str:
     return ""
 
 
-def _check_conditions(schedule: Schedule, where: str) -> None:
-    if schedule.until not in ("", CONVERGED):
-        raise ScheduleError(f"{where}: until: there is no condition {schedule.until!r}; use {CONVERGED!r}")
-    _check_range(schedule.limit_s, 0, DURATION_MAX_S, f"{where}: limit_s")
-    for name, waited_s in schedule.waited_s.items():
-        _check_range(waited_s, 0, DURATION_MAX_S, f"{where}: waited_s: {name!r}")
-    # What ends at the instant at which it begins would end first (`nemesis.timeline`).
-    if schedule.until and not _ascending(schedule.majority_at_s, schedule.everyone_at_s, schedule.duration_s):
-        raise ScheduleError(
-            f"{where}: until: each recovery phase needs a length: majority_at_s < everyone_at_s < duration_s"
-        )
-    for fault in schedule.faults if schedule.conditional else ():
-        if not _ascending(fault.at_s, schedule.end_s(fault)):
-            raise ScheduleError(
-                f"{where}: fault {fault.id}: it has to start before its end, {schedule.end_s(fault):g} s"
-            )
-
-
 def _ascending(*times_s: float) -> bool:
     return all(round(earlier, 6) < round(later, 6) for earlier, later in pairwise(times_s))
-
-
-def _check_range(number: float, least: int, most: float, where: str) -> None:
-    if not least <= number <= most:
-        raise ScheduleError(f"{where}: from {least} to {most:.0f}, not {number}")

@@ -76,7 +76,7 @@ _KEYWORDS = {
     "--schedule",
     metavar="PATH",
     type=RunPath(),
-    help="Repeat this schedule. Given a run's folder, reuse its plan too; --hosts overrides the hosts.",
+    help="Run this schedule, in TOML or JSON. Given a run's folder, reuse its plan too; --hosts overrides the hosts.",
 )
 @REPEAT
 @click.option(
@@ -172,10 +172,12 @@ def run(dry_run: bool, ci: CiFiles | None, as_json: bool, quiet: bool, **values:
 
 def _dry_run(plan: plans.Plan, as_json: bool, foreign: bool) -> int:
     """Print what a run would do; as JSON the schedule, as --schedule takes it."""
-    from onethrone.harness.runs import dry_run
+    from onethrone.harness.runs import dry_run, run_schedule
 
     result = dry_run.dry_run(plan, foreign=foreign)
     click.echo(result.schedule.to_json() if as_json else result.text)
+    for weakness in run_schedule.weaknesses(plan):
+        click.echo(f"warning: {weakness}", err=True)
     return exit_codes.VALID
 
 

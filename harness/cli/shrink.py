@@ -272,9 +272,11 @@ def _with_limits(plan: Plan | None, run: Path, max_down: int | None, never: tupl
 def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     from onethrone.harness.experiments import pytest_file
     from onethrone.harness.experiments.shrink import Effort, shrink_on_hosts
+    from onethrone.harness.plan import written_schedule
+    from onethrone.harness.plan.schema import host_names
     from onethrone.harness.report.next_steps import story_of
 
-    schedule = schedules.load(schedule_file(options.run))
+    schedule = written_schedule.load(schedule_file(options.run), host_names(plan), plan.seed)
     promises, suspects = _what_broke(options, schedule)
     effort = Effort(options.tries, options.failures, options.budget, options.runs_max)
     progress = Progress(quiet=options.quiet)

@@ -1,13 +1,22 @@
-"""A schedule that is written in Python: a list of faults, or a dict, with defaults for all but the faults' own keys.
+"""A schedule as people write it: a TOML or JSON file, or data in Python.  Only the faults are required.
 
-The keys are those of a schedule file (`nemesis.schedule`).  What is left out is filled in:
+    [[fault]]
+    kind = "pause"
+    targets = "leader"
+    for = "5s"
 
-1.  A fault's `id` is its position: f1, f2, ...
-2.  A fault without `at_s` starts a second after the one before it has ended, once the cluster has converged.  After a
-    permanent fault it starts a second after that one's start.
-3.  A fault with `until` and without `for_s` is held for at least a second.  With neither it is permanent, as in a file.
-4.  The storm ends a second after its last fault.  Each recovery phase lasts a second, and then until the cluster has
+The keys are those of a saved schedule (`nemesis.schedule`), with these shortcuts and defaults:
+
+1.  `at` and `for` stand for `at_s` and `for_s`.  Times take units, as in a plan.  Parameters may stand beside the other
+    keys.  A fault's `id` is its position (f1, f2, ...), and a fault of links isolates its targets.
+2.  `after = "f1"` counts `at` from the end of that fault, and `with = "f1"` from its start.
+3.  Any other fault without `at` starts a second after the one before it has ended, once the cluster has converged.
+    After a permanent fault it starts a second after that one's start.
+4.  A fault with `until` and without `for` is held for at least a second.  With neither it is permanent.
+5.  The storm ends a second after its last fault.  Each recovery phase lasts a second, and then until the cluster has
     converged, unless all phases are given.
+
+All mistakes are reported at once.
 
 >>> kill = {"kind": "kill", "targets": "leader", "until": "converged"}
 >>> schedule = complete([kill, kill], servers=3, seed=0)
@@ -18,7 +27,7 @@ The keys are those of a schedule file (`nemesis.schedule`).  What is left out is
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -26,18 +35,54 @@ from typing import Any
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
+from onethrone.harness.common import durations, files, toml
+from onethrone.harness.common.toml import Document, Problem
+from onethrone.nemesis import faults, target_lists, targets
 from onethrone.nemesis import schedule as schedules
-from onethrone.nemesis.faults import CONVERGED, Fault
-from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
+from onethrone.nemesis.schedule import Schedule, ScheduleError
 
 FILE_NAME = "written-schedule.json"
-"""The name of the temporary file in which a run finds such a schedule."""
+"""The name of the temporary file in which a run finds a schedule that was given as data."""
+NAMES_IN_A_FOLDER = ("schedule.json", "schedule.toml")
+"""The schedule that a run carried out, and the one that an import guessed."""
 
 ScheduleData = Sequence[Mapping[str, Any]] | Mapping[str, Any]
 
 STEP_S = 1.0
+PROBLEMS_MAX = 50
+"""Maximum number of mistakes that are listed."""
 _PHASES = ("majority_at_s", "everyone_at_s", "duration_s")
+_SHORT_KEYS = {"at": "at_s", "for": "for_s"}
+_UNITS_S = {"_ms": 0.001, "_s": 1}
+
+
+def file_of(path: Path, option: str = "") -> Path:
+    """The path itself, or the schedule of a run's folder.  Raises UsageError, which starts with `option`."""
+    for file in (path / name for name in NAMES_IN_A_FOLDER) if path.is_dir() else (path,):
+        if file.is_file():
+            return file
+    missing = "schedule" if path.exists() else "such file or folder"
+    raise UsageError(f"{option}{path}: there is no {missing}; give a schedule's file, or the folder of a run")
+
+
+def load(path: Path, hosts: Collection[str] = (), seed: int = 0) -> Schedule:
+    """The schedule of a file, written by hand or saved by a run.  It is TOML unless its name or its start says JSON.
+
+    Args:
+        hosts: The hosts of the run, if they are known.  Their number is the default of `servers`.
+        seed: The default of `seed`.
+
+    Raises:
+        UsageError: With a line for each mistake.
+    """
+    try:
+        text = schedules.read(path)
+        if path.suffix == ".json" or text.lstrip().startswith(b"{"):
+            return _build(schedules.decode(text, str(path)), str(path), hosts, len(hosts), seed)
+    except ScheduleError as error:
+        raise UsageError(str(error)) from None
+    return _build(toml.read(path, noun="schedule"), path, hosts, len(hosts), seed)
 
 
 def complete(data: ScheduleData, servers: int, seed: int) -> Schedule:
@@ -45,23 +90,13 @@ def complete(data: ScheduleData, servers: int, seed: int) -> Schedule:
     document = dict(data) if isinstance(data, Mapping) else {"faults": data}
     if not isinstance(document.get("faults"), list | tuple):
         raise UsageError('needs a list of faults, or a dict with such a list as "faults"', where="schedule")
-    faults, first_s, end_s = _timed(document["faults"])
-    defaults: dict[str, Any] = {
-        "schema": schedules.SCHEMA,
-        "seed": seed,
-        "servers": max(servers, schedules.SERVERS_MIN),
-    }
-    defaults |= {"calm_s": min(first_s, STEP_S)}
-    for phase in _PHASES:
-        given = document.get(phase)
-        defaults[phase] = end_s = given if isinstance(given, int | float) else round(end_s + STEP_S, 9)
-    defaults |= {} if document.keys() >= {*_PHASES} else {"until": CONVERGED}
     try:
-        return schedules.parse(json.dumps(defaults | document | {"faults": faults}))
-    except schedules.ScheduleError as error:
+        document = schedules.decode(json.dumps(document), "schedule")
+    except ScheduleError as error:
         raise UsageError(str(error)) from None
     except (TypeError, ValueError):
         raise UsageError("it can hold only dicts, lists, texts and numbers", where="schedule") from None
+    return _build(document, "schedule", (), servers, seed)
 
 
 def as_file(data: ScheduleData, servers: int, seed: int, resources: ExitStack) -> Path:
@@ -72,30 +107,164 @@ def as_file(data: ScheduleData, servers: int, seed: int, resources: ExitStack) -
     return file
 
 
-def _timed(records: Sequence[object]) -> tuple[list[object], float, float]:
-    """The faults with their defaults, when the first starts, and when the storm's last step is."""
-    faults: list[object] = []
-    starts_s: list[float] = []
-    previous_s = end_s = 0.0
-    for position, record in enumerate(records, 1):
-        if not isinstance(record, Mapping):  # `parse` reports it
-            faults.append(record)
-            continue
-        defaults: dict[str, Any] = {"id": f"f{position}", "at_s": round(previous_s + STEP_S, 9)}
-        defaults |= {"after": CONVERGED} if faults and "at_s" not in record else {}
-        defaults |= {"for_s": STEP_S} if record.get("until") else {}
-        faults.append(filled := defaults | dict(record))
-        start_s, previous_s = _span_s(filled)
-        starts_s.append(start_s)
-        end_s = max(end_s, previous_s)
-    return faults, min(starts_s, default=STEP_S), max(end_s, STEP_S)
+def _build(document: Document, where: Path | str, hosts: Collection[str], servers: int, seed: int) -> Schedule:
+    """`where` is a Path if mistakes can be looked up in a TOML file, for their lines."""
+    array = "faults" if "faults" in document else "fault"
+    records = document.pop(array, None)
+    if not isinstance(records, list):
+        raise UsageError(f"{where}: a schedule needs its faults, each under a line [[fault]] (docs/schedules.md)")
+    reader = _FaultReader(array)
+    for record in records:
+        reader.read(record)
+    hints = {key: hint for key, hint in toml.hints_of(Schedule).items() if key not in ("faults", "schema")}
+    head = toml.decode_fields(document, hints, reader.problems, "", {})
+    in_order = tuple(sorted(reader.faults, key=lambda fault: fault.at_s))
+    defaults = {"seed": seed, "servers": max(servers or _highest_host(in_order), schedules.SERVERS_MIN)}
+    schedule = Schedule(faults=in_order, **defaults | _default_phases(in_order, head) | head)
+    problems = [*reader.problems, *map(reader.locate, schedules.mistakes(schedule))]
+    if problems and hosts:  # without other mistakes, these are reported with a remedy (`run_schedule.check_roles`)
+        problems += [Problem("", "", problem) for problem in schedule.unknown_hosts(hosts)]
+    if len(problems) > PROBLEMS_MAX:
+        problems[PROBLEMS_MAX:] = [Problem("", "", f"and {len(problems) - PROBLEMS_MAX} more mistakes")]
+    toml.refuse(where, problems)
+    return schedule
 
 
-def _span_s(record: Mapping[str, Any]) -> tuple[float, float]:
-    """When a fault starts, and when it ends; for a permanent one, its latest start."""
-    timing = {key: record[key] for key in ("at_s", "for_s", "when") if key in record}
-    try:
-        fault = msgspec.convert({"id": "", "kind": ""} | timing, Fault)
-    except (msgspec.ValidationError, UnicodeEncodeError):  # `parse` reports it
-        return 0.0, 0.0
-    return fault.at_s, fault.latest_s + (fault.for_s or 0.0)
+def _highest_host(all_faults: Sequence[Fault]) -> int:
+    """A schedule that names n5 needs five servers."""
+    hosts = (target_lists.host_of(name) for fault in all_faults for name in target_lists.names(fault.targets))
+    return max((int(host[1:]) for host in hosts if host and target_lists.name_of(host) == host), default=0)
+
+
+def _default_phases(in_order: Sequence[Fault], head: Document) -> Document:
+    phases: Document = {"calm_s": min(in_order[0].at_s if in_order else STEP_S, STEP_S)}
+    end_s = max([STEP_S, *map(_end_s, in_order)])
+    for phase in _PHASES:
+        phases[phase] = end_s = head.get(phase, round(end_s + STEP_S, 9))
+    if "duration_s" in head and head.keys().isdisjoint(_PHASES[:2]):
+        phases["everyone_at_s"] = min(phases["everyone_at_s"], (phases["majority_at_s"] + head["duration_s"]) / 2)
+    return phases if head.keys() >= {*_PHASES} else phases | {"until": CONVERGED}
+
+
+def _end_s(fault: Fault) -> float:
+    """When a fault ends; for a permanent one, its latest start."""
+    return fault.latest_s + (fault.for_s or 0.0)
+
+
+class _FaultReader:
+    """Reads faults in the order of the file.  A wrong one is replaced by a stand-in, so the others can be checked."""
+
+    def __init__(self, array: str) -> None:
+        self.faults: list[Fault] = []
+        self.problems: list[Problem] = []
+        self._array = array
+        self._earlier: dict[str, Fault] = {}
+        self._places: dict[str, tuple[str, Document]] = {}
+        """By id: the name of the fault's table, and its keys as they were written."""
+
+    def read(self, record: object) -> None:
+        """Add a fault to `faults`, and its mistakes to `problems`."""
+        position = len(self.faults) + 1
+        table, problems = f"{self._array} {position}", list[Problem]()
+        if not isinstance(record, dict):
+            problems.append(Problem(table, "", f"needs a table of keys, not {toml.describe_value(record)}"))
+            record = {}
+        elif "kind" not in record:
+            problems.append(Problem(table, "kind", f"it is missing; there are: {', '.join(KINDS)}"))
+        fields = {"id": f"f{position}", "kind": ""} | _fields(record, table, problems)
+        problems += (Problem(table, key, message) for key, message in self._set_times(fields))
+        fault = _with_usual_targets(Fault(**fields))
+        self._places[fault.id] = table, record
+        unreadable = {_SHORT_KEYS.get(problem.key, problem.key) for problem in problems}
+        for error in faults.mistakes(fault) if record else ():
+            if error.field not in unreadable:
+                problems.append(self.locate(schedules.Mistake(fault.id, error.field, _explain(fault, error))))
+        self.problems += problems
+        self.faults.append(_stand_in(fault) if problems else fault)
+        self._earlier[fault.id] = self.faults[-1]
+
+    def locate(self, mistake: schedules.Mistake) -> Problem:
+        """The mistake with its fault's table, and with its key as it was written."""
+        table, record = self._places[mistake.fault] if mistake.fault else ("", {})
+        short = mistake.key.removeprefix("params.").removesuffix("_s")
+        key = next((key for key in (short, f"{short}_s") if key in record), mistake.key)
+        return Problem(table, key, mistake.message)
+
+    def _set_times(self, fields: Document) -> Iterator[tuple[str, str]]:
+        """Turn the times into those of a saved schedule.  Yields the key and the message of each mistake."""
+        if fields.get("until"):
+            fields.setdefault("for_s", STEP_S)
+        relations = {key: fields.pop(key) for key in ("with", "after") if fields.get(key) not in (None, "", CONVERGED)}
+        if fields.pop("with", "") or len(relations) > 1:
+            yield "with", "needs the id of an earlier fault, and cannot stand beside `after` with another"
+        for key, name in list(relations.items())[:1]:
+            other = self._earlier.get(name.removeprefix("@"))
+            choices = [*self._earlier, CONVERGED] if key == "after" else list(self._earlier)
+            if other is None:
+                yield key, f"no fault {name!r} stands above this one{toml.did_you_mean(name, choices[-100:])}"
+            elif key == "after" and other.for_s is None:
+                yield key, f'{other.id} is permanent; give it a length with `for`, or write with = "{other.id}"'
+            else:
+                origin_s = _end_s(other) if key == "after" else other.at_s
+                fields["at_s"] = round(origin_s + fields.get("at_s", 0.0), 9)
+        if "at_s" not in fields and self.faults:
+            fields |= {"at_s": round(_end_s(self.faults[-1]) + STEP_S, 9), "after": fields.get("after", CONVERGED)}
+        fields.setdefault("at_s", STEP_S)
+
+
+def _fields(record: Document, table: str, problems: list[Problem]) -> Document:
+    """The keys of a fault that can be read, as fields of `Fault`, and `with`."""
+    kind = KINDS.get(str(record.get("kind")))
+    names = kind.params if kind else {name for other in KINDS.values() for name in other.params}
+    hints = {**toml.hints_of(Fault), "with": str, **dict.fromkeys(names, Any)}
+    long_keys = {_SHORT_KEYS.get(key, key): key for key in record}
+    problems += (
+        Problem(table, key, f"{long} is given too") for key, long in _SHORT_KEYS.items() if {key, long} <= {*record}
+    )
+    document = {long: record[key] for long, key in long_keys.items()}
+    if isinstance(when := document.get("when"), str | dict):
+        document["when"] = {"event": when} if isinstance(when, str) else when | {"event": str(when.get("event", ""))}
+    unreadable: list[Problem] = []
+    fields = toml.decode_fields(document, hints, unreadable, table, {})
+    problems += (problem._replace(key=long_keys.get(problem.key, problem.key)) for problem in unreadable)
+    beside = {name: fields.pop(name) for name in names if name in fields and name not in toml.hints_of(Fault)}
+    params = {name: _in_its_unit(name, value) for name, value in (fields.get("params", {}) | beside).items()}
+    return fields | {"params": params}
+
+
+def _in_its_unit(name: str, value: Any) -> Any:
+    """A parameter such as `delay_ms` may be "2s"."""
+    unit_s = next((unit_s for suffix, unit_s in _UNITS_S.items() if name.endswith(suffix)), None)
+    if (
+        unit_s
+        and isinstance(value, str)
+        and value[-1:].isalpha()
+        and (length_s := durations.seconds(value)) is not None
+    ):
+        return round(length_s / unit_s, 9)
+    return value
+
+
+def _with_usual_targets(fault: Fault) -> Fault:
+    kind = KINDS.get(fault.kind)
+    if kind is None:
+        return fault
+    shape = fault.shape or ("isolate" if kind.shaped else "")
+    return msgspec.structs.replace(fault, shape=shape, targets=fault.targets or kind.usual_targets)
+
+
+def _explain(fault: Fault, error: faults.FaultError) -> str:
+    """For a misspelled kind or target, the closest one says more than the list of all."""
+    if error.field == "kind":
+        return f"there is no kind {fault.kind!r:.50}{toml.did_you_mean(fault.kind[:50], KINDS)}"
+    if error.field == "targets" and fault.targets.isidentifier() and str(error).startswith("there is no target"):
+        closest = toml.did_you_mean(fault.targets[:50], targets.TARGETS)
+        return f"there is no target {fault.targets!r:.50}{closest}; a host is host:NAME, and an earlier fault is @ID"
+    return str(error)
+
+
+def _stand_in(fault: Fault) -> Fault:
+    """A valid fault with as much of this one as the rules of a schedule look at."""
+    at_s = fault.at_s if 0 <= fault.at_s < 1e7 else 0.0
+    for_s = fault.for_s if fault.for_s is None or 0 < fault.for_s < 1e7 else STEP_S
+    return Fault(fault.id, "kill", at_s, for_s, "all" if targets.problem(fault.targets) else fault.targets or "all")

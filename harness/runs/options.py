@@ -39,10 +39,9 @@ from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.plan.written_schedule import ScheduleData
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import run_op
-from onethrone.harness.runs import consent
+from onethrone.harness.runs import consent, run_schedule
 from onethrone.harness.systems.lease.file import default_hosts
 from onethrone.harness.systems.lease.from_options import CandidateOptions
-from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.schedule import SEED_MAX
 
 LAB_SIZE = 3
@@ -248,12 +247,9 @@ def _toml_value(value: object) -> str:
 
 def _lab_size(options: Options, source: _Source) -> int:
     if source.schedule is not None:
-        try:
-            return schedules.load(schedule_file(source.schedule)).servers
-        except schedules.ScheduleError as error:
-            raise UsageError(str(error)) from None
+        return written_schedule.load(schedule_file(source.schedule)).servers
     data = options.get("schedule")
-    return written_schedule.complete(data, LAB_SIZE, 0).servers if isinstance(data, Mapping) else LAB_SIZE
+    return written_schedule.complete(data, 0, 0).servers if isinstance(data, Mapping | list | tuple) else LAB_SIZE
 
 
 def _schedule_from_data(options: Options, plan: plans.Plan, resources: ExitStack) -> Path | None:
@@ -340,6 +336,7 @@ def _notices(plan: plans.Plan, time_limit: float | None) -> Iterator[str]:
         yield f"the bug {plan.ensemble.bug} is planted in {servers}; --bug none leaves it out"
     if plan.nemesis.schedule and time_limit is not None:
         yield "--time-limit has no effect: a schedule that is given has its own length"
+    yield from (f"warning: {weakness}" for weakness in run_schedule.weaknesses(plan))
 
 
 def trust_from_options(
@@ -405,11 +402,8 @@ def _name(name: str | None) -> str | None:
 
 
 def schedule_file(path: Path) -> Path:
-    file = path / "schedule.json" if path.is_dir() else path
-    if not file.is_file():
-        missing = "schedule" if path.exists() else "such file or folder"
-        raise UsageError(f"--schedule {path}: there is no {missing}; give a schedule.json, or the folder of a run")
-    return file
+    """The file that `--schedule` means.  Raises UsageError."""
+    return written_schedule.file_of(path, "--schedule ")
 
 
 def _saved_plan(schedule: Path, needed: bool) -> Path | None:

@@ -6,25 +6,29 @@ system, and where a fault cannot keep to the plan's limits (`nemesis.limits`).
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import msgspec
+
+from onethrone.checker.convergence_watch import PAST_BOUND
+from onethrone.checker.schema import RunOp
 from onethrone.harness import UsageError
-from onethrone.harness.plan import generator, own
+from onethrone.harness.plan import generator, own, written_schedule
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of, time_limit_s
 from onethrone.harness.results.run_op import CLIENT_PROMISES, run_value
 from onethrone.harness.systems.interface import (
     Ensemble,
+    Profile,
     SupportsDataDir,
     SupportsStepDown,
     System,
     events_of,
     reject_old_methods,
 )
-from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis import storm
-from onethrone.nemesis.faults import KINDS, conflicts
+from onethrone.nemesis.faults import KINDS, conflicts, resolve
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.targets import ClusterView
@@ -55,10 +59,7 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
     """
     if not plan.nemesis.schedule:
         return None, ""
-    try:
-        schedule = schedules.load(Path(plan.nemesis.schedule))
-    except ScheduleError as error:
-        raise UsageError(str(error)) from None
+    schedule = written_schedule.load(Path(plan.nemesis.schedule), _known_hosts(plan), plan.seed)
     if plan.nemesis.repeat == "times":
         schedule = generator.by_times(schedule, plan.nemesis.schedule)
     kinds = plan.nemesis.kinds or tuple(KINDS)
@@ -79,6 +80,73 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
             remedy="Leave these faults out, or change the limits (--max-down, --never).",
         )
     return schedule, left_out
+
+
+def _known_hosts(plan: Plan) -> tuple[str, ...]:
+    try:
+        return host_names(plan)
+    except UsageError:  # the plan of a simulated run, or one that is only being shown
+        return ()
+
+
+def weaknesses(plan: Plan) -> Iterator[str]:
+    """Warnings about the parts of the plan's schedule that cannot prove anything.  A wrong schedule has none."""
+    try:
+        schedule, _ = load_schedule(plan)
+    except UsageError:  # the run reports it
+        return
+    if schedule is None:
+        return
+    system = system_of(plan)
+    if not schedule.faults:
+        yield "the schedule has no faults, so the run cannot be valid"
+    elif system.profile().lease is None and not schedule.unknown_hosts(host_names(plan)):
+        run = run_op_value(plan, system, ensemble_of(plan))
+        yield from _short_phases(schedule, run)
+        yield from _short_faults(schedule, system.profile())
+        yield from _lost_majority(schedule, msgspec.convert(run, RunOp))
+
+
+def _short_phases(schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
+    needed_s = generator.recovery_phase_s(run)
+    bound_s = round(needed_s / PAST_BOUND, 1)
+    lengths_s = {"full recovery": schedule.duration_s - schedule.everyone_at_s}
+    if schedule.everyone_at_s > schedule.majority_at_s or any(fault.for_s is None for fault in schedule.faults):
+        lengths_s = {"majority recovery": schedule.everyone_at_s - schedule.majority_at_s} | lengths_s
+    for phase, length_s in lengths_s.items() if not schedule.until and "convergence" not in run["unjudged"] else ():
+        if length_s < bound_s:
+            yield (
+                f"{phase} lasts {length_s:g} s, too short to prove a violation of the bound of {bound_s:g} s; "
+                f"give it {needed_s:.0f} s, or leave the phases out of the schedule"
+            )
+
+
+def _short_faults(schedule: Schedule, profile: Profile) -> Iterator[str]:
+    """A cut or a pause is noticed only by its silence.  A process that ends is noticed at once."""
+    detection_s = profile.detection_s or profile.detect_s
+    is_silent = all(KINDS[fault.kind].effect in ("drops", "paused") and not fault.when for fault in schedule.faults)
+    if is_silent and not any(fault.for_s is None or fault.until for fault in schedule.faults):
+        longest_s = max(fault.for_s or 0.0 for fault in schedule.faults)
+        if longest_s < detection_s:
+            yield (
+                f"no fault lasts longer than {longest_s:g} s, but {profile.title or profile.name} needs "
+                f'{detection_s:g} s to notice one; make them longer, or hold them with until = "converged"'
+            )
+
+
+def _lost_majority(schedule: Schedule, run: RunOp) -> Iterator[str]:
+    """Assumes that the first server leads.  Each permanent fault avoids the servers of those before it."""
+    view = ClusterView(tuple(run.ensemble), leader=next(iter(run.voters)))
+    permanent = [fault for fault in schedule.faults if fault.for_s is None]
+    stopping = [fault for fault in permanent if KINDS[fault.kind].effect in ("down", "paused")]
+    for fault in stopping if not schedule.misfits(len(run.ensemble), 0) else ():
+        if "@" not in fault.targets:
+            view = msgspec.structs.replace(view, broken=view.broken | {*resolve(fault, view, schedule.seed).hosts})
+    if not run.quorums().is_quorum(run.ensemble[host].sid for host in run.voters if host not in view.broken):
+        yield (
+            f"the permanent faults ({', '.join(fault.id for fault in stopping)}) leave no majority, so majority "
+            "recovery tests nothing; give them a length with `for`"
+        )
 
 
 def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dict[str, str]]:

@@ -18,6 +18,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.common import files, toml
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan import schema as plans
+from onethrone.harness.plan import written_schedule
 from onethrone.harness.plan.checks import voter_problems
 from onethrone.harness.plan.generator import by_times, check_events
 from onethrone.harness.results import run_op
@@ -26,9 +27,8 @@ from onethrone.harness.simulator.simulated_run import RunInputs, SimulatorSettin
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, events_of
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
-from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.schedule import Schedule, ScheduleError
+from onethrone.nemesis.schedule import Schedule
 
 DURATION_MAX_S = 86_400.0
 """Maximum length of a simulated run, as for --time-limit. A run on hosts may be longer."""
@@ -96,16 +96,13 @@ def load_source_run(path: Path, repeat: str | None = None) -> SourceRun:
 
     If `repeat` is "times", the times that the run recorded replace the conditions of its faults.
     """
-    file = path / "schedule.json" if path.is_dir() else path
-    if not file.is_file():
-        missing = "schedule" if path.exists() else "such file or folder"
-        raise UsageError(f"{path}: there is no {missing}; give a schedule.json, or the folder of a run")
+    file = written_schedule.file_of(path)
     try:
-        schedule = schedules.load(file)
-    except ScheduleError as error:
+        schedule = written_schedule.load(file)
+    except UsageError as error:
         replayable = any(file.parent.glob("*/journal.jsonl"))  # such as a run of `explore --servers 2`
         remedy = f"`onethrone replay {shlex.quote(str(file.parent))}` repeats the run from its journals."
-        raise UsageError(str(error), remedy=remedy if replayable else "") from None
+        raise UsageError(error.message, remedy=remedy if replayable else "") from None
     if repeat == "times":
         schedule = by_times(schedule, str(file))
     source = _read_folder(file.parent, schedule)

@@ -129,6 +129,9 @@ def schedule(box: Box) -> str:
     """A mutated schedule alone, or a run's folder in which its inputs are mutated."""
     if box.rng.randrange(2):
         return run_folder(box, "schedule.json", "simulated.json", "results.json", "plan.toml")
+    if box.rng.randrange(2):
+        written = box.rng.choice(sorted((TESTS.parent / "examples/schedules").glob("*.toml")))
+        return box.write("schedule.toml", box.changed(written.read_bytes(), "toml"))
     files = [
         *sorted((TESTS / "bugs").glob("*.json")),
         box.corpus.run / "schedule.json",

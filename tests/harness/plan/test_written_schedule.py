@@ -1,18 +1,22 @@
-"""A schedule as data: what is left out is filled in, and what is given stays."""
+"""A schedule as people write it: what is left out is filled in, and what is given stays."""
 
 from __future__ import annotations
 
 import doctest
 import json
+import re
+from contextlib import ExitStack
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.plan import written_schedule
-from onethrone.harness.plan.written_schedule import complete
+from onethrone.harness.plan.written_schedule import complete, load
+from onethrone.harness.runs.options import plan_of
 from onethrone.nemesis import schedule as schedules
-from tests.support.paths import SCHEDULES
+from tests.support.paths import ROOT, SCHEDULES
 
 KILL = {"kind": "kill", "targets": "leader"}
 
@@ -56,13 +60,108 @@ def test_a_whole_schedule_stays_as_it_is() -> None:
     ("data", "problem"),
     [
         (KILL, "needs a list of faults"),
-        ([KILL, KILL | {"for": 1}], r"faults\[1\] \(f2\): there is no key 'for'"),
-        ([KILL | {"for_s": "3s"}, KILL], r"\(f1\): for_s: needs a number of seconds"),
+        ([KILL, KILL | {"lasts": 1}], r"\[faults 2\] lasts: there is no such key"),
+        ([KILL | {"for_s": "long"}, KILL], r"\[faults 1\] for_s: needs seconds"),
+        ([KILL | {"for": 1, "for_s": 2}], "for: for_s is given too"),
+        ([KILL | {"for": 0}], "for: 0 is not a length of time"),
+        ([KILL, KILL | {"after": "f1"}], "f1 is permanent"),
+        ([KILL | {"after": "f2"}, KILL], "no fault 'f2' stands above"),
+        ([KILL | {"for": 1}, KILL | {"after": "f1", "with": "f1"}], "cannot stand beside"),
+        ([{"targets": "leader"}], "kind: it is missing"),
+        ([KILL | {"when": {"server": "leader"}}], "when.event: it is empty"),
         ([KILL | {"targets": {"n1"}}], "only dicts, lists"),
-        ({"faults": ["kill"]}, r"faults\[0\]"),
+        ({"faults": ["kill"]}, r"\[faults 1\] needs a table"),
         ({"faults": [KILL | {"for_s": 9}], "majority_at_s": 5}, "has to be over by majority_at_s"),
     ],
 )
 def test_wrong_data_is_refused_with_its_place(data: Any, problem: str) -> None:
     with pytest.raises(UsageError, match=f"^schedule: .*{problem}"):
         complete(data, 3, 0)
+
+
+def written(folder: Path, text: str, name: str = "mine.toml") -> Path:
+    (folder / name).write_text(text)
+    return folder / name
+
+
+def test_times_count_from_the_fault_that_is_named() -> None:
+    first = KILL | {"id": "a", "at": "2s", "for": "1m"}
+    schedule = complete([first, KILL | {"after": "a", "at": "500ms", "for": 1}, KILL | {"with": "@a", "for": 1}], 3, 0)
+    starts = [(fault.id, fault.at_s, fault.after) for fault in schedule.faults]
+    assert starts == [("a", 2, ""), ("f3", 2, ""), ("f2", 62.5, "")]
+
+
+def test_parameters_may_stand_beside_the_other_keys_and_take_units(tmp_path: Path) -> None:
+    file = written(tmp_path, '[[fault]]\nkind = "delay"\ntargets = "leader"\nms = 20\nwhen = "elected"\n')
+    (fault,) = load(file).faults
+    assert (fault.shape, fault.params, fault.when and fault.when.event) == ("isolate", {"ms": 20}, "elected")
+    assert (
+        complete([{"kind": "flap", "targets": "leader", "period_s": "500ms"}], 3, 0).faults[0].params["period_s"] == 0.5
+    )
+
+
+def test_json_has_the_same_defaults_and_the_hosts_decide_the_number_of_servers(tmp_path: Path) -> None:
+    file = written(tmp_path, json.dumps({"faults": [KILL | {"targets": "n5"}]}), "mine.json")
+    assert (load(file).servers, load(file, list("abcdefg"), seed=4).servers, load(file, seed=4).seed) == (5, 7, 4)
+
+
+def test_all_mistakes_are_reported_at_once_with_their_lines(tmp_path: Path) -> None:
+    file = written(
+        tmp_path,
+        """sead = 3
+        [[fault]]
+        kind = "kil"
+        targets = "leeder"
+        for = "5 sec"
+        [[fault]]
+        kind = "loss"
+        targets = "@f9, @f1, n7"
+        percent = 500
+        """,
+    )
+    with pytest.raises(UsageError) as raised:
+        load(file, ["n1", "n2", "n3"])
+    lines = str(raised.value).replace(str(file), "").splitlines()
+    starts = [
+        ":1: sead: there is no such key (did you mean seed?)",
+        ":3: [fault 1] kind: there is no kind 'kil' (did you mean kill?)",
+        ":4: [fault 1] targets: there is no target 'leeder' (did you mean leader?)",
+        ":5: [fault 1] for: needs seconds",
+        ":8: [fault 2] targets: @f9: no fault f9",
+        ":9: [fault 2] percent: 500 is not",
+        ": f2: there is no host 'n7'",
+    ]
+    assert [line[: len(start)] for line, start in zip(lines, starts, strict=True)] == starts
+
+
+def test_the_schedules_in_the_docs_are_valid(tmp_path: Path) -> None:
+    blocks = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/schedules.md").read_text(), re.DOTALL)
+    assert len([load(written(tmp_path, block)) for block in blocks]) >= 3
+
+
+PHASES = {"majority_at_s": 34, "everyone_at_s": 36, "duration_s": 70}
+SHORT_PAUSE = {"kind": "pause", "targets": "leader", "for": "10ms"}
+
+
+@pytest.mark.parametrize(
+    ("schedule", "warning"),
+    [
+        ([KILL], ""),
+        ([], "has no faults"),
+        (PHASES | {"faults": [KILL]}, r"majority recovery lasts 2 s, too short .* bound of \d"),
+        (PHASES | {"faults": [KILL], "until": "converged"}, ""),
+        (PHASES | {"faults": [KILL], "majority_at_s": 5}, ""),
+        (PHASES | {"faults": [KILL | {"for": 1}], "majority_at_s": 36}, ""),
+        (PHASES | {"faults": [KILL], "everyone_at_s": 69}, "full recovery lasts 1 s"),
+        ([SHORT_PAUSE], "no fault lasts longer than 0.01 s"),
+        ([SHORT_PAUSE | {"until": "converged"}], ""),
+        ([SHORT_PAUSE, KILL | {"for": "10ms"}], ""),
+        ([KILL, KILL | {"targets": "follower"}], r"\(f1, f2\) leave no majority"),
+        ([KILL, KILL | {"targets": "@f1"}], ""),
+        ([KILL | {"targets": "all", "for": 1}], ""),
+    ],
+)
+def test_what_cannot_prove_anything_is_said_before_the_run(schedule: Any, warning: str) -> None:
+    with ExitStack() as resources:
+        _, notices = plan_of({"schedule": schedule}, resources, dry_run=True)
+    assert [bool(re.search(warning, notice)) for notice in notices] == [True] * bool(warning), notices
