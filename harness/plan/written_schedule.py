@@ -216,7 +216,7 @@ def _fields(record: Document, table: str, problems: list[Problem]) -> Document:
     """The keys of a fault that can be read, as fields of `Fault`, and `with`."""
     kind = KINDS.get(str(record.get("kind")))
     names = kind.params if kind else {name for other in KINDS.values() for name in other.params}
-    hints = {**toml.hints_of(Fault), "with": str, **dict.fromkeys(names, Any)}
+    hints = {**dict.fromkeys(_SHORT_KEYS, Any), **toml.hints_of(Fault), "with": str, **dict.fromkeys(names, Any)}
     long_keys = {_SHORT_KEYS.get(key, key): key for key in record}
     problems += (
         Problem(table, key, f"{long} is given too") for key, long in _SHORT_KEYS.items() if {key, long} <= {*record}

@@ -70,7 +70,7 @@ def test_a_link_of_a_reference_to_nobody_is_not_drawn_at_random() -> None:
         (("host:",), "there is no target 'host:'"),
         (("leader, reporter",), "reporter has to stand alone"),
         (("leader preferring n1",), "only these targets have a choice"),
-        (("@f1",), "fault f1: @f1: no fault f1 starts before it"),
+        (("@f1",), "fault f1: targets: @f1: no fault f1 starts before it"),
         (("all except @f2", "leader"), "no fault f2 starts before it"),
         (("leader", "@f1.2"), "f1 is aimed only at leader"),
     ],

@@ -92,12 +92,9 @@ def test_times_count_from_the_fault_that_is_named() -> None:
 
 
 def test_parameters_may_stand_beside_the_other_keys_and_take_units(tmp_path: Path) -> None:
-    file = written(tmp_path, '[[fault]]\nkind = "delay"\ntargets = "leader"\nms = 20\nwhen = "elected"\n')
+    file = written(tmp_path, '[[fault]]\nkind = "delay"\ntargets = "leader"\ndelay_ms = "2s"\nwhen = "elected"\n')
     (fault,) = load(file).faults
-    assert (fault.shape, fault.params, fault.when and fault.when.event) == ("isolate", {"ms": 20}, "elected")
-    assert (
-        complete([{"kind": "flap", "targets": "leader", "period_s": "500ms"}], 3, 0).faults[0].params["period_s"] == 0.5
-    )
+    assert (fault.shape, fault.params, fault.when and fault.when.event) == ("isolate", {"delay_ms": 2000}, "elected")
 
 
 def test_json_has_the_same_defaults_and_the_hosts_decide_the_number_of_servers(tmp_path: Path) -> None:
