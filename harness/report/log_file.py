@@ -11,7 +11,8 @@ from typing import IO
 from onethrone.checker.history.op import TIME_MAX
 from onethrone.harness.common import files
 from onethrone.harness.systems import log_layout
-from onethrone.harness.systems.log_layout import DAY_NS, LEVELS, SECOND_NS
+from onethrone.harness.systems.log_layout import LEVELS
+from onethrone.harness.systems.log_timestamps import DAY_NS, SECOND_NS
 
 LINE_BYTES_MAX = 4_000
 """Maximum number of bytes of a line that are looked at."""

@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from onethrone.checker.history.op import TIME_MAX
 from onethrone.harness.report.log_file import NO_STAMP, LogFile, nearest_day
-from onethrone.harness.systems.log_layout import DAY_NS, SECOND_NS
+from onethrone.harness.systems.log_timestamps import DAY_NS, SECOND_NS
 
 SLACK_NS = 25_000_000
 """How far a timestamp may miss its bounds.  Threads log out of order, and an op's time has an error."""

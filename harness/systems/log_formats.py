@@ -17,7 +17,8 @@ from typing import Any, Literal, Protocol
 
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.systems.interface import HostTime, ServerReport
-from onethrone.harness.systems.log_layout import Level
+
+Level = Literal["error", "warn", "info", "debug"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,12 +30,14 @@ class Timestamp:
         resolution_ns: The unit of its last digit.  The true time is up to that much later.
         has_zone: Whether the log states its offset from UTC.
         has_year: Whether the log states the year.
+        has_date: Whether the log states the day.  If not, the time counts as one of January 1, or of the days after it.
     """
 
     ns: int
     resolution_ns: int
     has_zone: bool
     has_year: bool = True
+    has_date: bool = True
 
 
 @dataclass(slots=True)
@@ -49,6 +52,11 @@ class Record:
         context: The rest of the layout as it is written, such as the thread and the logger.
         fields: The fields of a line of JSON.
         source: What the envelope calls the writer: a pod, a container or a host.  Empty without such an envelope.
+        program: What the envelope calls the program on that pod or host: a container, or a unit of the journal.
+        envelope: The name of the envelope, or of several from the outside in, joined by " + ".  Empty if there is none.
+        layout: The name of the layout.  Empty if there is none, as in a stack trace.
+        number: The number of the line in its file, from 1.  0 if it is not from a file.
+        maybe_cut: Whether the end of the message may be missing.  Then "term 1" may have been "term 12".
     """
 
     line: str
@@ -58,6 +66,11 @@ class Record:
     context: str = ""
     fields: Mapping[str, Any] = field(default_factory=dict)
     source: str = ""
+    program: str = ""
+    envelope: str = ""
+    layout: str = ""
+    number: int = 0
+    maybe_cut: bool = False
 
 
 SymptomKind = Literal[

@@ -1,0 +1,181 @@
+r"""What collectors put around a server's lines: the journal, syslog, Docker, Compose, the CRI, kubectl and the like.
+
+The model.  An envelope is a prefix or a JSON object.  It may give a time and the writer's name, and it may hold another
+envelope.  We take envelopes off from the outside until a layout remains.  The innermost time and name count, because
+they were taken nearest to the server.
+
+>>> record = parse_record("[pod/db-1/db] 2031-03-04T09:00:00.100200300Z 2031-03-04 10:00:00,100 INFO: promoted")
+>>> record.envelope, record.source, record.layout, record.message, record.time.has_zone
+('kubectl + timestamps', 'db-1', 'python', 'promoted', True)
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from onethrone.harness.systems.log_formats import Record, Timestamp
+from onethrone.harness.systems.log_layout import json_fields, json_record, parse_layout, text_field, time_field
+from onethrone.harness.systems.log_timestamps import DAY_NS, SECOND_NS, combined, read_time, time_of_value
+
+DEPTH_MAX = 5
+"""Maximum number of envelopes around one line."""
+DOCKER_CHUNK_BYTES = 16_384
+"""Docker splits longer lines into parts of this size."""
+
+
+class Envelope(NamedTuple):
+    """One envelope, and the `text` in it.  If it `is_partial`, the writer's next envelope continues that text."""
+
+    name: str
+    text: str
+    time: Timestamp | None = None
+    source: str = ""
+    program: str = ""
+    is_partial: bool = False
+    stream: str = ""
+
+
+_COLOR = re.compile(r"\x1b\[[\d;?]{0,40}[A-Za-z]")
+_NAME = r"[A-Za-z0-9][\w.@-]{0,252}+"
+_NOT_A_LEVEL = r"(?!(?i:info|warn(?:ing)?|error|debug|trace|fatal|notice)[ :]|[CEWNIDTF] )"
+_KUBECTL = re.compile(rf"\[pod/({_NAME})/({_NAME})\](?: |$)")
+_COMPOSE = re.compile(rf"{_NOT_A_LEVEL}(?:({_NAME})|\[({_NAME})\]) ++\|(?: |$)")
+_GREP = re.compile(r"([\w./@-]{1,300}?[./](?:log|out|txt|json)(?:[.-][\w.-]{1,40}+)?):(?:\d+:(?![XCMS] |\d\d[.,]))?")
+_UNIT = rf" {_NOT_A_LEVEL}({_NAME}) ([\w(/][\w./@()-]{{0,200}}+)(\[\d+\])?:(?: |$)"
+_JOURNAL = re.compile(_UNIT, re.ASCII)
+_MONOTONIC = re.compile(rf"\[ *(\d{{1,9}})\.(\d{{6}})\](?={_UNIT})", re.ASCII)
+_PRIORITY = re.compile(r"<\d{1,3}>(1 )?")
+_RFC_5424 = re.compile(r" (\S+) (\S+) \S+ \S+ (?:-|(?:\[[^\]]*\])+) ?\ufeff?")
+_CRI = re.compile(r" (stdout|stderr) ([FP])(?: |$)")
+_WORDS = re.compile(rf"{_NOT_A_LEVEL}(?:[a-z0-9][a-z0-9.-]{{0,252}}+ ){{1,2}}[a-z0-9][a-z0-9-]{{0,62}}+ |({_NAME}): ")
+_TIME_AHEAD = re.compile(r'\{"|.{0,40}?:\d\d:\d\d')
+"""A quick test that saves parsing most lines twice."""
+_TEXT_FIELDS = ("log", "MESSAGE", "textPayload", "line", "_raw", "message")
+_SOURCE_FIELDS = ("kubernetes.pod_name", "kubernetes.pod.name", "resource.labels.pod_name", "labels.pod")
+_HOST_FIELDS = ("CONTAINER_NAME", "container_name", "_HOSTNAME", "host.name", "hostname", "host")
+
+
+def parse_record(line: str) -> Record:
+    """Take one line apart, whatever its envelopes and its layout.  Any text gives a record."""
+    return unwrap(line.rstrip("\r\n"))[0]
+
+
+def unwrap(line: str, depth: int = 0) -> tuple[Record, Envelope | None]:
+    """A line's record, and the envelope that holds only a part of the server's line, if there is one."""
+    if "\x1b" in line:
+        line = _COLOR.sub("", line)
+    result = _outermost(line) if depth < DEPTH_MAX else parse_layout(line)
+    if isinstance(result, Record):
+        return result, None
+    record, partial = unwrap(result.text, depth + 1)
+    return enclosed(record, result), result if result.is_partial else partial
+
+
+def enclosed(record: Record, envelope: Envelope) -> Record:
+    """Add to a record what the envelope around it says."""
+    record.time = combined(record.time, envelope.time)
+    record.source = record.source or envelope.source
+    record.program = record.program or envelope.program
+    record.envelope = f"{envelope.name} + {record.envelope}" if record.envelope else envelope.name
+    return record
+
+
+def _outermost(line: str) -> Envelope | Record:
+    if line.startswith("{"):
+        return _json(line)
+    time = read_time(line)
+    if time is not None:
+        return _after_time(line, *time) or parse_layout(line, time)
+    if envelope := _named(line) or _syslog(line):
+        return envelope
+    record = parse_layout(line)
+    return record if record.time else _bare_names(line) or record
+
+
+def _after_time(line: str, time: Timestamp, end: int) -> Envelope | None:
+    following = line[end + 1 : end + 2]
+    if following == "s" and (cri := _CRI.match(line, end)):
+        return Envelope("CRI", line[cri.end() :], time, is_partial=cri[2] == "P", stream=cri[1])
+    # Without a process id, "host unit:" could be the start of a message, unless the time is syslog's.
+    if (unit := _JOURNAL.match(line, end)) and (unit[3] or not time.has_year or _has_time(line[unit.end() :])):
+        return Envelope("journal", line[unit.end() :], time, unit[1], unit[2])
+    if not line[end : end + 1].isspace():
+        return None
+    text = line[end + 1 :]
+    is_dockers = time.resolution_ns == 1 and time.has_zone and line[end] == " "
+    return Envelope("timestamps", text, time) if is_dockers or (_TIME_AHEAD.match(text) and _has_time(text)) else None
+
+
+def _has_time(text: str) -> bool:
+    """Whether this is a line of a log by itself."""
+    if text.startswith('{"'):
+        return time_field(json_fields(text)[0]) is not None
+    time = parse_layout(text).time
+    return time is not None and time.has_date
+
+
+def _named(line: str) -> Envelope | None:
+    if match := _KUBECTL.match(line):
+        return Envelope("kubectl", line[match.end() :], None, match[1], match[2])
+    if match := _COMPOSE.match(line):
+        return Envelope("Compose", line[match.end() :], None, match[1] or match[2])
+    if match := _GREP.match(line):
+        return Envelope("grep", line[match.end() :], None, match[1])
+    return None
+
+
+def _syslog(line: str) -> Envelope | None:
+    if (uptime := _MONOTONIC.match(line)) and (unit := _JOURNAL.match(line, uptime.end())):
+        ns = 730 * DAY_NS + int(uptime[1]) * SECOND_NS + int(uptime[2]) * 1000  # from the start of NO_YEAR
+        return Envelope("journal", line[unit.end() :], Timestamp(ns, 1000, False, False, False), unit[1], unit[2])
+    priority = _PRIORITY.match(line)
+    time = read_time(line, priority.end()) if priority else None
+    if priority and time and (header := (_RFC_5424 if priority[1] else _JOURNAL).match(line, time[1])):
+        return Envelope("syslog", line[header.end() :], time[0], header[1], header[2])
+    return None
+
+
+def _bare_names(line: str) -> Envelope | None:
+    """stern's `[namespace] pod container`, or pdsh's `host:`.  Any sentence may begin so, but no time follows there."""
+    match = _WORDS.match(line)
+    if match is None:
+        return None
+    if match[1]:
+        return Envelope("host prefix", line[match.end() :], None, match[1]) if _has_time(line[match.end() :]) else None
+    for count in (2, 3):
+        *names, text = line.split(" ", count)
+        if len(line) - len(text) <= match.end() and _has_time(text):
+            return Envelope("stern", text, None, names[-2], names[-1])
+    return None
+
+
+def _json(line: str) -> Envelope | Record:
+    fields, is_whole = json_fields(line)
+    if "msg" in fields or "@message" in fields:
+        return json_record(line, fields, is_whole)
+    if "MESSAGE" in fields:
+        return _journal_entry(fields)
+    text = text_field(fields, _TEXT_FIELDS)
+    is_docker = isinstance(fields.get("log"), str)
+    source = text_field(fields, _SOURCE_FIELDS + _HOST_FIELDS).lstrip("/") if text else ""
+    if not is_docker and not (text and ("message" not in fields or _has_time(text))):
+        record = json_record(line, fields, is_whole)
+        record.source = source
+        return record
+    is_partial = is_docker and not text.endswith("\n") and len(text.encode()) >= DOCKER_CHUNK_BYTES - 4
+    name, stream = "Docker" if is_docker else "JSON", text_field(fields, ("stream",))
+    return Envelope(
+        name, text if is_partial else text.rstrip("\r\n"), time_field(fields), source, "", is_partial, stream
+    )
+
+
+def _journal_entry(fields: Mapping[str, Any]) -> Envelope:
+    text = fields["MESSAGE"]
+    if isinstance(text, list):  # a message with control characters is a list of bytes
+        text = bytes(byte for byte in text if isinstance(byte, int) and 0 <= byte < 256).decode(errors="replace")
+    time = time_of_value(text_field(fields, ("_SOURCE_REALTIME_TIMESTAMP", "__REALTIME_TIMESTAMP")))
+    source, program = text_field(fields, _HOST_FIELDS), text_field(fields, ("SYSLOG_IDENTIFIER", "_COMM"))
+    is_partial = fields.get("CONTAINER_PARTIAL_MESSAGE") == "true"
+    return Envelope("journal JSON", text if isinstance(text, str) else "", time, source, program, is_partial)
