@@ -13,7 +13,7 @@ from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.damage import damage_of, describe_overlap, missing_writes, worst_first
 from onethrone.checker.history import History
 from onethrone.checker.history.own import PREFIX
-from onethrone.checker.inconclusive import RunFacts
+from onethrone.checker.inconclusive import FAULTS_UNKNOWN, RunFacts
 from onethrone.checker.leases.excuses import EXCUSES
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Reason, Result, Valid, Violation, format_age, seconds
@@ -178,6 +178,8 @@ def summarize(
     unclaimed = _broken_unclaimed(results)
     if valid is False:
         head = _summarize_invalid(list(results.values()), words)
+    elif reasons and reasons[0] == FAULTS_UNKNOWN:
+        head = _one_part(_describe_import(results["unique-leader"], words))
     elif valid == "unknown":
         more = f" (and {plural(len(reasons) - 1, 'more reason')})" if len(reasons) > 1 else ""
         head = _one_part(f"Unknown: {reasons[0].message}{more}.")
@@ -215,6 +217,18 @@ def append_sentences(head: Summary, *sentences: str) -> Summary:
 
 def _one_part(sentence: str) -> Summary:
     return Summary(sentence, sentence, "")
+
+
+def _describe_import(result: Result, words: Vocabulary) -> str:
+    """The unknown verdict of a history without known faults.  `result` is that of `unique-leader`."""
+    epochs = result.stats.get("epochs", 0)
+    if not (result.judged and epochs):
+        seen = f"no {words.leader} in the logs names its own {words.epoch}, so nothing was judged"
+    elif result.valid is True:
+        seen = f"no {words.epoch} has two {words.leaders} in these logs ({epochs} checked)"
+    else:
+        seen = f"it is unclear whether each {words.epoch} had one {words.leader}"
+    return f"Unknown: {seen}. Logs do not say which faults were active, so they never prove a cluster valid."
 
 
 def _summarize_valid(label: str, held: Sequence[str], unjudged: Sequence[str], facts: RunFacts) -> Summary:

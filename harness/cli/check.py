@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+import msgspec
 
 from onethrone.checker.damage import worst_first
 from onethrone.checker.history import HistoryError, read
@@ -73,7 +74,7 @@ def command(path: Path, promises: tuple[str, ...], trusted: bool, as_json: bool,
         sys.exit(exit_codes.WRONG_INPUT)
     text = verdict_file.text(verdict) if as_json else f"{verdict.summary}\n"
     with warn_on_error(f"{path}: the verdict's details cannot be shown"):
-        text = text if as_json else render(verdict, _causes(path, verdict))
+        text = _with_details(path, verdict, as_json)
     click.echo(text, nl=False)
     if ci:
         ci.write_run(resolve(path), verdict)
@@ -94,6 +95,17 @@ def check_with_progress(
 
         with contextlib.redirect_stdout(sys.stderr):  # what a promise prints must not get into our JSON
             return check(path, work.advance, own.promises_of_run(path, promises, trusted=trusted))
+
+
+def _with_details(path: Path, verdict: Verdict, as_json: bool) -> str:
+    run = run_op.run_of(path)
+    if run is None or run.imported is None:
+        return verdict_file.text(verdict) if as_json else render(verdict, _causes(path, verdict))
+    from onethrone.harness.report import incident, incident_text  # slow to import, and rarely needed
+
+    if as_json:
+        return verdict_file.text(verdict, incident=msgspec.to_builtins(incident.of_history(path)))
+    return incident_text.render(resolve(path), verdict)
 
 
 def _causes(path: Path, verdict: Verdict) -> Callable[[Violation], Story] | None:

@@ -40,18 +40,18 @@ FLAPPING_MIN = 3
 FLAPPING_NS = 120 * SECOND_NS
 """Flapping is at least this many losses of a leader, each within this time of the gap before it."""
 LOG_END_NS = 30 * SECOND_NS
-"""A server's log speaks for it until this long after its last op."""
+"""A server's log speaks for it until this long after its last line."""
 NOTICE_NS = 10 * SECOND_NS
 """Servers that leave a silent leader within this time of each other have noticed the same failure."""
 
 
 def of_history(path: Path) -> Incident:
     """The summary of a history, or of a run's folder.  Raises HistoryError."""
-    return of_ops(read(path), {op.process: op.time for op in read(path) if isinstance(op.process, str)})
+    return of_ops(read(path))
 
 
-def of_ops(ops: Iterable[Op], last_times: dict[str, int]) -> Incident:
-    """The summary of a history.  `last_times` has the time of each server's last op."""
+def of_ops(ops: Iterable[Op]) -> Incident:
+    """The summary of a history, whose ops may be in the order of the file."""
     timeline, signs, incident = Timeline(window_ns=0), Signs(), Incident()
     groups: dict[str | None, _Group] = {}
     for op in ordered(op for op in ops if isinstance(op.process, str)):
@@ -62,7 +62,7 @@ def of_ops(ops: Iterable[Op], last_times: dict[str, int]) -> Incident:
         for state in (event for event in timeline.feed(op) if isinstance(event, Transition)):
             signs.enter(state)
             if state.is_report and state.group not in groups:
-                groups[state.group] = _Group(state.group, timeline, incident, signs, last_times)
+                groups[state.group] = _Group(state.group, timeline, incident, signs)
             for group in [groups[state.group]] if state.is_report else groups.values():
                 group.enter(state)
     incident.length_ns = timeline.now
@@ -80,11 +80,9 @@ def of_ops(ops: Iterable[Op], last_times: dict[str, int]) -> Incident:
 class _Group:
     """Follows the claims in one group, and adds its leaders and gaps to the incident."""
 
-    def __init__(
-        self, name: str | None, timeline: Timeline, incident: Incident, signs: Signs, last_times: dict[str, int]
-    ) -> None:
+    def __init__(self, name: str | None, timeline: Timeline, incident: Incident, signs: Signs) -> None:
         self._name, self._timeline, self._incident = name, timeline, incident
-        self._signs, self._last_times = signs, last_times
+        self._signs = signs
         self._states: dict[str, Transition] = {}
         self._recent: list[Leader] = []
         """The last few leaders; the last is the current one, even during a gap."""
@@ -119,8 +117,9 @@ class _Group:
     def close(self) -> None:
         """Ends the open gap with the logs, and explains all gaps."""
         if self._open is not None:
-            self._open.gap.until = self._timeline.now
-            self._open.gap.is_partial = not self._rules_out_a_quorum(self._open.gap.seen_by)
+            gap = self._open.gap
+            gap.until = max(gap.since, *(min(self._log_end(host), self._timeline.now) for host in gap.seen_by))
+            gap.is_partial = gap.old_leader not in gap.seen_by and not self._rules_out_a_quorum(gap.seen_by)
         for loss in self._losses:
             self._signs.explain(loss)
 
@@ -152,7 +151,12 @@ class _Group:
         return leader
 
     def _has_log(self, host: str, time: int) -> bool:
-        return host in self._states and time < self._last_times.get(host, 0) + LOG_END_NS
+        return host in self._states and time < self._log_end(host) + LOG_END_NS
+
+    def _log_end(self, host: str) -> int:
+        imported = self._timeline.run and self._timeline.run.imported
+        server = imported.servers.get(host) if imported else None
+        return self._timeline.now if server is None or server.until is None else server.until
 
     def _known(self, state: Transition, named: str) -> Leader | None:
         for leader in reversed(self._recent):
@@ -171,6 +175,7 @@ class _Group:
         leader = Leader(named, state.epoch, state.time, None, state.op, state.host, self._name)
         self._end(state, leader)
         self._incident.leaders.append(leader)
+        self._own = {host: own for host, own in self._own.items() if own.epoch is not None}  # some never log their end
         self._recent = [*self._recent[-7:], leader]
         self._backers = {host for host, other in self._states.items() if self._named_leader(other) == named}
         self._leavers = {host: other for host, other in self._states.items() if other.role == "down" and host != named}
@@ -231,6 +236,7 @@ class _Group:
         gap, self._open.last = self._open.gap, state
         gap.until, gap.new_leader, gap.new_epoch = max(gap.since, state.time), leader.host, leader.epoch
         gap.is_same_leadership = leader is self._open.old
+        gap.new_op = None if gap.is_same_leadership else leader.op
         gap.ended_earlier = state.host != leader.host and not gap.is_same_leadership
         gap.is_partial = gap.is_same_leadership and not self._rules_out_a_quorum(gap.seen_by)
         self._open = None

@@ -60,6 +60,8 @@ class Gap(msgspec.Struct):
     new_leader: str | None = None
     """None if it lasts until the logs end."""
     new_epoch: int | None = None
+    new_op: int | None = None
+    """The `op` of the new leader; None if there was no new leadership."""
     group: str | None = None
     cause: Cause = "unknown"
     clues: list[Clue] = []

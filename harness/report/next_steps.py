@@ -4,6 +4,7 @@
                (no command repeats a test's own operations: if it rests on them, only check it again, or send it)
     unknown    run it again, for longer or on a quieter machine as its reason suggests
     valid      try another seed
+    imported   run the guessed schedule; send it
 
 Every command works as it stands.  None gives consent to touch hosts: the reader adds that.
 """
@@ -89,6 +90,8 @@ def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
 
 def next_steps(path: Path, verdict: Verdict, timeline: Timeline) -> list[NextStep]:
     """The commands for a run, at least one.  `path` is its folder, or a bare history."""
+    if timeline.run and timeline.run.imported:
+        return steps_after_import(path)
     folder = path if path.is_dir() else path.parent
     simulated, again = (folder / "simulated.json").exists(), rerun_command(path)
     if not simulated and not (folder / "schedule.json").exists():
@@ -100,6 +103,20 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline) -> list[NextSte
     if not simulated and {reason.code for reason in verdict.unknown} & _STARVED:
         return [NextStep("Run it again on a less busy machine", again)]
     return [*([] if simulated else _with_other_faults(folder, verdict)), NextStep("Run it again", again)]
+
+
+def steps_after_import(path: Path) -> list[NextStep]:
+    """The commands for imported logs, at least one.  `path` is their folder, or a bare history."""
+    if not path.is_dir():
+        return [_step("Write a report", "report", str(path))]
+    if not ((path / "schedule.toml").exists() and (path / "plan.toml").exists()):
+        return list(_to_send(path))
+    again = ("run", "--schedule", str(path))
+    return [
+        _step("Try the guessed faults on a lab", *again),
+        _step("See the guess", *again, "--dry-run"),
+        *_to_send(path),
+    ]
 
 
 def _with_other_faults(folder: Path, verdict: Verdict) -> Iterator[NextStep]:

@@ -112,7 +112,9 @@ def tell(record: Record, violation: Violation) -> Story:
     notes = [note for note in record.timeline.notes if note.time <= violation.time]
     lines = [*cause.lines, *(StoryLine(note.time, describe_note(note.text), note.op) for note in notes[-1:])]
     story = story_from(cause._replace(lines=lines, servers=cause.servers or violation.servers), record)
-    return story if story.faults or is_own or not proof else story._replace(why=f"{story.why} No fault is implicated.")
+    is_blind = record.timeline.run is not None and not record.timeline.run.faults_known
+    is_final = story.faults or is_own or is_blind or not proof
+    return story if is_final else story._replace(why=f"{story.why} No fault is implicated.")
 
 
 def story_from(cause: Cause, record: Record) -> Story:

@@ -13,6 +13,7 @@ import msgspec
 
 from onethrone.checker.catalog import OPT_IN
 from onethrone.checker.history import HistoryError, read
+from onethrone.checker.schema import RunOp
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness import UsageError
 from onethrone.harness.systems.interface import Ensemble, Profile, System
@@ -121,6 +122,16 @@ def system_under_test(folder: Path) -> SystemUnderTest | None:
     if first is None or first.f != "run" or not isinstance(first.value, dict) or not first.value.get("system"):
         return None
     return SystemUnderTest(str(first.value["system"]), str(first.value.get("bug") or ""))
+
+
+def run_of(path: Path) -> RunOp | None:
+    """The first op's value in a history or a run's folder; None if it cannot be read."""
+    try:
+        first = next(iter(read(path)), None)
+        fields = first.value if first is not None and isinstance(first.value, dict) else {}
+        return msgspec.convert({name: value for name, value in fields.items() if value is not None}, RunOp)
+    except (HistoryError, msgspec.ValidationError):
+        return None
 
 
 def own_promises(path: Path) -> dict[str, str]:

@@ -18,10 +18,10 @@ PROGRAM = "onethrone"
 """The key of the program's version; every other key is the verdict's (`checker.verdict.Verdict.to_dict`)."""
 
 
-def text(verdict: Verdict) -> str:
-    """The text of the file."""
+def text(verdict: Verdict, **more: object) -> str:
+    """The text of the file, or of a command's output that has `more` keys."""
     about = {"version": version.number()} | ({"commit": version.commit()} if version.commit() else {})
-    return json.dumps({**verdict.to_dict(), PROGRAM: about}, indent=2, ensure_ascii=False) + "\n"
+    return json.dumps({**verdict.to_dict(), **more, PROGRAM: about}, indent=2, ensure_ascii=False) + "\n"
 
 
 def read(file: Path) -> Verdict | None:

@@ -1,0 +1,202 @@
+"""The sentences about an incident.  They say what the logs show, and presume no fault.  All are safe to print."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.report.formatting import duration, visible
+from onethrone.harness.report.incident_file import Cause, Clue, Flapping, Gap, Incident, Leader
+from onethrone.harness.report.wall_clock import WallClock
+
+INSTANT_NS = 20_000_000
+"""A gap this short is only the election.  If the old leader failed unseen, that says nothing about its length."""
+
+_CAUSES: dict[Cause, str] = {
+    "start": "The servers were starting.",
+    "stopped": "{old} was shut down.",
+    "transferred": "{old} handed the lead over.",
+    "restarted": "{old} crashed or was killed: its log goes on with a start.",
+    "stalled": "{old} stalled.",
+    "store-lost": "{old} lost contact with its store.",
+    "lost-quorum": "{old} lost its quorum.",
+    "deposed": "{old} stepped down for a higher {epoch}.",
+    "resigned": "{old} stepped down.",
+    "disconnected": "Connections to {old} were closed or refused.",
+    "silent": "{old} did not answer in time.",
+    "unresolved": "{witness} could not resolve the address of {peer}.",
+    "unknown": "{witness} gave up on {old}; the logs do not say why.",
+}
+
+_CLUES = {
+    "peer-refused": "{host} cannot connect to {peer}",
+    "peer-closed": "{host} loses its connection to {peer}",
+    "peer-timeout": "{host} times out waiting for {peer}",
+    "peer-unresolved": "{host} cannot resolve the address of {peer}",
+    "peer-lost": "{host} loses contact with {peer}",
+    "peer-back": "{host} reaches {peer}",
+    "leader-timeout": "{host} times out waiting for its {leader}",
+    "lost-quorum": "{host} has no quorum",
+    "stall": "{host} stalls",
+    "slow-disk": "{host} waits for its disk",
+    "transfer": "{host} takes part in a handover",
+    "store-lost": "{host} cannot reach its store",
+    "no-data": "{host} starts without data",
+    "starting": "{host} starts",
+    "down": "{host} shuts down",
+    "LOOKING": "{host} has no {leader}",
+    "FOLLOWING": "{host} turns to another {leader}",
+    "LEADING": "{host} wins an election",
+}
+
+
+class Reign(NamedTuple):
+    """A gap, and the leader after it.  The first may have no gap, and the last no leader."""
+
+    gap: Gap | None
+    leader: Leader | None
+
+    @property
+    def since(self) -> int:
+        """When it began."""
+        return self.gap.since if self.gap else self.leader.since if self.leader else 0
+
+    @property
+    def group(self) -> str | None:
+        """Its group, in a system with many leaders."""
+        return self.gap.group if self.gap else self.leader.group if self.leader else None
+
+
+def reigns(incident: Incident) -> list[Reign]:
+    """Each leader with the gap before it, and the other gaps, in the order of time."""
+    leaders = {leader.op: leader for leader in incident.leaders}
+    after_gaps = [Reign(gap, None if gap.new_op is None else leaders.pop(gap.new_op, None)) for gap in incident.gaps]
+    return sorted([*(Reign(None, leader) for leader in leaders.values()), *after_gaps], key=lambda reign: reign.since)
+
+
+def notable_gap(incident: Incident) -> Gap | None:
+    """The gap that the report opens on: the longest, unless it is routine or only some servers saw it."""
+
+    def rank(gap: Gap) -> tuple[bool, bool, int]:
+        is_routine = gap.cause == "start" or (gap.cause == "stopped" and not gap.new_leader)
+        return not is_routine, not gap.is_partial, gap.length_ns
+
+    return max(incident.gaps, key=rank, default=None)
+
+
+def gap_length(gap: Gap) -> str:
+    """Such as "at least 290 ms"."""
+    is_open = gap.new_leader is None
+    if gap.began_earlier and not is_open and not gap.length_ns:
+        return "an unknown time"
+    is_longer, is_shorter = gap.began_earlier or is_open, gap.ended_earlier
+    bound = "about " if is_longer and is_shorter else "at least " if is_longer else "at most " if is_shorter else ""
+    return bound + duration(gap.length_ns)
+
+
+class Wording:
+    """Makes the sentences of one incident, in its system's words and on its logs' clock."""
+
+    def __init__(self, incident: Incident, words: Vocabulary, clock: WallClock) -> None:
+        self._incident, self._words, self._clock = incident, words, clock
+
+    def headline(self) -> str:
+        """The incident in one sentence."""
+        incident, leader, gap = self._incident, self._words.leader, notable_gap(self._incident)
+        flapping = max(incident.flapping, key=lambda flapping: flapping.losses, default=None)
+        if (
+            flapping
+            and gap
+            and (flapping.since <= gap.since <= flapping.until or gap.length_ns < flapping.leaderless_ns)
+        ):
+            return self.flapping(flapping)
+        if gap and gap.cause != "start":
+            return self._about(gap.group, self._gap_headline(gap))
+        if not incident.leaders:
+            return f"The logs show no {leader} and no election."
+        last = incident.leaders[-1]
+        if len(incident.leaders) > 1 and len({leader.group for leader in incident.leaders}) == len(incident.leaders):
+            return f"Each of {plural(len(incident.leaders), self._words.group)} kept its {leader}."
+        when = f"from {self._clock.second(last.since)}"
+        if len(incident.leaders) > 1:
+            return self._about(
+                last.group, f"The last of {len(incident.leaders)} {self._words.leaders} is {self.leader(last)}, {when}."
+            )
+        return self._about(last.group, f"{self.leader(last)} led {when}, and the logs show no change of {leader}.")
+
+    def _gap_headline(self, gap: Gap) -> str:
+        leader, at, length = self._words.leader, self._clock.second(gap.since), gap_length(gap)
+        who = f"{join_with_and(gap.seen_by[:3])} had no {leader}" if gap.is_partial else f"There was no {leader}"
+        if gap.new_leader is None:
+            if gap.old_leader and (gap.cause == "stopped" or not gap.length_ns):
+                return f"{gap.old_leader} stopped leading at {at}, and the logs show no successor."
+            return f"{who} from {at} until the logs end."
+        if gap.is_same_leadership:
+            return f"{who} for {length} at {at}; then {gap.new_leader} led on."
+        if gap.old_leader is None:
+            return (
+                f"{gap.new_leader} became the {leader} at {self._clock.second(gap.until)}, after {length} without one."
+            )
+        successor = "it was elected again" if gap.new_leader == gap.old_leader else f"{gap.new_leader} took over"
+        if gap.began_earlier and gap.length_ns < INSTANT_NS:
+            return f"{gap.old_leader} lost the lead at {at}, and {successor}."
+        return f"{gap.old_leader} lost the lead at {at}; {successor} after {length}."
+
+    def details(self) -> str:
+        """What the headline leaves out: how many losses there were, and the time without a leader in all."""
+        gaps = [gap for gap in self._incident.gaps if gap.cause != "start" and not gap.is_partial]
+        if len(gaps) < 2:
+            return ""
+        longest, leader = max(gaps, key=lambda gap: gap.length_ns), self._words.leader
+        total = duration(sum(gap.length_ns for gap in gaps))
+        where = f", in {plural(count, self._words.group)}" if (count := len({gap.group for gap in gaps})) > 1 else ""
+        return (
+            f"The logs show {len(gaps)} gaps without a {leader}{where}, of {total} in all. "
+            f"The longest began at {self._clock.second(longest.since)}, and lasted {gap_length(longest)}."
+        )
+
+    def flapping(self, flapping: Flapping) -> str:
+        """A sentence on several losses in quick succession."""
+        span, at = duration(flapping.until - flapping.since), self._clock.second(flapping.since)
+        return self._about(
+            flapping.group, f"Flapping: the {self._words.leader} was lost {flapping.losses} times in {span}, from {at}."
+        )
+
+    def _about(self, group: str | None, sentence: str) -> str:
+        label = self._incident.labels.get(group or "", "") if len(self._incident.labels) > 1 else ""
+        return visible(f"{label[:1].upper()}{label[1:]}: {sentence}" if label else sentence)
+
+    def leader(self, leader: Leader) -> str:
+        """Such as "n2 (term 8)"."""
+        return visible(leader.host + ("" if leader.epoch is None else f" ({self._words.epoch} {leader.epoch})"))
+
+    def cause(self, gap: Gap) -> str:
+        """Why there was no leader, and what kept the gap open."""
+        return visible(" ".join(self._cause(gap)))
+
+    def _cause(self, gap: Gap) -> Iterator[str]:
+        words, clue = self._words, next(iter(gap.clues), Clue("A server", 0, 0, ""))
+        peer = clue.peer or "another server"
+        if gap.cause == "unknown" and gap.old_leader is None:
+            yield f"The logs do not show who led before, or why {clue.host} had no {words.leader}."
+        elif gap.cause == "unknown" and clue.kind == "LEADING":
+            yield f"The logs do not say what became of {gap.old_leader}."
+        else:
+            sentence = _CAUSES[gap.cause].format(
+                old=gap.old_leader or peer, epoch=words.epoch, witness=clue.host, peer=peer
+            )
+            yield sentence[:1].upper() + sentence[1:] if sentence.startswith(peer) and not clue.peer else sentence
+        if gap.down:
+            yield f"{join_with_and(gap.down)} {'was' if len(gap.down) == 1 else 'were'} down."
+        if gap.failed_elections:
+            yield f"At least {plural(gap.failed_elections, 'election')} had no result."
+        if gap.is_partial:
+            yield f"Only {join_with_and(gap.seen_by)} saw this; the others may have had a {words.leader}."
+
+    def clue(self, clue: Clue) -> str:
+        """A clause such as "n3 stalls for 4.20 s"."""
+        template = _CLUES.get(clue.kind, "{host} logs a symptom")
+        text = template.format(host=clue.host, peer=clue.peer or "another server", leader=self._words.leader)
+        return visible(text + (f" for {duration(round(clue.duration_s * 1e9))}" if clue.duration_s else ""))
