@@ -1,0 +1,71 @@
+"""Decides whether a server can live with the data that a fault has changed.
+
+Its host keeps the server's good data during that *trial*, and puts it back by itself if the server exits
+(`nemesis.injector.data_faults`).  But only the controller knows whether a server that runs has rejoined.  The rules:
+
+1.  A server that has followed the leader, or led, for `serve_s` without a break keeps its data.
+2.  A server that has not, after `patience_s` in which no fault was in force, is repaired.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Mapping
+
+from onethrone.harness.hosts.injector_client import Answer
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.systems.interface import Profile
+from onethrone.nemesis.faults import Request
+
+POLL_S = 0.05
+ANSWER_S = 20.0
+
+
+class DataTrials:
+    """The open trials of a run, each with a thread.  `fail(host, problem)` makes the run incomplete."""
+
+    def __init__(
+        self,
+        profile: Profile,
+        monitor: ClusterMonitor,
+        send_all: Callable[[Mapping[str, Request], float], Mapping[str, Answer]],
+        fail: Callable[[str, str], None],
+    ) -> None:
+        self._serve_s = profile.detect_s / 2
+        bounds_s = [claim.bound_s for claim in profile.claims if claim.promise == "convergence"]
+        self._patience_s = profile.typical_boot_s + (max(bounds_s, default=0.0) or profile.boot_bound_s)
+        self._monitor = monitor
+        self._send_all = send_all
+        self._fail = fail
+        self._latest: dict[str, tuple[str, threading.Thread]] = {}
+        """By host, the fault of its latest trial, and the thread."""
+        self._stopped = threading.Event()
+
+    def begin(self, host: str, fault: str) -> None:
+        """The host has started its server on the data that this fault changed."""
+        thread = threading.Thread(target=self._decide, args=(host, fault), name=f"trial-{host}", daemon=True)
+        self._latest[host] = fault, thread
+        thread.start()
+
+    def stop(self) -> None:
+        """Leave the open trials undecided, and wait for a repair that is under way."""
+        self._stopped.set()
+        for _, thread in list(self._latest.values()):
+            if thread.is_alive():
+                thread.join(ANSWER_S)
+
+    def _decide(self, host: str, fault: str) -> None:
+        served_s = absent_s = 0.0
+        last = time.monotonic()
+        while served_s < self._serve_s and absent_s < self._patience_s:
+            if self._stopped.wait(POLL_S) or self._latest[host][0] != fault:
+                return
+            passed_s, last = min(time.monotonic() - last, 4 * POLL_S), time.monotonic()  # a stall of ours is no evidence
+            is_absent = host in self._monitor.absent()
+            served_s = 0.0 if is_absent else served_s + passed_s
+            absent_s += passed_s if is_absent and not self._monitor.faults_in_force else 0.0
+        do = "keep-data" if served_s else "repair"
+        answer = self._send_all({host: {"do": do, "fault": fault}}, ANSWER_S)[host]
+        if not answer.ok and do == "repair":
+            self._fail(host, f"its server's good data cannot be put back: {answer.error}")

@@ -1,0 +1,283 @@
+"""A server's data directory as files: copied, emptied, filled from a copy, truncated, or changed by one bit.
+
+The rules:
+
+1.  The directory lies below the run's own folder, and no part of the way there is a link.  Links in it are copied and
+    deleted as links.  A file with a second name is never changed, and another file system in it is refused.
+2.  The files that the run installed there, such as `myid`, are no data: nothing here copies, changes or deletes them.
+3.  A copy keeps owners, modes, times and holes.  It has at most FILES_MAX files and BYTES_MAX bytes of content.
+4.  Servers allocate their logs in advance, so a file's *content* ends at its last byte that is not zero.
+5.  Long work yields between chunks, so the daemon stays responsive.
+
+Example: `truncate` with 10 bytes shortens a log of 64 MB, of which 5,000 bytes are written, to 4,990 bytes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import random
+import shutil
+import stat
+from collections.abc import Generator, Iterator
+from fnmatch import fnmatchcase
+from typing import Any, Dict
+
+from onethrone.nemesis.injector.errors import Refused
+
+FILES_MAX, BYTES_MAX = 10_000, 1 << 30
+CHUNK_BYTES = 1 << 20
+PASSES_MAX = 50
+"""Maximum number of times that the files of a running server are compared with their copy."""
+RECENT_FILES = 3
+"""By default a fault hits one of this many files that the server wrote last."""
+CUT_MAX_BYTES = 4096
+"""By default a truncation cuts at most this much: a few records of a log."""
+NAMED_MAX = 5
+"""Maximum number of files that an error or the evidence names."""
+SCRATCH = ("*.tmp", "*.lock", "*.pid", "lock", "*.interim")
+"""The names of files that no server needs after a crash, in lower case."""
+
+Listing = Dict[str, os.stat_result]
+"""Folders, files and links by their relative paths, each folder before its entries."""
+Steps = Generator[float, None, None]
+
+
+class DataDirectory:
+    """The data of one server.  `definition` is the `data` of a start request.  Methods raise Refused and OSError."""
+
+    def __init__(self, run_folder: str, definition: dict[str, Any]) -> None:
+        name = os.path.normpath(definition["path"])
+        self.path = os.path.join(os.path.realpath(run_folder), name)
+        if os.path.isabs(name) or name == "." or ".." in definition["path"].split("/"):
+            raise Refused("the data directory %r is not below the run's folder" % definition["path"])
+        if os.path.realpath(self.path) != self.path:
+            raise Refused("the data directory %s is behind a symbolic link, so it may not be the run's" % self.path)
+        self._installed = {os.path.relpath(path, name) for path in definition.get("installed", ())}
+
+    def listing(self) -> Listing:
+        """Everything in it that is data."""
+        return {name: status for name, status in _walk(self.path) if name not in self._installed}
+
+    def copy_to(self, copy: str) -> Generator[float, None, bool]:
+        """Make a copy.  Returns whether it shows one instant: a running server may never stop writing."""
+        shutil.rmtree(copy, ignore_errors=True)
+        os.makedirs(copy, 0o700)
+        copied: Listing = {}
+        for _ in range(PASSES_MAX):
+            listing = self.listing()
+            changed = changes(copied, listing)
+            if not changed:
+                return True
+            _delete(copy, {name: copied[name] for name in changed if name in copied and not _stays(name, listing)})
+            yield from _copy(self.path, copy, {name: listing[name] for name in changed if name in listing})
+            copied = listing
+        return False
+
+    def empty(self) -> Listing:
+        """Delete the data, and read back that it is gone.  Returns the files that were there."""
+        listing = self.listing()
+        needed = {name for name in listing if any(path.startswith(name + "/") for path in self._installed)}
+        _delete(self.path, {name: status for name, status in listing.items() if name not in needed})
+        left = set(self.listing()) - needed
+        if left:
+            raise Refused("%s is still in %s" % (min(left), self.path))
+        return files_in(listing)
+
+    def fill_from(self, copy: str) -> Generator[float, None, list[str]]:
+        """Replace the data with a copy, and read that back.  Returns the files that differed."""
+        before, wanted = self.empty(), dict(_walk(copy))
+        yield from _copy(copy, self.path, wanted)
+        after = files_in(self.listing())
+        if _sizes(after) != _sizes(files_in(wanted)):
+            raise Refused("%s differs from the copy that was put there" % self.path)
+        return changes(before, after)
+
+    def choose(self, pattern: str | None, rng: random.Random) -> tuple[str, int]:
+        """A file to damage, and the length of its content.
+
+        With a pattern it is the matching file that was written last.  Otherwise it is one of the RECENT_FILES, by the
+        size of their content: most often the server's log.
+        """
+        listing = files_in(self.listing())
+        names = [name for name, status in listing.items() if status.st_nlink == 1 and _matches(name, pattern)]
+        lengths: dict[str, int] = {}
+        for name in sorted(names, key=lambda name: (-listing[name].st_mtime_ns, name)):
+            if len(lengths) < (1 if pattern else RECENT_FILES):
+                length = _content_length(os.path.join(self.path, name))
+                lengths.update({name: length} if length else {})
+        if not lengths:
+            present = ", ".join(sorted(listing)[:NAMED_MAX]) + (", ..." if len(listing) > NAMED_MAX else "")
+            wanted = "matches %r and has content" % pattern if pattern else "has content"
+            raise Refused("no file of the server's data %s; it has: %s" % (wanted, present or "none"))
+        name = rng.choices(sorted(lengths), [lengths[name] for name in sorted(lengths)])[0]
+        return name, lengths[name]
+
+    def truncate(self, request: dict[str, Any], rng: random.Random) -> dict[str, Any]:
+        """Cut the end off a file's content.  Returns the evidence."""
+        name, length = self.choose(request.get("file"), rng)
+        cut = min(length, int(request.get("bytes") or round(min(length, CUT_MAX_BYTES) ** rng.random())))
+        with _opened(os.path.join(self.path, name), os.O_WRONLY) as descriptor:
+            before = os.fstat(descriptor).st_size
+            os.ftruncate(descriptor, length - cut)
+            after = os.fstat(descriptor).st_size
+        if after != length - cut:
+            raise Refused("%s has %d bytes after it was truncated to %d" % (name, after, length - cut))
+        return {"file": name, "cut_bytes": cut, "size_before": before, "size_after": after}
+
+    def flip(self, request: dict[str, Any], rng: random.Random) -> dict[str, Any]:
+        """Flip one bit of a file's content.  Returns the evidence."""
+        name, length = self.choose(request.get("file"), rng)
+        with _opened(os.path.join(self.path, name), os.O_RDWR) as descriptor:
+            offset = offset_in(name, length, request) if "offset" in request else _used_byte(descriptor, length, rng)
+            bit = int(request.get("bit", rng.randrange(8)))
+            before = os.pread(descriptor, 1, offset)[0]
+            os.pwrite(descriptor, bytes([before ^ 1 << bit]), offset)
+            after = os.pread(descriptor, 1, offset)[0]
+        if after != before ^ 1 << bit:
+            raise Refused("byte %d of %s did not change" % (offset, name))
+        return {"file": name, "offset": offset, "bit": bit, "byte_before": before, "byte_after": after}
+
+
+def offset_in(name: str, length: int, request: dict[str, Any]) -> int:
+    """The `offset` of a request, from the start of a file with this much content.  Raises Refused."""
+    offset = int(request.get("offset", 0))
+    if not -length <= offset < length:
+        raise Refused("offset: %d is outside %s, which has %d bytes of content" % (offset, name, length))
+    return offset % length
+
+
+def files_in(listing: Listing) -> Listing:
+    """Only the regular files."""
+    return {name: status for name, status in listing.items() if stat.S_ISREG(status.st_mode)}
+
+
+def changes(before: Listing, after: Listing) -> list[str]:
+    """The paths that were added, deleted or written, each folder before its entries."""
+
+    def version(listing: Listing, name: str) -> object:
+        status = listing.get(name)
+        return status and (status.st_mode, status.st_size, status.st_mtime_ns)
+
+    return sorted(name for name in {*before, *after} if version(before, name) != version(after, name))
+
+
+def _sizes(listing: Listing) -> dict[str, int]:
+    return {name: status.st_size for name, status in listing.items()}
+
+
+def _stays(name: str, listing: Listing) -> bool:
+    return name in listing and stat.S_ISDIR(listing[name].st_mode)
+
+
+def _matches(name: str, pattern: str | None) -> bool:
+    base = os.path.basename(name)
+    if pattern:
+        return fnmatchcase(name, pattern) or fnmatchcase(base, pattern)
+    return not any(fnmatchcase(base.lower(), scratch) for scratch in SCRATCH)
+
+
+def _walk(root: str) -> Iterator[tuple[str, os.stat_result]]:
+    """Follows no link.  Leaves out sockets and pipes, and whatever a running server deletes meanwhile."""
+    count = 0
+    for folder, folders, files in os.walk(root):
+        for path in (os.path.join(folder, name) for name in folders + files):
+            try:
+                status = os.lstat(path)
+            except FileNotFoundError:
+                continue
+            count += 1
+            if count > FILES_MAX:
+                raise Refused("%s has more than %d files, too many to copy" % (root, FILES_MAX))
+            if stat.S_ISDIR(status.st_mode) and os.path.ismount(path):
+                raise Refused("another file system is mounted on %s, so it may not be the run's" % path)
+            if stat.S_IFMT(status.st_mode) in (stat.S_IFDIR, stat.S_IFREG, stat.S_IFLNK):
+                yield os.path.relpath(path, root), status
+
+
+def _delete(root: str, listing: Listing) -> None:
+    for name in sorted(listing, reverse=True):
+        with contextlib.suppress(FileNotFoundError):
+            (shutil.rmtree if stat.S_ISDIR(listing[name].st_mode) else os.unlink)(os.path.join(root, name))
+
+
+def _copy(source: str, target: str, listing: Listing) -> Steps:
+    budget = BYTES_MAX
+    for name, status in listing.items():
+        old, new = os.path.join(source, name), os.path.join(target, name)
+        with contextlib.suppress(FileNotFoundError):  # the server has deleted it, which the next pass notices
+            if stat.S_ISDIR(status.st_mode):
+                os.makedirs(new, exist_ok=True)
+            elif stat.S_ISLNK(status.st_mode):
+                os.symlink(os.readlink(old), new)
+            else:
+                budget -= yield from _copy_file(old, new, budget)
+            _set_attributes(new, status)
+
+
+def _set_attributes(path: str, status: os.stat_result) -> None:
+    created = os.lstat(path)
+    if (created.st_uid, created.st_gid) != (status.st_uid, status.st_gid):
+        os.lchown(path, status.st_uid, status.st_gid)
+    if not stat.S_ISLNK(created.st_mode):
+        os.chmod(path, status.st_mode & 0o777)
+        os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
+
+
+def _copy_file(source: str, target: str, budget: int) -> Generator[float, None, int]:
+    """Returns the number of bytes written."""
+    written = 0
+    with _opened(source, os.O_RDONLY) as old, _opened(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as new:
+        size = os.fstat(old).st_size
+        os.ftruncate(new, size)
+        for offset in _chunks(old, size):
+            chunk = os.pread(old, min(CHUNK_BYTES, size - offset), offset)
+            if chunk != bytes(len(chunk)):
+                written += len(chunk)
+                if written > budget:
+                    raise Refused("the server has more than %d MB of data, too much to copy" % (BYTES_MAX >> 20))
+                if os.pwrite(new, chunk, offset) != len(chunk):
+                    raise Refused("%s cannot be written: its disk is full" % target)
+            if len(chunk) == CHUNK_BYTES:
+                yield 0.0
+    return written
+
+
+def _chunks(descriptor: int, size: int) -> Iterator[int]:
+    """The offsets of the chunks that are not holes."""
+    offset = 0
+    while offset < size:
+        try:
+            offset = os.lseek(descriptor, offset, os.SEEK_DATA)
+        except OSError as error:
+            if error.errno == errno.ENXIO:
+                return
+            raise
+        if offset < size:
+            yield offset
+        offset += CHUNK_BYTES
+
+
+def _content_length(path: str) -> int:
+    with _opened(path, os.O_RDONLY) as descriptor:
+        for offset in reversed(list(_chunks(descriptor, os.fstat(descriptor).st_size))):
+            chunk = os.pread(descriptor, CHUNK_BYTES, offset)
+            if chunk != bytes(len(chunk)):
+                return offset + len(chunk.rstrip(b"\0"))
+    return 0
+
+
+def _used_byte(descriptor: int, length: int, rng: random.Random) -> int:
+    """The offset of a byte that is not zero: the free space in a database's pages does not matter."""
+    offsets = (rng.randrange(length) for _ in range(1000))
+    return next((offset for offset in offsets if os.pread(descriptor, 1, offset) != b"\0"), length - 1)
+
+
+@contextlib.contextmanager
+def _opened(path: str, flags: int) -> Iterator[int]:
+    descriptor = os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)

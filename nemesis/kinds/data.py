@@ -1,0 +1,131 @@
+"""Servers whose data is wiped, put back from an earlier copy, truncated, or changed by one bit.
+
+All four kill the server, change its data directory, and start it on that data when they end.  If it exits or does not
+rejoin, it gets its good data back (`nemesis.injector.data_faults`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+from onethrone.nemesis.kinds.interface import Effects, Fault, FaultError, FaultTemplate, OnServers, Param
+
+FILE = Param(
+    "a path in the data directory or a file's name, with `*` for any text; of several, the file that was written last. "
+    "By default the seed chooses among the last three",
+    text=True,
+    optional=True,
+)
+SIZE_MAX = 1e12
+COPIES_MAX = 8
+"""Maximum number of different `copy_at_s` in a schedule: each is a copy on every host."""
+
+
+def _templates(name: str) -> tuple[FaultTemplate, ...]:
+    return FaultTemplate(name, "leader"), FaultTemplate(name, "follower")
+
+
+class DataFault(OnServers):
+    """What the four kinds share."""
+
+    needs = "data-dir"
+    effect = "down"
+    by_default = False
+    on_request = True
+    conflicts = {
+        "power-cut": "a host that loses its power also loses the copy of its server's good data",
+        **dict.fromkeys(
+            ("disk-full", "disk-slow", "disk-failing", "disk-lying"), "data can be changed only on a disk that works"
+        ),
+    }
+    style = "down"
+    stop_verbs = ("is started again on that data", "are started again on that data")
+
+    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Effects:
+        return [{"down": list(hosts)}, {"forgets": list(hosts)}]
+
+    def check_params(self, fault: Fault) -> None:
+        file = fault.params.get("file", "")
+        if file.startswith("/") or ".." in file.split("/"):
+            raise FaultError("params.file", f"{file!r} is not inside the data directory; give a relative path")
+        for name in ("bytes", "offset", "bit"):
+            if fault.params.get(name, 0) % 1:
+                raise FaultError(f"params.{name}", f"{fault.params[name]:g} is not a whole number")
+
+
+class Wipe(DataFault):
+    name = "wipe"
+    doc = "The server is killed and its data is deleted, as if its disk were replaced. At the end it starts empty."
+    alone = _templates(name)
+    request = {"do": "data", "change": name}
+    start_verbs = ("is killed and loses all its data", "are killed and lose all their data")
+    stop_verbs = ("is started again without data", "are started again without data")
+
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        return f"{_count(evidence['deleted_files'], 'file')} deleted"
+
+
+class Restore(DataFault):
+    name = "restore"
+    noun = "restore from a copy"
+    doc = "The server is killed and its data is replaced with an earlier copy. At the end it starts on that."
+    needs = "data-copy"
+    params = {
+        "copy_at_s": Param(
+            "when the copy is made, in seconds since the schedule began; by default at once", 0, 1e7, optional=True
+        )
+    }
+    alone = _templates(name)
+    request = {"do": "data", "change": name}
+    start_verbs = ("is killed and gets an earlier copy of its data", "are killed and get earlier copies of their data")
+
+    def check_params(self, fault: Fault) -> None:
+        copy_at_s = fault.params.get("copy_at_s", 0)
+        if copy_at_s and copy_at_s >= fault.at_s:
+            raise FaultError("params.copy_at_s", f"{copy_at_s:g} s is not before the fault, at {fault.at_s:g} s")
+
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        return f"{_count(evidence['changed_files'], 'file')} set back by {evidence['copy_age_s']:.1f} s"
+
+
+class Truncate(DataFault):
+    name = "truncate"
+    noun = "file truncation"
+    doc = "The server is killed and one of its files loses its end. At the end it starts on that data."
+    params = {
+        "file": FILE,
+        "bytes": Param("how much of its content is cut off; by default up to 4096", 1, SIZE_MAX, optional=True),
+    }
+    alone = _templates(name)
+    request = {"do": "data", "change": name}
+    start_verbs = ("is killed and has a file truncated", "are killed and have files truncated")
+
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        return f"{evidence['file']} lost its last {_count(evidence['cut_bytes'], 'byte')}"
+
+
+class BitFlip(DataFault):
+    name = "bitflip"
+    noun = "bit flip"
+    doc = "The server is killed and one bit in one of its files is flipped. At the end it starts on that data."
+    params = {
+        "file": FILE,
+        "offset": Param("which byte; below 0, from the end of its content", -SIZE_MAX, SIZE_MAX, optional=True),
+        "bit": Param("which bit of that byte; 0 is the lowest", 0, 7, optional=True),
+    }
+    alone = _templates(name)
+    request = {"do": "data", "change": name}
+    start_verbs = ("is killed and has a bit flipped in a file", "are killed and have bits flipped in files")
+
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        return f"bit {evidence['bit']} of byte {evidence['offset']} in {evidence['file']} flipped"
+
+
+def copy_times(faults: Iterable[Fault]) -> list[float]:
+    """When the servers' data has to be copied for these faults, in seconds since the schedule began."""
+    return sorted({float(fault.params.get("copy_at_s", 0)) for fault in faults if fault.kind == Restore.name})
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"
