@@ -14,6 +14,7 @@ and its `effects` tell a checker, without knowledge of the kind, what the fault 
     {"degraded": {a: [b]}}      what comes to a from b may be lost, late, doubled, reordered or damaged
     {"clock": [hosts]}          its clock does not run at the rate of true time, or leapt
     {"disk": [hosts]}           its disk takes no writes, or is slow
+    {"data": [hosts]}           it may lose what it had stored
 
 The rules:
 
@@ -44,6 +45,7 @@ from onethrone.nemesis import grudges, targets
 from onethrone.nemesis.kinds.clock import ServerClockFault
 from onethrone.nemesis.kinds.cold_start import ColdStart
 from onethrone.nemesis.kinds.corrupt import Corrupt
+from onethrone.nemesis.kinds.data import BitFlip, Restore, Truncate, Wipe
 from onethrone.nemesis.kinds.delay import Delay
 from onethrone.nemesis.kinds.disk_failing import DiskFailing
 from onethrone.nemesis.kinds.disk_full import DiskFull
@@ -83,6 +85,7 @@ __all__ = [
     "check",
     "conflicts",
     "default_kinds",
+    "describe_changes",
     "kind_noun",
     "mistakes",
     "register",
@@ -115,13 +118,23 @@ def register(kind: Kind) -> None:
 for _kind in (Partition(), Flap(), PacketLoss(), Rate(), Slow(), Delay(), Reorder(), Duplicate(), Corrupt(),
               Kill(), Stop(), HostKill(), Pause(), ServerClockFault(), ColdStart(), RollingRestart(), Hold(),
               DiskFull(), StepDown(), Freeze(), PowerCut(), HostClockFault(),
-              DiskSlow(), DiskFailing(), DiskLying(), Refuse()):  # fmt: skip
+              DiskSlow(), DiskFailing(), DiskLying(), Refuse(),
+              Wipe(), Restore(), Truncate(), BitFlip()):  # fmt: skip
     register(_kind)
 
 
 def kind_noun(name: str) -> str:
     """What a sentence calls a kind of fault, such as "packet loss".  A kind that is not registered keeps its name."""
     return (KINDS[name].noun if name in KINDS else "") or name
+
+
+def describe_changes(kind: str, evidence: Mapping[str, Any]) -> str:
+    """What a fault changed, from its evidence by host: "n2: 3 files deleted".  Empty if its name says it all."""
+    try:
+        changes = {host: KINDS[kind].describe_evidence(own) for host, own in evidence.items()}
+    except (KeyError, TypeError, ValueError):  # a history may hold anything
+        return ""
+    return "; ".join(f"{host}: {text}" if len(changes) > 1 else text for host, text in changes.items() if text)
 
 
 def default_kinds() -> list[str]:

@@ -140,6 +140,11 @@ def draw(
     least_s = max(storm.MIN_DURATION_S, math.ceil(SHORTEST * lease_s))
     if duration_s < least_s:
         raise TooShort(f"{duration_s:g} s is too short for faults that outlast the lease; use {least_s:g} s or more")
+    if roles.stores < 3 and (damaging := [kind for kind in roles.store_kinds if roles.stores and KINDS[kind].alone]):
+        raise ScheduleError(
+            f"a storm draws {damaging[0]} only for a store of 3 or more servers, which keeps its data; "
+            "use more servers, or write a schedule"
+        )
     drawer = _Drawer(random.Random(f"lease {seed}"), roles, lease_s, limits)
     last = drawer.fault_of(_Step(CUT + REFUSE + PAUSE + KILL + STOP, ACTING))
     recovery_s = storm.PERMANENT_APART_S + (MAJORITY + EVERYONE) * lease_s
@@ -155,7 +160,7 @@ def draw(
         warm_up_s,
         majority_at_s,
         round(majority_at_s + MAJORITY * lease_s, 3),
-        tuple(replace(fault, id=f"f{index}") for index, fault in enumerate(faults, 1)),
+        storm.numbered(faults),
         until=CONVERGED,
         limit_s=duration_s,
         lease_time_s=lease_s,
@@ -209,6 +214,8 @@ def _other_templates(roles: Roles) -> list[FaultTemplate]:
             templates.append(template._replace(targets=STORE_LEADER))
         if template.targets == "leader" and template.shape == "isolate" and roles.stores:
             templates.append(template._replace(targets=ACTING, shape=FROM_STORE))
+    if roles.stores >= 3:  # a smaller store would lose its data for good
+        templates += [template._replace(targets=STORE_LEADER) for template in storm.alone()]
     return [template for template in templates if roles.allow(template.kind, template.targets)]
 
 

@@ -46,6 +46,7 @@ from onethrone.nemesis import target_lists
 from onethrone.nemesis.faults import CONVERGED, KINDS, WHEN_BOUNDS, Fault
 from onethrone.nemesis.faults import mistakes as fault_mistakes
 from onethrone.nemesis.grudges import FROM_STORE
+from onethrone.nemesis.kinds.data import COPY_AT
 from onethrone.nemesis.targets import LEASE_TARGETS, STORE, ClusterView, hosts_of, role_of
 
 SCHEMA, SCHEMA_WITH_CONDITIONS = 2, 3
@@ -262,7 +263,8 @@ def _scaled(fault: Fault, scale: float) -> Fault:
         within_s = max(least_s, min(most_s, when.within_s * scale))
         when = msgspec.structs.replace(when, within_s=within_s, after_ms=when.after_ms * min(1.0, scale))
     for_s = fault.for_s and round(fault.for_s * scale, 9)
-    return msgspec.structs.replace(fault, at_s=round(fault.at_s * scale, 9), for_s=for_s, when=when)
+    params = fault.params | {name: round(value * scale, 9) for name, value in fault.params.items() if name == COPY_AT}
+    return msgspec.structs.replace(fault, at_s=round(fault.at_s * scale, 9), for_s=for_s, when=when, params=params)
 
 
 def load(path: Path) -> Schedule:

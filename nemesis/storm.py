@@ -31,6 +31,8 @@ The rules:
     generator of their own, so the other faults are drawn as without them.
 10. The leader is isolated throughout majority recovery, if partitions are allowed.  A leader that is dead or paused
     cannot step down, so this cut makes sure that every run tests `stepping-down`.
+11. A fault that changes data (`Kind.alone`) has a round of its own after a burst.  All of them hit one server, since
+    nothing shows when a server has got back what it lost.  So the others always have a quorum with all their data.
 
 Example: `draw(7, 5)` is a minute for five servers.  Our own server gets through about six bursts and 13 held faults.
 """
@@ -52,6 +54,7 @@ from onethrone.nemesis.targets import REPORTER
 
 NFT, TBF, FRAMES, FAKETIME, NETEM, MOUNT, STEP_DOWN = "nft", "tbf", "frames", "faketime", "netem", "mount", "step-down"
 FREEZE, POWER, HOST_CLOCK, DEVICE_MAPPER, DUP = "freeze", "power", "host-clock", "device-mapper", "dup"
+DATA_DIR, DATA_COPY = "data-dir", "data-copy"
 
 MIN_DURATION_S = 20.0
 WARM_UP_S = 1.0
@@ -93,6 +96,23 @@ def others() -> list[FaultTemplate]:
 def permanent() -> list[FaultTemplate]:
     """The templates of all kinds that separate a server so cleanly that the majority without it is healthy."""
     return _in_order(template for kind in KINDS.values() for template in kind.permanent)
+
+
+def alone() -> list[FaultTemplate]:
+    """The templates of all kinds that damage a server for good."""
+    return _in_order(template for kind in KINDS.values() for template in kind.alone)
+
+
+def numbered(faults: Iterable[Fault], prefix: str = "f", damaged: str = "") -> tuple[Fault, ...]:
+    """The faults with the ids f1, f2 and so on, and by rule 11.  `damaged` is the id of an earlier fault of data."""
+    renamed = []
+    for index, fault in enumerate(faults, 1):
+        damages = bool(KINDS[fault.kind].alone)
+        renamed.append(
+            replace(fault, id=f"{prefix}{index}", targets=f"@{damaged}" if damages and damaged else fault.targets)
+        )
+        damaged = damaged or (renamed[-1].id if damages else "")
+    return tuple(renamed)
 
 
 def _in_order(templates: Iterable[FaultTemplate]) -> list[FaultTemplate]:
@@ -164,11 +184,18 @@ def draw(
     faults = _with_lasting(random.Random(f"lasting {seed} {servers}"), placed, detect_s, lasting)
     faults += starting_at(storm_end_s, last)
     faults.sort(key=lambda fault: fault.at_s)
-    numbered = tuple(replace(fault, id=f"f{index}") for index, fault in enumerate(faults, 1))
     majority_at_s = round(storm_end_s + PERMANENT_APART_S * len(last), 3)
     everyone_at_s, end_s = round(majority_at_s + majority_s, 3), round(majority_at_s + majority_s + everyone_s, 3)
     return Schedule(
-        seed, servers, end_s, WARM_UP_S, majority_at_s, everyone_at_s, numbered, until=CONVERGED, limit_s=duration_s
+        seed,
+        servers,
+        end_s,
+        WARM_UP_S,
+        majority_at_s,
+        everyone_at_s,
+        numbered(faults),
+        until=CONVERGED,
+        limit_s=duration_s,
     )
 
 
@@ -187,6 +214,7 @@ def _rounds(rng: random.Random, usable: Collection[str], singles: list[Fault], d
     """Rounds without end.  The times of each count from its own beginning."""
     deposing_pool, pool = TemplatePool(rng, deposing(), usable), TemplatePool(rng, others(), usable)
     held_pools = {target: TemplatePool(rng, permanent(), usable) for target in ("leader", "follower")}
+    alone_pool = TemplatePool(rng, alone(), usable)
     fault_s, gap_s = _fault_s(detect_s), GAP * detect_s
     for number, targets in enumerate(itertools.cycle(HELD_TARGETS)):
         first = deposing_pool.next() or pool.next()
@@ -195,6 +223,8 @@ def _rounds(rng: random.Random, usable: Collection[str], singles: list[Fault], d
         if first:
             faults.insert(0, _timed(rng, first, rng.uniform(0, 0.3), fault_s, least_s=DETECTED * detect_s))
         yield Round(faults, gap_s, burst=True)
+        if template := alone_pool.next():
+            yield Round([_timed(rng, template, 0, fault_s)], DETECTED * detect_s, alone=True)
         for target in targets:
             if template := held_pools[target].next():
                 yield _held(rng, template._replace(targets=target), detect_s)

@@ -3,8 +3,9 @@
 Its host keeps the server's good data during that *trial*, and puts it back by itself if the server exits
 (`nemesis.injector.data_faults`).  But only the controller knows whether a server that runs has rejoined.  The rules:
 
-1.  A server that has followed the leader, or led, for `serve_s` without a break keeps its data.
-2.  A server that has not, after `patience_s` in which no fault was in force, is repaired.
+1.  A server that has followed the leader, or led, for half of `detect_s` without a break keeps its data.
+2.  A server that has not is repaired once it has had its time to boot while another server led.  If nobody leads,
+    the bound of `convergence` is added.  Only time without faults counts.
 """
 
 from __future__ import annotations
@@ -34,7 +35,8 @@ class DataTrials:
     ) -> None:
         self._serve_s = profile.detect_s / 2
         bounds_s = [claim.bound_s for claim in profile.claims if claim.promise == "convergence"]
-        self._patience_s = profile.typical_boot_s + (max(bounds_s, default=0.0) or profile.boot_bound_s)
+        self._boot_s = profile.boot_bound_s
+        self._patience_s = profile.boot_bound_s + max(bounds_s, default=0.0)
         self._monitor = monitor
         self._send_all = send_all
         self._fail = fail
@@ -56,15 +58,20 @@ class DataTrials:
                 thread.join(ANSWER_S)
 
     def _decide(self, host: str, fault: str) -> None:
-        served_s = absent_s = 0.0
+        served_s = absent_s = left_out_s = 0.0
         last = time.monotonic()
-        while served_s < self._serve_s and absent_s < self._patience_s:
+        while served_s < self._serve_s and absent_s < self._patience_s and left_out_s < self._boot_s:
             if self._stopped.wait(POLL_S) or self._latest[host][0] != fault:
                 return
-            passed_s, last = min(time.monotonic() - last, 4 * POLL_S), time.monotonic()  # a stall of ours is no evidence
+            passed_s, last = (
+                min(time.monotonic() - last, 4 * POLL_S),
+                time.monotonic(),
+            )  # a stall of ours is no evidence
             is_absent = host in self._monitor.absent()
             served_s = 0.0 if is_absent else served_s + passed_s
-            absent_s += passed_s if is_absent and not self._monitor.faults_in_force else 0.0
+            if is_absent and not self._monitor.faults_in_force:
+                absent_s += passed_s
+                left_out_s += passed_s if self._monitor.view().leader else 0.0
         do = "keep-data" if served_s else "repair"
         answer = self._send_all({host: {"do": do, "fault": fault}}, ANSWER_S)[host]
         if not answer.ok and do == "repair":

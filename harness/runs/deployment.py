@@ -19,7 +19,7 @@ import logging
 import shlex
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +34,7 @@ from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, UNREACHABLE
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.data_trials import DataTrials
 from onethrone.harness.runs.intake import EVENTS, PULSES, Intake
 from onethrone.harness.runs.power_faults import PowerFaults
 from onethrone.harness.runs.status_poller import StatusPoller
@@ -100,6 +101,8 @@ class Deployment:
         self._unstarted = set(self._candidates)
         """The candidates, until the store serves.  They have no logs yet."""
         self._lifecycle = system.lifecycle()
+        self._installed: dict[str, list[str]] = {}
+        """By host, the files that are not its server's data, wherever they lie."""
         self.still_broken: list[str] = []
         """After the block: what could not be undone, in sentences that name the host."""
         self.unhealed: set[str] = set()
@@ -116,6 +119,8 @@ class Deployment:
         self._power_faults = PowerFaults(
             cluster, self._injectors, plan.nemesis.lease_s, self._on_power_loss, self._reboot, self._log_tails
         )
+        self._seed = plan.seed
+        self._trials = DataTrials(system.profile(), monitor, self._injectors.send_all, self.intake.fail)
         self._status_poller = StatusPoller(
             system,
             cluster.addresses,
@@ -138,6 +143,7 @@ class Deployment:
 
     def _remove(self) -> None:
         self._status_poller.stop()
+        self._trials.stop()
         self.still_broken += self._power_faults.close()
         unclean = set()
         for host, answer in self._injectors.shutdown().items():
@@ -205,6 +211,11 @@ class Deployment:
         }
         self._request_all(requests, deadline_s)
 
+    def copy_data(self, hosts: Iterable[str], times_s: Sequence[float], deadline_s: float) -> None:
+        """Have these hosts copy their servers' data at these times, in seconds from now.  Raises HostError."""
+        if times_s and (requests := {host: Request(do="copy-data", at_s=list(times_s)) for host in hosts}):
+            self._request_all(requests, deadline_s)
+
     def start_servers(self, deadline_s: float) -> None:
         """Put all files on the hosts, and start the servers at once.  Candidates wait.  Raises HostError."""
         self._on_each_host(self._upload_files)
@@ -235,7 +246,9 @@ class Deployment:
             answer.expect()
 
     def _upload_files(self, host: str) -> None:
-        for path, content in self._lifecycle.files(host).items():
+        files = self._lifecycle.files(host)
+        self._installed[host] = [*files, *self._lifecycle.logs(host)]
+        for path, content in files.items():
             mode = 0o755 if content.startswith(ELF_MAGIC) else 0o644
             self._cluster.remotes[host].put(content, f"{self._directory}/{path}", mode)
         if host in self._cluster.programs:
@@ -297,6 +310,8 @@ class Deployment:
         if isinstance(self._lifecycle, SupportsStoredState):
             server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in self._lifecycle.state_files(host)]
             server["watch"] = isinstance(self._lifecycle, SupportsLiveStoredState)
+        if isinstance(self._lifecycle, SupportsDataDir) and (path := self._lifecycle.data_dir(host)):
+            server["data"] = {"path": path, "installed": self._installed[host], "seed": self._seed}
         if command.restart_s is not None:
             server["restart_s"] = command.restart_s
         if command.reader:
@@ -322,6 +337,7 @@ class Deployment:
     def stop_servers(self, deadline_s: float) -> None:
         """Stop every server gracefully; one that does not exit is killed by its injector.  Candidates go first."""
         self._status_poller.stop()
+        self._trials.stop()
         stop = Request(do="stop", how="stop")
         answers = (
             self._injectors.send_all(dict.fromkeys(self._candidates, stop), deadline_s) if self._candidates else {}
@@ -338,7 +354,12 @@ class Deployment:
         if any(request.get("by") == POWER_COMMAND for request in requests.values()):
             return self._power_faults.send_all(requests)
         self.intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
-        return self._injectors.send_all(requests, deadline_s)
+        answers = self._injectors.send_all(requests, deadline_s)
+        for host, answer in answers.items():
+            if answer.verified.get("on_trial"):
+                self.intake.changed_data.add(host)
+                self._trials.begin(host, requests[host]["fault"])
+        return answers
 
     def arm(self, requests: Mapping[str, Request], when: When, cancelled: threading.Event) -> dict[str, Answer]:
         """Have each host apply its request when its server reports the event; see `Injectors.send_armed`."""

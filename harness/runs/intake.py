@@ -73,6 +73,7 @@ _EVENT_ERRORS = {
     "healed": "its injector received nothing from the controller for a lease, and undid every fault",
     **dict.fromkeys(("flap-failed", "strobe-failed", "drift-failed"), "{fault}: {error}"),
     "reader-failed": "the program that reads its server's output ended with code {code}; see the server's log",
+    "repair-failed": "its server's good data cannot be put back: {error}",
     "tail-failed": "its {stream} cannot be read: {error}",
 }
 """The events after which a run no longer follows its plan, with their messages."""
@@ -98,6 +99,8 @@ class Intake:
         self.sid_by_identity = {system.identity(host): sid for host, sid in self.sids.items()}
         self.skewed: set[str] = set()
         """Hosts whose clock, or whose server's clock, has been wrong.  Their lines are dated by when they appeared."""
+        self.changed_data: set[str] = set()
+        """Hosts whose server's data a fault has changed.  Their state files may be unreadable."""
         self.errors: list[str] = []
         """What makes the run incomplete, such as a lost host or a fault that a host could not keep up."""
         self.refusal: UsageError | None = None
@@ -245,6 +248,9 @@ class Intake:
         host_ns = event["host_time"]
         if name == "stopped":
             self._order[host].on_stop(host_ns)
+        elif name == "repaired":
+            why = "exited" if event["why"] == "exited" else "did not rejoin"
+            self._monitor.log(f"{host} {why} with the data that {event['fault']} left; it gets its good data back")
         elif name in ("starved", "recovered"):
             # Starvation shows only later, so it is dated back; but not to before our first contact with the host.
             host_ns = max(host_ns, self._injectors[host].clock.first or 0)
@@ -273,14 +279,16 @@ class Intake:
             else:
                 states = list(lifecycle.parse_state_files(host, files))
         except Exception as error:  # noqa: BLE001 - a plug-in's parser
-            self.fail(host, f"the parser of {self._run.system}'s state files failed: {describe_unexpected(error)}")
+            if host not in self.changed_data:
+                self.fail(host, f"the parser of {self._run.system}'s state files failed: {describe_unexpected(error)}")
             return
         for state in states:
             if state.group is not None and state.group not in (self._run.groups or {}):
                 continue  # the server has not reported this group yet, so there is nothing to compare with
             value, at = state.value(self.sid_by_identity), HostTime(event["host_time"])
             # While the server runs, lines that it wrote earlier may still arrive.
-            if reason := self._record(host, "stored", value, at, in_order=not running):
+            reason = self._record(host, "stored", value, at, in_order=not running)
+            if reason and host not in self.changed_data:
                 self.fail(host, f"what its server left on the disk is not in the history: {reason}")
 
     # ---- times -------------------------------------------------------------------------------------------------------

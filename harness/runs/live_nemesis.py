@@ -43,7 +43,7 @@ from onethrone.harness.runs import run_schedule
 from onethrone.harness.runs.nemesis_driver import POLL_S, STEPS_AT_ONCE, NemesisDriver, SendAll, Step, Watch
 from onethrone.harness.runs.repertoire import Repertoire
 from onethrone.nemesis import target_lists
-from onethrone.nemesis.faults import CONVERGED, Fault
+from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
 from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import DURATION_MAX_S, Schedule
 from onethrone.nemesis.scheduler import Commands, RecordOp
@@ -433,7 +433,9 @@ class LiveNemesis(NemesisDriver):
                 self._walkers.pop(name, None)
 
     def _draw(self, kinds: Collection[str]) -> Schedule:
-        schedule = self._repertoire.storm(kinds, self._storms + 1)
+        drawn = [tracked.fault for tracked in list(self._by_part.values()) if tracked.begun and not tracked.requested]
+        damaged = next((fault.id for fault in drawn if KINDS[fault.kind].alone), "")
+        schedule = self._repertoire.storm(kinds, self._storms + 1, damaged)
         self._storms += 1
         return schedule
 

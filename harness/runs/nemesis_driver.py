@@ -36,7 +36,7 @@ from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.watch.status import LEASE_PHASES, PHASES
-from onethrone.nemesis.faults import Fault, Request, ResolvedFault, When
+from onethrone.nemesis.faults import Fault, Request, ResolvedFault, When, describe_changes
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
 from onethrone.nemesis.schedule import Schedule
@@ -440,7 +440,8 @@ def _progress_line(op: RecordOp, leased: bool) -> str:
     if op.type == "ok":
         after = f"{op.value['late_ms']:.1f} ms after its event" if "late_ms" in op.value else ""
         after = after or f"in {op.value['in_place_ms']:.0f} ms"
-        return f"{resolved.fault.id} {_describe_fault(resolved)}  [verified {after}]"
+        changes = describe_changes(op.f, op.value["evidence"])
+        return f"{resolved.fault.id} {_describe_fault(resolved)}{changes and ': '}{changes}  [verified {after}]"
     if not resolved.hosts:
         return f"{short}: {op.error}"
     return f"{resolved.fault.id} {_describe_fault(resolved)}: not in effect: {op.error}"

@@ -24,7 +24,7 @@ from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import SEED_MAX, SERVERS_MIN, Schedule
 from onethrone.nemesis.targets import REPORTER, TARGETS
 
-PREPARED = (storm.FAKETIME, storm.MOUNT, storm.DEVICE_MAPPER)
+PREPARED = (storm.FAKETIME, storm.MOUNT, storm.DEVICE_MAPPER, storm.DATA_COPY)
 """The capabilities that are set up before a server starts."""
 UNANNOUNCED = "it has to be prepared before the servers start"
 WORDS = tuple(word for word in TARGETS if word != REPORTER)
@@ -75,6 +75,12 @@ class Repertoire:
         if KINDS[kind].shaped and text and not shape:
             shape = "isolate" if len(targets) == 1 and target_lists.one_each(target_lists.parse(text)) else "split"
             shape = "isolate" if text == "all" or set(targets) >= set(self._hosts) else shape
+        if params.get("copy_at_s"):
+            raise UsageError(
+                "a live cluster has one copy of its data, from when it started",
+                where=f"{kind}: copy_at_s",
+                remedy="Leave it out, or write a schedule.",
+            )
         fault = Fault("f0", kind, 0.0, self._several_parts_s() if for_s is None else for_s, text, shape, dict(params))
         try:
             check(fault)
@@ -107,8 +113,11 @@ class Repertoire:
         if together := conflicts({kind, *earlier_kinds, *self.plan.nemesis.kinds}):
             raise UsageError("\n".join(together))
 
-    def storm(self, kinds: Collection[str], number: int) -> Schedule:
-        """The rounds of the storm with this number, from time 0 on, without recovery phases.  Raises UsageError."""
+    def storm(self, kinds: Collection[str], number: int, damaged: str = "") -> Schedule:
+        """The rounds of the storm with this number, from time 0 on, without recovery phases.  Raises UsageError.
+
+        `damaged` is the id of a fault by which an earlier storm has changed a server's data.
+        """
         plan = self.plan.replace(
             seed=random.Random(f"storm {self.plan.seed} {number}").randrange(SEED_MAX),
             nemesis=replace(self.plan.nemesis, kinds=tuple(kinds) or self.plan.nemesis.kinds, triggers=0.0),
@@ -118,10 +127,8 @@ class Repertoire:
         faults = [fault for fault in drawn.faults if fault.for_s is not None]
         if not faults:
             raise UsageError("a storm has no fault of these kinds for this cluster", remedy="Give other kinds.")
-        moved = tuple(
-            replace(fault, id=f"s{number}{fault.id}", at_s=round(fault.at_s - faults[0].at_s, 3)) for fault in faults
-        )
-        return self.alone(moved)
+        moved = (replace(fault, at_s=round(fault.at_s - faults[0].at_s, 3)) for fault in faults)
+        return self.alone(storm.numbered(moved, f"s{number}f", damaged))
 
     def alone(self, faults: tuple[Fault, ...]) -> Schedule:
         """A schedule that ends with the last of these faults."""

@@ -80,6 +80,7 @@ from onethrone.harness.workloads.registers import UnusableClients, Workload
 from onethrone.nemesis import lease_storm, storm
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.kinds.data import copy_times
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import UndoFailure
 
@@ -424,6 +425,7 @@ class Phases:
             if workload:
                 workload.await_clients()
                 workload.start()
+            self.copy_data(faults)
             if isinstance(faults, Schedule):
                 profile = self.system.profile()
                 with own_workload.running(self.plan, self.cluster, profile, self.recorder, self.progress) as errors:
@@ -527,6 +529,13 @@ class Phases:
             self.wait_for_leader()
         if self.prepare():
             self.wait_for_leader()
+
+    def copy_data(self, faults: Schedule | Repertoire) -> None:
+        """Order the copies that `restore` needs, from every server that it may hit.  Raises HostError."""
+        if faults.needs(storm.DATA_COPY):
+            hosts = [name for name, own in self.cluster.capabilities.items() if not own[storm.DATA_COPY]]
+            times_s = copy_times(faults.faults) if isinstance(faults, Schedule) else [0.0]
+            self.deployment.copy_data(set(hosts).difference(self.plan.nemesis.never), times_s, self.plan.time.start_s)
 
     def start_candidates(self) -> None:
         """Returns when a candidate for the lease acts, or at once if there is no lease.  Raises NoAct."""

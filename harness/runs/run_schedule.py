@@ -29,6 +29,7 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, conflicts, resolve
+from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.targets import ClusterView
@@ -72,6 +73,9 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
         )
     left_out = ", ".join(f"{fault.id} {fault.kind}" for fault in schedule.faults if fault.kind not in kinds)
     schedule = schedule.only(faults)
+    if len(copy_times(schedule.faults)) > COPIES_MAX:
+        remedy = "Let some of these faults share a copy."
+        raise UsageError(f"more than {COPIES_MAX} different copy_at_s", where=plan.nemesis.schedule, remedy=remedy)
     if together := conflicts(_kinds_of(schedule)):
         raise UsageError("\n".join(together), where=plan.nemesis.schedule, remedy="Leave one out with --kinds.")
     if refused := over_limits(plan, schedule):
@@ -163,9 +167,11 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
         needed = {kind.needs for kind_name, kind in KINDS.items() if kind_name not in unsupported}
         reasons = {KINDS[kind].needs: why for kind, why in unsupported.items() if kind in KINDS}
         refused = {needs: why for needs, why in reasons.items() if needs and needs not in needed}
-        own = {}
+        own = dict.fromkeys((storm.DATA_DIR, storm.DATA_COPY), "")
         if not (isinstance(lifecycle, SupportsDataDir) and lifecycle.data_dir(name)):
-            own[storm.MOUNT] = own[storm.DEVICE_MAPPER] = f"{system_name} does not say where its data is"
+            own = dict.fromkeys(
+                (*own, storm.MOUNT, storm.DEVICE_MAPPER), f"{system_name} does not say where its data is"
+            )
         can_step_down = isinstance(lifecycle, SupportsStepDown) and lifecycle.step_down(name)
         own[storm.STEP_DOWN] = "" if can_step_down else f"{system_name} has no way to ask its leader to step down"
         capabilities[name] = {**of_host, **own, **refused}

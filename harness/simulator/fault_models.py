@@ -15,19 +15,25 @@ trigger.  A restarted server may crash and restart again before the fault ends (
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Callable
+from fnmatch import fnmatchcase
 from typing import Any
 
-from onethrone.harness.simulator.clock import MS, NORMAL_RATE
+from onethrone.harness.simulator.clock import MS, NORMAL_RATE, SECOND
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.topology import Path, SimulatedHost, SimulatedProcess
 from onethrone.harness.simulator.world import World
 from onethrone.nemesis.faults import ResolvedFault
+from onethrone.nemesis.injector.data_files import CUT_MAX_BYTES
 from onethrone.nemesis.kinds.clock import JUMP, SKEW, STROBE
 from onethrone.nemesis.kinds.interface import Params
-from onethrone.node.agent.storage import Disk
-from onethrone.node.protocol.events import StepDown
+from onethrone.node.agent.storage import LOG, Disk
+from onethrone.node.protocol.events import Durable, StepDown
+
+FILES, TXN_BYTES = 3, 100
+"""How many files our server has on a host, and about how much of its log one transaction takes."""
 
 Evidence = dict[str, Any]
 OnDone = Callable[[Evidence], None]
@@ -40,6 +46,15 @@ class FaultContext:
         self.world = world
         self.parameters = parameters
         self.random = random
+        self.disk_copies: dict[tuple[str, float], tuple[int, Disk]] = {}
+        """By host and `copy_at_s`: when its disk was copied, and the copy."""
+        self.unreadable_disks: set[str] = set()
+        """The hosts with a file that their server would refuse."""
+
+    def copy_disks(self, at_s: float) -> None:
+        """Copy every disk, for the faults that restore it to this time."""
+        for host in self.world.hosts.values():
+            self.disk_copies[host.name, at_s] = self.world.now, host.disk.copy()
 
 
 class FaultModel:
@@ -223,6 +238,65 @@ class LyingDisk(Kill):
         if host.unsynced is not None:
             host.unsynced.reset_to(host.disk)
         super().undo(resolved, host, done)
+
+
+class Wipe(Kill):
+    """The server is killed, and starts again with an empty disk."""
+
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+        def change(killed: Evidence) -> None:
+            evidence = self.change(resolved.fault.params, host)
+            host.lost_writes = True
+            if host.unsynced is not None:
+                host.unsynced.reset_to(host.disk)
+            done(killed | evidence)
+
+        super().inject(resolved, host, change)
+
+    def change(self, params: Params, host: SimulatedHost) -> Evidence:
+        """Change the disk of a server that is down."""
+        host.disk = Disk(Durable(0, 0, 0, b"", ()))
+        return {"deleted_files": FILES}
+
+
+class Restore(Wipe):
+    """The server is killed, and starts again with an earlier copy of its disk."""
+
+    def change(self, params: Params, host: SimulatedHost) -> Evidence:
+        now, old = self.world.now, host.disk
+        copied, copy = self.context.disk_copies.get((host.name, float(params.get("copy_at_s", 0))), (now, old))
+        host.disk = copy.copy()
+        changed = sum(old.epochs[name] != epoch for name, epoch in copy.epochs.items()) + (old.log != copy.log)
+        return {"changed_files": changed, "copy_age_s": round((now - copied) / SECOND, 3)}
+
+
+class BitFlip(Wipe):
+    """The server is killed, and a bit of its log is flipped.  Its checksums find that, so it exits and is repaired."""
+
+    def change(self, params: Params, host: SimulatedHost) -> Evidence:
+        self.context.unreadable_disks.add(host.name)
+        return {"file": params.get("file", LOG), "offset": params.get("offset", 0), "bit": params.get("bit", 0)}
+
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+        if host.name in self.context.unreadable_disks:
+            self.context.unreadable_disks.remove(host.name)
+            self.world.emit(host, "stopped", {"how": "exit", "code": 254, "reason": "a file is damaged"})
+            self.world.emit(host, "repaired", {"fault": resolved.fault.id, "why": "exited"})
+        super().undo(resolved, host, done)
+
+
+class Truncate(BitFlip):
+    """The server is killed, and its log loses its last transactions.  It refuses any other file that is cut short."""
+
+    def change(self, params: Params, host: SimulatedHost) -> Evidence:
+        cut_bytes = int(params.get("bytes") or round(CUT_MAX_BYTES ** self.context.random.random()))
+        file = params.get("file", LOG)
+        if fnmatchcase(LOG, file.rpartition("/")[2]):
+            host.disk = host.disk.copy()
+            del host.disk.log[-math.ceil(cut_bytes / TXN_BYTES) :]
+        else:
+            self.context.unreadable_disks.add(host.name)
+        return {"file": file, "cut_bytes": cut_bytes}
 
 
 class StepDownRequest(FaultModel):
@@ -494,5 +568,9 @@ FAULT_MODELS: dict[str, type[FaultModel]] = {
     "disk-failing": FailingDisk,
     "disk-lying": LyingDisk,
     "refuse": RefusingLinks,
+    "wipe": Wipe,
+    "restore": Restore,
+    "truncate": Truncate,
+    "bitflip": BitFlip,
 }
 """By kind of fault."""

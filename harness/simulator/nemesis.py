@@ -32,6 +32,7 @@ from onethrone.harness.simulator.topology import SimulatedHost
 from onethrone.harness.simulator.world import World
 from onethrone.harness.systems.interface import EventLines
 from onethrone.nemesis.faults import ResolvedFault, When
+from onethrone.nemesis.kinds.data import copy_times
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import Arm, Commands, Dispatch, HostAnswer, NemesisScheduler, RecordOp, StopAfter
 from onethrone.nemesis.targets import ClusterView
@@ -112,7 +113,7 @@ class SimulatedNemesis:
         self._events = events
         self._armed: dict[str, _ArmedFault] = {}
         check_events(schedule, events, "schedule")
-        context = FaultContext(world, parameters, self._random)
+        context = self._context = FaultContext(world, parameters, self._random)
         self._models = {kind: model(context) for kind, model in FAULT_MODELS.items()}
 
     def reseed(self, seed: int) -> None:
@@ -122,6 +123,8 @@ class SimulatedNemesis:
         """Start the schedule's timeline now.  Its entries precede all simultaneous events that are queued later."""
         self._zero, self._place = self._world.now, self._world.event_queue.reserve()
         self._queue(0)
+        for at_s in copy_times(self._schedule.faults):
+            self._world.at(self._zero + round(at_s * SECOND), self._context.copy_disks, at_s)
 
     def recorded(self) -> Schedule:
         """The schedule as it ran; as it was given, if the run ended early."""

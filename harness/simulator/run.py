@@ -41,7 +41,8 @@ START_S, READ_S = 30.0, 30.0
 """Maximum simulated seconds for the first election, and for the final reads."""
 
 CAPABILITIES = (storm.NFT, storm.TBF, storm.FRAMES, storm.FAKETIME, storm.NETEM, storm.MOUNT, storm.STEP_DOWN,
-             storm.FREEZE, storm.POWER, storm.HOST_CLOCK, storm.DEVICE_MAPPER, storm.DUP)  # fmt: skip
+             storm.FREEZE, storm.POWER, storm.HOST_CLOCK, storm.DEVICE_MAPPER, storm.DUP, storm.DATA_DIR,
+             storm.DATA_COPY)  # fmt: skip
 """A simulated host can do everything."""
 
 Watch = Callable[[World, str, str, Any], None]

@@ -60,6 +60,7 @@ _UNSUPPORTED = {
     "disk-slow": "the server's data is on its host's own disk, which is never made slow",
     "disk-failing": "the server's data is on its host's own disk, which never has to fail",
     "disk-lying": "the server's data is on its host's own disk, which is never made to lie",
+    **dict.fromkeys(("wipe", "restore", "truncate", "bitflip"), "the data of an attached server is never changed"),
 }
 
 Response = TypeVar("Response")

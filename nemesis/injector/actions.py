@@ -26,6 +26,7 @@ from collections.abc import Generator
 from typing import Any
 
 from onethrone.nemesis.injector import capabilities, faketime, net, packet_queues, tcp_retries, wall_clock
+from onethrone.nemesis.injector.data_faults import DataFaults
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
@@ -534,6 +535,10 @@ class LyingDiskAction(Action):
         return {}
 
 
+class DataAction(DataFaults, Action):
+    """`data`: the server is killed, and its data is changed.  `nemesis.injector.data_faults` does all of that."""
+
+
 ACTIONS: dict[str, type[Action]] = {
     "net": NetAction,
     "clock": ClockAction,
@@ -542,6 +547,7 @@ ACTIONS: dict[str, type[Action]] = {
     "fill": DiskFullAction,
     "disk": DiskFaultAction,
     "lie": LyingDiskAction,
+    "data": DataAction,
     "kill": KillAction,
     "step-down": StepDownAction,
 }

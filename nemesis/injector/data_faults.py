@@ -67,9 +67,7 @@ class DataFaults:
         server = self._server
         if server.attached:
             raise Refused("the server is somebody else's, and its data is never changed")
-        if not server.definition.get("data"):
-            raise Refused("the server was started without a data directory that may be changed (server: data)")
-        directory = DataDirectory(os.path.dirname(self.host.folder), server.definition["data"])
+        directory = DataDirectory(os.path.dirname(self.host.folder), server.definition.get("data"))
         if (os.path.realpath(self.host.folder) + "/").startswith(directory.path + "/"):
             raise Refused("%s holds the injector's own files" % directory.path)
         return directory
@@ -173,7 +171,7 @@ class DataFaults:
         damage = directory.truncate if request["change"] == "truncate" else directory.flip
         return damage(request, self._rng(request))
 
-    def undo(self, fault_id: str) -> Operation:
+    def undo(self, fault_id: str, retry: bool) -> Operation:
         """Start the server on its changed data, unless another fault holds it down."""
         if fault_id not in self.in_force:
             return {}
@@ -197,6 +195,10 @@ class DataFaults:
                 return verified
             server.down.add(fault_id)  # so that the next undo tries again
             raise
+
+    def faults(self) -> set[str]:
+        """The ids of the faults that hold the server down."""
+        return set(self.in_force)
 
     def heal(self) -> Operation:
         """Put the good data back if a fault is in force.  Starts no server."""

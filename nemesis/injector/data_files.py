@@ -47,7 +47,9 @@ Steps = Generator[float, None, None]
 class DataDirectory:
     """The data of one server.  `definition` is the `data` of a start request.  Methods raise Refused and OSError."""
 
-    def __init__(self, run_folder: str, definition: dict[str, Any]) -> None:
+    def __init__(self, run_folder: str, definition: object) -> None:
+        if not isinstance(definition, dict) or not isinstance(definition.get("path"), str):
+            raise Refused("the server was started without a data directory that may be changed (server: data)")
         name = os.path.normpath(definition["path"])
         self.path = os.path.join(os.path.realpath(run_folder), name)
         if os.path.isabs(name) or name == "." or ".." in definition["path"].split("/"):

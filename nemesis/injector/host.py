@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 import sys
 from collections.abc import Iterable
 from typing import Any, Callable
@@ -39,6 +40,8 @@ class Host:
         """The file system of the servers' data, where a run may fill it."""
         self.disk: MappedDisk | None = None
         """Their disk, where a run may make it slow or let it fail."""
+        self.data_copies = os.path.join(folder, "data-copies")
+        """The folder for copies of the server's data (`nemesis.injector.data_faults`)."""
         self.clock = ShiftedClock()
         self.triggers = Triggers(later)
         self.state_files = StateFileWatcher()
@@ -82,6 +85,7 @@ class Host:
                     os.unlink(os.path.join(self.folder, name))
                 except OSError:
                     continue
+        shutil.rmtree(self.data_copies, ignore_errors=True)
         if self.volume is not None:
             unmount(self.volume.path)
         if self.disk is not None:
@@ -113,6 +117,7 @@ class Host:
                 "host_clock": self.clock.watchdog_state(),
                 "mounts": [self.volume.path] if self.volume is not None else [],
                 "disk": self.disk.location if self.disk is not None else None,
+                "folders": [self.data_copies],
                 "files": [os.path.join(self.folder, name) for name in ("socket", "pid", ".nft.history")]
                 + [clock.path for clock in fake_clocks],
             }

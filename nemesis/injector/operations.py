@@ -4,7 +4,7 @@ The model.  A request with a `fault` starts one, and an action applies it (`neme
 everything that the fault holds here, and verifies that.  Whatever a second fault holds too stays held.
 
     start       {"server": {"argv", "cwd", "env", "stdout", "stderr", "clock", "stop_s", "clck",
-                "step_down", "disk", "watch", "restart_s", "reader"}}
+                "step_down", "disk", "watch", "restart_s", "reader", "data": {"path", "installed", "seed"}}}
                 or none: as before
                 with {"booted": true}, what a power cut left of its "disk" is reported first
     attach      {"server": {"find", "start", "hold", "program", "what", "log"}}
@@ -23,6 +23,10 @@ everything that the fault holds here, and verifies that.  Whatever a second faul
     fill        {"fault"}
     disk        {"fault", "delay_ms" | "fails": true}       the disk of that file system is slow, or no write succeeds
     lie         {"fault"}                                   that disk drops writes; `undo` restarts the server
+    data        {"fault", "change": "wipe" | "restore" | "truncate" | "bitflip", "copy_at_s", "file", "bytes", "offset",
+                "bit"}                                      the server is killed, and its data changed
+    copy-data   {"at_s": [seconds from now]}                copies for "restore"
+    keep-data, repair   {"fault"}                           end the trial that `undo` began (`injector.data_faults`)
     step-down   {"fault"}                                   run what the server's definition has as "step_down"
     kill        {"fault", "how": "kill" | "stop", "isolate": bool}
     pause       {"fault"}
@@ -47,7 +51,7 @@ from collections.abc import Generator
 from typing import Any, Callable
 
 from onethrone.nemesis.injector import capabilities, net
-from onethrone.nemesis.injector.actions import ACTIONS, Action
+from onethrone.nemesis.injector.actions import ACTIONS, Action, DataAction
 from onethrone.nemesis.injector.attached import AttachedServer, check_attached
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
@@ -67,9 +71,12 @@ class Operations:
 
     def operation(self, request: dict[str, Any]) -> Operation:
         """Raises Refused for a request that is not understood."""
+        data = self._actions["data"]
+        assert isinstance(data, DataAction)
         handlers: dict[str, Callable[[dict[str, Any]], Operation]] = {
             "start": self._start, "attach": self._attach, "stop": self._stop, "mount": self._mount,
             **dict.fromkeys(self._actions, self._apply),
+            "copy-data": data.plan_copies, "keep-data": data.end_trial, "repair": data.end_trial,
             "undo": self._undo, "disarm": self._disarm, "undo-all": lambda request: self.undo_all(),
             "status": self._status, "capabilities": lambda request: capabilities.probe(),
         }  # fmt: skip

@@ -59,6 +59,8 @@ class ServerProcess:
         self.down: set[str] = set()
         self.paused: set[str] = set()
         self.starts = 0
+        self.own_exits = 0
+        """How often it has ended although nobody asked it to."""
         self._requested_stop = ""
         self._last_code: int | None = None
         self._terminal: Terminal | None = None
@@ -195,6 +197,7 @@ class ServerProcess:
         if proc is not None:
             linux.remove_shared_memory(proc.pid)
         self._last_code = code
+        self.own_exits += not requested
         self._notify(
             "stopped",
             server=self.name,

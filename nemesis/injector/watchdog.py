@@ -23,6 +23,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import signal
 import sys
 import time
@@ -175,10 +176,16 @@ def heal(state: dict[str, Any], lease_s: float) -> list[str]:
     for path in state.get("mounts", []):
         unmount(path)
     mapped_disk.remove(state.get("disk"))
-    for path in state.get("files", []):
-        _delete(path)
+    _delete_files(state)
     _log("; ".join(stuck) or "healed; the servers are gone")
     return stuck
+
+
+def _delete_files(state: dict[str, Any]) -> None:
+    for path in state.get("folders", []):
+        shutil.rmtree(path, ignore_errors=True)
+    for path in state.get("files", []):
+        _delete(path)
 
 
 def _heal_clocks(clocks: list[dict[str, Any]]) -> None:

@@ -9,15 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from onethrone.nemesis.kinds.interface import Effects, Fault, FaultError, FaultTemplate, OnServers, Param
+from onethrone.nemesis.kinds.interface import Effects, Fault, FaultError, FaultTemplate, OnServers, Param, Params
 
 FILE = Param(
     "a path in the data directory or a file's name, with `*` for any text; of several, the file that was written last. "
     "By default the seed chooses among the last three",
-    text=True,
+    text=r"[^\x00-\x1f]{1,200}",
     optional=True,
 )
 SIZE_MAX = 1e12
+COPY_AT = "copy_at_s"
 COPIES_MAX = 8
 """Maximum number of different `copy_at_s` in a schedule: each is a copy on every host."""
 
@@ -42,16 +43,16 @@ class DataFault(OnServers):
     style = "down"
     stop_verbs = ("is started again on that data", "are started again on that data")
 
-    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Effects:
-        return [{"down": list(hosts)}, {"forgets": list(hosts)}]
+    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
+        return [{"down": list(hosts)}, {"data": list(hosts)}]
+
+    def history_fields(self, params: Params) -> dict[str, Any]:
+        return {"corrupts": True} if "file" in self.params else {}
 
     def check_params(self, fault: Fault) -> None:
         file = fault.params.get("file", "")
         if file.startswith("/") or ".." in file.split("/"):
             raise FaultError("params.file", f"{file!r} is not inside the data directory; give a relative path")
-        for name in ("bytes", "offset", "bit"):
-            if fault.params.get(name, 0) % 1:
-                raise FaultError(f"params.{name}", f"{fault.params[name]:g} is not a whole number")
 
 
 class Wipe(DataFault):
@@ -72,7 +73,7 @@ class Restore(DataFault):
     doc = "The server is killed and its data is replaced with an earlier copy. At the end it starts on that."
     needs = "data-copy"
     params = {
-        "copy_at_s": Param(
+        COPY_AT: Param(
             "when the copy is made, in seconds since the schedule began; by default at once", 0, 1e7, optional=True
         )
     }
@@ -81,7 +82,7 @@ class Restore(DataFault):
     start_verbs = ("is killed and gets an earlier copy of its data", "are killed and get earlier copies of their data")
 
     def check_params(self, fault: Fault) -> None:
-        copy_at_s = fault.params.get("copy_at_s", 0)
+        copy_at_s = fault.params.get(COPY_AT, 0)
         if copy_at_s and copy_at_s >= fault.at_s:
             raise FaultError("params.copy_at_s", f"{copy_at_s:g} s is not before the fault, at {fault.at_s:g} s")
 
@@ -95,7 +96,7 @@ class Truncate(DataFault):
     doc = "The server is killed and one of its files loses its end. At the end it starts on that data."
     params = {
         "file": FILE,
-        "bytes": Param("how much of its content is cut off; by default up to 4096", 1, SIZE_MAX, optional=True),
+        "bytes": Param("how much content it loses; by default up to 4096", 1, SIZE_MAX, optional=True, whole=True),
     }
     alone = _templates(name)
     request = {"do": "data", "change": name}
@@ -111,8 +112,8 @@ class BitFlip(DataFault):
     doc = "The server is killed and one bit in one of its files is flipped. At the end it starts on that data."
     params = {
         "file": FILE,
-        "offset": Param("which byte; below 0, from the end of its content", -SIZE_MAX, SIZE_MAX, optional=True),
-        "bit": Param("which bit of that byte; 0 is the lowest", 0, 7, optional=True),
+        "offset": Param("which byte; below 0, counted from the end", -SIZE_MAX, SIZE_MAX, optional=True, whole=True),
+        "bit": Param("which bit of that byte; 0 is the lowest", 0, 7, optional=True, whole=True),
     }
     alone = _templates(name)
     request = {"do": "data", "change": name}
@@ -124,7 +125,7 @@ class BitFlip(DataFault):
 
 def copy_times(faults: Iterable[Fault]) -> list[float]:
     """When the servers' data has to be copied for these faults, in seconds since the schedule began."""
-    return sorted({float(fault.params.get("copy_at_s", 0)) for fault in faults if fault.kind == Restore.name})
+    return sorted({float(fault.params.get(COPY_AT, 0)) for fault in faults if fault.kind == Restore.name})
 
 
 def _count(number: int, noun: str) -> str:

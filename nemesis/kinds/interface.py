@@ -7,7 +7,7 @@ The model.  A `Fault` is data: a line of a schedule.  A `Kind` answers every que
     effects                 what it takes from which servers, as plain data for the history
     requests                what the injectors of the hosts have to do
     parts                   the faults that it consists of, if it is more than one
-    deposing, others, permanent, long, restarting, draw, outlasts       how a storm draws it
+    deposing, others, permanent, long, restarting, alone, draw, outlasts       how a storm draws it
     simplicity              how much the shrinker prefers it
     style, describe         how reports draw and describe it
 
@@ -187,6 +187,8 @@ class Kind:
     restarting: ClassVar[tuple[FaultTemplate, ...]] = ()
     """Templates during which the ensemble restarts, elects and writes.  A storm draws one of them, with no other fault
     beside it, against systems that declare how long that takes."""
+    alone: ClassVar[tuple[FaultTemplate, ...]] = ()
+    """Templates that damage a server for good.  A storm gives each a round of its own, and aims all at one server."""
     outlasts: ClassVar[bool] = False
     """Whether it may stay in force on one server for several bursts."""
 
@@ -319,6 +321,20 @@ class Kind:
             A clause without a capital or a period, such as "n1 is killed".
         """
         raise NotImplementedError
+
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        """Say what the fault changed on one host, if its parameters leave that open.
+
+        Args:
+            evidence: What that host read back at the fault's start.
+
+        Returns:
+            A phrase such as "3 files deleted"; empty if there is nothing to add.
+
+        Raises:
+            KeyError, TypeError, ValueError: The evidence is not that of this kind.
+        """
+        return ""
 
 
 class OnServers(Kind):

@@ -179,7 +179,13 @@ class Agent:
             effects = self.server.start(now)
             if self.journal is not None:
                 self.journal.start(
-                    now, effects, config=self.config, durable=self.durable, bug=self.bug, code=code_version()
+                    now,
+                    effects,
+                    config=self.config,
+                    durable=self.durable,
+                    bug=self.bug,
+                    code=code_version(),
+                    follows=not os.environ.get("ONETHRONE_DATA_CHANGED"),  # set by a fault that changed our files
                 )
             self.perform(effects)
         except Exception as error:  # noqa: BLE001 - whatever it is, this server must not go on (fail-stop)

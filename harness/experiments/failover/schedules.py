@@ -53,7 +53,7 @@ WRITE_DEADLINE_S = 0.3
 @cache
 def faults() -> Mapping[str, Fault]:
     """Every fault that can be measured, by its name: a kind, or the shape of a partition."""
-    kinds = [name for name, kind in KINDS.items() if not (kind.shaped or kind.params)]
+    kinds = [name for name, kind in KINDS.items() if not (kind.shaped or kind.alone or kind.params)]
     by_name = {kind: Fault(id="f", kind=kind, at_s=0.0, targets="leader") for kind in kinds}
     by_name |= {shape: Fault(id="f", kind="partition", at_s=0.0, targets="leader", shape=shape) for shape in SHAPES}
     by_name["refuse"] = Fault(id="f", kind="refuse", at_s=0.0, targets="leader", shape="isolate")

@@ -87,13 +87,14 @@ class Commands:
         return {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
 
     def create_files(self) -> None:
-        """Only at the first start: a restarted server finds its files as it left them."""
+        """At the first start, and after a fault has changed the data.  A file that is there stays as it is."""
         self._make_folder(".")
         if self.config.get("data_dir"):  # a disk fault may have mounted it already, for root
             os.chmod(self._make_folder(self.config["data_dir"]), 0o700)
         for name, text in self.config["files"].items():
             self._make_folder(os.path.dirname(name))
-            self.write_file(name, text.encode("utf-8", "surrogateescape"))
+            if not (os.path.exists(self.pid_file) and os.path.exists(os.path.join(self.folder, name))):
+                self.write_file(name, text.encode("utf-8", "surrogateescape"))
 
     def _make_folder(self, name: str) -> str:
         """Give the user this folder of the working directory, and those above it.  Returns its path."""
@@ -341,9 +342,10 @@ def main(config_path: str) -> int:
     except KeyError as error:
         print(f"commands run as a user that this host does not have: {error}", file=sys.stderr)
         return 1
-    if not os.path.exists(commands.pid_file):
+    restarts = os.path.exists(commands.pid_file)
+    if not restarts or os.environ.get("ONETHRONE_DATA_CHANGED"):
         commands.create_files()
-    elif commands.config.get("stored"):
+    if restarts and commands.config.get("stored"):
         commands.log_stored_state()
     commands.mark_running()
     signal.signal(signal.SIGTERM, lambda *_: None)  # the server gets it, too, and we exit when it does
