@@ -144,6 +144,10 @@ class PatternLogParser:
         """Whether we have stopped waiting for the other servers to report their names."""
         self.log.reset()
 
+    def restart(self) -> None:
+        """The next line comes from a new process, whose start the caller reports."""
+        self._reset(started=True)
+
     def _resolve(self, name: str) -> str | None:
         return self.names.resolve(name, self._host)
 
@@ -185,6 +189,10 @@ class PatternLogParser:
         if update.role is not None or update.highest_epoch >= 0:
             self.log.interrupt(update.highest_epoch if update.role is None else None)
         yield from self._apply_alias_and_error(update, text)
+        yield from self.apply(update)
+
+    def apply(self, update: Update) -> Iterator[ServerReport]:
+        """Apply an update as if a line of the log had it."""
         self._state.apply_line(update)
         yield from self._changes(WHEN_READ)
 

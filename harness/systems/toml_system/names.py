@@ -28,6 +28,7 @@ FOUND_MAX = 32
 PREFIX_MIN = 4
 """Minimum length of the start of a name that stands for the whole."""
 
+_NOBODY = ("none", "null", "nil", "<nil>", "nobody", "unknown", "undefined", "-", "-1")
 _LONG_HEX = re.compile(r"[0-9a-f-]{16,}")
 _WORD = re.compile(r"[\w.-]+|(?<=\[)[0-9a-f:]+(?=\])")
 
@@ -102,3 +103,20 @@ class ServerNames:
 def _abbreviates(one: str, other: str) -> bool:
     short, long = sorted((one.lower(), other.lower()), key=len)
     return len(short) >= PREFIX_MIN and long.startswith(short) and _LONG_HEX.fullmatch(long) is not None
+
+
+class OwnNames(ServerNames):
+    """The names in one server's imported log.  Only its own are known, and any other name stands for itself."""
+
+    def __init__(self, identity: str, aliases: Sequence[str]) -> None:
+        super().__init__({}, {identity: [identity, *aliases]})
+        self._identity = identity
+
+    def __contains__(self, name: str) -> bool:
+        return name in self.of(self._identity)
+
+    def resolve(self, name: str, speaker: str) -> str | None:
+        """See `ServerNames.resolve`.  None for a word that means "nobody"."""
+        if any(name == own or _abbreviates(name, own) for own in self.of(self._identity)):
+            return self._identity
+        return None if name.lower() in _NOBODY else name

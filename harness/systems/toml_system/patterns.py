@@ -29,7 +29,8 @@ import re
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import Any
+from itertools import islice
+from typing import Any, get_args
 
 import jmespath
 import re2  # type: ignore[import-untyped]
@@ -38,6 +39,7 @@ from jmespath.functions import Functions
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import toml
+from onethrone.harness.systems.log_formats import SymptomKind
 
 FIELDS = {
     "leads": ("epoch",),
@@ -50,10 +52,30 @@ FIELDS = {
     "error": ("message",),
 }
 """The values that a pattern may capture, by its key."""
+IMPORT_FIELDS = {
+    "hears": ("leader",),
+    "recognize": (),
+    "writer": ("alias",),
+    "names": ("name", "address", "id"),
+    "cluster": ("cluster",),
+    "group": ("group",),
+    "version": ("version",),
+    "started": (),
+    "stopped": (),
+}
+"""The same for the keys that only `[imports]` has."""
+SYMPTOM_FIELDS = dict.fromkeys(get_args(SymptomKind), ("peer", "duration", "ms"))
+"""The same for the keys of `[imports.symptoms]`."""
+_ALL_FIELDS = FIELDS | IMPORT_FIELDS | SYMPTOM_FIELDS
 _NEEDS_ALL = {
     "epoch": "the number of the server's epoch",
     "votes": "whom the server voted for, and in which epoch",
     "alias": "a name of this server",
+    "hears": "the server that is said to lead",
+    "writer": "the name of the server that wrote the line",
+    "cluster": "the name or the id of the cluster",
+    "version": "the server's release",
+    "group": "the name of the group that the line is about",
 }
 """The keys whose patterns must capture all of their values, and what those mean."""
 
@@ -61,6 +83,8 @@ INTERRUPTED = "interrupted"
 """A mark among the captures of several lines: the server's state changed between them."""
 BROKEN_MAX = 100
 """Maximum number of brackets in one text that are tried in vain as the start of a JSON document."""
+REPEATS_MAX = 100
+"""Maximum number of matches of one pattern in one line."""
 DIGITS_MAX = 100
 """Maximum length of an epoch.  Python reads longer hexadecimal numbers than it can print."""
 
@@ -107,14 +131,14 @@ class RegexPattern:
         self.text = text
         self.matches = 0
         """How many times the whole pattern has matched."""
-        options = re2.Options()
-        options.log_errors = False
-        self._lines = [re2.compile(line, options=options) for line in text.split("\n") if line]
+        self.cues = [line for line in text.split("\n") if line]
+        """Regular expressions.  A line that matches none of them means nothing to this pattern."""
+        self._lines = [re2.compile(line, options=_options()) for line in self.cues]
         self.fields = [name for line in self._lines for name in line.groupindex]
         self._partial: list[Captures] = []
         """The captures of the lines that have matched so far."""
-        self._advanced = False
-        """Whether the latest line of the log is one of them."""
+        self.advanced_by: Text | None = None
+        """The latest of them."""
 
     def reset(self) -> None:
         """Discard a partial match, because the next line comes from a new process."""
@@ -122,7 +146,7 @@ class RegexPattern:
 
     def interrupt(self, epoch: int | None) -> None:
         """The latest line changed the server's role (None), or named this epoch.  That may outdate a partial match."""
-        if self._partial and not self._advanced:
+        if self._partial:
             with contextlib.suppress(KeyError, ValueError):
                 if epoch is None or epoch > integer(_merge(self._partial)["epoch"]):
                     self._partial[0][INTERRUPTED] = ""
@@ -132,13 +156,17 @@ class RegexPattern:
         for index in range(min(len(self._partial), len(self._lines) - 1), -1, -1):
             captures = _search(self._lines[index], line.text)
             if captures is not None:
-                self._partial, self._advanced = [*self._partial[:index], captures], True
+                self._partial, self.advanced_by = [*self._partial[:index], captures], line
                 if index < len(self._lines) - 1:
                     return None
                 captures, self._partial = _merge(self._partial), []
                 return captures
-        self._advanced = False
         return None
+
+    def match_repeatedly(self, line: str) -> list[Captures]:
+        """The captures of each match in one line.  Only the pattern's last line counts."""
+        matches = islice(self._lines[-1].finditer(line), REPEATS_MAX)
+        return [{name: value for name, value in match.groupdict().items() if value} for match in matches]
 
     def match_answer(self, answer: Text) -> Captures | None:
         """The captures if every line of the pattern matches in the answer, or else None."""
@@ -149,6 +177,12 @@ class RegexPattern:
         """The line that completed the pattern, from the start of the match."""
         match = self._lines[-1].search(line)
         return line if match is None else line[match.start() :].partition("\n")[0]
+
+
+def _options() -> Any:
+    options = re2.Options()
+    options.log_errors = False
+    return options
 
 
 def _search(line: Any, text: str) -> Captures | None:
@@ -175,6 +209,8 @@ class JsonPattern:
         self._when = self._values.pop("when", None)
         self._indexes = any(text.lstrip().startswith("[") for text in table.values())
         self.fields = list(self._values)
+        self.cues = (self._when and _literals(self._when.parsed)) or ["[{[]"]
+        """See `RegexPattern.cues`."""
 
     def match_answer(self, answer: Text) -> Captures | None:
         """The captures in the first document that matches, or None."""
@@ -199,6 +235,21 @@ class JsonPattern:
 def _compile(expression: str) -> Any:
     with warnings.catch_warnings(action="ignore"):  # about `leader` in backticks, which still means the string
         return jmespath.compile(expression)
+
+
+def _literals(node: Any) -> list[str]:
+    """Words, one of which is in every document that makes this condition true.  Empty if we cannot tell."""
+    kind, children = node["type"], node["children"]
+    if kind == "and_expression":
+        return _literals(children[0]) or _literals(children[1])
+    if kind == "or_expression":
+        left, right = map(_literals, children)
+        return left + right if left and right else []
+    if kind == "comparator" and node["value"] == "eq" and children[0]["type"] == "field":
+        value = children[1]["value"] if children[1]["type"] == "literal" else None
+        if type(value) in (int, str) and re.fullmatch("[A-Za-z0-9_ ]+", str(value)):
+            return [f'"{value}"' if isinstance(value, str) else str(value)]
+    return []
 
 
 def _is_true(value: Any) -> bool:
@@ -234,6 +285,7 @@ class PatternSet:
         self.name = name
         self.patterns = [(key, self._pattern(key, source, fill)) for key in sources for source in sources[key]]
         """Each with its key."""
+        self._latest = Text("")
 
     def _pattern(self, key: str, source: Source, fill: Fill) -> Pattern:
         filled: Source
@@ -254,17 +306,51 @@ class PatternSet:
 
     def match_line(self, line: str) -> dict[str, Captures]:
         """Match the next line of a log.  Returns, by key, the captures of its first alternative that matches."""
-        text = Text(line)
-        return self._first_of_each([pattern.match_line(text) for _, pattern in self.patterns], line)
+        text = self._latest = Text(line)
+        return self._first_of_each([(*each, each[1].match_line(text)) for each in self._candidates(line)], line)
+
+    def match_repeatedly(self, line: str) -> Iterator[Captures]:
+        """The captures of every match of every pattern in a line that stands alone."""
+        for _, pattern in self._candidates(line):
+            if isinstance(pattern, RegexPattern):
+                yield from pattern.match_repeatedly(line)
+            elif captures := pattern.match_line(Text(line)):
+                yield captures
+
+    def concerns(self, line: str) -> bool:
+        """Whether a line may match a pattern, or a part of one.  This is much faster than matching it."""
+        return bool(self._candidates(line))
+
+    def _candidates(self, line: str) -> list[tuple[str, Pattern]]:
+        """The patterns whose cues are in a line, in their order.  One pass over the line finds them all."""
+        cues, owners = self._cues
+        if cues is None:
+            return self.patterns
+        hits = cues.Match(line.encode(errors="replace"))
+        return [self.patterns[index] for index in sorted({owners[hit] for hit in hits})] if hits else []
+
+    @cached_property
+    def _cues(self) -> tuple[Any, list[int]]:
+        """An RE2 set of all cues, or None if they are too many.  And for each cue, the index of its pattern."""
+        cues, owners = re2.Set.SearchSet(_options()), []
+        try:
+            for index, (_, pattern) in enumerate(self.patterns):
+                for cue in pattern.cues:
+                    cues.Add(cue)
+                    owners.append(index)
+            cues.Compile()
+        except re2.error:
+            return None, []
+        return cues, owners
 
     def match_answer(self, answer: str) -> dict[str, Captures]:
         """The same for a text that stands alone, such as the answer to a poll."""
         text = Text(answer)
-        return self._first_of_each([pattern.match_answer(text) for _, pattern in self.patterns], answer)
+        return self._first_of_each([(*each, each[1].match_answer(text)) for each in self.patterns], answer)
 
-    def _first_of_each(self, results: list[Captures | None], text: str) -> dict[str, Captures]:
+    def _first_of_each(self, results: list[tuple[str, Pattern, Captures | None]], text: str) -> dict[str, Captures]:
         matches: dict[str, Captures] = {}
-        for (key, pattern), captures in zip(self.patterns, results, strict=True):
+        for key, pattern, captures in results:
             if captures is not None:
                 pattern.matches += 1
                 matches.setdefault(
@@ -273,10 +359,16 @@ class PatternSet:
         return matches
 
     def interrupt(self, epoch: int | None) -> None:
-        """See `RegexPattern.interrupt`."""
+        """See `RegexPattern.interrupt`.  A line does not interrupt a match of which it is a part."""
+        latest = self._latest
         for key, pattern in self.patterns:
-            if key in ("leads", "follows") and isinstance(pattern, RegexPattern):
+            if key in ("leads", "follows") and isinstance(pattern, RegexPattern) and pattern.advanced_by is not latest:
                 pattern.interrupt(epoch)
+
+    def skip(self) -> None:
+        """Lines may be missing here, and they may have outdated every partial match."""
+        self._latest = Text("")
+        self.interrupt(None)
 
     def reset(self) -> None:
         """Discard partial matches, because the next line comes from a new process."""
@@ -301,8 +393,10 @@ def escape(text: str) -> str:
 
 
 def as_lists(table: dict[str, Any]) -> dict[str, Any]:
-    """A table of the file in which each key of `FIELDS` has a list, even if it has one pattern."""
-    return {key: [value] if key in FIELDS and not isinstance(value, list) else value for key, value in table.items()}
+    """A table of the file in which each key for patterns has a list, even if it has one pattern."""
+    return {
+        key: [value] if key in _ALL_FIELDS and not isinstance(value, list) else value for key, value in table.items()
+    }
 
 
 def captures(source: Any, name: str) -> bool:
@@ -342,10 +436,11 @@ def _json_problems(key: str, table: dict[str, str]) -> Iterator[str]:
 
 
 def _field_problems(key: str, names: list[str], noun: str) -> Iterator[str]:
-    allowed = FIELDS[key]
+    allowed = _ALL_FIELDS[key]
     for name in names:
         if name not in allowed:
-            yield f"has a {noun} {name!r}; it may have {'when, ' * (noun == 'key')}{' and '.join(allowed)}"
+            choices = "when, " * (noun == "key") + (" and ".join(allowed) or "nothing else")
+            yield f"has a {noun} {name!r}; it may have {choices}"
     if key in _NEEDS_ALL and set(allowed) - set(names):
         yield f"needs the {noun}{'s' * (len(allowed) > 1)} {' and '.join(allowed)}: {_NEEDS_ALL[key]}"
 

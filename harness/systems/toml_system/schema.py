@@ -5,7 +5,8 @@ The rules:
 1.  The tables `[files]`, `[programs]` and `[claims]` are checked in the modules `sources`, `programs` and `claims`.
 2.  Any text may contain `placeholders`.  A `SystemFile` has those of its settings filled in already.
 3.  All mistakes are reported together, each with its line.
-4.  A key of 0.2 still works, with a warning.  A file in a run's folder gets no warnings: we copied it there.
+4.  `log_format = "NAME"` adds the patterns of `catalog/logs/NAME.toml`, after the file's own.
+5.  A key of 0.2 still works, with a warning.  A file in a run's folder gets no warnings: we copied it there.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ import msgspec
 import tomli_w
 from msgspec import Meta
 
+from onethrone.harness import UsageError
 from onethrone.harness.common import provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
 from onethrone.harness.systems.interface import EventLines
@@ -27,6 +29,7 @@ from onethrone.harness.systems.toml_system import claims, patterns, placeholders
 from onethrone.harness.systems.toml_system.tables import ClientsTable, SystemFile
 from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
 
+LOG_FORMATS = Path(__file__).parents[1] / "catalog" / "logs"
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,30}")
 _EventName = Annotated[str, Meta(pattern=r"\A\w[\w -]{0,39}\Z")]
 _EventText = Annotated[str, Meta(pattern=r"\A[^\n]+\Z", max_length=TEXT_MAX_CHARS)]
@@ -54,7 +57,7 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
     problems: list[Problem] = []
     defaults = placeholders.defaults(document.get("settings", {}), problems)
     document = placeholders.with_settings(document, {**defaults, **(settings or {})})
-    system = _decode(document, problems)
+    system = _decode(document := _with_log_format(document, problems), problems)
     system = msgspec.structs.replace(
         system,
         name=system.name or path.stem,
@@ -67,9 +70,59 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
     return system
 
 
+def read_for_import(path: Path) -> SystemFile:
+    """Read a TOML system, and validate only what an import uses: it needs no `start`.  Raises UsageError."""
+    problems: list[Problem] = []
+    document = read_document(path)
+    if "store" in document:
+        raise UsageError(
+            "this file describes candidates for a lease, whose logs cannot be imported",
+            where=str(path),
+            remedy="Write a file whose [patterns] have the key leads.",
+        )
+    document = placeholders.with_settings(document, placeholders.defaults(document.get("settings", {}), problems))
+    system = _decode(_with_log_format(document, problems), problems)
+    if not problems and not (system.imports.leads or system.log_patterns.get("leads")):
+        polls = " ([poll] needs running servers, and takes [patterns] if it has none)" if system.poll.command else ""
+        message = f"is missing: an import needs the line that a new leader logs, here or in [imports]{polls}"
+        problems.append(Problem("patterns", "leads", message))
+    toml.refuse(path, [*problems, *_name_problems(system.name), *_source_problems(system)])
+    return msgspec.structs.replace(system, name=system.name or path.stem)
+
+
+def log_formats() -> dict[str, Path]:
+    """The file of each built-in log format that is written in TOML, by name."""
+    return {path.stem: path for path in sorted(LOG_FORMATS.glob("*.toml"))}
+
+
+def _with_log_format(document: toml.Document, problems: list[Problem]) -> toml.Document:
+    """Rule 4."""
+    name = document.get("log_format")
+    if not (name and isinstance(name, str)):
+        return document
+    if name not in log_formats():
+        problems.append(Problem("", "log_format", f"needs one of {', '.join(log_formats())}, not {name!r}"))
+        return document
+    base = _with_log_format(toml.read(log_formats()[name], noun="log format"), problems)
+    tables = {key: _merged(document.get(key, {}), base[key]) for key in ("patterns", "imports") if key in base}
+    return document | tables
+
+
+def _merged(own: Any, base: dict[str, Any]) -> Any:
+    """A table with the alternatives of both.  An invalid one stays as it is."""
+    if not isinstance(own, dict):
+        return own
+    table = patterns.as_lists(own)
+    for key, value in patterns.as_lists(base).items():
+        table[key] = _merged(table.get(key, {}), value) if key == "symptoms" else [*table.get(key, ()), *value]
+    return table
+
+
 def _decode(document: dict[str, Any], problems: list[Problem]) -> SystemFile:
-    for name in ("patterns", "poll", "stored"):
+    for name in ("patterns", "poll", "stored", "imports"):
         if isinstance(table := document.get(name), dict):
+            if isinstance(symptoms := table.get("symptoms"), dict):
+                table = table | {"symptoms": patterns.as_lists(symptoms)}
             document = document | {name: patterns.as_lists(table)}
     return toml.decode(document, SystemFile, problems)
 
@@ -110,8 +163,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     yield from out_of_range(system)
     if system.clients is not None:
         yield from _client_problems(system.clients)
-    if not NAME.fullmatch(system.name):
-        yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {system.name!r}")
+    yield from _name_problems(system.name)
     if "start" not in document:
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
     elif isinstance(document["start"], str) and not system.start.strip():
@@ -127,6 +179,11 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
         yield Problem("", "join", 'needs init, which runs first; if server 1 has nothing to do, write init = "true"')
     if system.data_dir and not (system.data_dir == "." or sources.is_below(system.data_dir)):
         yield Problem("", "data_dir", f'needs a folder below the working directory, or ".", not {system.data_dir!r}')
+
+
+def _name_problems(name: str) -> Iterator[Problem]:
+    if name and not NAME.fullmatch(name):
+        yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {name!r}")
 
 
 def null_characters(tables: Mapping[str, msgspec.Struct | None]) -> Iterator[Problem]:
@@ -183,6 +240,15 @@ def _pattern_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[
         yield Problem("poll", "command", "is missing: the command whose answers these patterns match")
     if "stored" in document and not (system.stored.command and system.stored.by_key()):
         yield Problem("", "stored", "needs a command that prints what is on the disk, and a pattern epoch or votes")
-    for name in ("patterns", "poll", "stored"):
+    yield from _source_problems(system)
+
+
+def _source_problems(system: SystemFile) -> Iterator[Problem]:
+    for kind in sorted(system.imports.symptoms.keys() - patterns.SYMPTOM_FIELDS.keys()):
+        yield Problem(
+            "imports.symptoms", kind, f"there is no such kind (there are: {', '.join(patterns.SYMPTOM_FIELDS)})"
+        )
+    for name in ("patterns", "poll", "stored", "imports"):
         for key, alternatives in getattr(system, name).by_key().items():
-            yield from (Problem(name, key, text) for source in alternatives for text in patterns.problems(key, source))
+            table = "imports.symptoms" if key in patterns.SYMPTOM_FIELDS else name
+            yield from (Problem(table, key, text) for source in alternatives for text in patterns.problems(key, source))

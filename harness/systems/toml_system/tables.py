@@ -72,6 +72,28 @@ class PollTable(PatternsTable, frozen=True):
     every_s: Annotated[float, Meta(ge=0.05, le=60)] = 0.5
 
 
+class ImportsTable(PatternsTable, frozen=True):
+    """Patterns that only `onethrone import` uses.  It has no polls, and knows no server in advance."""
+
+    hears: Patterns = ()
+    recognize: Patterns = ()
+    writer: Patterns = ()
+    names: Patterns = ()
+    cluster: Patterns = ()
+    group: Patterns = ()
+    version: Patterns = ()
+    started: Patterns = ()
+    stopped: Patterns = ()
+    symptoms: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The patterns of each kind of symptom."""
+
+    def by_key(self) -> dict[str, Patterns]:
+        """The keys that have patterns, and then the kinds of symptom that have."""
+        keys = (*patterns.FIELDS, *patterns.IMPORT_FIELDS)
+        symptoms = {kind: tuple(self.symptoms[kind]) for kind in patterns.SYMPTOM_FIELDS if kind in self.symptoms}
+        return {key: getattr(self, key) for key in keys if getattr(self, key)} | symptoms
+
+
 class StoredTable(msgspec.Struct, frozen=True):
     """A command that prints the epoch and the vote on the disk of a stopped server, and the patterns for its output."""
 
@@ -175,6 +197,9 @@ class SystemFile(msgspec.Struct, frozen=True):
     peers: PeersTable = PeersTable()
     poll: PollTable = PollTable()
     patterns: PatternsTable = PatternsTable()
+    imports: ImportsTable = msgspec.field(default_factory=ImportsTable)
+    log_format: str = ""
+    """A built-in log format, whose `[patterns]` and `[imports]` follow the file's own."""
     events: dict[str, Any] = msgspec.field(default_factory=dict)
     """The `EventLines` of each event that can trigger a fault, by name."""
     stored: StoredTable = StoredTable()

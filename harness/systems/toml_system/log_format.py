@@ -1,0 +1,308 @@
+"""Reads the log of a TOML system that no run wrote, for `onethrone import`.
+
+The model.  The patterns of `[imports]` and `[patterns]` go to the same `PatternLogParser` as in a run.  But there are
+no polls, and no server is known in advance.  So a report names other servers as the log does, and `[imports]` has keys
+for what a run knows by itself: who wrote a line, which names belong together, and when a process started.
+
+The rules:
+
+1.  Patterns see a line without its envelope.  If a line of JSON means nothing to them, they see it once more as
+    `logger: message: key=value ...`, which is how most loggers write the same event as text.
+2.  A placeholder such as `{id}` stands for the name of the server that wrote the log, and never for any other server.
+3.  Lines may be missing.  If those of one pattern are more than GAP_MAX_S apart, the epoch is only inferred.
+4.  `hears` is hearsay, which may be late.  It never ends a leadership, and never begins one.
+5.  Each group has a state of its own.  A line that names no group is about all of them.
+6.  A server may log a vote before it has stored it.  So votes are reported only if the file claims `votes`.
+
+>>> from onethrone.harness.systems.log_layout import message
+>>> reader = built_in()["kraft"].reader("1")
+>>> line = "INFO Completed transition to Leader(localId=1, epoch=8, epochStartOffset=100) from CandidateState(...)"
+>>> [(report.role, report.epoch) for report in reader.read(Record(line, message(line)), HostTime())]
+[('LEADING', 8)]
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import cache, cached_property
+from pathlib import Path
+from typing import cast
+
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.systems import log_formats
+from onethrone.harness.systems.interface import (
+    GroupCreated,
+    HostTime,
+    ProcessStarted,
+    ProcessStopped,
+    ServerReport,
+    StateReport,
+    UnreadableLine,
+)
+from onethrone.harness.systems.log_formats import Record, Symptom, SymptomKind
+from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, signature_of
+from onethrone.harness.systems.toml_system import patterns, placeholders, schema
+from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
+from onethrone.harness.systems.toml_system.log import PatternLogParser
+from onethrone.harness.systems.toml_system.names import OwnNames
+from onethrone.harness.systems.toml_system.patterns import Captures, PatternSet
+from onethrone.harness.systems.toml_system.state import NAME_MAX, ROLE_KEYS, Update
+from onethrone.harness.systems.toml_system.tables import Patterns, SystemFile
+
+GAP_MAX_S = 60
+"""Maximum seconds between the lines of one election."""
+GROUPS_MAX = 200
+"""Maximum number of groups in one server's log."""
+RECENT_MAX = 8
+"""Number of lines without a group that are kept for the next new group."""
+NAMES_MAX = 1000
+"""Maximum number of reported names that are remembered, so that they are not reported again."""
+
+Report = ServerReport | Symptom | log_formats.ServerNames
+
+_STATE_KEYS = (*ROLE_KEYS, "epoch", "votes")
+_NOTE_KEYS = ("alias", "writer", "cluster", "version", "group", "started", "stopped", "hears", "error")
+_SERVER_PLACEHOLDER = re.compile(r"(?<!\$)\{(host|sid|index|address)\}")
+_CLUSTER_PLACEHOLDER = re.compile(r"(?<!\$)\{(first|count|peers|others|programs)\}")
+_DURATION = re.compile(r"(\d{1,12}(?:\.\d{1,12})?)(h|ms|m|s|us|µs|ns|$)")
+_UNIT_S = {"h": 3600, "m": 60, "s": 1, "": 1, "ms": 1e-3, "us": 1e-6, "µs": 1e-6, "ns": 1e-9}
+
+
+def load(path: Path) -> FileLogFormat:
+    """The log format of a TOML system, which a run can start if it has a `start`.  Raises UsageError."""
+    file = schema.read_for_import(path)
+    return FileLogFormat(file, run_as=str(path.resolve()) if file.start else "")
+
+
+@cache
+def built_in() -> dict[str, FileLogFormat]:
+    """The formats of `catalog/logs`, by name.  A system of the catalog with the same name adds its own patterns."""
+    formats = {}
+    for name, path in schema.log_formats().items():
+        system = path.parents[1] / path.name
+        file = schema.read_for_import(system if system.exists() else path)
+        formats[name] = FileLogFormat(file, run_as=name if file.start else "")
+    return formats
+
+
+class FileLogFormat:
+    """Implements `LogFormat` for a TOML system."""
+
+    def __init__(self, file: SystemFile, run_as: str) -> None:
+        own, shared = file.imports.by_key(), file.log_patterns
+        self.sources = {key: (*own.get(key, ()), *shared.get(key, ())) for key in own | shared}
+        """The alternatives of each key."""
+        self.file = file
+        self.name, self.title, self.run_as = file.name, file.title or file.name, run_as
+        self.standing_leader = file.standing_leader
+        self.words = Vocabulary(
+            file.epoch_word, file.leader_word, file.follower_word, f"looking for a {file.leader_word}"
+        )
+        epochs = (source for key in ("leads", "no_leader", "epoch") for source in self.sources.get(key, ()))
+        claimed = not file.claims or "unique-leader" in file.claims
+        self.has_epochs = claimed and any(patterns.captures(source, "epoch") for source in epochs)
+
+    def pattern_set(self, keys: Iterable[str], identity: str | None = None) -> PatternSet:
+        """The patterns of these keys for one server.  Without an `identity`, a placeholder matches any word."""
+        values = _values(self.file, identity or "1")
+
+        def fill(text: str, quote: Callable[[str], str]) -> str:
+            if quote is patterns.escape:
+                text = _CLUSTER_PLACEHOLDER.sub(".*?", text)
+                quote = quote if identity else lambda _: r"\S+"
+            return placeholders.fill(text, values, quote)
+
+        sources: dict[str, Patterns] = {key: self.sources[key] for key in keys if key in self.sources}
+        return PatternSet("patterns", sources, fill)
+
+    @cached_property
+    def _own_lines(self) -> PatternSet:
+        return self.pattern_set(["recognize"] if "recognize" in self.sources else _STATE_KEYS)
+
+    @cached_property
+    def _writers(self) -> PatternSet:
+        return self.pattern_set(["writer"])
+
+    def recognizes(self, record: Record) -> bool:
+        """See `LogFormat.recognizes`."""
+        return bool(_text(record, self._own_lines))
+
+    def writer(self, record: Record) -> str | None:
+        """See `LogFormat.writer`."""
+        text = _text(record, self._writers)
+        return (text and _captured(self._writers.match_answer(text), "writer", "alias")) or None
+
+    def reader(self, identity: str) -> PatternReader:
+        """See `LogFormat.reader`."""
+        return PatternReader(self, identity)
+
+
+def _values(file: SystemFile, identity: str) -> dict[str, str]:
+    """Rule 2.  If the name has the form of the file's `id`, as `node-2` has of `node-{sid}`, it gives its parts."""
+    values = dict.fromkeys(("host", "sid", "index", "address"), identity)
+    parts = _SERVER_PLACEHOLDER.split(file.id)
+    form = "".join("(.+)" if index % 2 else re.escape(part) for index, part in enumerate(parts))
+    match = re.fullmatch(form, identity) if len(parts) <= 5 else None
+    known = dict(zip(parts[1::2], match.groups(), strict=True)) if match else {}
+    values |= known
+    if "index" in known and re.fullmatch("[0-9]{1,9}", known["index"]):
+        values["sid"] = known.get("sid", str(int(known["index"]) + 1))
+    elif re.fullmatch("[0-9]{1,9}", values["sid"]):
+        values["index"] = str(int(values["sid"]) - 1)
+    return values | {"id": placeholders.fill(file.id, values)}
+
+
+def _text(record: Record, wanted: PatternSet) -> str:
+    """Rule 1: the form of a record that may match one of these patterns, or "".  A run's own lines are left out."""
+    line = record.line.partition(PREFIX)[0]
+    if wanted.concerns(line):
+        return line
+    if not (record.fields and line):
+        return ""
+    fields = " ".join(f"{name}={value}" for name, value in record.fields.items() if name[:1] != "@")
+    line = f"{record.context}: {record.message}: {fields}"
+    return line if wanted.concerns(line) else ""
+
+
+class PatternReader:
+    """Implements `MessageReader` for a TOML system."""
+
+    def __init__(self, log_format: FileLogFormat, identity: str) -> None:
+        self._format, self._identity = log_format, identity
+        values = _values(log_format.file, identity)
+        own = [placeholders.fill(name, values) for name in (log_format.file.id, *log_format.file.aliases)]
+        self._names = OwnNames(identity, own)
+        self._all = log_format.pattern_set(log_format.sources.keys() - {"recognize"}, identity)
+        self._states = log_format.pattern_set(_STATE_KEYS, identity)
+        self._notes = log_format.pattern_set([*_NOTE_KEYS, *patterns.SYMPTOM_FIELDS], identity)
+        self._members = log_format.pattern_set(["names"], identity)
+        self._has_groups = "group" in log_format.sources
+        self._reports_votes = "votes" in log_format.file.claims and not self._has_groups
+        self._errors = ErrorLimiter()
+        self._version = ""
+        """The release, if the log has named it since the last start."""
+        self._reported: set[log_formats.ServerNames] = set()
+        self._parsers: dict[str | None, PatternLogParser] = {} if self._has_groups else {None: self._parser()}
+        self._last: dict[str | None, StateReport] = {}
+        """The latest report of each group, without its time."""
+        self._recent: deque[str] = deque(maxlen=RECENT_MAX)
+        self._state_line_ns: int | None = None
+        """When the latest line about the state was logged."""
+
+    def _parser(self) -> PatternLogParser:
+        log, nothing = self._format.pattern_set(_STATE_KEYS, self._identity), PatternSet("poll", {})
+        return PatternLogParser(self._identity, self._names, log, nothing, nothing, started=True)
+
+    def read(self, record: Record, at: HostTime) -> Iterable[Report]:
+        """See `MessageReader.read`."""
+        text = _text(record, self._all)
+        return list(self._read(text, record.line[:LINE_MAX], at)) if text else ()
+
+    def _read(self, text: str, line: str, at: HostTime) -> Iterator[Report]:
+        notes = self._notes.match_line(text)
+        group = _captured(notes, "group", "group") or None
+        yield from self._read_names(text, notes)
+        if "started" in notes:
+            self._restart()
+            yield ProcessStarted(at, {"version": self._version} if self._version else {})
+            self._version = ""
+        if group is not None and group not in self._parsers:
+            if len(self._parsers) >= GROUPS_MAX:
+                yield UnreadableLine(line, f"the log has more than {GROUPS_MAX} groups")
+                return
+            yield self._add_group(group)
+        if kind := next((kind for kind in patterns.SYMPTOM_FIELDS if kind in notes), None):
+            peer = _captured(notes, kind, "peer") or None
+            yield Symptom(at, cast(SymptomKind, kind), line, peer, _duration_s(notes[kind]), group)
+        if "error" in notes:
+            yield from self._errors.report(at, signature_of(notes["error"]["message"]), line)
+        yield from self._read_state(text, group, _captured(notes, "hears", "leader"), at)
+        if "stopped" in notes:
+            self._restart()
+            yield ProcessStopped(at)
+
+    def _read_names(self, text: str, notes: Mapping[str, Captures]) -> Iterator[log_formats.ServerNames]:
+        own = [name for key in ("alias", "writer") if (name := _captured(notes, key, "alias"))]
+        cluster, version = _captured(notes, "cluster", "cluster"), _captured(notes, "version", "version")
+        self._version = version or self._version
+        if own or cluster or version:
+            yield from self._if_new(log_formats.ServerNames(tuple(own or [self._identity]), True, cluster, version))
+        for captures in self._members.match_repeatedly(text):
+            names = [captures[field][:NAME_MAX] for field in patterns.IMPORT_FIELDS["names"] if field in captures]
+            yield from self._if_new(log_formats.ServerNames(tuple(dict.fromkeys(names))))
+
+    def _if_new(self, report: log_formats.ServerNames) -> Iterator[log_formats.ServerNames]:
+        if report.is_self or any(name in self._names for name in report.names):
+            for name in report.names:
+                self._names.learn(self._identity, name)
+        if report.names and report not in self._reported:
+            if len(self._reported) >= NAMES_MAX:
+                self._reported.clear()
+            self._reported.add(report)
+            yield report
+
+    def _restart(self) -> None:
+        for forget in (self._last.clear, self._recent.clear, self._reported.clear, self._notes.reset):
+            forget()
+        for parser in self._parsers.values():
+            parser.restart()
+
+    def _add_group(self, group: str) -> GroupCreated:
+        """Its first election may have begun with lines that name no group."""
+        parser = self._parsers[group] = self._parser()
+        for text in self._recent:
+            list(parser.parse(text))
+        return GroupCreated(group, [self._identity])
+
+    def _read_state(self, text: str, group: str | None, hearsay: str, at: HostTime) -> Iterator[ServerReport]:
+        is_state_line = self._states.concerns(text)
+        if is_state_line:
+            self._check_gap(at)
+            if group is None:
+                self._recent.append(text)
+        for name in self._parsers if group is None else [group]:
+            parser = self._parsers[name]
+            reports = list(parser.parse(text)) if is_state_line else []
+            if hearsay and not (is_state_line and any(update.role for update in parser.updates)):
+                reports += self._hear(name, hearsay)
+            for report in reports:
+                yield from self._changed(report, name, at) if isinstance(report, StateReport) else [report]
+
+    def _check_gap(self, at: HostTime) -> None:
+        """Rule 3."""
+        now_ns, before_ns = at.host_ns if at.wall_ns is None else at.wall_ns, self._state_line_ns
+        self._state_line_ns = now_ns
+        if now_ns is not None and before_ns is not None and abs(now_ns - before_ns) > GAP_MAX_S * 1e9:
+            self._recent.clear()
+            for parser in self._parsers.values():
+                parser.log.skip()
+
+    def _hear(self, group: str | None, leader: str) -> Iterable[ServerReport]:
+        """Rule 4."""
+        leads = group in self._last and self._last[group].role == "LEADING"
+        if leads or self._names.resolve(leader, self._identity) in (None, self._identity):
+            return ()
+        return self._parsers[group].apply(Update(("hears",), "follows", leader))
+
+    def _changed(self, report: StateReport, group: str | None, at: HostTime) -> Iterator[StateReport]:
+        state, last = replace(report, granted=None), self._last.get(group)
+        vote = report.granted if self._reports_votes else None
+        self._last[group] = state
+        if last is not None and last.role == "LEADING" != state.role:
+            self._notes.reset()  # what a leader began to say is void
+        if state != last or vote is not None:
+            yield replace(state, at=at, granted=vote, group=group)
+
+
+def _captured(matches: Mapping[str, Captures], key: str, field: str) -> str:
+    return matches[key].get(field, "")[:NAME_MAX] if key in matches else ""
+
+
+def _duration_s(captures: Captures) -> float | None:
+    """Seconds, from milliseconds or from a text such as `2.5`, `500ms` or `1m2.5s`."""
+    parts = _DURATION.findall(f"{captures['ms']}ms" if "ms" in captures else captures.get("duration", ""))
+    return math.fsum(float(number) * _UNIT_S[unit] for number, unit in parts) if parts else None
