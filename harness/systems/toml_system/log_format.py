@@ -26,13 +26,14 @@ from __future__ import annotations
 import math
 import re
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import cache, cached_property
 from pathlib import Path
 from typing import cast
 
 from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.common import toml
 from onethrone.harness.systems import log_formats
 from onethrone.harness.systems.interface import (
     GroupCreated,
@@ -86,6 +87,9 @@ def built_in() -> dict[str, FileLogFormat]:
         system = path.parents[1] / path.name
         file = schema.read_for_import(system if system.exists() else path)
         formats[name] = FileLogFormat(file, run_as=name if file.start else "")
+    for name, path in schema.log_formats().items():
+        if base := toml.read(path, noun="log format").get("log_format"):
+            formats[base].variants.append(formats[name])
     return formats
 
 
@@ -97,6 +101,8 @@ class FileLogFormat:
         self.sources = {key: (*own.get(key, ()), *shared.get(key, ())) for key in own | shared}
         """The alternatives of each key."""
         self.file = file
+        self.variants: list[FileLogFormat] = []
+        """The formats that extend this one.  A line that they recognize is theirs."""
         self.name, self.title, self.run_as = file.name, file.title or file.name, run_as
         self.standing_leader = file.standing_leader
         self.words = Vocabulary(
@@ -129,7 +135,7 @@ class FileLogFormat:
 
     def recognizes(self, record: Record) -> bool:
         """See `LogFormat.recognizes`."""
-        return bool(_text(record, self._own_lines))
+        return bool(_text(record, self._own_lines)) and not any(each.recognizes(record) for each in self.variants)
 
     def writer(self, record: Record) -> str | None:
         """See `LogFormat.writer`."""
@@ -291,6 +297,8 @@ class PatternReader:
     def _changed(self, report: StateReport, group: str | None, at: HostTime) -> Iterator[StateReport]:
         state, last = replace(report, granted=None), self._last.get(group)
         vote = report.granted if self._reports_votes else None
+        if last is not None and last.role == state.role == "FOLLOWING" and state.leader is state.epoch is None:
+            state = last  # "I am a follower" takes nothing away
         self._last[group] = state
         if last is not None and last.role == "LEADING" != state.role:
             self._notes.reset()  # what a leader began to say is void

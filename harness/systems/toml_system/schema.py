@@ -114,7 +114,10 @@ def _merged(own: Any, base: dict[str, Any]) -> Any:
         return own
     table = patterns.as_lists(own)
     for key, value in patterns.as_lists(base).items():
-        table[key] = _merged(table.get(key, {}), value) if key == "symptoms" else [*table.get(key, ()), *value]
+        if key == "symptoms":
+            table[key] = _merged(table.get(key, {}), value)
+        elif key != "recognize" or key not in table:  # what tells a product from others with the same library
+            table[key] = [*table.get(key, ()), *value]
     return table
 
 
