@@ -26,7 +26,10 @@ DOCKER_CHUNK_BYTES = 16_384
 
 
 class Envelope(NamedTuple):
-    """One envelope, and the `text` in it.  If it `is_partial`, the writer's next envelope continues that text."""
+    """One envelope, and the `text` in it.  If it `is_partial`, the writer's next envelope continues that text.
+
+    Only an envelope that can split lines has a `stream`.
+    """
 
     name: str
     text: str
@@ -62,24 +65,22 @@ def parse_record(line: str) -> Record:
     return unwrap(line.rstrip("\r\n"))[0]
 
 
-def unwrap(line: str, depth: int = 0) -> tuple[Record, Envelope | None]:
-    """A line's record, and the envelope that holds only a part of the server's line, if there is one."""
-    if "\x1b" in line:
-        line = _COLOR.sub("", line)
-    result = _outermost(line) if depth < DEPTH_MAX else parse_layout(line)
-    if isinstance(result, Record):
-        return result, None
-    record, partial = unwrap(result.text, depth + 1)
-    return enclosed(record, result), result if result.is_partial else partial
-
-
-def enclosed(record: Record, envelope: Envelope) -> Record:
-    """Add to a record what the envelope around it says."""
-    record.time = combined(record.time, envelope.time)
-    record.source = record.source or envelope.source
-    record.program = record.program or envelope.program
-    record.envelope = f"{envelope.name} + {record.envelope}" if record.envelope else envelope.name
-    return record
+def unwrap(line: str) -> tuple[Record, list[Envelope]]:
+    """A line's record, and its envelopes from the outside in."""
+    envelopes: list[Envelope] = []
+    while True:
+        if "\x1b" in line:
+            line = _COLOR.sub("", line)
+        record = _outermost(line) if len(envelopes) < DEPTH_MAX else parse_layout(line)
+        if isinstance(record, Record):
+            break
+        envelopes.append(record)
+        line = record.text
+    for envelope in reversed(envelopes):
+        record.time = combined(record.time, envelope.time)
+        record.source, record.program = record.source or envelope.source, record.program or envelope.program
+        record.envelope = f"{envelope.name} + {record.envelope}" if record.envelope else envelope.name
+    return record, envelopes
 
 
 def _outermost(line: str) -> Envelope | Record:
@@ -165,7 +166,7 @@ def _json(line: str) -> Envelope | Record:
         record.source = source
         return record
     is_partial = is_docker and not text.endswith("\n") and len(text.encode()) >= DOCKER_CHUNK_BYTES - 4
-    name, stream = "Docker" if is_docker else "JSON", text_field(fields, ("stream",))
+    name, stream = "Docker" if is_docker else "JSON", text_field(fields, ("stream",)) or "stdout"
     return Envelope(
         name, text if is_partial else text.rstrip("\r\n"), time_field(fields), source, "", is_partial, stream
     )
@@ -178,4 +179,4 @@ def _journal_entry(fields: Mapping[str, Any]) -> Envelope:
     time = time_of_value(text_field(fields, ("_SOURCE_REALTIME_TIMESTAMP", "__REALTIME_TIMESTAMP")))
     source, program = text_field(fields, _HOST_FIELDS), text_field(fields, ("SYSLOG_IDENTIFIER", "_COMM"))
     is_partial = fields.get("CONTAINER_PARTIAL_MESSAGE") == "true"
-    return Envelope("journal JSON", text if isinstance(text, str) else "", time, source, program, is_partial)
+    return Envelope("journal JSON", text if isinstance(text, str) else "", time, source, program, is_partial, "stdout")

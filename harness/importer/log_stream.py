@@ -1,0 +1,250 @@
+r"""From the lines of a file to its records: what cannot be seen in a single line.
+
+The rules.
+
+1. An entry that spans lines is joined: indented JSON, the journal's export and verbose forms, partial lines of the CRI.
+2. A line that holds several entries is split: glued JSON, a message with newlines, a stack trace in a field.
+3. A line of a stack trace has no time of its own, and belongs to the writer of the line before it.
+4. A time without a year takes it from the times before it.  A time without a date moves on at midnight.
+5. Every line gives a record, continues one, or is counted with the reason why it does neither.
+
+>>> account = Account()
+>>> lines = [(1, '{"msg":"one"}{"msg":"two"}', False), (2, "", False)]
+>>> [record.message for record in RecordStream(account).records(entries(lines))], dict(account.skipped)
+(['one', 'two'], {'blank': 1})
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field, replace
+
+import msgspec
+
+from onethrone.harness.importer.log_text import LINE_CHARS_MAX, Line
+from onethrone.harness.systems.log_envelopes import Envelope, unwrap
+from onethrone.harness.systems.log_formats import Record, Timestamp
+from onethrone.harness.systems.log_layout import is_continuation, text_field
+from onethrone.harness.systems.log_timestamps import DAY_NS, combined, read_time
+
+WRITERS_MAX = 1000
+"""Maximum number of writers in one file whose last record is remembered."""
+PARTIAL_LINES_MAX = 32
+"""Maximum number of partial lines that wait for their end."""
+PARTS_MAX = 1000
+"""Maximum number of entries into which one line is split."""
+
+_HEADER = re.compile(r"==> (.{1,300}) <==$")
+_REMARK = re.compile(r"-- .* --$|Attaching to \S+(?:, \S+)*$|[+-] \S+ (?:\S+ )?\u203a \S+$|[\[\],]$|--$")
+_VERBOSE = re.compile(r" \[s=[0-9a-f]+;")
+_JOURNAL_FIELD = re.compile(r" *([A-Z_]+)=(.*)")
+_FIRST_KEY = re.compile(r'\{"[^"]{1,40}":')
+_TRACE_FIELDS = ("error.stack_trace", "stack_trace", "exception.stacktrace", "exception", "exc_info")
+
+
+@dataclass
+class Account:
+    """What a pass over a file has met.
+
+    Attributes:
+        lines: The number of lines.
+        skipped: The number of lines that gave no record, by reason.
+        forms: The number of records, by envelope and layout.
+    """
+
+    lines: int = 0
+    skipped: Counter[str] = field(default_factory=Counter)
+    forms: Counter[tuple[str, str]] = field(default_factory=Counter)
+
+    @property
+    def envelope(self) -> str:
+        """The most common envelope, or "" if that is none."""
+        return max(self.forms, key=self._rank, default=("", ""))[0]
+
+    @property
+    def layout(self) -> str:
+        """The most common layout, or "" if no line has one."""
+        return max(self.forms, key=self._rank, default=("", ""))[1]
+
+    def _rank(self, form: tuple[str, str]) -> tuple[bool, bool, int]:
+        return form[1] not in ("", "text"), any(form), self.forms[form]
+
+
+def entries(lines: Iterable[Line]) -> Iterator[Line]:
+    """The lines, with each entry that spans several of them turned into one line of JSON."""
+    block: list[str] = []
+    first = size = 0
+    for number, line, is_cut in lines:
+        text = line
+        if block:
+            is_inside = _continues(block[0], text) and size < LINE_CHARS_MAX
+            is_last = block[0].endswith("{") and text.startswith("}")
+            if is_inside and not is_last:
+                block.append(text)
+                size += len(text) + 1
+                continue
+            yield first, _joined([*block, "}"] if is_last else block), False
+            block = []
+            if is_last:
+                text = text[1:].lstrip(", ")
+                if not text:
+                    continue
+        if text in ("{", "[{", ", {") or text.startswith("__CURSOR=") or (" [s=" in text and _VERBOSE.search(text)):
+            block, first, size = [text], number, 0
+        else:
+            yield number, text, is_cut
+    if block:
+        yield first, _joined(block), True
+
+
+def _continues(first: str, text: str) -> bool:
+    return text != "" if first.startswith("__CURSOR=") else text.startswith((" ", "\t", '"', "}"))
+
+
+def _joined(block: list[str]) -> str:
+    if block[0].endswith("{"):
+        return "{" + "".join(text.strip() for text in block[1:])
+    fields = {match[1]: match[2] for text in block if (match := _JOURNAL_FIELD.match(text))}
+    if time := read_time(block[0]):
+        fields["_SOURCE_REALTIME_TIMESTAMP"] = block[0][: time[1]]
+    return msgspec.json.encode({"MESSAGE": "", **fields}).decode()
+
+
+class RecordStream:
+    """Turns the entries of one file into records, and counts them in `account`."""
+
+    def __init__(self, account: Account) -> None:
+        self._account = account
+        self._header = ""
+        """The file that `tail` has named above these lines."""
+        self._previous = Record("", "")
+        self._last_timed: dict[tuple[str, str], Record] = {}
+        self._last_with_year: Timestamp | None = None
+        self._partial: dict[tuple[str, str], Record] = {}
+
+    def records(self, lines: Iterable[Line]) -> Iterator[Record]:
+        """The records of these entries, in their order."""
+        account = self._account
+        for number, text, is_cut in lines:
+            account.lines = max(account.lines, number)
+            if not text:
+                account.skipped["blank"] += 1
+                continue
+            record, envelopes = unwrap(text)
+            record.number, record.maybe_cut = number, is_cut
+            whole = self._whole_line(record, envelopes) if envelopes else record
+            if whole is None or (not whole.layout and not envelopes and self._skips(text)):
+                continue
+            if whole.layout == "damaged JSON" or "\n" in whole.line or "message" in whole.fields:
+                yield from map(self._placed, _parts(whole))
+            else:
+                yield self._placed(whole)
+        for record in self._partial.values():
+            yield from map(self._placed, _parts(_within(record, record.line, maybe_cut=True)))
+
+    def _skips(self, text: str) -> bool:
+        if header := _HEADER.match(text):
+            self._header = header[1]
+            self._previous = Record("", "")
+        elif not text.isspace() and not _REMARK.match(text):
+            return False
+        self._account.skipped["blank" if text.isspace() else "added by the collector"] += 1
+        return True
+
+    def _whole_line(self, record: Record, envelopes: list[Envelope]) -> Record | None:
+        """Hold a partial line back until its end arrives.  stdout and stderr may each have one."""
+        part = next((envelope for envelope in envelopes if envelope.stream), None)
+        if part is None or not (part.is_partial or self._partial):
+            return record
+        key = (envelopes[0].source, part.stream)
+        start = self._partial.pop(key, None)
+        line = (start.line if start else "") + part.text
+        if part.is_partial and len(line) < LINE_CHARS_MAX and len(self._partial) < PARTIAL_LINES_MAX:
+            self._partial[key] = replace(start or record, line=line)
+            return None
+        return _within(start or record, line, record.maybe_cut or part.is_partial)
+
+    def _placed(self, record: Record) -> Record:
+        """Give a record the writer and the time that follow from the records before it."""
+        if not record.layout or record.layout == "text":
+            record = self._without_layout(record)
+        record.source = record.source or self._header
+        if record.time is not None:
+            if record.time.has_year:
+                self._last_with_year = record.time
+            else:
+                record.time = self._dated(record.time, self._last_timed.get((record.source, record.program)))
+            if len(self._last_timed) >= WRITERS_MAX:
+                self._last_timed.clear()
+            self._last_timed[record.source, record.program] = record
+        if record.maybe_cut:
+            record.maybe_cut = not record.fields  # JSON shows where it ends
+        elif record.line.endswith((">", "...", "\u2026")):
+            record.maybe_cut = record.envelope.startswith("journal")  # by journalctl, or by its pager
+        self._account.forms[record.envelope, record.layout] += 1
+        self._previous = record
+        return record
+
+    def _without_layout(self, record: Record) -> Record:
+        previous = self._previous
+        if not record.envelope and previous.source:
+            marker = f"{previous.source} {previous.program} " if previous.program else f"{previous.source}: "
+            _, prefix, rest = record.line.partition(marker)
+            if prefix and previous.envelope.startswith(("stern", "host prefix")):
+                record = _within(replace(previous, time=None, number=record.number), rest, record.maybe_cut)
+            record.source, record.program = previous.source, previous.program
+        last = self._last_timed.get((record.source or self._header, record.program))
+        if record.time is None or last is None or last.layout in ("", "text"):
+            return record
+        # A collector's time without a zone may be hours from the server's.  Only beside raft's layout is it all we get.
+        is_unsure = not record.layout and not record.time.has_zone and last.layout != "raft"
+        if is_unsure or is_continuation(record.message[:300].encode()):
+            record.time, record.line, record.layout = None, record.message, ""
+        return record
+
+    def _dated(self, time: Timestamp, last: Record | None) -> Timestamp | None:
+        if time.has_date:
+            return combined(time, self._last_with_year and replace(self._last_with_year, has_zone=False))
+        if last is None or last.time is None or last.time.has_date:
+            return time
+        return replace(time, ns=time.ns + max(0, (last.time.ns - time.ns + DAY_NS // 2) // DAY_NS) * DAY_NS)
+
+
+def _within(outer: Record, line: str, maybe_cut: bool) -> Record:
+    """The record of a line that came in the envelopes of another record."""
+    record = unwrap(line)[0]
+    record.time = combined(record.time, outer.time) if outer.envelope else record.time
+    record.source, record.program = record.source or outer.source, record.program or outer.program
+    record.envelope, record.number, record.maybe_cut = record.envelope or outer.envelope, outer.number, maybe_cut
+    return record
+
+
+def _parts(record: Record) -> Iterator[Record]:
+    """The entries in one line."""
+    if "\n" in record.line:
+        lines = record.line.split("\n", PARTS_MAX)[:PARTS_MAX]
+        yield from (_within(record, line.rstrip("\r"), False) for line in lines if line.strip())
+    elif record.layout == "damaged JSON":
+        yield from (_within(record, line, False) for line in _unglued(record.line))
+    else:
+        yield record
+        if "message" in record.fields and (trace := _stack_trace(record)):
+            yield Record(
+                trace, trace, None, None, "", {}, record.source, record.program, record.envelope, "", record.number
+            )
+
+
+def _unglued(line: str) -> list[str]:
+    """The objects in a line.  One that was cut off ends where its first key appears again."""
+    key = _FIRST_KEY.match(line)
+    pieces = re.split(rf'(?<=\}}) ?(?=\{{")|(?<![:\[,])(?={re.escape(key[0])})', line) if key else [line]
+    return [piece.rstrip(", ") if piece.endswith(("},", "}, ")) else piece for piece in pieces if piece]
+
+
+def _stack_trace(record: Record) -> str:
+    """The first line of the exception in a field, which is all that says what happened."""
+    name = text_field(record.fields, ("thrown.name",))
+    trace = f"{name}: {text_field(record.fields, ('thrown.message',))}" if name else ""
+    return (text_field(record.fields, _TRACE_FIELDS) or trace).partition("\n")[0].removesuffix(": ")

@@ -1,0 +1,153 @@
+r"""From the bytes of a file to its lines, whatever happened to the file on its way to us.
+
+The model.  A file may be compressed, in UTF-8 or UTF-16, with any line ends.  Bytes that are no text become U+FFFD.
+NULs end a line: a crash leaves them where the disk lost the end of a file.  Memory is bounded, so a huge line is cut.
+A line whose end may be missing is marked, because "term 1" may have been "term 12".
+
+>>> list(lines_of(io.BytesIO(b"one\r\ntw\0\0\0three\n"), []))
+[(1, 'one', False), (2, 'tw', True), (2, 'three', False)]
+"""
+
+from __future__ import annotations
+
+import bz2
+import codecs
+import gzip
+import io
+import lzma
+import re
+import zlib
+from collections.abc import Callable, Iterator
+from itertools import chain, count, repeat
+from typing import IO, Any
+
+Line = tuple[int, str, bool]
+"""A line's number from 1, its text, and whether its end may be missing."""
+
+CHUNK_BYTES = 1 << 16
+LINE_CHARS_MAX = 1 << 18
+"""Maximum number of characters of a line.  The rest is dropped."""
+EXPANSION_MAX = 500
+"""A file that expands by more than this factor is a bomb, and no log.  Real logs reach about 100."""
+EXPANSION_FREE_BYTES = 16 << 20
+"""Any file may expand to this size."""
+
+_DECOMPRESSORS: dict[bytes, Callable[[IO[bytes]], Any]] = {
+    b"\x1f\x8b": gzip.open,
+    b"BZh": bz2.open,
+    b"\xfd7zXZ\0": lzma.open,
+}
+_OTHER_FORMATS = {
+    (0, b"PK\x03\x04"): "a zip archive; unpack it first",
+    (257, b"ustar"): "a tar archive; unpack it first",
+    (0, b"\x28\xb5\x2f\xfd"): "compressed with zstd; unpack it first",
+    (0, b"\x04\x22\x4d\x18"): "compressed with lz4; unpack it first",
+    (0, b"LPKSHHRH"): "a binary journal; convert it with `journalctl -o short-iso-precise --file`",
+}
+_NOT_TEXT = re.compile("[\x01-\x08\x0e-\x1a\x1c-\x1f\ufffd]|\0+")
+_NULS = re.compile("\0+")
+
+
+class NotALog(Exception):
+    """A file cannot be read as a log.  The message says what it is instead."""
+
+
+def lines_of(file: IO[bytes], notes: list[str]) -> Iterator[Line]:
+    """The lines of a seekable file.  Adds a phrase to `notes` for anything unusual.  Raises NotALog and OSError."""
+    number, rest, is_too_long = 1, "", False
+    for text in _texts(file, notes):
+        *lines, last = text.split("\n")
+        if lines:
+            first = rest if is_too_long else rest + lines[0]
+            yield from _fragments(number, first, is_too_long)
+            if "\0" in text or "\r" in text or "\ufeff" in text:
+                for later_number, line in enumerate(lines[1:], number + 1):
+                    yield from _fragments(later_number, line, False)
+            else:
+                yield from zip(count(number + 1), lines[1:], repeat(False))
+            number, rest, is_too_long = number + len(lines), "", False
+        rest += last
+        if len(rest) > LINE_CHARS_MAX:
+            rest, is_too_long = rest[:LINE_CHARS_MAX], True
+            add_note(notes, f"lines were cut to {LINE_CHARS_MAX:,} characters")
+    if rest:
+        yield from _fragments(number, rest, True)
+
+
+def _fragments(number: int, line: str, is_cut: bool) -> Iterator[Line]:
+    *before_nuls, last = line.split("\0")
+    yield from ((number, text.lstrip("\ufeff"), True) for text in before_nuls if text)
+    yield number, last.lstrip("\ufeff").rstrip("\r"), is_cut
+
+
+def add_note(notes: list[str], note: str) -> None:
+    """Add a note, unless it is already there: a file is read several times."""
+    if note not in notes:
+        notes.append(note)
+
+
+def _texts(file: IO[bytes], notes: list[str]) -> Iterator[str]:
+    chunks = _chunks(file, notes)
+    head = next(chunks, b"")
+    encoding = _encoding(head)
+    _refuse_if_binary(head, encoding)
+    if encoding != "utf-8":
+        add_note(notes, "in UTF-16")
+    decoder = codecs.getincrementaldecoder(encoding)("replace")
+    has_only_returns = b"\r" in head and b"\n" not in head
+    for chunk in chain([head], chunks):
+        text = decoder.decode(chunk)
+        if "\ufffd" in text:
+            add_note(notes, "some bytes are not valid text")
+        if "\0" in text:
+            add_note(notes, "it has NUL bytes, as after a crash or a rotation")
+            text = _NULS.sub("\0", text)
+        yield text.replace("\r", "\n") if has_only_returns else text
+
+
+def _chunks(file: IO[bytes], notes: list[str]) -> Iterator[bytes]:
+    size = file.seek(0, io.SEEK_END)
+    file.seek(0)
+    magic = file.read(6)
+    file.seek(0)
+    decompress = next((opener for start, opener in _DECOMPRESSORS.items() if magic.startswith(start)), None)
+    if decompress is None:
+        return iter(lambda: file.read(CHUNK_BYTES), b"")
+    return _decompressed(decompress(file), max(EXPANSION_FREE_BYTES, EXPANSION_MAX * size), notes)
+
+
+def _decompressed(file: io.BufferedIOBase, bytes_max: int, notes: list[str]) -> Iterator[bytes]:
+    size = 0
+    with file:
+        try:
+            while chunk := file.read1(CHUNK_BYTES):  # `read` would lose the bytes before the damage
+                size += len(chunk)
+                if size > bytes_max:
+                    raise NotALog(f"it expands to over {EXPANSION_MAX} times its size; unpack it first if it is a log")
+                yield chunk
+        except (EOFError, OSError, zlib.error, lzma.LZMAError):
+            if not size:
+                raise NotALog("compressed, and damaged from its start") from None
+            add_note(notes, f"its compression is cut off or damaged after {size:,} bytes of text")
+
+
+def _encoding(head: bytes) -> str:
+    even, odd = head[0:200:2].count(0), head[1:200:2].count(0)
+    most = min(len(head), 200) * 0.4
+    if head.startswith(codecs.BOM_UTF16_LE) or (odd > most and not even):
+        return "utf-16-le"
+    if head.startswith(codecs.BOM_UTF16_BE) or (even > most and not odd):
+        return "utf-16-be"
+    return "utf-8"
+
+
+def _refuse_if_binary(head: bytes, encoding: str) -> None:
+    for (offset, magic), reason in _OTHER_FORMATS.items():
+        if head.startswith(magic, offset):
+            raise NotALog(reason)
+    text = head.decode(encoding, "replace")
+    # A log may begin with garbage, so a single time of day is enough to read on.
+    if len(_NOT_TEXT.findall(text)) > max(1, len(text.replace("\0", "")) // 10) and not re.search(
+        r"\d:\d\d:\d\d", text
+    ):
+        raise NotALog("not text")
