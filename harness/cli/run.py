@@ -37,6 +37,7 @@ from onethrone.nemesis.schedule import SEED_MAX
 
 if TYPE_CHECKING:
     from onethrone.harness.report.ci_files import CiFiles
+    from onethrone.harness.runs.run import RunOutcome
 
 _KEYWORDS = {
     "plan_path": "plan",
@@ -159,7 +160,7 @@ def run(dry_run: bool, ci: CiFiles | None, as_json: bool, quiet: bool, **values:
         progress.log(line)
     with redirect_stdout(sys.stderr) if as_json else nullcontext():  # the user's promises and clients may print
         outcome = execute(plan, values["results"], progress, keep=values["keep"])
-    click.echo(json.dumps(outcome.to_json()) if as_json else outcome.summary)
+    _print_outcome(outcome, as_json)
     if outcome.valid is False and not (as_json or quiet or outcome.failure or outcome.repair):
         with warn_on_error(f"{outcome.folder.path}: the story cannot be told"):
             click.echo(f"\n{briefing(outcome.folder.path, outcome.verdict)}", err=True)
@@ -168,6 +169,20 @@ def run(dry_run: bool, ci: CiFiles | None, as_json: bool, quiet: bool, **values:
     if ci:
         ci.write_run(outcome.folder.path, outcome.verdict, "\n".join(filter(None, [outcome.failure, outcome.repair])))
     return outcome.exit_code
+
+
+def _print_outcome(outcome: RunOutcome, as_json: bool) -> None:
+    """The verdict, and for a run that repeats an incident both sequences of leaders."""
+    from onethrone.harness.report.comparison import of_run
+    from onethrone.harness.results.best_effort import warn_on_error
+
+    comparison = None
+    with warn_on_error(f"{outcome.folder.path}: the run cannot be compared with its incident"):
+        comparison = None if outcome.failure else of_run(outcome.folder.path, outcome.verdict.words)
+    if as_json:
+        click.echo(json.dumps(outcome.to_json() | ({"comparison": comparison.to_dict()} if comparison else {})))
+    else:
+        click.echo(f"{comparison}\n\n{outcome.summary}" if comparison else outcome.summary)
 
 
 def _dry_run(plan: plans.Plan, as_json: bool, foreign: bool) -> int:

@@ -21,6 +21,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report import comparison, incident_page
 from onethrone.harness.report.causes.record import Record
 from onethrone.harness.report.clients import ClientRequests
 from onethrone.harness.report.connectivity import connectivity
@@ -40,6 +41,7 @@ from onethrone.harness.report.formatting import (
 )
 from onethrone.harness.report.groups import ELECTIONS_MAX, GROUPS_MAX, group_rows, histories_of, ranked_groups
 from onethrone.harness.report.history_lines import CUT_SHORT, HistoryLines
+from onethrone.harness.report.incident_view import IncidentView, incident_view
 from onethrone.harness.report.lanes import Lanes
 from onethrone.harness.report.lease_view import lease_data, lease_view
 from onethrone.harness.report.log_excerpt import excerpt
@@ -73,7 +75,7 @@ Row = dict[str, Any]
 class _Run:
     """What one pass over a history collects."""
 
-    def __init__(self, history: Path, group: str | None, violations: Sequence[Violation]) -> None:
+    def __init__(self, history: Path, group: str | None, violations: Sequence[Violation], shown: range | None) -> None:
         in_order = dict.fromkeys(index for violation in violations for index in violation.ops)
         proof_indexes = set(list(in_order)[:PROOFS_MAX])
         self.folder = history if history.is_dir() else history.parent if history.name in FILE_NAMES else None
@@ -85,9 +87,10 @@ class _Run:
         self.lines = HistoryLines(proof_indexes)
         self.logs = ServerLogs()
         reader = read(history)
+        ops = reader if shown is None else incident_page.within(reader, shown, proof_indexes)
         self.timeline = Timeline(group)
         self.record = Record(self.timeline, violations)
-        for op in ordered(self._collect(reader, proof_indexes)):
+        for op in ordered(self._collect(ops, proof_indexes)):
             self.record.feed(op)
         self.logs.read(self.folder, self.timeline)
         self.reader_notes = reader.notes
@@ -131,12 +134,38 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
     Raises:
         HistoryError: The history cannot be read.
     """
-    violations = verdict.worst_first
-    preferred = [group, *(violation.group for violation in violations)]
+    violations, incident = verdict.worst_first, incident_view(history, verdict)
+    preferred = [group, *(violation.group for violation in violations), incident.group if incident else None]
     groups = ranked_groups(verdict, next((name for name in preferred if name is not None), None))
-    run = _Run(history, groups[0] if groups else None, [*violations, *verdict.limits])
+    shown = incident_page.shown_ops(incident, verdict.run["ops"]) if incident else None
+    run = _Run(history, groups[0] if groups else None, [*violations, *verdict.limits], shown)
+    view = _view(history, verdict, run, groups, incident)
+    if incident is not None:
+        return view | _of_incident(view, incident, run, verdict)
+    return view | {"comparison": run.folder and comparison.of_run(run.folder, verdict.words)}
+
+
+def _of_incident(view: Row, incident: IncidentView, run: _Run, verdict: Verdict) -> Row:
+    """The parts of the view that differ for imported logs."""
+    timeline, hosts, data = run.timeline, list(run.hosts), view["data"]
+    assert timeline.run is not None
+    assert timeline.run.imported is not None
+    first, *others = (
+        incident_page.group_data(incident.incident, name, hosts) for name in view["on_timeline"] or [None]
+    )
+    groups = [own | other for own, other in zip(data["groups"], others, strict=True)]
+    data = (
+        data | first | {"groups": groups} | incident_page.run_data(incident, timeline.run.imported, hosts, timeline.now)
+    )
+    if run.ops < verdict.run["ops"]:
+        view["notes"].append("The history is too long for this page. The servers' lanes cover only a part of it.")
+    return {"incident": incident, "comparison": None, "data": data, "run": view["run"] | {"ops": verdict.run["ops"]}}
+
+
+def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], incident: IncidentView | None) -> Row:
+    violations = verdict.worst_first
     timeline, facts = run.timeline, _facts(run)
-    links, account = connectivity(read(history), timeline)
+    links, account = connectivity(() if incident else read(history), timeline)
     outages = account.outages
     lanes = Lanes(timeline)
     messages = read_messages(run.folder, list(run.hosts), [span_of(violation) for violation in violations])
@@ -149,7 +178,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
     on_timeline = {name: index for index, name in enumerate([*groups[:1], *other_groups])}
     elections = election_view(timeline, account, run.logs, violations)
     lease = lease_view(run.record, violations, verdict.limits)
-    opening = rows[0].story if rows else (lease or elections).story
+    opening = rows[0].story if rows else (incident or lease or elections).story
     view: dict[str, Any] = {
         "run": facts,
         "folder": str(folders.resolve(history)),

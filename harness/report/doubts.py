@@ -16,6 +16,8 @@ _WORKLOAD = "Check that clients can reach the servers; their errors are under Cl
 
 EXPLANATIONS = {
     "no-leader-ever": ("No server ever became {leader}.", "Read the servers' logs. If one did lead, fix the patterns."),
+    "faults-unknown": ("The faults are not known.", "Repeat the incident with `onethrone run --schedule`."),
+    "epochs-recounted": ("The logs may be from two clusters.", "Import each cluster by itself, or use --since."),
     "no-fault": ("No fault was injected.", "Run it with faults, and for long enough to inject one."),
     "starved": ("The hosts were short of CPU time.", _QUIETER),
     "clock-error": ("The hosts' clocks could not be read precisely enough.", _QUIETER),

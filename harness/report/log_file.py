@@ -11,11 +11,13 @@ from typing import IO
 from onethrone.checker.history.op import TIME_MAX
 from onethrone.harness.common import files
 from onethrone.harness.systems import log_layout
+from onethrone.harness.systems.log_envelopes import parse_record
 from onethrone.harness.systems.log_layout import LEVELS
 from onethrone.harness.systems.log_timestamps import DAY_NS, SECOND_NS
 
 LINE_BYTES_MAX = 4_000
 """Maximum number of bytes of a line that are looked at."""
+MINUTE_NS = 60 * SECOND_NS
 NO_STAMP = -(1 << 62)
 ERROR, WARN, INFO = range(3)
 """Indexes into `LEVELS`."""
@@ -26,10 +28,14 @@ _LEVEL_INDEX = {level: index for index, level in enumerate(LEVELS)}
 class LogFile:
     """Reads the first `lines_max` lines of the file `name` of a host, within its first `bytes_max` bytes.
 
-    Rows count from 0, so row 0 is line 1.  Raises OSError.
+    Rows count from 0, so row 0 is line 1.  With `has_days`, the log may be silent for days, so its dates are read too.
+    Raises OSError.
     """
 
-    def __init__(self, folder: Path, host: str, name: str, lines_max: int, bytes_max: int) -> None:
+    def __init__(
+        self, folder: Path, host: str, name: str, lines_max: int, bytes_max: int, has_days: bool = False
+    ) -> None:
+        self._has_days = has_days
         self.host = host
         self.name = name
         self.path = f"{host}/{name}"
@@ -66,11 +72,20 @@ class LogFile:
             elif stamp is not None or not log_layout.is_continuation(line):
                 level = INFO
             if stamp is not None:
-                previous = stamp[0] if previous is None or abs(previous) > TIME_MAX else nearest_day(stamp[0], previous)
+                previous = self._on_its_day(stamp[0], previous, line)
                 self.resolution_ns = min(self.resolution_ns, stamp[1])
             self.stamps.append(NO_STAMP if stamp is None or previous is None else previous)
             self.levels.append(level)
             self.offsets.append(offset)
+
+    def _on_its_day(self, time_ns: int, previous: int | None, line: bytes) -> int:
+        near = time_ns if previous is None or abs(previous) > TIME_MAX else nearest_day(time_ns, previous)
+        if self._has_days and (
+            previous is None or near // MINUTE_NS != previous // MINUTE_NS
+        ):  # a date is slow to read
+            dated = parse_record(line.decode(errors="replace").rstrip()).time
+            return near if dated is None or abs(dated.ns) > TIME_MAX else nearest_day(time_ns, dated.ns)
+        return near
 
     def row_at(self, offset: int) -> int | None:
         """The line that begins at this byte, if there is one."""

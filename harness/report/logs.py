@@ -148,9 +148,10 @@ class ServerLogs:
         wall_offsets = {batch.host: batch.wall - batch.until for batch in firsts if batch.wall is not None}
         names = [(host, name) for host in timeline.transitions for name in self._names(folder, host, batches)]
         evidence: dict[LogFile, Evidence] = {}
+        has_days = timeline.run is not None and timeline.run.imported is not None
         for host, name in names:
             try:
-                file = LogFile(folder, host, name, LINES_MAX // len(names), BYTES_MAX // len(names))
+                file = LogFile(folder, host, name, LINES_MAX // len(names), BYTES_MAX // len(names), has_days)
                 file.is_candidate = host in timeline.candidates
                 if len(file) and not (name == _EVENTS and self._has_lines_for_its_ops(host)):
                     evidence[file] = self._add(file, batches.get((host, name), []), wall_offsets.get(host), timeline)

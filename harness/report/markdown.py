@@ -21,9 +21,12 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import rerun_command
+from onethrone.harness.report import incident_text
 from onethrone.harness.report.build import build
 from onethrone.harness.report.formatting import duration, timestamp, truncate, visible
+from onethrone.harness.report.incident_view import IncidentView
 from onethrone.harness.report.logs import LogLine
+from onethrone.harness.report.next_steps import steps_after_import
 from onethrone.harness.report.page import start_time, system_and_version
 from onethrone.harness.report.story import Story
 from onethrone.harness.report.violations import DamageCard
@@ -41,10 +44,13 @@ SUMMARY_MAX = 20_000
 def run_markdown(path: Path, verdict: Verdict) -> str:
     """The Markdown of a run's folder, or of a bare history.  Raises HistoryError."""
     view, system = build(path, verdict), system_and_version(path)
+    if "incident" in view:
+        return "\n\n".join(_incident(path, verdict, view["incident"])) + "\n"
     story: Story = view["opening"]
     parts = [
         *_headline(system, verdict, view),
         *_story(story),
+        *_comparison(view),
         *_contract(view),
         *_finding(view),
         *_commands(path, verdict),
@@ -61,6 +67,8 @@ def run_markdown(path: Path, verdict: Verdict) -> str:
 def run_summary(path: Path, verdict: Verdict, failure: str = "") -> str:
     """The short form, for the page of a CI job.  `failure` is what kept the harness from finishing."""
     view, system = build(path, verdict), system_and_version(path)
+    if "incident" in view:
+        return "\n\n".join(_incident(path, verdict, view["incident"])) + "\n"
     word = "invalid" if verdict.valid is False else "valid" if verdict.valid is True and not failure else "unknown"
     seed = f", seed {view['run']['seed']}" if view["run"]["seed"] else ""
     rows = (f"| {text(result.name)} | {_status(result)} |" for result in verdict.results)
@@ -70,6 +78,7 @@ def run_summary(path: Path, verdict: Verdict, failure: str = "") -> str:
         text(truncate(verdict.summary, SUMMARY_MAX)),
         "\n".join(["| promise | result |", "|---|---|", *rows]),
         *(_story(view["opening"]) if verdict.valid is False else ()),
+        *_comparison(view),
         *_finding(view),
         "### Not shown" if verdict.reasons else "",
         "\n".join(f"- {text(truncate(reason, LINE_MAX))}" for reason in verdict.reasons[:PROOFS_MAX]),
@@ -115,6 +124,50 @@ def _story(story: Story) -> Iterator[str]:
             f"{number}. **{timestamp(line.time)}** {text(line.text)}{' *(inferred)*' if line.inferred else ''}"
             for number, line in enumerate(story.lines, 1)
         )
+
+
+def _incident(path: Path, verdict: Verdict, view: IncidentView) -> Iterator[str]:
+    """The whole report on imported logs."""
+    damage = [damage.text for damage in verdict.damage[:1]]
+    headline, *details = [*damage, view.headline, view.details, *view.flapping, view.unlogged]
+    yield f"## {text(f'{view.system}: {headline}')}"
+    yield text(" ".join([*details, f"From logs of {view.span}."]))
+    yield text(view.judgment)
+    blocks = {
+        "Proof": incident_text.proof_lines(path, verdict, view),
+        "What else the servers logged": incident_text.symptom_lines(view, verdict),
+        "Files": incident_text.file_lines(view),
+    }
+    if view.rows:
+        yield "### Who led when"
+        yield "\n".join(["| at | without a leader | why | next leader |", "|---|---|---|---|", *_reigns(view)])
+    for title, lines in blocks.items():
+        if block := [line.removeprefix("  ") for line in lines]:
+            yield from (f"### {title}", fenced(block, "text"))
+    yield "### Servers, clocks and assumptions"
+    facts = [*(f"{host}: {about}" for host, about in view.servers), *view.assumptions, *incident_text.doubts(verdict)]
+    yield "\n".join(f"- {text(fact)}" for fact in facts)
+    step = steps_after_import(path)[0]
+    yield from (f"### {step.label}", fenced([f"$ {step.command}"], "console"))
+
+
+def _reigns(view: IncidentView) -> Iterator[str]:
+    for row in view.rows:
+        quotes = [f'{clue.host} logged "{clue.line}"' for clue in row.clues[:1]]
+        leader = ", ".join(filter(None, [row.leader, row.tenure]))
+        cells = [
+            f"{view.clock.time(row.since)} {row.group}",
+            f"{row.length} {row.uncertainty}",
+            " ".join([row.cause, *quotes]),
+        ]
+        yield f"| {' | '.join(map(text, [*cells, leader]))} |"
+
+
+def _comparison(view: Mapping[str, Any]) -> Iterator[str]:
+    if comparison := view["comparison"]:
+        yield from ("### The incident and this run", text(comparison.sentence))
+        rows = (f"| {' | '.join(map(text, row))} |" for row in comparison.rows)
+        yield "\n".join(["| the incident | gap before it | this run | gap before it |", "|---|---|---|---|", *rows])
 
 
 def _contract(view: Mapping[str, Any]) -> Iterator[str]:

@@ -12,6 +12,9 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from jinja2 import pass_context
+from jinja2.runtime import Context
+
 from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common import files
@@ -125,7 +128,16 @@ def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None
         "started": started,
         "program": version.full(),
     }
-    return _PAGE.render({"folder_url": "", "campaign_url": "", "lease": None, **view, **context}, _script())
+    return _PAGE.render(
+        {"folder_url": "", "campaign_url": "", "lease": None, "incident": None, **view, **context}, _script()
+    )
+
+
+@pass_context
+def _timestamp(context: Context, ns: int | None) -> str:
+    """A time of the run, or the wall time of imported logs."""
+    incident = context.get("incident")
+    return incident.clock.time(ns) if incident and ns is not None else timestamp(ns)
 
 
 @cache
@@ -146,7 +158,7 @@ _PAGE = StandalonePage(
     "static/page.css",
     "static/logs.css",
     "static/elections.css",
-    timestamp=timestamp,
+    timestamp=_timestamp,
     duration=duration,
     thousands=thousands,
 )

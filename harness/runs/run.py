@@ -58,6 +58,7 @@ from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
+from onethrone.harness.report import incident_file
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.folder import RunFolder
@@ -217,9 +218,11 @@ def _check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
 
 
 def save_plan(plan: Plan, folder: RunFolder) -> None:
-    """If the plan names a schedule, the saved plan names the folder's copy of it."""
+    """If the plan names a schedule, the saved plan names the folder's copy of it.  Its incident is copied too."""
     nemesis = msgspec.structs.replace(plan.nemesis, schedule=plan.nemesis.schedule and folder.schedule.name)
     save(plan.replace(nemesis=nemesis), folder.plan)
+    if plan.nemesis.schedule and (incident := incident_file.read(Path(plan.nemesis.schedule).parent)):
+        incident_file.write(folder.path, incident)
 
 
 def _open_log(folder: RunFolder) -> LogFile:

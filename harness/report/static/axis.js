@@ -9,7 +9,7 @@ import { selection, view, xOf } from './view.js';
 
 const STEPS_S = [
   1e-4, 2e-4, 5e-4, 1e-3, 2e-3, 5e-3, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900,
-  1800, 3600, 7200, 14400,
+  1800, 3600, 7200, 14400, 43200, 86400, 172800, 604800, 2592000,
 ];
 const STEPS = STEPS_S.map((s) => s * 1e6);
 
@@ -30,17 +30,19 @@ const drawPhase = (phase, i) => {
 
 export const drawAxis = () => {
   const extent = (size.width - size.gutter) / (view.until - view.from);
-  const step = STEPS.find((s) => s * extent > 76) || STEPS[STEPS.length - 1];
+  const room = !run.incident ? 76 : run.incident.hasDays ? 130 : 96;
+  const step = STEPS.find((s) => s * extent > room) || STEPS[STEPS.length - 1];
+  const shift = (run.incident?.origin ?? 0) % step; // wall times are round on their own clock
   ctx.font = `11px ${size.font}`;
   ctx.textAlign = 'center';
   const flag = selection.marker === null ? -Infinity : xOf(selection.marker);
-  for (let t = Math.ceil(view.from / step) * step; t <= view.until; t += step) {
+  for (let t = Math.ceil((view.from + shift) / step) * step - shift; t <= view.until; t += step) {
     const x = xOf(t);
     ctx.fillStyle = colors.faint;
     ctx.fillRect(x, AXIS - 5, 1, size.height);
     ctx.fillStyle = colors.dim;
-    const covered = x > flag - 26 && x < flag + 90;
-    if (!covered && x > size.gutter + 16 && x < size.width - 22) ctx.fillText(timestamp(t, step), x, 11);
+    const covered = x > flag - room / 3 && x < flag + room + (run.incident ? 40 : 14);
+    if (!covered && x > size.gutter + 16 && x < size.width - room * 0.29) ctx.fillText(timestamp(t, step), x, 11);
   }
   ctx.textAlign = 'left';
   run.phases.forEach(drawPhase);

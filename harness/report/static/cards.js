@@ -67,7 +67,8 @@ const leadershipCard = (r) => {
   const without = r.impaired.map(({ a, b, why }) => `${why.join(', ')} from ${timestamp(a)} to ${timestamp(b)}`);
   const impaired = without.slice(0, 5).join('; ');
   const rows = [...spanRows(r.a, r.b), ['also led by', hostNames(others)], ['impaired', impaired]];
-  return card(`${run.hosts[r.h].name} is the ${run.words.leader} of ${run.words.epoch} ${r.e}`, rows);
+  const epoch = r.e < 0 ? '' : ` of ${run.words.epoch} ${r.e}`;
+  return card(`${run.hosts[r.h].name} is the ${run.words.leader}${epoch}`, rows);
 };
 const faultCard = (f) => {
   const [requested, started, undoRequested, ended] = f.t;

@@ -16,7 +16,14 @@ const list = byId('found');
 let matches = [];
 let matchAt = -1;
 
+/* The first time at which the logs' clock shows this time of day. */
+const wallTimeIn = (text) => {
+  const m = /^(\d\d?):(\d\d)(?::(\d\d(?:\.\d+)?))?$/.exec(text);
+  const us = m && ((Number(m[1]) * 60 + Number(m[2])) * 60 + Number(m[3] || 0)) * 1e6;
+  return m ? (us - (run.incident.origin % 86400e6) + 86400e6) % 86400e6 : null;
+};
 const timeIn = (text) => {
+  if (run.incident) return wallTimeIn(text);
   const s = /^(\d+(?:\.\d+)?)\s*s$/.exec(text);
   if (s) return Number(s[1]) * 1e6;
   const m = /^(?:(\d+):)?(\d+):(\d\d(?:\.\d+)?)$/.exec(text);

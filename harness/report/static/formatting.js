@@ -1,9 +1,20 @@
 /* How times and numbers are written. Times are microseconds. */
 import { run } from './run.js';
 
+/* A time of imported logs, as they wrote it. */
+const wallTime = (us, digits, step) => {
+  const at = run.incident.origin + Math.round(us);
+  const date = new Date(Math.floor(at / 1e3));
+  const day = `${date.toUTCString().slice(8, 11)} ${date.getUTCDate()}`;
+  if (step >= 86400e6) return day;
+  const fraction = digits ? `.${String(at % 1e6).padStart(6, '0')}`.slice(0, step < 10 ? 4 : digits + 1) : '';
+  return `${run.incident.hasDays ? `${day} ` : ''}${date.toISOString().slice(11, step >= 60e6 ? 16 : 19)}${fraction}`;
+};
+
 /* A time of the run, with as many decimals as `step` needs. */
 export const timestamp = (us, step = 1000) => {
   const digits = step >= 1e6 ? 0 : step >= 1e5 ? 1 : step >= 1e4 ? 2 : step >= 1e3 ? 3 : 6;
+  if (run.incident) return wallTime(us, digits, step);
   const sign = us < 0 ? '−' : '';
   const s = Math.abs(us) / 1e6;
   if (run.end <= 600e6 || s < 599.9995) return `${sign}${s.toFixed(digits)} s`;
@@ -21,6 +32,7 @@ export const duration = (us) => {
   if (us < 1e6) return `${(us / 1e3).toFixed(0)} ms`;
   if (us < 60e6) return `${(us / 1e6).toFixed(2)} s`;
   const seconds = Math.round(us / 1e6);
+  if (run.incident && seconds >= 3600) return `${Math.floor(seconds / 3600)} h ${Math.floor(seconds / 60) % 60} min`;
   return `${Math.floor(seconds / 60)} min ${seconds % 60} s`;
 };
 

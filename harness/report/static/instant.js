@@ -5,6 +5,7 @@
 import { clusterAt, describeLinks, describeState, isDown, possibly } from './connectivity.js';
 import { byId, element, svgElement } from './elements.js';
 import { timestamp } from './formatting.js';
+import { describeLeader, whyUnknown } from './incident.js';
 import { describeActing, isStore } from './lease.js';
 import { FOLLOWING, PAUSED, run, stateOf } from './run.js';
 import { schedule, selection } from './view.js';
@@ -109,7 +110,7 @@ const drawTable = (t, cluster) => {
   const rows = run.lanes.map((lane) => {
     const row = element('tr');
     const name = element('th', lane.host.name);
-    const text = describeState(lane, t, cluster);
+    const text = whyUnknown(lane, t) ? [whyUnknown(lane, t)] : describeState(lane, t, cluster);
     name.scope = 'row';
     const blocked = text[0] === 'down' ? '' : describeLinks(lane, cluster);
     const state = element('td', text.join(', '));
@@ -141,8 +142,9 @@ export const drawInstant = (t) => {
   for (const listener of listeners) listener(t);
   const cluster = clusterAt(t);
   byId('instant-h').textContent = `At ${timestamp(t)}`;
-  byId('instant-status').textContent = run.lease ? describeLease(t, cluster) : describeMajority(cluster);
-  drawGraph(t, cluster);
+  const status = run.lease ? describeLease(t, cluster) : describeMajority(cluster);
+  byId('instant-status').textContent = run.incident ? describeLeader(t) : status;
+  if (!run.incident) drawGraph(t, cluster); // logs do not show the links
   drawTable(t, cluster);
 };
 export const redrawInstant = () => {

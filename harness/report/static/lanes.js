@@ -2,6 +2,7 @@
 import { drawBars } from './bars.js';
 import { BAR, THIN, ctx, drawLabel, size } from './canvas.js';
 import { POSSIBLY, colors, pixels } from './colors.js';
+import { drawUnknown } from './incident.js';
 import { used } from './legend.js';
 import { LINES, drawRow, flushPicture, picture } from './picture.js';
 import { PAUSED, run, stateOf } from './run.js';
@@ -82,6 +83,7 @@ export const drawLane = (lane) => {
   drawBlamed(lane);
   drawBars(lane);
   drawPauses(lane);
+  if (run.incident) drawUnknown(lane);
   drawBlocked(lane);
   const { chosen } = selection;
   if (!chosen || chosen.lane !== lane || chosen.k >= n) return;

@@ -38,7 +38,8 @@ const drawOutages = (inView, top, extent) => {
   }
 };
 
-const titleOf = (r) => run.hosts[r.h].name + (run.lease ? tokenOf(r.e) : ` · ${run.words.epoch} ${r.e}`);
+const epochOf = (r) => (r.e < 0 ? '' : ` · ${run.words.epoch} ${r.e}`);
+const titleOf = (r) => run.hosts[r.h].name + (run.lease ? tokenOf(r.e) : epochOf(r));
 
 /* Over a leadership, the times in which its leader could not lead. */
 const drawImpaired = (r, top) => {

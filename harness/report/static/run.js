@@ -45,6 +45,7 @@ export const run = {
   sharedEpochs: new Set(),
   connectivity: null,
   lease: null, // lease.js
+  incident: null, // incident.js
   clients: null,
   transitions: 0,
   rest: null, // what cards and the history's lines need, once it is read
@@ -215,7 +216,7 @@ export const readTimeline = async () => {
   const { violations, ...read } = await unpack('timeline');
   Object.assign(run, read, { allViolations: violations });
   run.end = Math.max(run.end, 1000);
-  readPhases();
+  if (!run.incident) readPhases();
   readGroup();
   run.transitions = run.lanes.reduce((n, lane) => n + lane.n, 0);
 };

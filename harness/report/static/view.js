@@ -57,11 +57,11 @@ export const pan = (share) => {
 };
 const showWithMargin = ([from, until]) => setView(from - (until - from) * 0.03, until + (until - from) * 0.03);
 export const showFocus = () => showWithMargin(run.focus || run.observed);
-/* The page opens on the story of the worst violation.  Without one, the verdict is about all the time in which servers
-   ran. */
+/* The page opens on the story of the worst violation, or of an incident.  Without one, the verdict is about all the
+   time in which servers ran. */
 export const showOpening = () => {
   const [since, until] = run.observed;
-  if (run.focus && run.allViolations.length) showFocus();
+  if (run.focus && (run.allViolations.length || run.incident)) showFocus();
   else showWithMargin(until - since > run.end * 0.9 ? [0, run.end] : run.observed);
 };
 /* Shows all of a span, or an instant, with something around it. */

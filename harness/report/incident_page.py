@@ -1,0 +1,51 @@
+"""What the page of imported logs draws in place of the checker's account of time, which needs known faults."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+from onethrone.checker.history import Op
+from onethrone.checker.imported import Imported
+from onethrone.harness.report.formatting import US
+from onethrone.harness.report.incident_file import Incident
+from onethrone.harness.report.incident_view import IncidentView
+
+OPS_MAX = 20_000
+"""Maximum number of ops that the page is made from, besides the first and those of proofs."""
+
+
+def shown_ops(view: IncidentView, count: int) -> range:
+    """The indexes of the ops that the page is made from: all `count`, or those around its story."""
+    middle = next((line.op for line in view.story.lines if line.op is not None), 0)
+    first = max(0, min(middle - OPS_MAX // 2, count - OPS_MAX))
+    return range(first, first + OPS_MAX)
+
+
+def within(ops: Iterable[Op], indexes: range, proofs: set[int]) -> Iterator[Op]:
+    """The ops with these indexes, the proofs, and the controller's."""
+    return (op for op in ops if op.index in indexes or op.index in proofs or op.process == "controller")
+
+
+def run_data(view: IncidentView, imported: Imported, hosts: Sequence[str], end: int) -> dict[str, Any]:
+    """What `static/incident.js` reads.  No time is the harness's own."""
+    ends = [server.until if (server := imported.servers.get(host)) else None for host in hosts]
+    log_ends = [None if until is None else until // US for until in ends]
+    incident = {"origin": view.clock.origin_ns // US, "hasDays": view.clock.has_days, "logEnds": log_ends}
+    return {"incident": incident, "observed": [0, end // US]}
+
+
+def group_data(incident: Incident, group: str | None, hosts: Sequence[str]) -> dict[str, Any]:
+    """The leaders and the gaps of one group, as `drawing.group_data` has them."""
+    leaders = [leader for leader in incident.leaders if leader.group == group and leader.host in hosts]
+    return {
+        "leaderships": {
+            "e": [-1 if leader.epoch is None else leader.epoch for leader in leaders],
+            "h": [hosts.index(leader.host) for leader in leaders],
+            "a": [leader.since // US for leader in leaders],
+            "b": [(incident.length_ns if leader.until is None else leader.until) // US for leader in leaders],
+        },
+        "outages": [[gap.since // US, gap.until // US] for gap in incident.gaps if gap.group == group],
+        "connectivity": {"atoms": [], "majority": [], "until": 0}
+        | {key: [] for key in ("t", "a", "l", "rt", "rh", "ru")},
+    }

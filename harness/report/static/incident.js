@@ -1,0 +1,49 @@
+/* What differs if the history was made from logs: times are wall times, and nothing is known where a log is silent.
+
+   `run.incident` has `origin`, the logs' local time of time 0 in microseconds since 1970, `hasDays`, and for each lane
+   in `logEnds` the time of its last line, or null if it has no log. */
+import { BAR, ctx, drawLabel, size } from './canvas.js';
+import { colors } from './colors.js';
+import { lastAtMost } from './columns.js';
+import { used } from './legend.js';
+import { isEstablished, run } from './run.js';
+import { xOf } from './view.js';
+
+/* Why the state of a server at `t` is not known; empty if it is. */
+export const whyUnknown = (lane, t) => {
+  if (!run.incident) return '';
+  const end = run.incident.logEnds[lane.index];
+  if (end === null) return 'no log';
+  return t > end ? 'its log has ended' : lastAtMost(lane.t, t) < 0 ? 'its log does not say' : '';
+};
+
+export const describeLeader = (t) => {
+  const names = run.leaderships.filter(({ a, b }) => a <= t && t <= b).map(({ h }) => run.hosts[h].name);
+  if (names.length) return `By the logs, ${names.join(' and ')} ${names.length > 1 ? 'lead' : 'leads'}.`;
+  const isGap = run.outages.some(([a, b]) => a <= t && t <= b);
+  return isGap ? `By the logs, there is no ${run.words.leader}.` : 'The logs do not say who leads.';
+};
+
+const cover = (lane, from, until, style, text) => {
+  const x0 = Math.max(xOf(from), size.gutter);
+  const x1 = Math.min(xOf(until), size.width);
+  if (x1 - x0 < 2) return false;
+  ctx.fillStyle = style;
+  ctx.globalAlpha = text ? 1 : 0.35;
+  ctx.fillRect(x0, lane.y, x1 - x0, BAR);
+  ctx.globalAlpha = 1;
+  if (text) drawLabel([text], x0 + 6, lane.y + BAR / 2, x1 - x0 - 8, colors.dim);
+  return true;
+};
+
+/* Stripes over a leader that the others have lost, and a blank after the end of a log. */
+export const drawUnknown = (lane) => {
+  for (const { h, b } of run.leaderships) {
+    const k = h === lane.index ? lastAtMost(lane.t, b) : -1;
+    if (k < 0 || !isEstablished(lane.s[k])) continue;
+    const next = lane.changes[k];
+    if (cover(lane, b, next < lane.n ? lane.t[next] : run.end, colors.stripes, '')) used.add('impaired');
+  }
+  const end = run.incident.logEnds[lane.index];
+  cover(lane, end ?? 0, run.end, colors.sheet, end === null ? 'no log' : 'its log has ended');
+};
