@@ -9,15 +9,19 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from datetime import datetime
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems.interface import HostTime, ReportedError
+from onethrone.harness.systems.log_formats import Symptom, SymptomKind
 
 PER_SIGNATURE_MAX = 1000
 """Maximum number of errors with the same signature that are reported for one server."""
 SIGNATURES_MAX = 100
 """Maximum number of different signatures for one server."""
+SUBJECTS_MAX = 1000
+"""Maximum number of peers or groups about which a reader remembers something."""
 LENGTH_MAX = 300
 """Maximum number of characters in a signature, or in a sample of a log."""
 SIGNATURE_CHARS = 100
@@ -30,6 +34,14 @@ _UUID = re.compile(r"\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", re.IGNORE
 _WORD = re.compile(r"[A-Za-z0-9]+")
 _NUMBERED = re.compile(r"(?![a-f0-9]{4,}$)([A-Za-z]+)[0-9]+")
 _NUMBERS = re.compile(r"\bN(?:[-.:,/+ ]+N\b)+")
+_FAILURES: dict[SymptomKind, re.Pattern[str]] = {
+    "peer-unresolved": re.compile(r"UnknownHost|UnresolvedAddress|no such host|\blookup |name resolution"),
+    "peer-refused": re.compile(r"[Cc]onnection refused|actively refused"),
+    "peer-timeout": re.compile(r"[Tt]ime(?:d )?out|deadline exceeded|[Nn]o route to host|unreachable|Stale Connection"),
+    "peer-closed": re.compile(r"EOF|[Cc]onnection reset|[Bb]roken pipe|forcibly closed|Client Closed|(?:Read|Write) Error"),
+}
+_GO_DURATION = re.compile(r"(\d{1,12}(?:\.\d{1,12})?)(h|ms|m|s|[µu]s|ns)")
+_UNITS_S = {"h": 3600, "m": 60, "s": 1, "ms": 1e-3, "µs": 1e-6, "us": 1e-6, "ns": 1e-9}
 _COMPLAINT = re.compile(r"not defined|unknown|unrecognized|invalid|error|exception|fatal|panic", re.IGNORECASE)
 _ABOUT_ELECTIONS = re.compile(r"lead|follow|elect|primary|master|candidate", re.IGNORECASE)
 
@@ -101,6 +113,45 @@ class ErrorLimiter:
             return []
         self._counts[signature] += 1
         return [ReportedError(at, signature, line[:LINE_MAX])] if self._counts[signature] <= PER_SIGNATURE_MAX else []
+
+
+def failure_kind(error: str) -> SymptomKind:
+    """How a connection to a peer failed, from the words of Go's or Java's error.
+
+    >>> failure_kind("dial tcp 10.0.0.3:2380: i/o timeout"), failure_kind("java.io.EOFException"), failure_kind("")
+    ('peer-timeout', 'peer-closed', 'peer-lost')
+    """
+    return next((kind for kind, words in _FAILURES.items() if words.search(error)), "peer-lost")
+
+
+def go_duration_s(text: str) -> float | None:
+    """The seconds in a duration as Go prints it, or None if there is none.
+
+    >>> go_duration_s("1m2.5s"), go_duration_s("250ms")
+    (62.5, 0.25)
+    """
+    parts = _GO_DURATION.findall(text[:LENGTH_MAX])
+    return sum(float(number) * _UNITS_S[unit] for number, unit in parts) if parts else None
+
+
+class SymptomLimiter:
+    """Drops a symptom that repeats the last one about its peer within a second, as a server's retries do."""
+
+    def __init__(self) -> None:
+        self._last: dict[tuple[str | None, str | None], tuple[SymptomKind, int]] = {}
+
+    def report(self, symptom: Symptom | None) -> list[Symptom]:
+        """The symptom with its line truncated, in a list for `yield from`, or an empty list."""
+        if symptom is None:
+            return []
+        subject, now_ns = (symptom.peer, symptom.group), symptom.at.wall_ns or symptom.at.host_ns or 0
+        kind, then_ns = self._last.get(subject, (None, 0))
+        if kind == symptom.kind and symptom.duration_s is None and 0 <= now_ns - then_ns < 10**9:
+            return []
+        if len(self._last) >= SUBJECTS_MAX:
+            self._last.clear()
+        self._last[subject] = symptom.kind, now_ns
+        return [replace(symptom, line=symptom.line[:LINE_MAX])]
 
 
 class UnreadableLog(UsageError):

@@ -1,4 +1,4 @@
-"""Parses the log of etcd 3.4 and later: JSON (`--logger zap`), or the plain text that 3.4 writes by default.
+"""Parses the log of etcd 3.2 and later: JSON (`--logger zap`), or the plain text that is the default up to 3.4.
 
 The model.  etcd logs each change of its Raft state.  Each line is one instant, and names the server and the term:
 
@@ -12,6 +12,7 @@ message                                   meaning
 `X became candidate at term T`            X knows no leader, and asks for votes in T
 `X ... with higher term from Y [term: T]` if X leads, this is why it steps down in its next line
 `raft.node: X lost leader Y at term T`    it knows none any more
+`newRaft X [...]`                         X has just started, so it knows none
 ========================================  =============================================================================
 
 What the log does not show:
@@ -23,20 +24,16 @@ What the log does not show:
     `became follower` keeps following, unless a later line shows that it lost its leader.
 *   **Whether a leader has committed anything in its term.**  `serving` is unknown.
 
-A line of JSON is dated by the wall clock, cut to a millisecond.  Plain text has no time zone, so it is dated by when it
-appeared.  The Go runtime also writes plain text when the process dies (`panic: ...`).
+In a run, a line of JSON is dated by the wall clock, cut to a millisecond.  Plain text has no time zone, so it is dated
+by when it appeared.  The Go runtime also writes plain text when the process dies (`panic: ...`).
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from datetime import datetime
 from typing import Any, NamedTuple
 
-import msgspec
-
-from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.systems.interface import (
     HostTime,
     ProcessStarted,
@@ -45,33 +42,25 @@ from onethrone.harness.systems.interface import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, unix_ns, without_numbers
+from onethrone.harness.systems.log_envelopes import parse_record
+from onethrone.harness.systems.log_formats import Record
+from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
 
 LOG = "server.log"
 
-_BECAME = re.compile(
-    r"(?P<server>[0-9a-f]+) became (?P<role>follower|candidate|pre-candidate|leader) at term (?P<term>\d+)$"
-)
+ID = "[0-9a-f]{1,16}"
+"""A pattern for a member's id."""
+_TERM = r"(?P<term>\d{1,20})"
+BECAME = re.compile(rf"(?P<server>{ID}) became (?P<role>follower|candidate|pre-candidate|leader) at term {_TERM}$")
 _LEADER_KNOWN = re.compile(
-    r"raft\.node: (?P<server>[0-9a-f]+) (?:elected leader|changed leader from [0-9a-f]+ to) (?P<leader>[0-9a-f]+) "
-    r"at term (?P<term>\d+)$"
+    rf"raft\.node: (?P<server>{ID}) (?:elected leader|changed leader from {ID} to) (?P<leader>{ID}) at term {_TERM}$"
 )
-_LOST = re.compile(r"raft\.node: [0-9a-f]+ lost leader [0-9a-f]+ at term \d+$")
-_HIGHER_TERM = re.compile(r"[0-9a-f]+ .* with higher term from (?P<sender>[0-9a-f]+) \[term: (?P<term>\d{1,20})\]$")
-_PLAIN = re.compile(r"raft[\d/]{10} [\d:.]{8,15} ([A-Z]+): |[\d-]{10} [\d:.]{8,15} ([A-Z]) \| [\w/]+: ")
-"""What precedes a plain message, with its level: from the Raft library, or from the rest of etcd."""
-_PLAIN_ERRORS = ("ERROR", "FATAL", "E", "C")
-_STARTED = re.compile(r"starting an etcd server|etcd Version: ")
+LOST = re.compile(rf"raft\.node: {ID} lost leader (?P<leader>{ID}) at term \d+$")
+_HIGHER_TERM = re.compile(rf"{ID} .* with higher term from (?P<sender>{ID}) \[term: {_TERM}\]$")
+_STARTED = re.compile(r"starting an etcd server|etcd Version: (?P<version>\d[\w.+-]{0,40})?")
 _DIED = re.compile(r"panic: |fatal error: ")
-_ERROR_LEVELS = ("error", "dpanic", "panic", "fatal")
-
-
-class _Line(msgspec.Struct):
-    ts: str
-    msg: str
-    level: str = ""
-    error: str = ""
-    version: str = msgspec.field(default="", name="etcd-version")
+_PLAIN = re.compile(r"raft\d{4}/|\d{4}-\d\d-\d\d [\d:.]{8,15} [A-Z] \| ")
+"""How a plain line begins: from the Raft library, or from the rest of etcd."""
 
 
 class _State(NamedTuple):
@@ -82,7 +71,7 @@ class _State(NamedTuple):
 
 
 class EtcdLog:
-    """Parses one server's log, across its restarts."""
+    """Parses the log of a run's server."""
 
     path = LOG
 
@@ -90,49 +79,51 @@ class EtcdLog:
         """`state`: that of a server that is already running."""
         self._at = HostTime(wall_ns=0)
         """When the last line was logged."""
+        self._reader = EtcdReader(state)
+
+    def parse(self, line: str) -> Iterator[ServerReport]:
+        """Implements `LogParser`."""
+        record = parse_record(line)
+        if record.line.startswith("{"):
+            if record.time is None or not _is_whole_json(record):
+                yield UnreadableLine(line[:LINE_MAX], "it is not a line of etcd's log")
+                return
+            self._at = HostTime(wall_ns=record.time.ns + 500_000, error_ns=500_000)
+        elif not _DIED.match(record.line):
+            self._at = HostTime()
+        yield from self._reader.read(record, self._at)
+
+
+class EtcdReader:
+    """Reads one server's messages, across its restarts.  `state` is that of a server that is already running."""
+
+    def __init__(self, state: StateReport | None = None) -> None:
         self._last_state = None if state is None else _State(state.role, state.leader, state.epoch)
         self._higher_term: re.Match[str] | None = None
         """The message that has just told it, as a leader, of a higher term."""
         self._errors = ErrorLimiter()
 
-    def parse(self, line: str) -> Iterator[ServerReport]:
-        """Implements `LogParser`."""
-        if line.startswith("{"):
-            yield from self._parse_json(line)
-        elif _DIED.match(line):
-            yield from self._errors.report(self._at, without_numbers(line.strip()), line)
-        elif (prefix := _PLAIN.match(line)) or _STARTED.match(line):  # in the journal, only Raft's lines have a prefix
-            self._at = HostTime()
-            level, message = (prefix[prefix.lastindex or 0], line[prefix.end() :]) if prefix else ("", line)
-            if level in _PLAIN_ERRORS:
-                yield from self._errors.report(self._at, without_numbers(message), line)
-            yield from self._parse_message(message)
-
-    def _parse_json(self, line: str) -> Iterator[ServerReport]:
-        try:
-            entry = _decoder.decode(line)
-            self._at = HostTime(wall_ns=unix_ns(datetime.fromisoformat(entry.ts)) + 500_000, error_ns=500_000)
-        except JSON_ERRORS:
-            yield UnreadableLine(line[:LINE_MAX], "it is not a line of etcd's log")
-            return
-        if entry.level in _ERROR_LEVELS:
-            message = f"{entry.msg}: {entry.error}" if entry.error else entry.msg
-            yield from self._errors.report(self._at, without_numbers(message), line)
-        yield from self._parse_message(entry.msg, entry.version)
-
-    def _parse_message(self, message: str, version: str = "") -> Iterator[ServerReport]:
-        if _STARTED.match(message):
+    def read(self, record: Record, at: HostTime) -> Iterator[ServerReport]:
+        """Implements `MessageReader`."""
+        message = record.message
+        if _DIED.match(record.line):
+            yield from self._errors.report(at, without_numbers(record.line.strip()), record.line)
+        elif record.level == "error":
+            error = text_field(record, "error")
+            yield from self._errors.report(at, without_numbers(f"{message}: {error}" if error else message), record.line)
+        if started := _STARTED.match(message):
             self._last_state = self._higher_term = None
-            yield ProcessStarted(self._at, {"version": version} if version else {})
+            version = started["version"] or text_field(record, "etcd-version")
+            yield ProcessStarted(at, {"version": version} if version else {})
             return
         role = self._last_state.role if self._last_state else None
         if role == "LEADING":
             self._higher_term = _HIGHER_TERM.match(message) or self._higher_term
         state = _state_in(message, role == "FOLLOWING")
         if state is not None and state != self._last_state and not (state == _LOOKING and role == "LOOKING"):
-            yield self._report(state, message)
+            yield self._report(at, state, message)
 
-    def _report(self, state: _State, message: str) -> StateReport:
+    def _report(self, at: HostTime, state: _State, message: str) -> StateReport:
         higher, leads = self._higher_term, state.role == "LEADING"
         self._last_state, self._higher_term = state, None
         extra: dict[str, Any] = {"reason": higher[0] if higher else message}
@@ -141,20 +132,29 @@ class EtcdLog:
         if state.candidate_term is not None:
             extra["candidate_epoch"] = state.candidate_term
         deposed_by = (int(higher["term"]), higher["sender"]) if higher else None
-        return StateReport(self._at, state.role, state.leader, state.term, leads, None, extra, deposed_by=deposed_by)
+        return StateReport(at, state.role, state.leader, state.term, leads, None, extra, deposed_by=deposed_by)
 
 
 def is_log_line(line: str) -> bool:
     """Whether a line has one of the layouts of etcd's log."""
-    try:
-        return bool(_PLAIN.match(line) or datetime.fromisoformat(_decoder.decode(line).ts))
-    except JSON_ERRORS:
-        return False
+    record = parse_record(line)
+    return bool(_PLAIN.match(record.line)) or _is_whole_json(record)
+
+
+def text_field(record: Record, name: str) -> str:
+    """A field of a line of JSON, or "" if it is missing or no text."""
+    value = record.fields.get(name)
+    return value if isinstance(value, str) else ""
+
+
+def _is_whole_json(record: Record) -> bool:
+    dated = record.time is not None and record.time.has_zone
+    return dated and "msg" in record.fields and "ts" in record.fields and not record.maybe_cut
 
 
 def _state_in(message: str, follows: bool) -> _State | None:
     """The state in a message, or None if it is about something else."""
-    if became := _BECAME.match(message):
+    if became := BECAME.match(message):
         term = int(became["term"])
         return {
             "leader": _State("LEADING", became["server"], term),
@@ -164,8 +164,7 @@ def _state_in(message: str, follows: bool) -> _State | None:
     if match := _LEADER_KNOWN.match(message):
         role: Role = "LEADING" if match["leader"] == match["server"] else "FOLLOWING"
         return _State(role, match["leader"], int(match["term"]))
-    return _LOOKING if _LOST.match(message) else None
+    return _LOOKING if LOST.match(message) or message.startswith("newRaft ") else None
 
 
 _LOOKING = _State("LOOKING")
-_decoder = msgspec.json.Decoder(_Line)

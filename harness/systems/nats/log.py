@@ -31,7 +31,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
 from typing import Any
 
 from onethrone.harness.systems.interface import (
@@ -44,14 +43,16 @@ from onethrone.harness.systems.interface import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, unix_ns, without_numbers
+from onethrone.harness.systems.log_envelopes import parse_record
+from onethrone.harness.systems.log_formats import Record
+from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
 
 LOG = "server.log"
 META = "_meta_"
 """The group that all servers of a cluster are in."""
 
-_LINE = re.compile(r"\[\d+\] (?:(\d{4}/\d\d/\d\d \d\d:\d\d:\d\d\.\d{6}) )?\[([A-Z]{3})\] (.*)")
 _LINE_START = re.compile(r"\[\d")
+_WITHOUT_TIME = re.compile(r"\[\d+\] \[")
 _RAFT = re.compile(r"RAFT \[(\w+) - ([\w-]+)\] (.*)")
 _GROUP_CREATED = re.compile(r"JetStream cluster creating raft group:&\{Name:([\w-]+) Peers:\[([\w ]*)\]")
 _STREAM_STARTED = re.compile(r"Starting stream monitor for '.* > (.+)' \[([\w-]+)\]$")
@@ -84,9 +85,30 @@ class _Group:
 
 
 class NatsLog:
-    """Parses one server's log, across its restarts."""
+    """Parses the log of a run's server.  The arguments are those of `NatsReader`."""
 
     path = LOG
+
+    def __init__(self, sids: Mapping[str, int], states: Sequence[StateReport] | None = None) -> None:
+        self._at = HostTime(wall_ns=0)
+        """When the last line was logged."""
+        self._reader = NatsReader(sids, states)
+
+    def parse(self, line: str) -> Iterator[ServerReport]:
+        """Implements `LogParser`.  We start servers in UTC.  One that somebody else started may log no time."""
+        record = parse_record(line)
+        if record.level is not None and _WITHOUT_TIME.match(record.line):
+            self._at = HostTime()
+        elif record.level is not None and record.time is not None:
+            self._at = HostTime(wall_ns=record.time.ns, error_ns=1000)
+        elif _LINE_START.match(record.line):
+            yield UnreadableLine(line[:LINE_MAX], "it is not a line of a NATS server's log")
+            return
+        yield from self._reader.read(record, self._at)
+
+
+class NatsReader:
+    """Reads one server's messages, across its restarts."""
 
     def __init__(self, sids: Mapping[str, int], states: Sequence[StateReport] | None = None) -> None:
         """`sids`: of all servers, by the hashes of their names.
@@ -95,35 +117,23 @@ class NatsLog:
         """
         self._judged = None if states is None else {state.group for state in states}
         self._sids = sids
-        self._at = HostTime(wall_ns=0)
-        """When the last line was logged."""
         self._groups = {str(state.group): _Group(state.role, state.leader, state.epoch) for state in states or ()}
         self._members: dict[str, list[str]] = {}
         self._errors = ErrorLimiter()
 
-    def parse(self, line: str) -> Iterator[ServerReport]:
-        """Implements `LogParser`."""
-        match = _LINE.match(line)
-        if match is None:
-            if _DIED.match(line):
-                yield from self._errors.report(self._at, without_numbers(line.strip()), line)
-            elif _LINE_START.match(line):
-                yield UnreadableLine(line[:LINE_MAX], "it is not a line of a NATS server's log")
-            return
-        stamp, level, text = match.groups()
-        try:
-            self._at = _time(stamp)
-        except ValueError:
-            yield UnreadableLine(line[:LINE_MAX], "it has no time")
-            return
-        if level in ("ERR", "FTL") and not _CONNECTION_ERROR.match(text):
-            yield from self._errors.report(self._at, without_numbers(text), line)
+    def read(self, record: Record, at: HostTime) -> Iterator[ServerReport]:
+        """Implements `MessageReader`."""
+        text = record.message
+        if _DIED.match(record.line):
+            yield from self._errors.report(at, without_numbers(record.line.strip()), record.line)
+        elif record.level == "error" and not _CONNECTION_ERROR.match(text):
+            yield from self._errors.report(at, without_numbers(text), record.line)
         if raft := _RAFT.match(text):
             if self._judged is None or raft[2] in self._judged:
-                yield from self._raft(*raft.groups())
+                yield from self._raft(at, *raft.groups())
         elif text == "Starting nats-server":
             self._groups.clear()
-            yield ProcessStarted(self._at)
+            yield ProcessStarted(at)
         elif self._judged is None:
             yield from self._new_groups(text)
 
@@ -134,20 +144,20 @@ class NatsLog:
         elif (stream := _STREAM_STARTED.match(text)) and stream[2] in self._members:
             yield GroupCreated(stream[2], self._members[stream[2]], f"stream {stream[1]}")
 
-    def _raft(self, server: str, name: str, text: str) -> Iterator[ServerReport]:
+    def _raft(self, at: HostTime, server: str, name: str, text: str) -> Iterator[ServerReport]:
         if text == "Started" or text.startswith("Started ("):  # newer releases add the size of the group
             if name == META:
                 yield GroupCreated(name, tuple(self._sids), "the meta group")
             self._groups[name] = _Group()
-            yield self._state(name, text)
+            yield self._state(at, name, text)
             return
         if text == "Deleted" and self._judged is not None:
             yield UnreadableLine(f"{name}: {text}", "a stream was deleted or moved during the run")
         group = self._groups.setdefault(name, _Group())
         if _update_votes(group, server, text) or _update_role(group, server, text):
-            yield self._state(name, text)
+            yield self._state(at, name, text)
 
-    def _state(self, name: str, text: str) -> StateReport:
+    def _state(self, at: HostTime, name: str, text: str) -> StateReport:
         group = self._groups[name]
         leads = group.role == "LEADING"
         extra: dict[str, Any] = {"reason": text}
@@ -157,22 +167,13 @@ class NatsLog:
             votes = sorted(self._sids[peer] for peer in group.votes if peer in self._sids)
             extra["evidence"] = {"votes": votes, "epoch_acks": votes}
         established = leads and group.term is not None
-        return StateReport(
-            self._at, group.role, group.leader, group.term, established, None, extra, group.granted, name
-        )
+        return StateReport(at, group.role, group.leader, group.term, established, None, extra, group.granted, name)
 
 
 def is_debug_line(line: str) -> bool:
     """Whether a line is from the debug log of NATS."""
-    match = _LINE.match(line)
-    return match is not None and match[2] == "DBG"
-
-
-def _time(stamp: str | None) -> HostTime:
-    """We start servers in UTC.  One that somebody else started may log no time.  Raises ValueError."""
-    if stamp is None:
-        return HostTime()
-    return HostTime(wall_ns=unix_ns(datetime.fromisoformat(stamp.replace("/", "-")).replace(tzinfo=UTC)), error_ns=1000)
+    record = parse_record(line)
+    return record.level == "debug" and "[DBG] " in record.line
 
 
 def _update_role(group: _Group, server: str, text: str) -> bool:

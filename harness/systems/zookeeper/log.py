@@ -40,15 +40,13 @@ that is known to be on disk.  That one is known after each acceptance, and after
 server logs when it is new or has lost the file.  It is unknown wherever the server may have written an epoch without
 logging it: after a start, after an unreadable line, and after a role that ended before an epoch was accepted.
 
-Layouts.  Only the *envelope* of a line (time, level, thread, class) differs between layouts.  We parse log4j's with and
-without `[myid:1]`, logback's (whose class is `o.a.z.s.q.Learner$LeaderConnector@384`), and those of Kafka, Hadoop and
-HBase.  Docker, Docker Compose and journald add a prefix.  `tests/harness/systems/zookeeper/logs/` has samples.  We
-ignore a class's package and inner classes.  Up to 3.5.9 the log has no phases, only `FOLLOWING`, so a follower's phase
-is unknown.  Without the TRACE lines its epoch is unknown.
+Layouts.  `parse_record` takes a line apart, and we need its message, its thread and the class that logged it, without
+the package and inner classes.  `tests/harness/systems/zookeeper/logs/` has samples.  Up to 3.5.9 the log has no phases,
+only `FOLLOWING`, so a follower's phase is unknown.  Without the TRACE lines its epoch is unknown.
 
-A kill cuts a line, and the next process appends to it.  Such a line has a second envelope inside.  It is unreadable:
-we cannot tell which process wrote which part.  So is a line whose message quotes an envelope (a client may choose a
-znode's path).  In either case we use nothing from it.
+A kill cuts a line, and the next process appends to it.  Such a line has a second time and level inside.  It is
+unreadable: we cannot tell which process wrote which part.  So is a line whose message quotes a log (a client may choose
+a znode's path).  In either case we use nothing from it.
 
 Time.  A line carries the wall clock that the JVM sees, cut to a millisecond: what happened lies within the millisecond
 after it.  The report's `wall_ns` is the middle of that, its `error_ns` half a millisecond; whoever maps the host's
@@ -59,9 +57,9 @@ skewed clock's, and only the time at which the line was read bounds it.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Any
 
 from onethrone.checker.quorums import Quorum
@@ -76,64 +74,54 @@ from onethrone.harness.systems.interface import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.log_parsing import ErrorLimiter, sample_line, unix_ns, without_numbers
+from onethrone.harness.systems.log_envelopes import parse_record
+from onethrone.harness.systems.log_formats import Record
+from onethrone.harness.systems.log_parsing import ErrorLimiter, sample_line, without_numbers
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 
 LOG = "server.log"
+CONTEXT_MAX = 400
+"""Maximum number of characters of a line's thread and class."""
 DEFAULT_LAYOUT = "%d{ISO8601} [myid:%X{myid}] - %-5p [%t:%C{1}@%L] - %m%n"
 
 _TIME = r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d[,.]\d{3}"
-_LEVEL = "(?:TRACE|DEBUG|INFO|WARN|ERROR|FATAL)"
-_UNIT = r"[\w.-]+ [\w.@-]+(?:\[\d+\])?: "
-_PREFIX = re.compile(
-    r"(?:[\w.-]+ +\| )?(?:"
-    r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z "  # docker logs --timestamps
-    rf"|\d{{4}}-\d\d-\d\dT[\d:.]+[+-]\d\d:?\d\d {_UNIT}"  # journalctl -o short-iso
-    rf"|[A-Z][a-z][a-z] [ \d]\d [\d:.]+ {_UNIT}"  # journalctl, syslog
-    rf"|\[ *\d+\.\d+\] {_UNIT}"  # journalctl -o short-monotonic
-    rf"|[A-Z][a-z][a-z] [\d-]+ [\d:]+ [\w+-]+ {_UNIT}"  # journalctl -o short-full
-    rf"|\d+\.\d+ {_UNIT}"  # journalctl -o short-unix
-    r")?"
-)
-"""What Docker Compose, Docker and journald put before every line, also before those of a stack trace."""
-_ENVELOPE = re.compile(
-    rf"(?P<time>{_TIME}) (?:\[myid:\d*\] )?- +(?P<level>[A-Z]+) +"
-    r"\[(?P<thread>.*?):(?P<source>[\w.$]+)(?:@\d+)?\] - (?P<message>.*)"
-)
-_KAFKA_ENVELOPE = re.compile(
-    rf"\[?(?P<time>{_TIME})\]? (?P<level>{_LEVEL}) (?P<message>.*) \((?P<source>[\w.$]+)\)(?: \[(?P<thread>.*)\])?$"
-)
-_HADOOP_ENVELOPE = re.compile(
-    rf"(?P<time>{_TIME}) (?P<level>{_LEVEL}) +(?:\[(?P<thread>.*?)\] +)?(?P<source>(?:\w+\.)*[A-Z][\w$]*)(?::| +-) "
-    r"(?P<message>.*)"
-)
 _ROLE_LINE = re.compile(r"\b(?:LOOKING|FOLLOWING|LEADING|OBSERVING)\b")
-_NESTED_ENVELOPE = re.compile(rf"{_TIME}(?: \[myid:\d*\])? - +[A-Z]+ +\[|{_TIME}\]? {_LEVEL} ")
-"""The beginning of an envelope, where none should begin."""
+_NESTED_LINE = re.compile(
+    rf"{_TIME}(?:(?: \[myid:\d*\])? - +[A-Z]+ +\[|\]? (?:TRACE|DEBUG|INFO|WARN|ERROR|FATAL) )",
+)
+"""The beginning of a line, where none should begin."""
+_CLASS = re.compile(r"(?:^|[\s:(.\[])([A-Z][a-z]\w*|[A-Z]+[a-z]\w*)(?:\$[\w$]+)?(?:[@:]\d+)?(?=[\])]?:?(?:\s|$))")
+_THREAD_NAMED_LAST = re.compile(r"\) \[.*")
+_CONNECTION = re.compile(r"(?:LearnerHandler|Sender)-([^\s@]*:\d+)\b")
+_TRACE_FIELDS = ("error.stack_trace", "stack_trace", "stacktrace", "exception")
 _NOTIFICATION = re.compile(
-    r"Notification: my state:(?P<mine>[A-Z]+); n\.sid:(?P<sid>-?\d+), n\.state:(?P<state>[A-Z]+), "
-    r"n\.leader:(?P<leader>-?\d+), n\.round:(?P<round>0x[0-9a-f]+), n\.peerEpoch:(?P<epoch>0x[0-9a-f]+), "
-    r"n\.zxid:(?P<zxid>0x[0-9a-f]+)"
+    r"Notification: my state:(?P<mine>[A-Z]+); n\.sid:(?P<sid>-?\d{1,19}), n\.state:(?P<state>[A-Z]+), "
+    r"n\.leader:(?P<leader>-?\d{1,19}), n\.round:(?P<round>0x[0-9a-f]{1,16}), n\.peerEpoch:(?P<epoch>0x[0-9a-f]{1,16}), "
+    r"n\.zxid:(?P<zxid>0x[0-9a-f]{1,16})"
 )
 _NOTIFICATION_TO_3_5 = re.compile(
-    r"Notification: (?:\w+ \(message format version\), )?(?P<leader>-?\d+) \(n\.leader\), "
-    r"(?P<zxid>0x[0-9a-f]+) \(n\.zxid\), (?P<round>0x[0-9a-f]+) \(n\.round\), (?P<state>[A-Z]+) \(n\.state\), "
-    r"(?P<sid>-?\d+) \(n\.sid\), (?P<epoch>0x[0-9a-f]+) \(n\.peerE[Pp]och\),? (?P<mine>[A-Z]+) \(my state\)"
+    r"Notification: (?:\w+ \(message format version\), )?(?P<leader>-?\d{1,19}) \(n\.leader\), "
+    r"(?P<zxid>0x[0-9a-f]{1,16}) \(n\.zxid\), (?P<round>0x[0-9a-f]{1,16}) \(n\.round\), (?P<state>[A-Z]+) \(n\.state\), "
+    r"(?P<sid>-?\d{1,19}) \(n\.sid\), (?P<epoch>0x[0-9a-f]{1,16}) \(n\.peerE[Pp]och\),? (?P<mine>[A-Z]+) \(my state\)"
 )
 _PEER_STATE = re.compile(
-    r"Peer state changed: (?P<role>\w+)(?: - (?P<phase>discovery|synchronization|broadcast))?(?: - \w+)?$"
+    r"Peer state changed: (?P<role>looking|following|leading|observing)"
+    r"(?: - (?P<phase>discovery|synchronization|broadcast))?(?: - \w+)?$"
 )
 """The last word is the mode of a synchronization, such as `diff`.  One that failed leaves it behind in later states."""
-_PACKET = re.compile(r"(?P<direction>[io]) (?P<type>\w+) (?P<zxid>[0-9a-f]+) ")
+_PACKET = re.compile(r"(?P<direction>[io]) (?P<type>\w+) (?P<zxid>[0-9a-f]{1,16}) ")
 _SYNCHRONIZING = re.compile(
-    r"Synchronizing with (?:Learner|Follower) sid: (?P<sid>\d+) .*peerLastZxid=(?P<zxid>0x[0-9a-f]+)"
+    r"Synchronizing with (?:Learner|Follower) sid: (?P<sid>\d{1,19}) .*peerLastZxid=(?P<zxid>0x[0-9a-f]{1,16})"
 )
-_QUORUM = re.compile(r"Have quorum of supporters, sids: \[(?P<sids>[\[\], \d]*)\]; .*zxid: (?P<zxid>0x[0-9a-f]+)")
+_ACK = re.compile(r"Received NEWLEADER-ACK message from (-?\d{1,19})$")
+QUORUM = re.compile(
+    r"Have quorum of supporters(?:, sids: \[(?P<sids>[\[\], \d]{0,999})\])?; .*zxid: (?P<zxid>0x[0-9a-f]{1,16})\b"
+)
 _CONNECTED = re.compile(r"Successfully connected to leader, using address: [^/]*/(?P<address>.+)")
-_VERSION = re.compile(r"Server environment:zookeeper\.version=(\d+\.\d+\.\d+)")
-_LOADED = re.compile(r"Snapshot loaded in \d+ ms, highest zxid is (?P<zxid>0x[0-9a-f]+)")
-_NO_FILE = re.compile(r"acceptedEpoch not found! Creating with a reasonable default of (?P<epoch>\d+)\.")
-_ROLES: dict[str, Role] = {
+VERSION = re.compile(r"Server environment:zookeeper\.version=(\d+\.\d+\.\d+)")
+_LOADED = re.compile(r"Snapshot loaded in \d+ ms, highest zxid is (?P<zxid>0x[0-9a-f]{1,16})")
+_NO_FILE = re.compile(r"acceptedEpoch not found! Creating with a reasonable default of (?P<epoch>\d{1,19})\.")
+ROLES: dict[str, Role] = {
     "looking": "LOOKING",
     "following": "FOLLOWING",
     "leading": "LEADING",
@@ -143,18 +131,40 @@ _ROLE_LOST = ("Exception when following the leader", "Exception when observing t
 
 
 class ZooKeeperLog:
-    """Parses one server's log, across its restarts (protocol section 8)."""
+    """Parses the log of a run's server, whose ensemble is known."""
 
     path = LOG
 
     def __init__(self, settings: ZooKeeperSettings, ensemble: Ensemble, host: str) -> None:
         nodes = ensemble.nodes
-        self._sid = nodes[host].sid
-        self._sid_by_address = {f"{node.address}:{settings.quorum_port}": node.sid for node in nodes.values()}
+        sid_by_address = {f"{node.address}:{settings.quorum_port}": node.sid for node in nodes.values()}
         voters = {node.sid for node in nodes.values() if node.host not in ensemble.observers}
-        self._observes = host in ensemble.observers
         weights = {nodes[host].sid: weight for host, weight in ensemble.weights.items()}
-        self._quorum = Quorum(voters, [ensemble.sids(group) for group in ensemble.groups], weights)
+        quorum = Quorum(voters, [ensemble.sids(group) for group in ensemble.groups], weights)
+        self._reader = ZooKeeperReader(nodes[host].sid, quorum, sid_by_address)
+
+    def parse(self, line: str) -> Iterator[ServerReport]:
+        """Implements `LogParser`."""
+        record = parse_record(line)
+        if record.time is None or not record.time.has_date or not record.time.has_year:
+            return self._reader.read(record, HostTime())
+        half_ns = record.time.resolution_ns // 2  # the JVM runs in UTC
+        return self._reader.read(record, HostTime(wall_ns=record.time.ns + half_ns, error_ns=half_ns))
+
+
+class ZooKeeperReader:
+    """Reads one server's messages, across its restarts (protocol section 8).
+
+    Args:
+        sid: The server's id.
+        quorum: The ensemble's quorum rule.  A server that is no voter in it is an observer.
+        sid_by_address: The id of each server, by the `address:port` at which it would lead.
+    """
+
+    def __init__(self, sid: int, quorum: Quorum, sid_by_address: Mapping[str, int]) -> None:
+        self._sid = sid
+        self._quorum = quorum
+        self._sid_by_address = sid_by_address
         self._last_value: dict[str, Any] = {}
         self._errors = ErrorDetector()
         self._reset()
@@ -191,57 +201,61 @@ class ZooKeeperLog:
         self._version: dict[str, str] = {}
         """The version that the server has logged, until a report has carried it."""
 
-    def parse(self, line: str) -> Iterator[ServerReport]:
-        """Implements `LogParser`."""
-        line, envelope = _split_envelope(line)
-        if _NESTED_ENVELOPE.search(line, envelope.end("time") if envelope is not None else 1):
+    def read(self, record: Record, at: HostTime) -> Iterator[ServerReport]:
+        """Implements `MessageReader`."""
+        if is_damaged(record):
             self._on_disk = None
-            yield UnreadableLine(line, "a line inside a line: the first was cut off, or its message quotes a log")
+            yield UnreadableLine(record.line, "a line inside a line: the first was cut off, or its message quotes a log")
             return
-        if envelope is None:
-            if self._exception_follows and line.strip():
-                self._reason += f": {line.strip()}"
+        if is_entry(record):
+            yield from self._read_entry(record, at)
+        for text in trace_lines(record):
+            if self._exception_follows and text.strip():
+                self._reason += f": {text.strip()}"
                 self._exception_follows = False
-            if error := self._errors.continuation(line):
+            if error := self._errors.continuation(text):
                 yield error
-            return
+
+    def _read_entry(self, record: Record, at: HostTime) -> Iterator[ServerReport]:
         self._exception_follows = False
-        try:
-            # The JVM runs in UTC.
-            at = HostTime(
-                wall_ns=unix_ns(datetime.fromisoformat(envelope["time"]).replace(tzinfo=UTC)) + 500_000,
-                error_ns=500_000,
-            )
-        except ValueError:
-            return  # not a valid time, so it is part of some longer text
-        source, message = envelope["source"].rsplit(".", 1)[-1].split("$", 1)[0], envelope["message"]
-        if error := self._errors.entry(at, envelope["level"], source, message, line):
+        source, message = logging_class(record.context), record.message
+        if error := self._errors.entry(at, (record.level or "").upper(), source, message, record.line):
             yield error
-        if source == "QuorumPeerMain" and message.startswith("Starting quorum peer"):
+        if source in ("QuorumPeerMain", "") and message.startswith("Starting quorum peer"):
             self._last_value = {}
             self._reset()
             yield ProcessStarted(at, {"sid": self._sid})
-            return
-        rule = getattr(self, f"_read_{source.lower()}", None)
-        if rule is not None:
-            rule(message, envelope["thread"] or "")
+        elif self._apply(source, record) and (state := self._state(at)):
+            yield state
+
+    def _apply(self, source: str, record: Record) -> bool:
+        """Apply the rule for the class that logged a message.  Returns whether there is one."""
+        names = (source.lower(),) if source else ("quorumpeer", "fastleaderelection", "learner", "leader")
+        rules = [rule for name in names if (rule := getattr(self, f"_class_{name}", None))]
+        for rule in rules:
+            rule(record.message, record.context)
+        return bool(rules)
+
+    def _state(self, at: HostTime) -> StateReport | None:
+        """A report, if the state has changed."""
         value = self._value()
-        if value is not None:
-            leader = None if self._leader is None else str(self._leader)
-            serving = None if self._phase is None else self._phase == "broadcast"
-            yield StateReport(at, self._role, leader, self._epoch, self._established, serving, value, self._granted)
+        if value is None:
+            return None
+        leader = None if self._leader is None else str(self._leader)
+        serving = None if self._phase is None else self._phase == "broadcast"
+        return StateReport(at, self._role, leader, self._epoch, self._established, serving, value, self._granted)
 
     # ---- one rule per class that logs ----------------------------------------------------------------------------
 
-    def _read_zookeeperserver(self, message: str, thread: str) -> None:
-        if logged := _VERSION.match(message):
+    def _class_zookeeperserver(self, message: str, context: str) -> None:
+        if logged := VERSION.match(message):
             self._version = {"version": logged[1]}
 
-    def _read_zkdatabase(self, message: str, thread: str) -> None:
+    def _class_zkdatabase(self, message: str, context: str) -> None:
         if loaded := _LOADED.match(message):
             self._last_zxid = _signed(loaded["zxid"])
 
-    def _read_quorumpeer(self, message: str, thread: str) -> None:
+    def _class_quorumpeer(self, message: str, context: str) -> None:
         if message in _ROLE_LOST:
             self._role_lost(message)
         elif message == "LOOKING":
@@ -249,12 +263,12 @@ class ZooKeeperLog:
         elif created := _NO_FILE.match(message):
             self._on_disk = int(created["epoch"])
         elif state := _PEER_STATE.match(message):
-            self._peer_state(_ROLES[state["role"]], state["phase"] or "discovery")
+            self._peer_state(ROLES[state["role"]], state["phase"] or "discovery")
         elif self._role == "LOOKING" and message in ("FOLLOWING", "LEADING", "OBSERVING"):
-            self._peer_state(_ROLES[message.lower()], None)  # up to 3.5.9; later versions have logged it already
+            self._peer_state(ROLES[message.lower()], None)  # up to 3.5.9; later versions have logged it already
 
-    def _read_fastleaderelection(self, message: str, thread: str) -> None:
-        notification = _NOTIFICATION.match(message) or _NOTIFICATION_TO_3_5.match(message)
+    def _class_fastleaderelection(self, message: str, context: str) -> None:
+        notification = notification_in(message)
         if notification is None or notification["mine"] != "LOOKING" or self._role != "LOOKING":
             return
         vote = {
@@ -270,7 +284,7 @@ class ZooKeeperLog:
             if vote["leader"] == sid:
                 self._current, self._last_zxid = vote["epoch"], vote["zxid"]
 
-    def _read_learner(self, message: str, thread: str) -> None:
+    def _class_learner(self, message: str, context: str) -> None:
         if message in _ROLE_LOST:
             self._role_lost(message)
         elif connected := _CONNECTED.match(message):
@@ -286,10 +300,10 @@ class ZooKeeperLog:
             elif packet["type"] in ("PROPOSAL", "SNAP") and packet["direction"] == "i":
                 self._last_zxid = zxid
 
-    _read_follower = _read_observer = _read_learner  # the default layout names the calling class, not the logger
+    _class_follower = _class_observer = _class_learner  # the default layout names the calling class, not the logger
 
-    def _read_learnerhandler(self, message: str, thread: str) -> None:
-        connection = thread.partition("-")[2]
+    def _class_learnerhandler(self, message: str, context: str) -> None:
+        connection = connection_in(context)
         if connection in self._learners_before:
             return
         if connection:
@@ -298,8 +312,8 @@ class ZooKeeperLog:
             self._acks[synchronizing["sid"]] = _signed(synchronizing["zxid"])
             if self._epoch is not None:
                 self._lead(self._epoch)
-        elif message.startswith("Received NEWLEADER-ACK message from "):
-            self._newleader_acks.add(int(message.rsplit(" ", 1)[1]))
+        elif ack := _ACK.match(message):
+            self._newleader_acks.add(int(ack[1]))
         elif (packet := _PACKET.match(message)) and packet["direction"] == "o" and self._role == "LEADING":
             epoch = _signed(packet["zxid"]) >> 32
             if packet["type"] == "NEWLEADER" and epoch > self._previous_epoch:
@@ -307,13 +321,13 @@ class ZooKeeperLog:
             elif packet["type"] == "PROPOSAL":
                 self._last_zxid = _signed(packet["zxid"])
 
-    def _read_leader(self, message: str, thread: str) -> None:
+    def _class_leader(self, message: str, context: str) -> None:
         if message.startswith("Shutdown called. For the reason "):
             reason = message.removeprefix("Shutdown called. For the reason ")
             if reason != "Forcing shutdown" or not self._reason:  # it follows an exception, which says more
                 self._reason = reason
-        elif quorum := _QUORUM.match(message):
-            sids = {int(sid) for sid in re.findall(r"\d+", quorum["sids"])}
+        elif quorum := QUORUM.match(message):
+            sids = {int(sid) for sid in re.findall(r"\d+", quorum["sids"] or "")}
             self._newleader_acks |= sids
             self._phase = self._phase and "synchronization"
             self._quorum_logged = True
@@ -419,7 +433,7 @@ class ZooKeeperLog:
             "epoch": self._epoch,
             "established": self._established,
         }
-        participates = self._has_role if self._observes else self._vote is not None
+        participates = self._vote is not None if self._sid in self._quorum.voters else self._has_role
         if value == self._last_value or not participates:
             return None
         self._last_value = dict(value)
@@ -436,14 +450,56 @@ def unknown_layout(lines: Sequence[str]) -> str:
     then any line in a known layout is enough.
     """
     deciding = [line for line in lines if _ROLE_LINE.search(line)][-3:] or lines
-    return "" if any(_split_envelope(line)[1] for line in deciding) else sample_line(deciding)
+    return "" if any(map(_has_known_layout, deciding)) else sample_line(deciding)
 
 
-def _split_envelope(line: str) -> tuple[str, re.Match[str] | None]:
-    """The line without what Docker or journald put before it, and its envelope if the layout is known."""
-    prefix = _PREFIX.match(line)
-    line = line[prefix.end() :] if prefix is not None else line
-    return line, _ENVELOPE.match(line) or _KAFKA_ENVELOPE.match(line) or _HADOOP_ENVELOPE.match(line)
+def _has_known_layout(line: str) -> bool:
+    record = parse_record(line)
+    return record.time is not None and record.level is not None and bool(logging_class(record.context))
+
+
+def is_entry(record: Record) -> bool:
+    """Whether a record begins an entry of the log.  The lines of a stack trace do not."""
+    return record.message != record.line
+
+
+def is_damaged(record: Record) -> bool:
+    """Whether a record has the beginning of another line inside."""
+    if record.fields:
+        return False
+    return _NESTED_LINE.search(record.line, 2 if record.line.startswith("[") else 1) is not None
+
+
+def trace_lines(record: Record) -> Sequence[str]:
+    """The lines of a stack trace in a record: the record itself, or a field of its JSON."""
+    if not record.fields:
+        return () if is_entry(record) else (record.line,)
+    traces = (trace for name in _TRACE_FIELDS if isinstance(trace := record.fields.get(name), str))
+    return next(traces, "").splitlines()
+
+
+@lru_cache(maxsize=1024)
+def logging_class(context: str) -> str:
+    """The class that logged a line, without its package and inner classes.  Empty if the layout omits it.
+
+    >>> logging_class("[myid:1] - [WorkerReceiver[myid=1]:o.a.z.s.q.FastLeaderElection$Messenger$WorkerReceiver@391]")
+    'FastLeaderElection'
+    >>> logging_class("(org.apache.zookeeper.server.quorum.Leader) [LearnerHandler-/10.0.0.2:40000]")
+    'Leader'
+    """
+    classes: list[str] = _CLASS.findall(_THREAD_NAMED_LAST.sub(")", context[:CONTEXT_MAX]))
+    return classes[-1] if classes else ""
+
+
+def connection_in(context: str) -> str:
+    """The address and port of the follower that a leader's thread serves.  Empty for any other thread."""
+    match = _CONNECTION.search(context, 0, CONTEXT_MAX)
+    return match[1] if match else ""
+
+
+def notification_in(message: str) -> re.Match[str] | None:
+    """The vote in a message, in the wording of any release."""
+    return _NOTIFICATION.match(message) or _NOTIFICATION_TO_3_5.match(message)
 
 
 def _signed(text: str) -> int:

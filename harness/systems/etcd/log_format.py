@@ -1,0 +1,233 @@
+"""Reads an etcd log that no run wrote, from 3.2 to 3.6, also inside k3s.
+
+The model.  The states are those of `harness.systems.etcd.log`.  Raft's lines begin with the id of the member that wrote
+them, so an excerpt needs no start.  Names come from the lines of a start: the member's own with its id, and those of
+the others from `initial-cluster`, by their URLs.
+
+Symptoms tell the usual faults apart:
+
+=========  ====================================================  ======================================================
+fault      the others log                                        the server itself logs
+=========  ====================================================  ======================================================
+kill       `peer-closed` at once, then `peer-refused`            a start
+pause      `leader-timeout`, later `peer-timeout`                nothing, and then a `stall` if it led
+isolation  `leader-timeout`, later `peer-timeout`                `lost-quorum`, and `peer-timeout` for every peer
+=========  ====================================================  ======================================================
+
+A server that shuts down closes its connections and blames its peers, so it has no symptoms after the signal.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.systems.etcd.log import BECAME, ID, LOST, EtcdReader, text_field
+from onethrone.harness.systems.interface import (
+    HostTime,
+    ProcessStarted,
+    ProcessStopped,
+    ServerReport,
+    StateReport,
+    UnreadableLine,
+)
+from onethrone.harness.systems.log_formats import Record, ServerNames, Symptom, SymptomKind
+from onethrone.harness.systems.log_parsing import LINE_MAX, SymptomLimiter, failure_kind, go_duration_s
+
+SHUTDOWN_NS = 30 * 10**9
+"""Maximum time that a shutdown takes.  Later lines are from a process whose start is missing in the log."""
+
+_WRITER = re.compile(
+    rf"({ID}) (?:became |is starting a new election|\[(?:term|logterm|quorum|q)\b|received Msg|has received "
+    r"|switched to configuration|stepped down to follower|no leader at term)"
+    rf"|raft\.node: ({ID}) |newRaft ({ID}) |(?:re)?starting member ({ID}) in cluster"
+)
+_OWN_MESSAGE = re.compile(r"starting an etcd server|etcd Version: |.{0,40}TCP streaming connection with |peer .{0,17}became ")
+_OWN_CONTEXT = re.compile(r"\b(?:etcdserver|etcdmain|rafthttp|mvcc)\b")
+_AT_TERM = re.compile(r" at term (\d{1,20})$")
+_SIGNAL = re.compile(r"received (?:signal; shutting down|\w+ signal, shutting down)")
+_MEMBER_STARTS = re.compile(
+    rf"(?P<again>re)?starting (?:local member$|member (?P<id>{ID}) in cluster (?P<cluster>{ID}))"
+)
+_OWN_NAME = re.compile(r"(?:published )?\{Name:(?P<name>\S+) ClientURLs:.*?(?: to cluster (?P<cluster>[0-9a-f]+))?$")
+_ADDED = re.compile(rf"added member(?:$| (?P<id>{ID}) \[(?P<urls>.*?)\] to cluster (?P<cluster>{ID}))")
+_PEER_STARTS = re.compile(rf"starting (?:remote peer$|peer ({ID})\.\.\.)")
+
+_PEER_FAILED = re.compile(
+    r"lost TCP streaming connection with remote peer|peer became inactive|prober detected unhealthy status"
+    r"|failed to reach the peer URL"
+    rf"|(?:lost the TCP streaming connection with peer|failed to (?:dial|read|write)|health check for peer) ({ID}) "
+    rf"|peer ({ID}) became inactive|failed to reach the peerURL\(.*?\) of member ({ID}) "
+)
+_PEER_BACK = re.compile(rf"peer (?:({ID}) )?became active")
+_PEER_FIELDS = ("remote-peer-id", "peer-id", "remote-member-id")
+_CLOSED_BY_ITSELF = re.compile(r"(?:context|request) canceled(?! while waiting)|use of closed network connection")
+_TRANSFER = re.compile(rf"{ID} \[term \d+\] (?:starts to transfer leadership to|received MsgTimeoutNow from) ({ID})")
+_LOST_QUORUM = re.compile(rf"{ID} stepped down to follower since quorum is not active")
+_DELAYS: dict[SymptomKind, tuple[re.Pattern[str], str]] = {
+    "stall": (re.compile(r"(?:leader )?failed to send out heartbeat on time(?:.* timeout for ([\w.]+))?"), "exceeded-duration"),
+    "slow-disk": (re.compile(r"slow fdatasync|sync duration of ([\w.]+)"), "took"),
+}
+"""The message, with the duration in plain text, and the field that has it in JSON."""
+
+
+class EtcdFormat:
+    """Implements `LogFormat`."""
+
+    name = title = run_as = "etcd"
+    words = Vocabulary(epoch="term", looking="looking for a leader")
+    has_epochs = standing_leader = True
+
+    def recognizes(self, record: Record) -> bool:
+        if _writer(record) or _OWN_MESSAGE.match(record.message):
+            return True
+        return bool(_OWN_CONTEXT.search(record.context) or _OWN_CONTEXT.search(text_field(record, "caller")))
+
+    def writer(self, record: Record) -> str | None:
+        return _writer(record)
+
+    def reader(self, identity: str) -> _Reader:
+        return _Reader(identity)
+
+
+def _writer(record: Record) -> str | None:
+    if match := _WRITER.match(record.message):
+        return match[match.lastindex or 0]
+    member = text_field(record, "local-member-id")
+    return member if member not in ("", "0") else None
+
+
+class _Reader:
+    """Implements `MessageReader`."""
+
+    def __init__(self, identity: str) -> None:
+        self._identity = identity
+        self._states = EtcdReader()
+        self._names = _Names()
+        self._symptoms = SymptomLimiter()
+        self._term: str | None = None
+        """The term of its last change of role."""
+        self._timed_out = False
+        """Whether it campaigns because its leader was silent."""
+        self._asked_to_lead = False
+        self._signal_ns: int | None = None
+
+    def read(self, record: Record, at: HostTime) -> Iterator[ServerReport | Symptom | ServerNames]:
+        if self._may_be_cut(record):
+            yield UnreadableLine(record.line[:LINE_MAX], "its end may be missing")
+            return
+        yield from self._names.read(record)
+        if _SIGNAL.match(record.message):
+            self._signal_ns = at.wall_ns or 0
+            yield ProcessStopped(at)
+        stopping = self._is_stopping(record.message, at)
+        symptom = self._election_symptom(record.message, at) or (None if stopping else _symptom(record, at))
+        yield from self._symptoms.report(symptom)
+        for report in self._states.read(record, at):
+            if isinstance(report, ProcessStarted):
+                self._signal_ns = None
+            if not isinstance(report, StateReport):
+                yield report
+            elif report.role == "LEADING":
+                yield replace(report, leader=self._identity)
+            elif not stopping:
+                yield report
+
+    def _may_be_cut(self, record: Record) -> bool:
+        """A leader's term is that of its campaign, so a line that repeats that term has lost no digit."""
+        term = _AT_TERM.search(record.message) if record.maybe_cut and not record.fields else None
+        return term is not None and term[1] != self._term
+
+    def _is_stopping(self, message: str, at: HostTime) -> bool:
+        if self._signal_ns is None:
+            return False
+        restarted = message.startswith("newRaft ") or _MEMBER_STARTS.match(message)
+        if restarted or abs((at.wall_ns or 0) - self._signal_ns) > SHUTDOWN_NS:
+            self._signal_ns = None
+        return self._signal_ns is not None
+
+    def _election_symptom(self, message: str, at: HostTime) -> Symptom | None:
+        """Raft names the leader that a candidate gave up on only after the campaign has begun."""
+        if became := BECAME.match(message):
+            self._term = became["term"]
+            self._timed_out = became["role"].endswith("candidate") and not self._asked_to_lead
+            self._asked_to_lead = False
+        elif transfer := _TRANSFER.match(message):
+            self._asked_to_lead = "MsgTimeoutNow" in message
+            return Symptom(at, "transfer", message, transfer[1])
+        elif self._timed_out and (lost := LOST.match(message)):
+            return Symptom(at, "leader-timeout", message, lost["leader"])
+        return None
+
+
+def _symptom(record: Record, at: HostTime) -> Symptom | None:
+    message = record.message
+    if failed := _PEER_FAILED.match(message):
+        error = text_field(record, "error")
+        line = f"{message}: {error}" if error else message
+        return None if _CLOSED_BY_ITSELF.search(line) else Symptom(at, failure_kind(line), line, _peer(record, failed))
+    if back := _PEER_BACK.match(message):
+        return Symptom(at, "peer-back", message, _peer(record, back))
+    if _LOST_QUORUM.match(message):
+        return Symptom(at, "lost-quorum", message)
+    if (starts := _MEMBER_STARTS.match(message)) and not starts["again"]:
+        return Symptom(at, "no-data", message)
+    for kind, (pattern, field) in _DELAYS.items():
+        if delay := pattern.match(message):
+            return Symptom(at, kind, message, duration_s=go_duration_s(delay[1] or text_field(record, field)))
+    return None
+
+
+def _peer(record: Record, match: re.Match[str]) -> str | None:
+    if match.lastindex:
+        return match[match.lastindex]
+    return next(filter(None, (text_field(record, name) for name in _PEER_FIELDS)), None)
+
+
+class _Names:
+    """Joins ids and names.  URLs stay in here, because an address may pass from one server to another."""
+
+    def __init__(self) -> None:
+        self._id: str | None = None
+        self._name = ""
+        """The name in the last start, until the id follows."""
+        self._name_by_url: dict[str, str] = {}
+
+    def read(self, record: Record) -> Iterator[ServerNames]:
+        message, cluster = record.message, text_field(record, "cluster-id")
+        if (member := _writer(record)) and member != self._id:
+            self._id = member
+            yield ServerNames((member,), is_self=True)
+        if message.startswith(("starting an etcd server", "name = ", "initial cluster = ")):
+            self._configure(record)
+        elif (starts := _MEMBER_STARTS.match(message)) and member:
+            yield ServerNames(_named(self._name, member), True, starts["cluster"] or cluster)
+            self._name = ""
+        elif message.startswith("published "):
+            own = _OWN_NAME.match(text_field(record, "local-member-attributes") or message)
+            if own and self._id:
+                yield ServerNames(_named(own["name"], self._id), True, own["cluster"] or cluster)
+        elif (added := _ADDED.match(message)) and (peer := added["id"] or text_field(record, "added-peer-id")):
+            yield from self._added(peer, added["urls"] or record.fields.get("added-peer-peer-urls"))
+        elif (starts := _PEER_STARTS.match(message)) and (remote := _peer(record, starts)):
+            yield ServerNames((remote,))
+
+    def _configure(self, record: Record) -> None:
+        key, _, value = record.message.partition(" = ")
+        if key != "initial cluster":
+            self._name = value or text_field(record, "name")
+        members = value if key == "initial cluster" else text_field(record, "initial-cluster")
+        self._name_by_url = {url: name for name, _, url in (member.partition("=") for member in members.split(","))}
+
+    def _added(self, peer: str, urls: object) -> Iterator[ServerNames]:
+        """A restart replays the addition of members that have long been removed, so only a named one counts."""
+        first = urls.split(" ")[0] if isinstance(urls, str) else urls[0] if isinstance(urls, list) and urls else None
+        if name := self._name_by_url.get(str(first)):
+            yield ServerNames(_named(name, peer))
+
+
+def _named(name: str, member: str) -> tuple[str, ...]:
+    """Every member that was given no name is called "default"."""
+    return (member,) if name in ("", "default") else (name, member)

@@ -1,0 +1,153 @@
+"""Reads a NATS log that no run wrote.  At the default level it has only notices about leaders, and no terms.
+
+==========================================================  ===========================================================
+message                                                     meaning
+==========================================================  ===========================================================
+`Self is new JetStream cluster metadata leader`             the server leads the group `_meta_`
+`JetStream cluster new metadata leader: NAME/CLUSTER`       it follows NAME there
+`JetStream cluster no metadata leader`                      it has no leader there
+`JetStream cluster new stream leader for 'A > S'`           it leads the stream S of the account A; so too a consumer
+`JetStream cluster stream 'A > S' has NO quorum, stalled`   it has no leader there, and reaches no quorum
+==========================================================  ===========================================================
+
+A stream's followers log nothing, and its leader does not log that it was replaced.  A route names its peer only by an
+address.  Starts and errors are those of `harness.systems.nats.log`.  A debug log has the same notices, and we read only
+those: its Raft groups have other names, which an excerpt cannot translate.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.systems.interface import (
+    GroupCreated,
+    HostTime,
+    ProcessStarted,
+    ProcessStopped,
+    Role,
+    ServerReport,
+    StateReport,
+)
+from onethrone.harness.systems.log_formats import Record, ServerNames, Symptom
+from onethrone.harness.systems.log_parsing import LINE_MAX, SymptomLimiter, failure_kind, go_duration_s
+from onethrone.harness.systems.nats.log import META, NatsReader
+
+_OWN_MESSAGE = re.compile(
+    r"Starting nats-server|(?:Self is new )?JetStream |RAFT \[\w+ - |\S+ - [rcgl]id:\d+ - |Error trying to connect to route"
+    r"|Listening for (?:route|client) connections on "
+)
+_BANNER = re.compile(r" *(Name|Node|Version): +(\S{1,200})$")
+_LISTENS = re.compile(r"Listening for route connections on (\S+):(\d+)$")
+_META_LEADER = re.compile(r"JetStream cluster new (?:remote )?metadata leader(?:: ([^/\s]{1,200})(?:/.*)?)?$")
+_NO_META_LEADER = ("JetStream cluster no metadata leader", "JetStream has not established contact with a meta leader")
+_ASSET = r"'(?P<group>[^']{1,400})'"
+_LEADS = re.compile(rf"JetStream cluster new (?P<kind>stream|consumer) leader for {_ASSET}")
+_STALLED = re.compile(rf"JetStream cluster (?P<kind>stream|consumer) {_ASSET} has NO quorum, stalled")
+_ROUTE = re.compile(r"(?P<host>\S+):(?P<port>\d+) - rid:\d+ - (?P<text>.*)")
+_ROUTE_CLOSED = re.compile(r"Router connection closed: (?!Duplicate|Server Shutdown|Route Removed)")
+_DIAL_FAILED = re.compile(r"Error trying to connect to route.*?(?:dial tcp (\S+:\d+): |lookup for host \"(.*?)\"|$)")
+_STALL = re.compile(r"(?:Readloop processing time|Internal subscription on \S+ took too long): (\S+)")
+_UNSPECIFIC_HOST = re.compile(r"0\.0\.0\.0|\[::\]|localhost")
+
+
+class NatsFormat:
+    """Implements `LogFormat`."""
+
+    name = run_as = "nats"
+    title = "NATS"
+    words = Vocabulary(epoch="term", looking="looking for a leader")
+    has_epochs = False
+    standing_leader = True
+
+    def recognizes(self, record: Record) -> bool:
+        return bool(_OWN_MESSAGE.match(record.message))
+
+    def writer(self, record: Record) -> str | None:
+        banner = _BANNER.match(record.message)
+        return banner[2] if banner and banner[1] == "Name" else None
+
+    def reader(self, identity: str) -> _Reader:
+        return _Reader(identity)
+
+
+class _Reader:
+    """Implements `MessageReader`."""
+
+    def __init__(self, identity: str) -> None:
+        self._identity = self._name = identity
+        self._process = NatsReader({}, states=())
+        self._symptoms = SymptomLimiter()
+        self._states: dict[str, tuple[Role, str | None]] = {}
+        """The role and the leader in each group, since the last start."""
+        self._route_port = "6222"
+        self._stopping = False
+
+    def read(self, record: Record, at: HostTime) -> Iterator[ServerReport | Symptom | ServerNames]:
+        if record.level == "debug":
+            return
+        message = record.message
+        for report in self._process.read(record, at):
+            if isinstance(report, ProcessStarted):
+                self._states, self._stopping = {}, False
+            yield report
+        yield from self._names(message)
+        if message.startswith("Initiating Shutdown"):
+            self._stopping = True
+            yield ProcessStopped(at)
+        elif message.startswith("Server Exiting"):
+            self._stopping = False  # the next start may be missing in the log
+        elif not self._stopping:
+            yield from self._symptoms.report(self._symptom(message, at))
+            yield from self._notice(message, at)
+
+    def _names(self, message: str) -> Iterator[ServerNames]:
+        if banner := _BANNER.match(message):
+            if banner[1] == "Name":
+                self._name = banner[2]
+            names = (self._name, banner[2]) if banner[1] == "Node" else (self._name,)
+            yield ServerNames(names, is_self=True, version=banner[2] if banner[1] == "Version" else "")
+        elif listens := _LISTENS.match(message):
+            self._route_port = listens[2]
+            if not _UNSPECIFIC_HOST.fullmatch(listens[1]):
+                yield ServerNames((self._name, f"{listens[1]}:{listens[2]}"), is_self=True)
+
+    def _notice(self, message: str, at: HostTime) -> Iterator[ServerReport | Symptom | ServerNames]:
+        if message == "Self is new JetStream cluster metadata leader":
+            yield from self._state(at, META, "the meta group", ("LEADING", self._identity), message)
+        elif follows := _META_LEADER.match(message):
+            if follows[1]:
+                yield ServerNames((follows[1],))
+            yield from self._state(at, META, "the meta group", ("FOLLOWING", follows[1]), message)
+        elif message in _NO_META_LEADER:
+            yield from self._state(at, META, "the meta group", ("LOOKING", None), message)
+        elif asset := _LEADS.match(message) or _STALLED.match(message):
+            group, leads = asset["group"], asset.re is _LEADS
+            label = f"{asset['kind']} {group.partition(' > ')[2] or group}"
+            yield from self._state(at, group, label, ("LEADING", self._identity) if leads else ("LOOKING", None), message)
+            yield from self._symptoms.report(None if leads else Symptom(at, "lost-quorum", message, group=group))
+
+    def _state(
+        self, at: HostTime, group: str, label: str, state: tuple[Role, str | None], message: str
+    ) -> Iterator[ServerReport]:
+        """A leader is reported again and again, because others may have led in between."""
+        if group not in self._states:
+            yield GroupCreated(group, (self._identity,), label)
+        leads = state[0] == "LEADING"
+        if leads or self._states.get(group) != state:
+            self._states[group] = state
+            yield StateReport(at, *state, established=leads, extra={"reason": message[:LINE_MAX]}, group=group)
+
+    def _symptom(self, message: str, at: HostTime) -> Symptom | None:
+        if stall := _STALL.search(message):
+            return Symptom(at, "stall", message, duration_s=go_duration_s(stall[1]))
+        if route := _ROUTE.match(message):
+            peer = f"{route['host']}:{self._route_port}"  # a route that the peer opened comes from any port
+            if _ROUTE_CLOSED.match(route["text"]):
+                kind = "peer-timeout" if "Slow Consumer" in message else failure_kind(route["text"])
+                return Symptom(at, kind, message, peer)
+            return Symptom(at, "peer-back", message, peer) if route["text"] == "Route connection created" else None
+        if failed := _DIAL_FAILED.match(message):
+            return Symptom(at, failure_kind(message), message, failed[1] or failed[2])
+        return Symptom(at, "transfer", message) if message.startswith("JetStream initiating meta leader transfer") else None

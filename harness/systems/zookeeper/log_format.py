@@ -1,0 +1,265 @@
+"""Reads a ZooKeeper log that no run wrote: at level INFO, of an unknown ensemble, and perhaps without its start.
+
+The model.  The rules are those of `harness.systems.zookeeper.log`.  What a run knows beforehand comes from the log:
+
+*   **The server's id** is in the names of its threads, in `[myid:2]`, and in a few messages.
+*   **The voters** are the servers whose votes it has logged.  There may be more, so a leader counts as established only
+    when it logs `Have quorum of supporters`.
+*   **The role at the beginning of an excerpt** follows from the first line that implies one, such as `Notification time
+    out`.  A leader whose epoch is older than the excerpt has `established` None.
+
+A symptom is a WARN line, and the exception on the next line says how the connection failed.  A killed peer closes its
+connections and then refuses new ones.  A paused or isolated peer lets them time out.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+
+from onethrone.checker.quorums import Quorum
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.systems.interface import (
+    HostTime,
+    ProcessStarted,
+    Role,
+    ServerReport,
+    StateReport,
+    UnreadableLine,
+)
+from onethrone.harness.systems.log_formats import Record, ServerNames, Symptom, SymptomKind
+from onethrone.harness.systems.log_parsing import LINE_MAX, SymptomLimiter, failure_kind
+from onethrone.harness.systems.zookeeper import log
+
+SID_MAX = 2**31 - 1
+"""A port scanner's first bytes are logged as the id of a server, which is then far above this."""
+SERVERS_MAX = 255
+"""Maximum number of servers whose votes are remembered."""
+_UNKNOWN_SID = -1
+
+_THREAD_ID = re.compile(r"\[myid=(\d{1,10})\]")
+_MDC_ID = re.compile(r"\bmyid[:=](\d{1,10})\b")
+_MESSAGE_ID = re.compile(
+    r"(?:Starting quorum peer, myid=|New election\. My id = +|(?:Connection broken for id|Send worker leaving thread +id)"
+    r" -?\d+,? my id = )(\d{1,10})\b"
+)
+_OWN_MESSAGE = re.compile(
+    r"(?:LOOKING|FOLLOWING|LEADING|OBSERVING)(?:$| - LEADER ELECTION TOOK)|Peer state changed: |Starting quorum peer"
+    r"|Notification(?:: .*n\.leader| time out: )|New election\. My id|Have quorum of supporters|Cannot open channel to "
+    r"|Exception when (?:following|observing) the leader|Connection broken for id |fsync-ing the write ahead log"
+)
+_OWN_CONTEXT = re.compile(r"myid[:=]|zookeeper\.server\.|o\.a\.z\.s\.|QuorumPeer|QuorumCnxManager|LearnerHandler")
+_IMPLIED_ROLES: dict[Role, re.Pattern[str]] = {
+    "LOOKING": re.compile(r"Notification time out: |New election\. My id"),
+    "FOLLOWING": re.compile(r"FOLLOWING - LEADER ELECTION TOOK|Exception when following the leader"),
+    "LEADING": re.compile(r"LEADING - LEADER ELECTION TOOK|Synchronizing with (?:Learner|Follower) sid"),
+    "OBSERVING": re.compile(r"Exception when observing the leader"),
+}
+_CURRENT_EPOCH = re.compile(r"Set the current epoch to (\d{1,10})$")
+
+_PEER_FAILED = re.compile(r"(?:Cannot open (?:secure )?channel to|Connection broken for id) (\d{1,19})\b")
+_LEADER_FAILED = re.compile(r"Exception when (?:following|observing) the leader|Unexpected exception, tries=")
+_LEARNER_FAILED = re.compile(r"Unexpected exception (?:causing shutdown while sock still open|in LearnerHandler)")
+_LEARNER = re.compile(r"Follower sid: (\d{1,10}) ")
+_LOST_QUORUM = re.compile(
+    r"(?:Shutdown called\. For the reason |java\.lang\.Exception: shutdown Leader! reason: )"
+    r"(?:Not sufficient followers|Only \d+ followers|Waiting for a quorum)"
+    r"|java\.lang\.InterruptedException: Timeout while waiting for (?:epoch|NEWLEADER)"
+)
+_DELAYS: dict[SymptomKind, re.Pattern[str]] = {
+    "slow-disk": re.compile(r"fsync-ing the write ahead log in \S+ took (\d{1,12}) ?ms"),
+    "stall": re.compile(r"Detected pause in JVM or host machine .*?approximately (\d{1,12}) ?ms"),
+}
+
+
+class ZooKeeperFormat:
+    """Implements `LogFormat`."""
+
+    name = run_as = "zookeeper"
+    title = "ZooKeeper"
+    words = Vocabulary()
+    has_epochs = standing_leader = True
+
+    def recognizes(self, record: Record) -> bool:
+        return bool(_OWN_CONTEXT.search(record.context) or _OWN_MESSAGE.match(record.message))
+
+    def writer(self, record: Record) -> str | None:
+        return _writer(record)
+
+    def reader(self, identity: str) -> _Reader:
+        return _Reader(identity)
+
+
+def _writer(record: Record) -> str | None:
+    match = _THREAD_ID.search(record.context) or _MESSAGE_ID.match(record.message) or _MDC_ID.search(record.context)
+    return match[1] if match else None
+
+
+class _States(log.ZooKeeperReader):
+    """The states of a server whose ensemble is unknown.  Reports have only what needs no other server's id."""
+
+    def __init__(self, identity: str) -> None:
+        super().__init__(int(identity) if re.fullmatch("[0-9]{1,10}", identity) else _UNKNOWN_SID, Quorum(()), {})
+        self._identity = identity
+        self._last_state: StateReport | None = None
+
+    @property
+    def leader(self) -> str | None:
+        """The server that it follows, if that is known."""
+        return None if self._leader in (None, self._sid) else str(self._leader)
+
+    def identify(self, sid: int) -> None:
+        self._sid = sid
+
+    def _reset(self) -> None:
+        super()._reset()
+        self._last_state = None
+        self._led_before = False
+        """Whether it already led when the excerpt began."""
+
+    def _apply(self, source: str, record: Record) -> bool:
+        message = record.message
+        if quorum := log.QUORUM.match(message):
+            if self._role != "LEADING" or self._epoch not in (None, int(quorum["zxid"], 16) >> 32):
+                self._looking()  # lines are missing
+                self._peer_state("LEADING", None)
+        elif not self._has_role and (role := _implied_role(message)):
+            self._peer_state(role, None)
+            self._reason, self._led_before = "", role == "LEADING" and "ELECTION" not in message
+        elif message.removeprefix("Peer state changed: ").upper() in _IMPLIED_ROLES.keys() - {self._role}:
+            self._peer_state(log.ROLES[message.rsplit(" ", 1)[-1].lower()], None)
+        elif self._role == "FOLLOWING" and (current := _CURRENT_EPOCH.match(message)):
+            self._epoch = int(current[1])
+        return super()._apply(source, record) or self._last_state is None
+
+    def _class_fastleaderelection(self, message: str, context: str) -> None:
+        if len(self._votes) < SERVERS_MAX:
+            super()._class_fastleaderelection(message, context)
+
+    def _class_learnerhandler(self, message: str, context: str) -> None:
+        """These lines establish a leader only if its quorum is known."""
+
+    def _peer_state(self, role: Role, phase: str | None) -> None:
+        if self._role not in ("LOOKING", role):
+            self._looking()  # lines are missing
+        self._led_before = role == "LEADING" and (self._led_before or (not self._has_role and phase == "broadcast"))
+        super()._peer_state(role, phase)
+
+    def _elected(self, role: str) -> None:
+        self._quorum = Quorum(self._votes)
+        super()._elected(role)
+        self._quorum = Quorum(())
+        if role != "LEADING" and self._leader in (None, self._sid):
+            candidates = {vote["leader"] for vote in self._votes.values()} - {self._sid}
+            ours = self._vote["leader"] if self._vote else None
+            self._leader = ours if ours in candidates else candidates.pop() if len(candidates) == 1 else None
+
+    def may_be_cut(self, record: Record) -> bool:
+        """Whether a line that lacks its end names an epoch that may lack a digit."""
+        quorum = log.QUORUM.fullmatch(record.message) if record.maybe_cut and not record.fields else None
+        return quorum is not None and (self._current is None or int(quorum["zxid"], 16) >> 32 <= self._current)
+
+    def _state(self, at: HostTime) -> StateReport | None:
+        leads = self._role == "LEADING"
+        state = StateReport(
+            HostTime(),
+            self._role,
+            self._identity if leads else self.leader,
+            self._epoch,
+            None if leads and self._led_before and not self._established else self._established,
+            None if self._phase is None else self._phase == "broadcast",
+            {"phase": self._phase},
+        )
+        if not self._has_role or state == self._last_state:
+            return None
+        self._last_state = state
+        reason, self._reason = self._reason, ""
+        return replace(state, at=at, extra={**state.extra, "reason": reason[:LINE_MAX]})
+
+
+def _implied_role(message: str) -> Role | None:
+    if notification := log.notification_in(message):
+        return log.ROLES.get(notification["mine"].lower())
+    return next((role for role, pattern in _IMPLIED_ROLES.items() if pattern.match(message)), None)
+
+
+class _Reader:
+    """Implements `MessageReader`."""
+
+    def __init__(self, identity: str) -> None:
+        self._identity = identity
+        self._states = _States(identity)
+        self._sid: str | None = None
+        self._peers: set[str] = set()
+        self._learners: dict[str, str] = {}
+        """The ids of its followers, by their connections."""
+        self._failure: Symptom | None = None
+        """A failed connection, until the next line has said how it failed."""
+        self._symptoms = SymptomLimiter()
+
+    def read(self, record: Record, at: HostTime) -> Iterator[ServerReport | Symptom | ServerNames]:
+        if self._states.may_be_cut(record):
+            yield UnreadableLine(record.line[:LINE_MAX], "its end may be missing")
+            return
+        if log.is_entry(record) and not log.is_damaged(record):
+            yield from self._explain_failure("")
+            yield from self._names(record)
+            yield from self._symptoms.report(self._symptom(record, at))
+        for report in self._states.read(record, at):
+            yield ProcessStarted(at) if isinstance(report, ProcessStarted) else report
+        if exception := next(filter(str.strip, log.trace_lines(record)), ""):
+            yield from self._explain_failure(exception)
+            if _LOST_QUORUM.match(exception):
+                yield from self._symptoms.report(Symptom(at, "lost-quorum", exception))
+
+    def _names(self, record: Record) -> Iterator[ServerNames]:
+        if self._sid is None and (sid := _writer(record)):
+            self._sid = sid
+            self._states.identify(int(sid))
+            yield ServerNames((sid,), is_self=True)
+        message = record.message
+        if version := log.VERSION.match(message):
+            yield ServerNames((self._identity,), is_self=True, version=version[1])
+        elif vote := log.notification_in(message):
+            yield from self._member(vote["sid"])
+        elif message.startswith("Cannot open ") and (peer := _PEER_FAILED.match(message)):
+            yield from self._member(peer[1])
+        elif learner := _LEARNER.match(message):
+            if len(self._learners) >= SERVERS_MAX:
+                del self._learners[next(iter(self._learners))]
+            self._learners[log.connection_in(record.context)] = learner[1]
+            yield from self._member(learner[1])
+
+    def _member(self, sid: str) -> Iterator[ServerNames]:
+        if sid not in self._peers and sid != self._sid and 0 <= int(sid) <= SID_MAX and len(self._peers) < SERVERS_MAX:
+            self._peers.add(sid)
+            yield ServerNames((sid,))
+
+    def _symptom(self, record: Record, at: HostTime) -> Symptom | None:
+        message = record.message
+        if peer := _PEER_FAILED.match(message):
+            self._failure = Symptom(at, "peer-lost", message, peer[1]) if int(peer[1]) <= SID_MAX else None
+        elif _LEADER_FAILED.match(message):
+            self._failure = Symptom(at, "peer-lost", message, self._states.leader)
+        elif _LEARNER_FAILED.match(message):
+            connection = log.connection_in(record.context)
+            self._failure = Symptom(at, "peer-lost", message, self._learners.get(connection) if connection else None)
+        elif _LOST_QUORUM.match(message):
+            return Symptom(at, "lost-quorum", message)
+        elif message.startswith("currentEpoch not found!"):
+            return Symptom(at, "no-data", message)
+        for kind, pattern in _DELAYS.items():
+            if delay := pattern.match(message):
+                return Symptom(at, kind, message, duration_s=int(delay[1]) / 1000)
+        return None
+
+    def _explain_failure(self, exception: str) -> list[Symptom]:
+        failure, self._failure = self._failure, None
+        if failure is None or "Socket closed" in exception:  # it closed the connection itself
+            return []
+        line = f"{failure.line.rstrip()} {exception}".strip()
+        kind = failure_kind(exception or failure.line)
+        if kind == "peer-timeout" and failure.line.startswith("Exception when") and "Read timed out" in exception:
+            kind = "leader-timeout"
+        return self._symptoms.report(replace(failure, kind=kind, line=line))
