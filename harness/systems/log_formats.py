@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal, Protocol
+from typing import Any, Literal, Protocol, runtime_checkable
 
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.systems.interface import HostTime, ServerReport
@@ -162,3 +162,12 @@ class LogFormat(Protocol):
 
     def reader(self, identity: str) -> MessageReader:
         """A reader for one server.  Its reports call that server `identity`: a result of `writer`, or any name."""
+
+
+@runtime_checkable
+class SupportsImport(Protocol):
+    """A plug-in whose logs `onethrone import` can read."""
+
+    @staticmethod
+    def log_format() -> LogFormat:
+        """The messages of this system.  It is called on the class, because an import has no settings or ensemble."""

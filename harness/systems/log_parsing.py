@@ -38,7 +38,9 @@ _FAILURES: dict[SymptomKind, re.Pattern[str]] = {
     "peer-unresolved": re.compile(r"UnknownHost|UnresolvedAddress|no such host|\blookup |name resolution"),
     "peer-refused": re.compile(r"[Cc]onnection refused|actively refused"),
     "peer-timeout": re.compile(r"[Tt]ime(?:d )?out|deadline exceeded|[Nn]o route to host|unreachable|Stale Connection"),
-    "peer-closed": re.compile(r"EOF|[Cc]onnection reset|[Bb]roken pipe|forcibly closed|Client Closed|(?:Read|Write) Error"),
+    "peer-closed": re.compile(
+        r"EOF|[Cc]onnection reset|[Bb]roken pipe|forcibly closed|Client Closed|(?:Read|Write) Error"
+    ),
 }
 _GO_DURATION = re.compile(r"(\d{1,12}(?:\.\d{1,12})?)(h|ms|m|s|[µu]s|ns)")
 _UNITS_S = {"h": 3600, "m": 60, "s": 1, "ms": 1e-3, "µs": 1e-6, "us": 1e-6, "ns": 1e-9}

@@ -10,6 +10,7 @@ In a checkout the entry points are also read from pyproject.toml, so a new one w
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import importlib.machinery
 import importlib.metadata
@@ -27,6 +28,7 @@ import msgspec
 from onethrone.harness import UsageError
 from onethrone.harness.common import provenance, toml
 from onethrone.harness.systems.interface import Ensemble, System, Versioned, reject_old_methods
+from onethrone.harness.systems.log_formats import LogFormat, SupportsImport
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
 
 GROUP = "onethrone.systems"
@@ -80,7 +82,7 @@ def is_lease(name: str) -> bool:
 
 def clear_cache() -> None:
     """Search for plug-ins again, after one has been installed."""
-    for function in (_entry_points, _catalog, load, is_simulated):
+    for function in (_entry_points, _catalog, load, is_simulated, log_formats):
         function.cache_clear()
 
 
@@ -207,3 +209,27 @@ def has_releases(name: str) -> bool:
         return name in names() and issubclass(load(name), Versioned)
     except UsageError:
         return False
+
+
+@cache
+def log_formats() -> tuple[LogFormat, ...]:
+    """The formats that `import` recognizes.  An installed plug-in that cannot be loaded offers none."""
+    formats = []
+    for name in sorted(_entry_points()):
+        with contextlib.suppress(UsageError):
+            if issubclass(plug_in := load(name), SupportsImport):
+                formats.append(plug_in.log_format())
+    return tuple(formats)
+
+
+def log_format(name: str) -> LogFormat:
+    """The format of a system's log, by its name, its class or its file.  Raises UsageError if there is none."""
+    formats = {known.name: known for known in log_formats()}
+    if name in formats:
+        return formats[name]
+    if (":" in name or name.endswith(FILE)) and issubclass(plug_in := load(name), SupportsImport):
+        return plug_in.log_format()
+    raise UsageError(
+        f"the logs of {name!r} cannot be imported",
+        remedy=f"Name one of {', '.join(sorted(formats))}, a TOML file, or a plug-in that has log_format().",
+    )

@@ -110,7 +110,9 @@ class EtcdReader:
             yield from self._errors.report(at, without_numbers(record.line.strip()), record.line)
         elif record.level == "error":
             error = text_field(record, "error")
-            yield from self._errors.report(at, without_numbers(f"{message}: {error}" if error else message), record.line)
+            yield from self._errors.report(
+                at, without_numbers(f"{message}: {error}" if error else message), record.line
+            )
         if started := _STARTED.match(message):
             self._last_state = self._higher_term = None
             version = started["version"] or text_field(record, "etcd-version")

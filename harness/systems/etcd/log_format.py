@@ -44,7 +44,9 @@ _WRITER = re.compile(
     r"|switched to configuration|stepped down to follower|no leader at term)"
     rf"|raft\.node: ({ID}) |newRaft ({ID}) |(?:re)?starting member ({ID}) in cluster"
 )
-_OWN_MESSAGE = re.compile(r"starting an etcd server|etcd Version: |.{0,40}TCP streaming connection with |peer .{0,17}became ")
+_OWN_MESSAGE = re.compile(
+    r"starting an etcd server|etcd Version: |.{0,40}TCP streaming connection with |peer .{0,17}became "
+)
 _OWN_CONTEXT = re.compile(r"\b(?:etcdserver|etcdmain|rafthttp|mvcc)\b")
 _AT_TERM = re.compile(r" at term (\d{1,20})$")
 _SIGNAL = re.compile(r"received (?:signal; shutting down|\w+ signal, shutting down)")
@@ -67,7 +69,10 @@ _CLOSED_BY_ITSELF = re.compile(r"(?:context|request) canceled(?! while waiting)|
 _TRANSFER = re.compile(rf"{ID} \[term \d+\] (?:starts to transfer leadership to|received MsgTimeoutNow from) ({ID})")
 _LOST_QUORUM = re.compile(rf"{ID} stepped down to follower since quorum is not active")
 _DELAYS: dict[SymptomKind, tuple[re.Pattern[str], str]] = {
-    "stall": (re.compile(r"(?:leader )?failed to send out heartbeat on time(?:.* timeout for ([\w.]+))?"), "exceeded-duration"),
+    "stall": (
+        re.compile(r"(?:leader )?failed to send out heartbeat on time(?:.* timeout for ([\w.]+))?"),
+        "exceeded-duration",
+    ),
     "slow-disk": (re.compile(r"slow fdatasync|sync duration of ([\w.]+)"), "took"),
 }
 """The message, with the duration in plain text, and the field that has it in JSON."""

@@ -20,6 +20,7 @@ from onethrone.harness.systems import extra_options, queries
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.etcd import attach
 from onethrone.harness.systems.etcd.log import LOG, EtcdLog
+from onethrone.harness.systems.etcd.log_format import EtcdFormat
 from onethrone.harness.systems.etcd.settings import EtcdSettings, is_supported
 from onethrone.harness.systems.interface import (
     Command,
@@ -123,6 +124,11 @@ class Etcd:
             return self._members[host].raft.id
         seed = f"{self._peer_url(self._nodes[host])}{TOKEN}".encode()
         return f"{int.from_bytes(hashlib.sha1(seed).digest()[:8]):x}"
+
+    @staticmethod
+    def log_format() -> EtcdFormat:
+        """Implements `SupportsImport`."""
+        return EtcdFormat()
 
     def log_parser(self, host: str) -> EtcdLog:
         return EtcdLog(self._members[host].raft.report() if host in self._members else None)

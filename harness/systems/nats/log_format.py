@@ -35,8 +35,8 @@ from onethrone.harness.systems.log_parsing import LINE_MAX, SymptomLimiter, fail
 from onethrone.harness.systems.nats.log import META, NatsReader
 
 _OWN_MESSAGE = re.compile(
-    r"Starting nats-server|(?:Self is new )?JetStream |RAFT \[\w+ - |\S+ - [rcgl]id:\d+ - |Error trying to connect to route"
-    r"|Listening for (?:route|client) connections on "
+    r"Starting nats-server|(?:Self is new )?JetStream |RAFT \[\w+ - |\S+ - [rcgl]id:\d+ - "
+    r"|Error trying to connect to route|Listening for (?:route|client) connections on "
 )
 _BANNER = re.compile(r" *(Name|Node|Version): +(\S{1,200})$")
 _LISTENS = re.compile(r"Listening for route connections on (\S+):(\d+)$")
@@ -125,7 +125,9 @@ class _Reader:
         elif asset := _LEADS.match(message) or _STALLED.match(message):
             group, leads = asset["group"], asset.re is _LEADS
             label = f"{asset['kind']} {group.partition(' > ')[2] or group}"
-            yield from self._state(at, group, label, ("LEADING", self._identity) if leads else ("LOOKING", None), message)
+            yield from self._state(
+                at, group, label, ("LEADING", self._identity) if leads else ("LOOKING", None), message
+            )
             yield from self._symptoms.report(None if leads else Symptom(at, "lost-quorum", message, group=group))
 
     def _state(
@@ -150,4 +152,8 @@ class _Reader:
             return Symptom(at, "peer-back", message, peer) if route["text"] == "Route connection created" else None
         if failed := _DIAL_FAILED.match(message):
             return Symptom(at, failure_kind(message), message, failed[1] or failed[2])
-        return Symptom(at, "transfer", message) if message.startswith("JetStream initiating meta leader transfer") else None
+        return (
+            Symptom(at, "transfer", message)
+            if message.startswith("JetStream initiating meta leader transfer")
+            else None
+        )

@@ -52,6 +52,7 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.nats import attach, on_host, release, tap, vote_files
 from onethrone.harness.systems.nats.log import LOG, META, NatsLog
+from onethrone.harness.systems.nats.log_format import NatsFormat
 from onethrone.harness.systems.nats.settings import DATA, NatsSettings, nats_conf
 from onethrone.harness.workloads import nats_session
 from onethrone.harness.workloads.interface import Connect
@@ -147,6 +148,11 @@ class Nats:
         if host in self._members:
             return self._members[host].identity
         return "".join(_DIGITS[byte % 62] for byte in hashlib.sha256(host.encode()).digest()[:8])
+
+    @staticmethod
+    def log_format() -> NatsFormat:
+        """Implements `SupportsImport`."""
+        return NatsFormat()
 
     def log_parser(self, host: str) -> NatsLog:
         sids = {self.identity(name): node.sid for name, node in self._nodes.items()}

@@ -93,16 +93,18 @@ _NESTED_LINE = re.compile(
 _CLASS = re.compile(r"(?:^|[\s:(.\[])([A-Z][a-z]\w*|[A-Z]+[a-z]\w*)(?:\$[\w$]+)?(?:[@:]\d+)?(?=[\])]?:?(?:\s|$))")
 _THREAD_NAMED_LAST = re.compile(r"\) \[.*")
 _CONNECTION = re.compile(r"(?:LearnerHandler|Sender)-([^\s@]*:\d+)\b")
+_TRACE_LINE = re.compile(r"\s|$|at |Caused by|\.\.\. |[\w.$]*(?:Error|Exception)(?::|$)")
 _TRACE_FIELDS = ("error.stack_trace", "stack_trace", "stacktrace", "exception")
+_SID, _LONG = r"-?\d{1,19}", "0x[0-9a-f]{1,16}"
 _NOTIFICATION = re.compile(
-    r"Notification: my state:(?P<mine>[A-Z]+); n\.sid:(?P<sid>-?\d{1,19}), n\.state:(?P<state>[A-Z]+), "
-    r"n\.leader:(?P<leader>-?\d{1,19}), n\.round:(?P<round>0x[0-9a-f]{1,16}), n\.peerEpoch:(?P<epoch>0x[0-9a-f]{1,16}), "
-    r"n\.zxid:(?P<zxid>0x[0-9a-f]{1,16})"
+    rf"Notification: my state:(?P<mine>[A-Z]+); n\.sid:(?P<sid>{_SID}), n\.state:(?P<state>[A-Z]+), "
+    rf"n\.leader:(?P<leader>{_SID}), n\.round:(?P<round>{_LONG}), n\.peerEpoch:(?P<epoch>{_LONG}), "
+    rf"n\.zxid:(?P<zxid>{_LONG})"
 )
 _NOTIFICATION_TO_3_5 = re.compile(
-    r"Notification: (?:\w+ \(message format version\), )?(?P<leader>-?\d{1,19}) \(n\.leader\), "
-    r"(?P<zxid>0x[0-9a-f]{1,16}) \(n\.zxid\), (?P<round>0x[0-9a-f]{1,16}) \(n\.round\), (?P<state>[A-Z]+) \(n\.state\), "
-    r"(?P<sid>-?\d{1,19}) \(n\.sid\), (?P<epoch>0x[0-9a-f]{1,16}) \(n\.peerE[Pp]och\),? (?P<mine>[A-Z]+) \(my state\)"
+    rf"Notification: (?:\w+ \(message format version\), )?(?P<leader>{_SID}) \(n\.leader\), "
+    rf"(?P<zxid>{_LONG}) \(n\.zxid\), (?P<round>{_LONG}) \(n\.round\), (?P<state>[A-Z]+) \(n\.state\), "
+    rf"(?P<sid>{_SID}) \(n\.sid\), (?P<epoch>{_LONG}) \(n\.peerE[Pp]och\),? (?P<mine>[A-Z]+) \(my state\)"
 )
 _PEER_STATE = re.compile(
     r"Peer state changed: (?P<role>looking|following|leading|observing)"
@@ -205,7 +207,9 @@ class ZooKeeperReader:
         """Implements `MessageReader`."""
         if is_damaged(record):
             self._on_disk = None
-            yield UnreadableLine(record.line, "a line inside a line: the first was cut off, or its message quotes a log")
+            yield UnreadableLine(
+                record.line, "a line inside a line: the first was cut off, or its message quotes a log"
+            )
             return
         if is_entry(record):
             yield from self._read_entry(record, at)
@@ -460,7 +464,7 @@ def _has_known_layout(line: str) -> bool:
 
 def is_entry(record: Record) -> bool:
     """Whether a record begins an entry of the log.  The lines of a stack trace do not."""
-    return record.message != record.line
+    return bool(record.level or record.context) or (record.time is not None and not _TRACE_LINE.match(record.message))
 
 
 def is_damaged(record: Record) -> bool:
@@ -473,7 +477,7 @@ def is_damaged(record: Record) -> bool:
 def trace_lines(record: Record) -> Sequence[str]:
     """The lines of a stack trace in a record: the record itself, or a field of its JSON."""
     if not record.fields:
-        return () if is_entry(record) else (record.line,)
+        return () if is_entry(record) else (record.message,)
     traces = (trace for name in _TRACE_FIELDS if isinstance(trace := record.fields.get(name), str))
     return next(traces, "").splitlines()
 
@@ -518,7 +522,7 @@ DAMAGE = (
 """By the start of the message.  The first is a WARN, the others are ERROR lines."""
 
 _EXCEPTION = re.compile(r"(?:[\w$]+\.)+(?P<name>[\w$]*(?:Exception|Error))\b")
-_FRAME = re.compile(r"\s+at (?:[\w.@-]+/)?org\.apache\.(?:zookeeper|jute)\.(?:\w+\.)*(?P<method>[\w$]+\.[\w$<>]+)\(")
+_FRAME = re.compile(r"\s*at (?:[\w.@-]+/)?org\.apache\.(?:zookeeper|jute)\.(?:\w+\.)*(?P<method>[\w$]+\.[\w$<>]+)\(")
 _CAUSED_BY_FAULTS = re.compile(r"java\.(?:io|net|nio)\.|java\.lang\.InterruptedException|javax\.(?:net|management)\.")
 """Exceptions from lost connections, and the duplicate JMX registration that follows each of them."""
 _SHUTDOWN = "java.lang.Exception: shutdown "

@@ -41,8 +41,8 @@ _UNKNOWN_SID = -1
 _THREAD_ID = re.compile(r"\[myid=(\d{1,10})\]")
 _MDC_ID = re.compile(r"\bmyid[:=](\d{1,10})\b")
 _MESSAGE_ID = re.compile(
-    r"(?:Starting quorum peer, myid=|New election\. My id = +|(?:Connection broken for id|Send worker leaving thread +id)"
-    r" -?\d+,? my id = )(\d{1,10})\b"
+    r"(?:Starting quorum peer, myid=|New election\. My id = +"
+    r"|(?:Connection broken for id|Send worker leaving thread +id) -?\d+,? my id = )(\d{1,10})\b"
 )
 _OWN_MESSAGE = re.compile(
     r"(?:LOOKING|FOLLOWING|LEADING|OBSERVING)(?:$| - LEADER ELECTION TOOK)|Peer state changed: |Starting quorum peer"

@@ -25,6 +25,7 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.zookeeper import attach, epoch_files, srvr, txn_log
 from onethrone.harness.systems.zookeeper.log import LOG, ZooKeeperLog
+from onethrone.harness.systems.zookeeper.log_format import ZooKeeperFormat
 from onethrone.harness.systems.zookeeper.release import (
     DEBIAN,
     DEBIAN_VERSION,
@@ -126,6 +127,11 @@ class ZooKeeper:
 
     def identity(self, host: str) -> str:
         return str(self._ensemble.nodes[host].sid)
+
+    @staticmethod
+    def log_format() -> ZooKeeperFormat:
+        """Implements `SupportsImport`."""
+        return ZooKeeperFormat()
 
     def log_parser(self, host: str) -> ZooKeeperLog:
         return ZooKeeperLog(self._settings, self._ensemble, host)
