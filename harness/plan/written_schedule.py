@@ -10,8 +10,8 @@ The keys are those of a saved schedule (`nemesis.schedule`), with these shortcut
 1.  `at` and `for` stand for `at_s` and `for_s`.  Times take units, as in a plan.  Parameters may stand beside the other
     keys.  A fault's `id` is its position (f1, f2, ...), and a fault of links isolates its targets.
 2.  `after = "f1"` counts `at` from the end of that fault, and `with = "f1"` from its start.
-3.  Any other fault without `at` starts a second after the one before it has ended, once the cluster has converged.
-    After a permanent fault it starts a second after that one's start.
+3.  Any other fault without `at` starts a second after all before it have ended, once the cluster has converged.
+    Of a permanent fault, only the start counts.
 4.  A fault with `until` and without `for` is held for at least a second.  With neither it is permanent.
 5.  The storm ends a second after its last fault.  Each recovery phase lasts a second, and then until the cluster has
     converged, unless all phases are given.
@@ -44,8 +44,8 @@ from onethrone.nemesis.schedule import Schedule, ScheduleError
 
 FILE_NAME = "written-schedule.json"
 """The name of the temporary file in which a run finds a schedule that was given as data."""
-NAMES_IN_A_FOLDER = ("schedule.json", "schedule.toml")
-"""The schedule that a run carried out, and the one that an import guessed."""
+GUESS_NAME = "schedule.toml"
+"""The schedule in an imported folder.  That of a run is `schedule.json`."""
 
 ScheduleData = Sequence[Mapping[str, Any]] | Mapping[str, Any]
 
@@ -59,7 +59,7 @@ _UNITS_S = {"_ms": 0.001, "_s": 1}
 
 def file_of(path: Path, option: str = "") -> Path:
     """The path itself, or the schedule of a run's folder.  Raises UsageError, which starts with `option`."""
-    for file in (path / name for name in NAMES_IN_A_FOLDER) if path.is_dir() else (path,):
+    for file in (path / name for name in ("schedule.json", GUESS_NAME)) if path.is_dir() else (path,):
         if file.is_file():
             return file
     missing = "schedule" if path.exists() else "such file or folder"
@@ -158,6 +158,7 @@ class _FaultReader:
         self.faults: list[Fault] = []
         self.problems: list[Problem] = []
         self._array = array
+        self._end_s = 0.0
         self._earlier: dict[str, Fault] = {}
         self._places: dict[str, tuple[str, Document]] = {}
         """By id: the name of the fault's table, and its keys as they were written."""
@@ -182,6 +183,7 @@ class _FaultReader:
         self.problems += problems
         self.faults.append(_stand_in(fault) if problems else fault)
         self._earlier[fault.id] = self.faults[-1]
+        self._end_s = max(self._end_s, _end_s(self.faults[-1]))
 
     def locate(self, mistake: schedules.Mistake) -> Problem:
         """The mistake with its fault's table, and with its key as it was written."""
@@ -208,7 +210,7 @@ class _FaultReader:
                 origin_s = _end_s(other) if key == "after" else other.at_s
                 fields["at_s"] = round(origin_s + fields.get("at_s", 0.0), 9)
         if "at_s" not in fields and self.faults:
-            fields |= {"at_s": round(_end_s(self.faults[-1]) + STEP_S, 9), "after": fields.get("after", CONVERGED)}
+            fields |= {"at_s": round(self._end_s + STEP_S, 9), "after": fields.get("after", CONVERGED)}
         fields.setdefault("at_s", STEP_S)
 
 

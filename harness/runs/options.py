@@ -31,7 +31,16 @@ from onethrone.harness.common.toml import Table
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import candidate_options, checks, own, system_option, toml_document, trust, written_schedule
+from onethrone.harness.plan import (
+    candidate_options,
+    checks,
+    guessed_release,
+    own,
+    system_option,
+    toml_document,
+    trust,
+    written_schedule,
+)
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.hosts import on_hosts
@@ -149,6 +158,9 @@ def plan_of(
     plan = _with_own_code(plan, options)
     plan = _checked(with_settings(plan, changes), source.plan or "")
     if not dry_run:
+        if "@" not in system and not any(change.startswith("version=") for change in changes):
+            plan, substitution = guessed_release.available(plan, source.plan_file)
+            notices += substitution
         notices = [*notices, *_load_own_code(plan, source.plan)]
         plan = plan.replace(hosts=consent.with_consent(plan.hosts, bool(options.get("yes_i_own_these_hosts"))))
     return plan, [*notices, *more_notices, *_notices(plan, options.get("time_limit_s"))]

@@ -1,0 +1,382 @@
+"""A first schedule for an incident, guessed from what its logs show, and a plan to run it.
+
+The model.  Logs know no faults.  But they show that a server was *absent*: it restarted, lost the lead, or lost its
+leader while the others kept theirs.  Each absence becomes one fault on a server of the same role.
+
+    its own log shows                                    fault
+    a shutdown, and perhaps a start                      stop; upgrade if the release changed
+    a start with no shutdown before it                   kill; wipe if it started without its data
+    a handover                                           step-down
+    a stall, or silence for most of its absence          pause
+    that it ran, without its peers, for most of it       partition
+    nothing, and the others' connections were closed     kill
+    nothing, and the others timed out                    partition, though a pause or a dead host looks the same
+
+The rules:
+
+1.  Where the logs cannot tell two faults apart, the schedule names the others.
+2.  Faults keep their order and their overlaps.  The time between them is left out, and long ones are shortened.
+3.  The lab's timeouts are not yours.  So a fault that moved the lead is held until the cluster has a leader again.
+"""
+
+from __future__ import annotations
+
+import textwrap
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+import tomli_w
+
+from onethrone.checker.history import Op, ordered, read
+from onethrone.checker.plural import plural
+from onethrone.checker.schema import RunOp
+from onethrone.harness import UsageError
+from onethrone.harness.common import durations, files
+from onethrone.harness.plan import checks, file
+from onethrone.harness.plan.schema import HostsPlan, NemesisPlan, Plan
+from onethrone.harness.plan.written_schedule import GUESS_NAME
+from onethrone.harness.report.incident_file import Gap, Incident
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.log_parsing import printable
+
+FAULTS_MAX = 12
+EVENTS_MAX = 200_000
+"""Maximum number of ops that are read.  The guess ends with them."""
+SERVERS_MAX = 9
+LENGTH_MAX_S = 30.0
+"""Maximum length of a fault, or of several that overlap."""
+NEAR_S = 2.0
+"""Two events this close may be the same moment: servers notice a failure at different times."""
+NOTICE_S = 15.0
+"""A server that runs notices within this time of the others that it is cut off."""
+
+_CLOSED = ("peer-closed", "peer-refused")
+_LOST = (*_CLOSED, "peer-timeout", "peer-unresolved", "peer-lost")
+
+
+class Event(NamedTuple):
+    """Something that one server logged.  `kind` is a symptom's, or started, stopped, looking, following or leading."""
+
+    at_s: float
+    kind: str
+    detail: Any = None
+    """The release of a start, or the length of a stall in seconds."""
+
+
+@dataclass
+class Absence:
+    """A time in which a server did not take part, and the fault that would explain it."""
+
+    host: str
+    since_s: float
+    until_s: float | None
+    """None if the logs do not show its return."""
+    kind: str
+    evidence: str
+    """What the logs show, as the rest of a sentence that starts with the server."""
+    alternatives: Sequence[str] = ()
+    """Kinds of fault that would leave the same logs."""
+    version: str = ""
+    led: bool = False
+    moved_the_lead: bool = False
+
+    @property
+    def end_s(self) -> float:
+        """`until_s`, or a time long enough for any election."""
+        return self.since_s + LENGTH_MAX_S if self.until_s is None else max(self.until_s, self.since_s)
+
+
+def write(folder: Path, incident: Incident) -> None:
+    """Write `schedule.toml` if the logs suggest any fault, and `plan.toml` if a run can start their system too.
+
+    Args:
+        folder: An imported folder, with its history.
+        incident: The summary of that history.
+
+    Raises:
+        OSError: A file cannot be written.
+    """
+    ops = read(folder)
+    run = msgspec.convert(next(iter(ops)).value, RunOp)
+    absences = _Logs(run, ordered(ops), incident).absences()
+    if not absences:
+        return
+    plan, remark = _plan(run)
+    longest = max(incident.gaps, key=lambda gap: gap.length_ns, default=None)
+    text = _schedule(absences, longest.since / 1e9 if longest else 0, remark)
+    files.write_atomically(folder / GUESS_NAME, text.encode())
+    if plan is not None:
+        file.save(plan, folder / "plan.toml")
+
+
+# ---- who was absent, and why -----------------------------------------------------------------------------------------
+
+
+class _Logs:
+    """The events of each server, and what the others logged about it."""
+
+    def __init__(self, run: RunOp, ops: Iterable[Op], incident: Incident) -> None:
+        self._incident = incident
+        self._has_followers = not run.groups and run.standing_leader
+        self._own: dict[str, list[Event]] = {host: [] for host in run.ensemble}
+        self._about: dict[str, list[Event]] = {host: [] for host in run.ensemble}
+        for _, op in zip(range(EVENTS_MAX), ops, strict=False):
+            if isinstance(op.process, str) and op.process in self._own:
+                self._add(op.process, op.f, op.time / 1e9, op.value or {})
+
+    def _add(self, host: str, f: str, at_s: float, value: dict[str, Any]) -> None:
+        if f == "symptom":
+            self._own[host].append(Event(at_s, value["kind"], value.get("duration_s")))
+            self._about.get(value.get("peer") or "", []).append(Event(at_s, value["kind"]))
+        elif f in ("started", "stopped"):
+            self._own[host].append(Event(at_s, f, value.get("version")))
+        elif f == "state":
+            has_leader = value.get("leader") is not None and value["role"] != "LOOKING"
+            kind = "leading" if value["role"] == "LEADING" else "following" if has_leader else "looking"
+            self._own[host].append(Event(at_s, kind))
+
+    def absences(self) -> list[Absence]:
+        """All absences in the order of their starts.  Of two that overlap on one server, the better known one stays."""
+        kept: dict[str, list[Absence]] = {host: [] for host in self._own}
+        losses = [gap for gap in self._incident.gaps if gap.old_leader]
+        for absence in (absence for host in self._own for absence in self._restarts(host)):
+            kept[absence.host].append(absence)
+        followers = [absence for host in self._own for absence in self._as_follower(host)]
+        for absence in [*followers, *map(self._as_leader, losses)]:
+            others = [other for of_host in kept.values() for other in of_host[-100:] if _overlap(absence, other)]
+            if not (any(other.host == absence.host for other in others) or self._follows_from(absence, others)):
+                kept[absence.host].append(absence)
+        ordered_absences = sorted((a for of_host in kept.values() for a in of_host), key=lambda a: a.since_s)
+        for absence in ordered_absences:
+            self._set_role(absence)
+        return self._without_final_shutdown(ordered_absences)
+
+    def _follows_from(self, absence: Absence, others: list[Absence]) -> bool:
+        """Whether a leader fell because of other absences: it had no quorum left, or a server came back."""
+        if absence.kind != "partition" and absence.evidence != _DEPOSED:
+            return False
+        gone = {other.host for other in others if other.since_s <= absence.since_s + NEAR_S}
+        return bool(gone) if absence.evidence == _DEPOSED else 2 * len(gone) >= len(self._own)
+
+    def _set_role(self, absence: Absence) -> None:
+        for gap in self._incident.gaps:
+            if gap.old_leader == absence.host and absence.since_s - NEAR_S <= gap.since / 1e9 <= absence.end_s:
+                absence.led = True
+                absence.moved_the_lead |= gap.new_leader not in (None, absence.host)
+
+    def _without_final_shutdown(self, absences: list[Absence]) -> list[Absence]:
+        """Somebody turned the whole cluster off after the incident.  Repeating that would show nothing."""
+        final = [absence for absence in absences if absence.kind == "stop" and absence.until_s is None]
+        if 2 * len(final) <= sum(map(bool, self._own.values())) or len(final) < 2:
+            return absences
+        return [absence for absence in absences if absence.since_s < final[0].since_s - 0.001]
+
+    def _restarts(self, host: str) -> Iterator[Absence]:
+        events = self._own[host]
+        stop: Event | None = None
+        version = ""
+        for index, event in enumerate(events):
+            if event.kind == "stopped":
+                stop = stop or event
+            elif event.kind == "started":
+                if index:
+                    yield self._restart(host, stop, events[index - 1], events[index : index + 20], version)
+                stop, version = None, event.detail or version
+        if stop:
+            yield Absence(host, stop.at_s, None, "stop", "shut down, and did not start again")
+
+    def _restart(self, host: str, stop: Event | None, last: Event, new_life: list[Event], version: str) -> Absence:
+        start = new_life[0]
+        if stop:
+            absence = Absence(host, stop.at_s, start.at_s, "stop", "shut down, and started again")
+        else:
+            since_s = self._first_missed_s(host, last.at_s, start.at_s)
+            absence = Absence(host, since_s, start.at_s, "kill", "started again without having shut down")
+        if any(event.kind == "no-data" and event.at_s <= start.at_s + NOTICE_S for event in new_life):
+            absence.kind, absence.evidence = "wipe", f"{absence.evidence}, without its data"
+        elif version and start.detail not in (None, version):
+            absence.evidence += f", as release {start.detail} after {version}"
+            absence.version = start.detail
+        return absence
+
+    def _first_missed_s(self, host: str, last_s: float, start_s: float) -> float:
+        """When the others began to miss a server that died silently.  If they did not, it was down only briefly."""
+        missed_s = [gap.since / 1e9 for gap in self._incident.gaps if gap.old_leader == host]
+        for event in _between(self._about[host], last_s, start_s):
+            if event.kind in _LOST:
+                missed_s.append(event.at_s)
+                break
+        return min((at_s for at_s in missed_s if last_s - NEAR_S <= at_s <= start_s), default=max(last_s, start_s - 1))
+
+    def _as_leader(self, gap: Gap) -> Absence:
+        """The absence of the leader whose loss began a gap."""
+        host, since_s = gap.old_leader or "", gap.since / 1e9
+        if gap.cause == "transferred":
+            return Absence(host, since_s, since_s + 1, "step-down", "handed the lead over")
+        if gap.cause == "deposed" and not gap.began_earlier:
+            return Absence(host, since_s, gap.until / 1e9, "pause", _DEPOSED, ("partition",))
+        events = [event for event in _between(self._own[host], since_s - NEAR_S) if event.kind != "leading"]
+        if not events:
+            return self._unseen(host, since_s, gap.cause == "disconnected")
+        stall = next((event for event in events[:20] if event.kind in ("stall", "slow-disk") and event.detail), None)
+        if gap.cause == "stalled" and stall:
+            noun, others = ("stall", ()) if stall.kind == "stall" else ("slow write", ("disk-slow",))
+            evidence = f"logged a {noun} of {durations.text(stall.detail)}"
+            return Absence(host, min(since_s, stall.at_s - stall.detail), stall.at_s, "pause", evidence, others)
+        return _paused_or_cut_off(host, since_s, events[0].at_s, self._return_s(host, events))
+
+    def _return_s(self, host: str, events: list[Event]) -> float | None:
+        """When a server that had lost its peers had a leader again, or they could reach it."""
+        lost_s = next((event.at_s for event in events if event.kind == "looking"), events[0].at_s)
+        later = _between(self._own[host], lost_s)
+        joined = (event.at_s for event in later if event.kind in ("following", "leading", "started"))
+        reached = (event.at_s for event in _between(self._about[host], lost_s + NEAR_S) if event.kind == "peer-back")
+        return min((at_s for at_s in (next(joined, None), next(reached, None)) if at_s is not None), default=None)
+
+    def _unseen(self, host: str, since_s: float, was_closed: bool) -> Absence:
+        """The absence of a server of which we have no log for that time."""
+        back = (event.at_s for event in _between(self._about[host], since_s + NEAR_S) if event.kind == "peer-back")
+        if was_closed:
+            evidence = "logged nothing, and connections to it were closed or refused"
+            return Absence(host, since_s, next(back, None), "kill", evidence, ("stop", "refuse"))
+        evidence = "logged nothing, and the others heard nothing from it"
+        return Absence(host, since_s, next(back, None), "partition", evidence, ("pause", "host-kill"))
+
+    def _as_follower(self, host: str) -> Iterator[Absence]:
+        """A follower that lost a leader which the others kept; or, without a log, one that the others lost."""
+        events = self._own[host]
+        if not events:
+            lost = next((event for event in self._about[host] if event.kind in _LOST), None)
+            if lost and not any(gap.old_leader == host for gap in self._incident.gaps):
+                yield self._unseen(host, lost.at_s, lost.kind in _CLOSED)
+            return
+        states = [event for event in events if event.kind in ("looking", "following", "leading", "started", "stopped")]
+        changes = [event for index, event in enumerate(states) if not index or event.kind != states[index - 1].kind]
+        for before, event, after in zip(changes, changes[1:], [*changes[2:], None], strict=False):
+            is_long = after is None or after.at_s - event.at_s > NEAR_S / 2
+            if (before.kind, event.kind) == ("following", "looking") and is_long and self._was_led(event.at_s):
+                evidence = "lost a leader that the others kept"
+                yield Absence(host, event.at_s, after.at_s if after else None, "partition", evidence)
+
+    def _was_led(self, at_s: float) -> bool:
+        gaps = (gap for gap in self._incident.gaps if not gap.is_partial)
+        return self._has_followers and not any(gap.since / 1e9 - NEAR_S <= at_s <= gap.until / 1e9 for gap in gaps)
+
+
+_DEPOSED = "was deposed by a server that had stopped hearing from it"
+
+
+def _paused_or_cut_off(host: str, since_s: float, awake_s: float, back_s: float | None) -> Absence:
+    """A server that is cut off notices it when the others do.  A paused one notices nothing until it is back."""
+    silent_s = awake_s - since_s
+    alone_s = NOTICE_S / 3 if back_s is None else back_s - awake_s
+    is_unclear = abs(alone_s - silent_s) < NEAR_S
+    if alone_s >= silent_s:
+        evidence = "kept running, but lost its peers"
+        return Absence(host, since_s, back_s, "partition", evidence, ("pause",) if is_unclear else ())
+    evidence = f"logged nothing for {durations.text(silent_s)} after the others had lost it, and then went on"
+    return Absence(host, since_s, awake_s, "pause", evidence, ("partition",) if is_unclear or back_s is None else ())
+
+
+def _between(events: list[Event], since_s: float, until_s: float = float("inf")) -> list[Event]:
+    """At most the first thousand."""
+    first = bisect_left(events, since_s, key=lambda event: event.at_s)
+    return [event for event in events[first : first + 1000] if event.at_s <= until_s]
+
+
+def _overlap(one: Absence, other: Absence) -> bool:
+    return one.since_s <= other.end_s + NEAR_S and other.since_s <= one.end_s
+
+
+# ---- the files -------------------------------------------------------------------------------------------------------
+
+
+def _schedule(absences: list[Absence], worst_s: float, remark: str) -> str:
+    """The text of the file.  Of too many absences it has those around the time `worst_s`."""
+    nearest = sorted(absences, key=lambda absence: abs(absence.since_s - worst_s))[:FAULTS_MAX]
+    head = "A GUESS, made by `onethrone import`. Logs show symptoms, not faults: correct it from what you know."
+    if left_out := len(absences) - len(nearest):
+        head += f" It has the faults around the longest gap, and leaves out {plural(left_out, 'other')}."
+    parts = [_comment(f"{head} {remark}")]
+    earlier: list[Absence] = []
+    for burst in _bursts(sorted(nearest, key=lambda absence: absence.since_s)):
+        length_s = max(absence.end_s for absence in burst) - burst[0].since_s
+        scale = LENGTH_MAX_S / max(length_s, LENGTH_MAX_S)
+        for absence in burst:
+            fault = {"id": f"f{len(earlier) + 1}", "kind": absence.kind, "targets": _targets(absence, earlier)}
+            fault |= _timing(absence, burst, scale, first_id=f"f{len(earlier) + 1 - burst.index(absence)}")
+            parts.append(f"{_comment(_explanation(absence))}[[fault]]\n{tomli_w.dumps(fault)}")
+            earlier.append(absence)
+    return "\n".join(parts)
+
+
+def _bursts(absences: list[Absence]) -> list[list[Absence]]:
+    """The absences, in groups that overlap."""
+    bursts: list[list[Absence]] = []
+    for absence in absences:
+        if not bursts or absence.since_s >= max(other.end_s for other in bursts[-1]):
+            bursts.append([])
+        bursts[-1].append(absence)
+    return bursts
+
+
+def _timing(absence: Absence, burst: list[Absence], scale: float, first_id: str) -> dict[str, str]:
+    timing = {}
+    if absence is not burst[0]:
+        timing = {"with": first_id, "at": _duration((absence.since_s - burst[0].since_s) * scale)}
+        follows_a_leader = any(other.moved_the_lead for other in burst[: burst.index(absence)])
+        timing |= {"after": "converged"} if absence.led and follows_a_leader else {}
+    timing["for"] = _duration(max(1.0, (absence.end_s - absence.since_s) * scale))
+    return timing | ({"until": "converged"} if absence.moved_the_lead else {})
+
+
+def _targets(absence: Absence, earlier: list[Absence]) -> str:
+    """A role, and the same server as before where the incident had the same one."""
+    last_ids = {other.host: f"@f{number}" for number, other in enumerate(earlier, 1)}
+    away = [last_ids[other.host] for other in earlier if other.end_s > absence.since_s and other.host != absence.host]
+    if absence.led:
+        return "leader"
+    if absence.host in last_ids:
+        return f"follower preferring {last_ids[absence.host]}"
+    others = list(dict.fromkeys(away)) or list(last_ids.values())[-1:]
+    return f"follower except {' and '.join(others)}" if others else "follower"
+
+
+def _explanation(absence: Absence) -> str:
+    text = f"{absence.host}{', the leader,' if absence.led else ''} {absence.evidence}."
+    if absence.until_s is None:
+        text += " The logs do not show its return."
+    elif absence.until_s - absence.since_s > LENGTH_MAX_S:
+        text += f" It was away for {durations.text(absence.until_s - absence.since_s)}."
+    if absence.alternatives:
+        text += f" The logs cannot tell this fault from {' or '.join(absence.alternatives)}."
+    return text
+
+
+def _comment(text: str) -> str:
+    return "".join(f"# {printable(line)}\n" for line in textwrap.wrap(text, 118))
+
+
+def _duration(length_s: float) -> str:
+    return f"{round(length_s, 1):g}s"
+
+
+def _plan(run: RunOp) -> tuple[Plan | None, str]:
+    """The plan, if a run can start the system, and what the user should know about it."""
+    assert run.imported is not None
+    title, system, version = run.imported.title, run.imported.run_as, run.imported.version
+    if not system:
+        return None, f"Onethrone cannot start {title} by name: run this with --hosts and a --system file of your own."
+    hosts = HostsPlan(make=f"lab:{min(max(3, len(run.voters) | 1), SERVERS_MAX)}")
+    plan = Plan(system=system, hosts=hosts, nemesis=NemesisPlan(schedule=GUESS_NAME))
+    remark = "plan.toml has Onethrone's settings for the system, such as its timeouts: put in your own."
+    if not version:
+        return plan, f"The logs name no release. {remark}"
+    try:
+        return checks.check(plan.replace(system_settings=registry.with_version(None, system, version)), ""), remark
+    except UsageError:
+        return plan, f"The logs are of {title} {version}, which cannot be fetched, so the default runs. {remark}"

@@ -1,0 +1,44 @@
+"""The release that repeats an incident: the one in its logs if that can be fetched, and otherwise the nearest."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from onethrone.harness import UsageError
+from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.plan.written_schedule import GUESS_NAME
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.interface import Versioned
+from onethrone.harness.systems.program_cache import version_key
+
+
+def available(plan: Plan, plan_file: Path | None) -> tuple[Plan, list[str]]:
+    """The plan of an imported folder with a release that exists, and a notice if it changed.  Other plans stay."""
+    wanted = getattr(plan.system_settings, "version", "")
+    folder = plan_file.parent if plan_file else None
+    if not (wanted and folder and (folder / GUESS_NAME).is_file() and (folder / "incident.json").is_file()):
+        return plan, []
+    system = system_of(plan)
+    try:
+        releases = system.releases() if isinstance(system, Versioned) else ()
+    except UsageError:  # offline: the cache may still have it
+        return plan, []
+    if wanted in releases or not releases:
+        return plan, []
+    version = nearest(wanted, list(releases)) or getattr(registry.load(plan.system).Settings(), "version", "")
+    notice = (
+        f"warning: the logs are of {plan.system} {wanted}, which cannot be fetched, so this run uses "
+        f"{version or 'the default release'}; --system {plan.system}@VERSION chooses another"
+    )
+    return plan.replace(system_settings=registry.with_version(plan.system_settings, plan.system, version)), [notice]
+
+
+def nearest(wanted: str, releases: list[str]) -> str:
+    """The closest release of the same minor version, preferably an older one, which lacks the same fixes; or "".
+
+    >>> nearest("3.4.23", ["3.3.15", "3.4.15", "3.4.16", "3.4.30"]), nearest("3.5.9", ["3.4.16"])
+    ('3.4.16', '')
+    """
+    series = [release for release in releases if release.split(".")[:2] == wanted.split(".")[:2]]
+    older = [release for release in series if version_key(release) < version_key(wanted)]
+    return older[-1] if older else next(iter(series), "")
