@@ -38,7 +38,7 @@ PARTS_MAX = 1000
 
 _HEADER = re.compile(r"==> (.{1,300}) <==$")
 _REMARK = re.compile(r"-- .* --$|Attaching to \S+(?:, \S+)*$|[+-] \S+ (?:\S+ )?\u203a \S+$|[\[\],]$|--$")
-_VERBOSE = re.compile(r" \[s=[0-9a-f]+;")
+_ENTRY_START = re.compile(r'[ \t\[,]{0,8}\{$|[\[,]\{"|__CURSOR=|[A-Z]\w\w [\d:. -]{19,30}\S+ \[s=[0-9a-f]+;')
 _JOURNAL_FIELD = re.compile(r" *([A-Z_]+)=(.*)")
 _FIRST_KEY = re.compile(r'\{"[^"]{1,40}":')
 _TRACE_FIELDS = ("error.stack_trace", "stack_trace", "exception.stacktrace", "exception", "exc_info")
@@ -79,28 +79,31 @@ def entries(lines: Iterable[Line]) -> Iterator[Line]:
     for number, line, is_cut in lines:
         text = line
         if block:
-            is_inside = _continues(block[0], text) and size < LINE_CHARS_MAX
-            is_last = block[0].endswith("{") and text.startswith("}")
-            if is_inside and not is_last:
+            is_last = block[0].endswith("{") and text.startswith(_indent(block[0]) + "}")
+            if not is_last and size < LINE_CHARS_MAX and _continues(block[0], text):
                 block.append(text)
                 size += len(text) + 1
                 continue
             yield first, _joined([*block, "}"] if is_last else block), False
             block = []
-            if is_last:
-                text = text[1:].lstrip(", ")
-                if not text:
-                    continue
-        if text in ("{", "[{", ", {") or text.startswith("__CURSOR=") or (" [s=" in text and _VERBOSE.search(text)):
-            block, first, size = [text], number, 0
-        else:
+            if is_last and not (text := text.lstrip()[1:].lstrip(", ")):
+                continue
+        if not _ENTRY_START.match(text):
             yield number, text, is_cut
+        elif text.startswith(('[{"', ',{"')):
+            yield number, text[1:], is_cut
+        else:
+            block, first, size = [text], number, 0
     if block:
         yield first, _joined(block), True
 
 
+def _indent(text: str) -> str:
+    return text[: len(text) - len(text.lstrip())]
+
+
 def _continues(first: str, text: str) -> bool:
-    return text != "" if first.startswith("__CURSOR=") else text.startswith((" ", "\t", '"', "}"))
+    return text != "" if first.startswith("__CURSOR=") else text.startswith((" ", "\t", '"'))
 
 
 def _joined(block: list[str]) -> str:
@@ -240,7 +243,7 @@ def _unglued(line: str) -> list[str]:
     """The objects in a line.  One that was cut off ends where its first key appears again."""
     key = _FIRST_KEY.match(line)
     pieces = re.split(rf'(?<=\}}) ?(?=\{{")|(?<![:\[,])(?={re.escape(key[0])})', line) if key else [line]
-    return [piece.rstrip(", ") if piece.endswith(("},", "}, ")) else piece for piece in pieces if piece]
+    return [re.sub(r"\}(?:, ?|\])$", "}", piece) for piece in pieces if piece]
 
 
 def _stack_trace(record: Record) -> str:

@@ -53,7 +53,7 @@ _PRIORITY = re.compile(r"<\d{1,3}>(1 )?")
 _RFC_5424 = re.compile(r" (\S+) (\S+) \S+ \S+ (?:-|(?:\[[^\]]*\])+) ?\ufeff?")
 _CRI = re.compile(r" (stdout|stderr) ([FP])(?: |$)")
 _WORDS = re.compile(rf"{_NOT_A_LEVEL}(?:[a-z0-9][a-z0-9.-]{{0,252}}+ ){{1,2}}[a-z0-9][a-z0-9-]{{0,62}}+ |({_NAME}): ")
-_TIME_AHEAD = re.compile(r'\{"|.{0,40}?:\d\d:\d\d')
+_TIME_AHEAD = re.compile(r'\{"|\d\.\d{9}|.{0,40}?:\d\d:\d\d')
 """A quick test that saves parsing most lines twice."""
 _TEXT_FIELDS = ("log", "MESSAGE", "textPayload", "line", "_raw", "message")
 _SOURCE_FIELDS = ("kubernetes.pod_name", "kubernetes.pod.name", "resource.labels.pod_name", "labels.pod")
@@ -110,11 +110,11 @@ def _after_time(line: str, time: Timestamp, end: int) -> Envelope | None:
 
 
 def _has_time(text: str) -> bool:
-    """Whether this is a line of a log by itself."""
+    """Whether this is a line of a log by itself, and not a sentence that ends in a date."""
     if text.startswith('{"'):
         return time_field(json_fields(text)[0]) is not None
-    time = parse_layout(text).time
-    return time is not None and time.has_date
+    record = parse_layout(text)
+    return record.time is not None and record.time.has_date and record.message != ""
 
 
 def _named(line: str) -> Envelope | None:

@@ -82,8 +82,9 @@ _BEFORE_LEVEL = rf"(?:[-|] ++|{_BRACKETS} *+|[\w.$-]{{1,200}}+ ++- ++){{0,5}}?"
 _AFTER_LEVEL = "|".join(
     (
         r" +\[.{0,400}?\] +- ",  # [thread:class@line] -
+        rf" +\[{_DOTTED}\] \(\S{{1,300}}\) ",  # JBoss
         r" +\d+ --- (?:\[.{0,200}?\] )+\S+ +: ",  # Spring Boot
-        rf"(?: +-)? *(?:{_BRACKETS} *){{0,3}}(?:{_CLASS}{_PLACE}(?::| +[-:])|[A-Z][a-z]+(?::\d+)? +-) ",
+        rf"(?: +-)? *(?:{_BRACKETS} *){{0,3}}(?:\(?{_CLASS}{_PLACE}\)?(?::| +[-:])|[A-Z][a-z]+(?::\d+)? +-) ",
         rf" +{_BRACKETS} +{_DOTTED}{_PLACE} ",
         r" *(?:\|[^|]{1,200}(?=\|)){0,5}\| ",
         r"(?: *\[\S{1,300}\](?= )){0,3} *(?:[-:] +)?",
@@ -151,7 +152,9 @@ def _after_time(line: str, time: Timestamp, end: int) -> Record:
     if line[0] in "IWEF" and (klog := _KLOG.match(line, end)):
         return Record(line, line[klog.end() :], time, _LEVEL_BY_WORD[line[0]], klog[1], layout="klog")
     start = end + 1 if line[end : end + 1] == " " else _end_of(_AFTER_TIME, line, end)
-    return _shaped(line, time, start) or Record(line, line[start:], time, layout="text")
+    if record := _shaped(line, time, start):
+        return record
+    return Record(line, line) if line[:end].isdigit() else Record(line, line[start:], time, layout="text")
 
 
 def _after_lead(line: str, lead: re.Match[str], time: Timestamp, end: int) -> Record:
