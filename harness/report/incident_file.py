@@ -20,7 +20,7 @@ Cause = Literal[
     "start", "stopped", "transferred", "restarted", "stalled", "store-lost", "lost-quorum", "deposed", "resigned",
     "disconnected", "silent", "unresolved", "unknown",
 ]  # fmt: skip
-"""Why there was no leader, as the logs give it (docs/incidents.md)."""
+"""Why there was no leader, as the logs give it (docs/report.md)."""
 
 
 class Leader(msgspec.Struct):

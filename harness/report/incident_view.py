@@ -238,18 +238,19 @@ def _server_text(host: str, imported: Imported, clock: WallClock) -> str:
 
 
 def _offset(clock: ImportedClock, reference: str) -> str:
-    corrected = f", corrected by {_signed(-clock.offset_ns)}" if clock.offset_ns else ""
+    moved = f"{'back' if clock.offset_ns > 0 else 'forward'} by {duration(abs(clock.offset_ns))}"
+    corrected = f", so its times were moved {moved}" if clock.offset_ns else ""
     if clock.contradictory:
         return f"its clock jumped or drifted against {reference}'s{corrected}"
     if clock.min_ns is None and clock.max_ns is None:
         return f"nothing shows how far its clock is from {reference}'s{corrected}"
-    low, high = (None if ns is None else _signed(ns) for ns in (clock.min_ns, clock.max_ns))
-    bounds = f"{low} to {high}" if low and high else f"at least {low}" if low else f"at most {high}"
-    return f"its clock is {bounds} from {reference}'s{corrected}"
+    low, high = (None if ns is None else _apart(ns) for ns in (clock.min_ns, clock.max_ns))
+    bounds = f"between {low} and {high}" if low and high else f"{low} or later" if low else f"{high} or earlier"
+    return f"against {reference}'s, its clock is {bounds}{corrected}"
 
 
-def _signed(ns: int) -> str:
-    return f"{'-' if ns < 0 else '+'}{duration(abs(ns))}"
+def _apart(ns: int) -> str:
+    return f"{duration(abs(ns))} {'behind' if ns < 0 else 'ahead'}"
 
 
 def _unlogged(run: RunOp) -> str:

@@ -15,7 +15,10 @@ from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.elections import elections_of
 from onethrone.harness.report.falls import NO_EPOCH
+from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.report.groups import group_of
+from onethrone.harness.report.incident import of_ops
+from onethrone.harness.report.incident_words import reigns
 from onethrone.harness.report.takeovers import takeovers_of
 
 
@@ -31,6 +34,7 @@ class Election:
         duration_s: Seconds until a quorum followed the winner, or until it first acted.  Negative if two candidates
             overlapped.  With a lease, the first election has 0.
         cause: Why the old leader fell, such as "killed", "paused" or "cut-off"; empty in the first election.
+            Imported logs have causes of their own (docs/report.md).
         fault: The id of the fault to blame, such as "f2"; None if there is none.
         group: The group, in a system that elects many leaders; otherwise None.
     """
@@ -51,6 +55,8 @@ def leader_changes(history: Iterable[Op]) -> list[Election]:
     for op in history:
         if isinstance(op.process, str):
             by_group[group_of(op)].append(op)
+    if any(op.f == "run" and as_dict(op.value).get("imported") for op in by_group[None][:1]):
+        return list(_of_logs(merge(*by_group.values(), key=lambda op: op.index)))
     shared = by_group.pop(None, [])
     if not by_group:
         return list(_changes(shared, None))
@@ -80,6 +86,15 @@ def _changes(ops: list[Op], group: str | None) -> Iterator[Election]:
             fall.fault.id if fall and fall.fault else None,
             group,
         )
+
+
+def _of_logs(ops: Iterable[Op]) -> Iterator[Election]:
+    for reign in reigns(of_ops(ops)):
+        gap, leader, start_s = reign.gap, reign.leader, seconds(reign.since)
+        if gap is None or not gap.is_same_leadership:
+            new, epoch = (leader.host, leader.epoch) if leader else (None, None)
+            old, length_s = (gap.old_leader, seconds(gap.length_ns)) if gap else (None, 0.0)
+            yield Election(old, new, epoch, start_s, length_s, gap.cause if gap and old else "", None, reign.group)
 
 
 def _takeovers(timeline: Timeline) -> Iterator[Election]:

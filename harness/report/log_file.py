@@ -36,6 +36,7 @@ class LogFile:
         self, folder: Path, host: str, name: str, lines_max: int, bytes_max: int, has_days: bool = False
     ) -> None:
         self._has_days = has_days
+        self._origin_ns: int | None = None
         self.host = host
         self.name = name
         self.path = f"{host}/{name}"
@@ -80,12 +81,13 @@ class LogFile:
 
     def _on_its_day(self, time_ns: int, previous: int | None, line: bytes) -> int:
         near = time_ns if previous is None or abs(previous) > TIME_MAX else nearest_day(time_ns, previous)
-        if self._has_days and (
-            previous is None or near // MINUTE_NS != previous // MINUTE_NS
-        ):  # a date is slow to read
-            dated = parse_record(line.decode(errors="replace").rstrip()).time
-            return near if dated is None or abs(dated.ns) > TIME_MAX else nearest_day(time_ns, dated.ns)
-        return near
+        is_same_minute = previous is not None and near // MINUTE_NS == previous // MINUTE_NS  # a date is slow to read
+        if not self._has_days or is_same_minute or not (dated := parse_record(line.decode(errors="replace")).time):
+            return near
+        if self._origin_ns is None:
+            self._origin_ns = dated.ns - near
+        since_origin = dated.ns - self._origin_ns
+        return near if abs(since_origin) > TIME_MAX else nearest_day(time_ns, since_origin)
 
     def row_at(self, offset: int) -> int | None:
         """The line that begins at this byte, if there is one."""

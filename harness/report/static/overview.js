@@ -46,7 +46,7 @@ const drawWhole = () => {
   ctx.fillStyle = colors.dim;
   ctx.font = `11px ${size.font}`;
   ctx.textBaseline = 'middle';
-  ctx.fillText(size.gutter > 70 ? 'whole run' : 'all', 12, HEIGHT / 2);
+  ctx.fillText(size.gutter > 70 && !run.incident ? 'whole run' : 'all', 12, HEIGHT / 2);
   whole = document.createElement('canvas');
   whole.width = strip.width;
   whole.height = strip.height;

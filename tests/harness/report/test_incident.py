@@ -1,0 +1,233 @@
+"""What imported logs show: leaders, gaps and their causes, in every output, and beside a run that repeats them."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from onethrone import api
+from onethrone.checker.history import read
+from onethrone.checker.verdict import check
+from onethrone.checker.vocabulary import RAFT
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report import incident, incident_file, incident_page
+from onethrone.harness.report.build import build
+from onethrone.harness.report.comparison import compare
+from onethrone.harness.report.incident import of_history
+from onethrone.harness.report.incident_text import render
+from onethrone.harness.report.leader_changes import Election
+from onethrone.harness.report.logs import ServerLogs
+from onethrone.harness.report.markdown import run_markdown
+from onethrone.harness.report.page import write_report
+from tests.harness.report.incidents import imported
+from tests.harness.report.pages import drawn_labels, view
+from tests.journeys.command import onethrone
+from tests.support.browser import Open
+from tests.support.stories import a_minute
+
+LED = "0 a leads 7; 0 b follows a 7; 0 c follows a 7;"
+B_WINS = "60 b campaigns 8; 60.5 c looks; 62 b leads 8; 62 c follows b 8;"
+
+
+def told(folder: Path) -> str:
+    return render(folder, check(folder))
+
+
+def outline(folder: Path) -> str:
+    """The leaders, and each gap as `since-until`."""
+    summary = of_history(folder)
+    leaders = [f"{leader.host}{leader.epoch or ''}" for leader in summary.leaders]
+    return " ".join([*leaders, *(f"{gap.since / 1e9:g}-{gap.until / 1e9:g}" for gap in summary.gaps)])
+
+
+@pytest.mark.parametrize(
+    ("script", "expected"),
+    [
+        (LED + B_WINS, "a7 b8 60-62"),
+        # One follower of two leaves: the leader keeps its quorum, and a later gap does not begin there.
+        (LED + "10 c looks; 20 c follows a 7", "a7"),
+        (LED + "10 c looks; 60 b campaigns 8; 62 b leads 8", "a7 b8 60-62"),
+        (LED + "10 c stops; 20 b stops; 30 b starts; 31 b follows a 7", "a7 20-31"),
+        # A leader without a log is known from its follower.
+        ("0 b follows c; 60 b looks; 61 b leads 6", "c b6 60-61"),
+        ("0 b follows c; 60 b stops; 70 b starts; 71 b follows c", "c"),
+        # A stale claim brings no leader back.
+        (LED + "60 b campaigns 8; 62 b leads 8; 70 c looks; 71 c follows a 7; 72 a leads 7", "a7 b8 60-62"),
+        ("0 a leads; 0 b follows a; 60 a looks; 61 b follows a; 65 b leads", "a b 60-65"),
+        # A follower's line comes first, as with a skewed clock.
+        (LED + "60 a looks; 61 c follows b 8; 61.1 b leads 8", "a7 b8 60-61"),
+        ("0 a leads; 60 a looks; 61 a leads", "a a 60-61"),
+        ("0 a leads @x; 5 b leads @y; 60 b leads @x; 70 a leads @x", "a b b a 60-60 70-70"),
+        (LED + "60 a looks; 61 a elected; 62 a looks; 63 a elected; 64 a looks", "a7 60-65"),
+        # A closed connection dates the loss, unless it came back.
+        (LED + "58 b peer-closed a;" + B_WINS, "a7 b8 58-62"),
+        (LED + "58 b peer-closed a; 59 b peer-back a;" + B_WINS, "a7 b8 60-62"),
+    ],
+)
+def test_leaders_and_gaps(tmp_path: Path, script: str, expected: str) -> None:
+    assert outline(imported(tmp_path, script)) == expected
+
+
+@pytest.mark.parametrize(
+    ("script", "cause"),
+    [
+        (LED + B_WINS, "unknown"),
+        (LED + "59 a stops;" + B_WINS, "stopped"),
+        (LED + "59 a transfer; 59 a deposed; 59.5 a stops;" + B_WINS, "stopped"),
+        (LED + "59 a transfer; 59 a deposed;" + B_WINS, "transferred"),
+        (LED + B_WINS + "900 a starts", "restarted"),
+        (LED + B_WINS + "70 a deposed; 900 a starts", "unknown"),
+        (LED + B_WINS + "70 a stall 12; 70 a deposed", "stalled"),
+        (LED + B_WINS + "70 a stall 2; 70 a deposed", "unknown"),
+        (LED + B_WINS + "70 c stall 12", "unknown"),
+        (LED + "59 a store-lost; 59 a looks;" + B_WINS, "store-lost"),
+        (LED + "59 a lost-quorum; 59 a looks;" + B_WINS, "lost-quorum"),
+        (LED + "10 c stops; 20 b stops", "lost-quorum"),
+        (LED + "59 a deposed;" + B_WINS, "deposed"),
+        (LED + "59 a looks;" + B_WINS, "resigned"),
+        (LED + "59 b peer-refused a;" + B_WINS, "disconnected"),
+        (LED + "59 b peer-refused c;" + B_WINS, "unknown"),
+        (LED + "59 b leader-timeout; 59 b peer-closed a;" + B_WINS, "silent"),
+        ("0 b starts; 1 b looks; 2 b leads 1", "start"),
+        ("0 b starts; 1 b looks; 2 b peer-unresolved c", "unresolved"),
+    ],
+)
+def test_the_cause_is_what_the_logs_give(tmp_path: Path, script: str, cause: str) -> None:
+    assert [gap.cause for gap in of_history(imported(tmp_path, script)).gaps] == [cause]
+
+
+FLAPS = "".join(f"{n * 10} a looks; {n * 10 + 1} a leads {7 + n};" for n in range(1, 4))
+
+
+@pytest.mark.parametrize(
+    ("script", "headline"),
+    [
+        (LED + B_WINS, "a lost the lead at 10:01:00; b took over after at least 2.00 s."),
+        (LED + "59 a looks;" + B_WINS, "a lost the lead at 10:00:59; b took over after 3.00 s."),
+        (LED + "59 a looks; 62 a follows b 8", "a lost the lead at 10:00:59; b took over after at most 3.00 s."),
+        (LED + FLAPS, "Flapping: the leader was lost 3 times in 21.00 s, from 10:00:10."),
+        (LED + FLAPS.replace("30 a looks; 31", "300 a looks; 302"), "a lost the lead at 10:05:00; it was elected"),
+        (LED + "60 b looks; 60 c looks; 99 b looks", "There was no leader from 10:01:00 until the logs end."),
+        ("0 b looks; 9 b looks", "b had no leader from 10:00:00 until the logs end."),
+        (LED, "a (term 7) led from 10:00:00, and the logs show no change of leader."),
+        ("0 a starts", "The logs show no leader and no election."),
+        (LED + "180000 a looks; 180001 b leads 8", "a lost the lead at Mar 6 12:00:00; b took over after 1.00 s."),
+        (LED + "5 b leads 7", "Invalid: "),
+    ],
+)
+def test_the_headline_states_the_incident(tmp_path: Path, script: str, headline: str) -> None:
+    assert told(imported(tmp_path, script)).startswith(headline)
+
+
+def test_a_system_without_a_standing_leader_has_no_gaps(tmp_path: Path) -> None:
+    assert outline(imported(tmp_path, "0 a leads 7; 1 a looks; 60 b leads 8", standing_leader=False)) == "a7 b8"
+
+
+@pytest.mark.parametrize(
+    ("zone", "time"), [("+02:00", "12:01:00"), ("America/New_York", "05:01:00"), ("/", "10:01:00")]
+)
+def test_times_are_in_the_zone_of_the_logs(tmp_path: Path, zone: str, time: str) -> None:
+    assert f"a lost the lead at {time}" in told(imported(tmp_path, LED + B_WINS, zone=zone))
+
+
+def test_only_a_gap_between_two_clocks_is_uncertain(tmp_path: Path) -> None:
+    across, bounded, unbounded = LED + "59 a looks;" + B_WINS, {"min_ns": -1, "max_ns": 1}, {"max_ns": 1}
+    assert "3.00 s ± 50 ms." in told(imported(tmp_path, across, clocks={"b": bounded}))
+    assert "3.00 s if the clocks of a and b agree." in told(imported(tmp_path, across, clocks={"b": unbounded}))
+    assert "at least 2.00 s. b gave up" in told(imported(tmp_path, LED + B_WINS, clocks={"b": unbounded}))
+
+
+@pytest.mark.parametrize("forged", ["", "70 b looks; 71 c leads 8"])
+def test_every_output_tells_the_incident_and_presumes_no_fault(tmp_path: Path, forged: str) -> None:
+    folder = imported(tmp_path, "0 b follows a 7; 0 c follows a 7; 59 b peer-closed a;" + B_WINS + forged)
+    for name in ("schedule.toml", "plan.toml"):
+        (folder / name).touch()
+    verdict = check(folder)
+    page = write_report(folder, verdict, folder / "report.html", "").read_text(encoding="utf-8")
+    assert "<b>peer-closed" not in page
+    page = re.sub(r"<(script|style).*?</\1>", "", page, flags=re.DOTALL)
+    for text in (onethrone("check", folder).expect(1 if forged else 2).stdout, run_markdown(folder, verdict), page):
+        for fact in ("10:00:59.000", "at least 3.00 s", "Connections to a were closed", "There is no log of a"):
+            assert fact in text
+        assert "7 of 9 lines understood" in text
+        assert f"onethrone run --schedule {folder}" in text
+        assert ("Invalid" in text) == bool(forged)
+        assert not re.search(r"(no|0|without a|verified) fault", text, re.IGNORECASE)
+    assert onethrone("check", folder, "--json").json["incident"]["gaps"][0]["cause"] == "disconnected"
+    assert api.load(folder).elections[:2] == [
+        Election(None, "a", 7, 0, 0),
+        Election("a", "b", 8, 59, 3, "disconnected"),
+    ]
+
+
+def test_a_log_line_after_a_silence_of_days_has_its_own_day(tmp_path: Path) -> None:
+    folder = imported(tmp_path, "0 a leads 7; 180000 a looks")
+    stamps = ("04 10:00:00", "05 11:00:00", "06 11:59:00", "06 12:00:00")
+    messages = ("a says that it leads", "quiet", "uneasy", "a says that it looks")
+    (folder / "a").mkdir()
+    (folder / "a/server.log").write_text("".join(map("2031-03-{},000 INFO {}\n".format, stamps, messages)))
+    logs, timeline = ServerLogs(), Timeline.of(read(folder))
+    for op in read(folder):
+        logs.feed(op)
+    logs.read(folder, timeline)
+    assert [line.time / 1e9 for line in logs.between("a", 0, timeline.now)] == [0, 90_000, 179_940, 180_000]
+
+
+def test_endless_elections_are_cut_and_it_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(incident, "LEADERS_MAX", 20)
+    monkeypatch.setattr(incident_page, "OPS_MAX", 10)
+    folder = imported(tmp_path, "".join(f"{n} a looks; {n}.5 a leads {n + 1};" for n in range(50)))
+    assert len(of_history(folder).leaders) == 10
+    assert "this summary ends at" in told(folder)
+    assert any("too long for this page" in note for note in build(folder, check(folder))["notes"])
+
+
+# ---- a run that repeats the incident -------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("script", "winners", "matches"),
+    [
+        (LED + B_WINS, "12", True),
+        (LED + B_WINS, "1", False),
+        (LED + B_WINS, "123", False),
+        (LED + B_WINS, "11", False),
+        (LED + "9 a looks; 10 a leads 8", "22", True),
+        ("0 b looks; 1 b leads 8", "12", True),
+        ("0 b starts; 0 b looks; 1 b leads 8", "12", False),
+        (LED + "9 a looks; 10 b looks", "12", True),
+        ("0 a starts", "1", False),
+    ],
+)
+def test_two_sequences_match_by_their_shape(tmp_path: Path, script: str, winners: str, matches: bool) -> None:
+    elections = [Election(old, new, None, 0, 1) for old, new in zip([None, *winners], winners, strict=False)]
+    comparison = compare(of_history(imported(tmp_path, script)), elections, RAFT)
+    assert (comparison.matches, "This run matches" in str(comparison)) == (matches, matches)
+
+
+def test_the_report_of_a_repeat_has_both_sequences(tmp_path: Path) -> None:
+    run = tmp_path / "run"
+    run.mkdir()
+    a_minute().write(run / "history.jsonl")
+    verdict = check(run)
+    assert "incident" not in run_markdown(run, verdict)
+    incident_file.write(run, of_history(imported(tmp_path, LED + B_WINS)))
+    page = write_report(run, verdict, run / "report.html", "").read_text(encoding="utf-8")
+    for text in (page, run_markdown(run, verdict)):
+        assert re.search("The incident and this run.*a, epoch 7.*n5, epoch 1.*b, epoch 8", text, re.DOTALL)
+    (run / incident_file.FILE_NAME).write_text(json.dumps({"leaders": 5}))
+    assert "incident" not in run_markdown(run, verdict)
+
+
+@pytest.mark.browser
+def test_the_page_of_days_opens_on_the_incident_in_wall_time(open_report: Open, tmp_path: Path) -> None:
+    script = "0 b follows a 7; 180000 b looks; 180002 b leads 8; 400000 b leads 8"
+    folder = imported(tmp_path / "import", script)
+    page = open_report(folder, check(folder))
+    since, until = view(page)
+    assert 179_990e6 < since < 180_000e6 < 180_002e6 < until < 180_010e6
+    assert {"Mar 6 12:00:01", "no log", "a · term 7", "no leader for 2.00 s"} <= drawn_labels(page)
+    assert {"Mar 5 12:00", "Mar 7"} & drawn_labels(page, "0")
