@@ -19,7 +19,7 @@ def _op(host: str, verb: str, arguments: list[str], hosts: str) -> tuple[str, di
     numbers = [float(word) for word in arguments if word[0].isdigit()]
     peer = next((word for word in arguments if word in hosts), None)
     epoch = int(numbers[0]) if numbers else None
-    group = {"group": word[1:] for word in arguments if word[0] == "@"}
+    group = next(({"group": word[1:]} for word in arguments if word[0] == "@"), {})
     states: dict[str, dict[str, Any]] = {
         "leads": {"role": "LEADING", "epoch": epoch, "established": True},
         "elected": {"role": "LEADING", "phase": "discovery", "established": False},

@@ -228,6 +228,7 @@ def test_the_page_of_days_opens_on_the_incident_in_wall_time(open_report: Open, 
     folder = imported(tmp_path / "import", script)
     page = open_report(folder, check(folder))
     since, until = view(page)
-    assert 179_990e6 < since < 180_000e6 < 180_002e6 < until < 180_010e6
+    assert 179_990e6 < since < 180_000e6
+    assert 180_002e6 < until < 180_010e6
     assert {"Mar 6 12:00:01", "no log", "a · term 7", "no leader for 2.00 s"} <= drawn_labels(page)
     assert {"Mar 5 12:00", "Mar 7"} & drawn_labels(page, "0")
