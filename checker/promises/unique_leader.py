@@ -58,6 +58,8 @@ class UniqueLeader:
     def feed(self, op: Op) -> None:
         """Processes the next op; see `SortedOpsPromise.feed`."""
         value, host = op.value, op.process
+        if type(value) is State and value.recounted and value.established and not self.cluster.run.faults_known:
+            self._recount(op)
         if self._inferring or (type(value) is State and value.epoch_inferred):
             self._track_inference(op)
         if type(value) is not State or not value.established or value.epoch is None or value.epoch_inferred:
@@ -108,11 +110,8 @@ class UniqueLeader:
 
     def _establish(self, op: Op, host: Process, epoch: int) -> None:
         self.established += 1
-        faults_known = self.cluster.run.faults_known
-        if op.value.recounted and not faults_known:
-            self._recount(op)
         first = self.owners.setdefault(epoch, (host, op.index))
-        if first[1] == op.index or (first[0] == host and not faults_known):
+        if first[1] == op.index or (first[0] == host and not self.cluster.run.faults_known):
             return
         words = self.cluster.run.words
         if first[0] != host:
@@ -137,6 +136,8 @@ class UniqueLeader:
             self._recounts.append(Reason("epochs-recounted", message, (str(op.process),)))
         self._earlier_epochs += len(self.owners)
         self.owners.clear()
+        self._inferred.clear()
+        self.leads.pop(op.process, None)
 
     def finish(self) -> Result:
         """Returns the result, after the last op."""

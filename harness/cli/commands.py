@@ -42,6 +42,7 @@ _SECTIONS = {
         "compare": "Compare two campaigns: failures, coverage, election times.",
     },
     "Reproduce a failure": {
+        "import": "Read the logs of an incident, and guess its faults.",
         "shrink": "Find the smallest schedule of faults that still fails.",
         "bisect": "Find the release that fixed or introduced a bug.",
         "pack": "Pack a run into one file, to send it to a colleague.",

@@ -1,0 +1,135 @@
+"""Chooses the system of an import, and says what became of each file and what had to be assumed."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Literal
+
+from onethrone.checker.imported import ImportedFile
+from onethrone.checker.plural import join_with_and
+from onethrone.harness import UsageError
+from onethrone.harness.importer.dates import Calendar
+from onethrone.harness.importer.servers import Ensemble
+from onethrone.harness.importer.sources import SkippedFile
+from onethrone.harness.importer.tracks import UNDATED, UNDERSTOOD, FileFacts, Intake, Track
+from onethrone.harness.systems.log_formats import LogFormat
+
+UNRECOGNIZED = "of no known system"
+
+
+def _understood(track: Track) -> int:
+    return sum(counts[UNDERSTOOD] for counts in track.counts.values())
+
+
+def choose_tracks(intake: Intake, formats: Sequence[LogFormat]) -> list[Track]:
+    """The tracks of the system that has the most states, or else the most lines.
+
+    Raises:
+        UsageError: No line says anything about an election.
+    """
+    by_system = [[t for t in intake.tracks if t.log_format is known and _understood(t)] for known in formats]
+    tracks = max(by_system, key=lambda ts: (sum(len(t.state_times) for t in ts), sum(map(_understood, ts))))
+    if not any(track.stretches for track in tracks):
+        raise _nothing_understood(intake, formats, tracks)
+    return tracks
+
+
+def _nothing_understood(intake: Intake, formats: Sequence[LogFormat], tracks: Sequence[Track]) -> UsageError:
+    facts = max(intake.files, key=lambda facts: (any(facts in track.counts for track in tracks), facts.records))
+    where = facts.file.path + (" and the other logs" if len(intake.files) > 1 else "")
+    sample = f"; the first line is {facts.sample!r}" if facts.sample else ""
+    if tracks:
+        problem = f"this is a log of {tracks[0].log_format.title}, but no line says anything about an election"
+        return UsageError(problem, where=where, remedy="Give the logs from around the incident, at level info.")
+    if any(name for name, _ in intake.undated) and not any(facts.resolution_ns for facts in intake.files):
+        remedy = "Get the log with its times, for example with `docker logs --timestamps`."
+        return UsageError(f"no line has a timestamp{sample}", where=where, remedy=remedy)
+    systems = formats[0].title if len(formats) == 1 else "a known system"
+    known = "" if len(formats) == 1 else f"Known are {join_with_and([known.name for known in formats])}. "
+    remedy = f"{known}For another system, write its patterns into a file, and give --system FILE.toml."
+    return UsageError(f"no line is about an election of {systems}{sample}", where=where, remedy=remedy)
+
+
+def _origin(is_lacking: bool, is_given: bool) -> Literal["stated", "given", "assumed"]:
+    return "stated" if not is_lacking else "given" if is_given else "assumed"
+
+
+def files(intake: Intake, ensemble: Ensemble, skipped: Iterable[SkippedFile]) -> list[ImportedFile]:
+    """The account of every file, read or not."""
+    unread = [ImportedFile(_printable(file.path), notes=[f"not read: {file.reason}"]) for file in skipped]
+    return [_file(facts, intake, ensemble) for facts in intake.files] + unread
+
+
+def _printable(path: str) -> str:
+    return path.encode(errors="replace").decode()
+
+
+def _file(facts: FileFacts, intake: Intake, ensemble: Ensemble) -> ImportedFile:
+    hosts = {track: server.host for server in ensemble.logged for track in server.tracks if facts in track.counts}
+    system = ensemble.logged[0].tracks[0].log_format
+    counts: Counter[str] = sum((track.counts[facts] for track in hosts), Counter())
+    counts[UNDATED] = intake.undated[system.name, facts]
+    notes = list(facts.file.notes)
+    others = _other_systems(facts, intake.tracks, system, is_shared=bool(hosts))
+    notes += [f"has lines of {other.title}; import them with --system {other.name}" for other in others]
+    counts[
+        f"of {others[0].title}" if len(others) == 1 else "of other programs" if hosts or others else UNRECOGNIZED
+    ] = facts.records - counts.total()
+    for path in dict.fromkeys(better.log.files[0].path for track in hosts for better in ensemble.covered[track]):
+        notes.append(f"where {path} covers the same time of the same server, that file was used")
+    account = facts.file.account
+    counts.update(account.skipped)
+    return ImportedFile(
+        _printable(facts.file.path),
+        system.name if hosts else "",
+        account.envelope,
+        account.layout,
+        list(dict.fromkeys(hosts.values())),
+        counts.total(),
+        counts.pop(UNDERSTOOD, 0),
+        dict(+counts),
+        _origin(facts.lacks_zone, bool(intake.calendar.zone_name)),
+        _origin(facts.lacks_year, intake.calendar.year is not None),
+        facts.resolution_ns,
+        [_printable(note) for note in notes],
+    )
+
+
+def _other_systems(facts: FileFacts, tracks: Sequence[Track], system: LogFormat, is_shared: bool) -> list[LogFormat]:
+    """The other systems that a file has states of.  One that only reads the same lines is left out."""
+    ours = {
+        at for track in tracks if track.log_format is system and facts in track.counts for at in track.state_times[:100]
+    }
+    others = {
+        track.log_format.name: track.log_format
+        for track in tracks
+        if track.log_format is not system and facts in track.counts and _understood(track)
+        if not is_shared or (track.state_times and track.state_times[0] not in ours)
+    }
+    return list(others.values())
+
+
+def assumptions(
+    accounts: Sequence[ImportedFile], ensemble: Ensemble, calendar: Calendar, start_ns: int
+) -> Iterator[str]:
+    """Sentences on what the logs do not say, and what we took instead."""
+    used = [account for account in accounts if account.servers]
+    if paths := [account.path for account in used if account.zone == "assumed"]:
+        yield f"{_subject(paths, used)} no time zone, so the times are taken as UTC. Give --zone if they are not."
+    if paths := [account.path for account in used if account.year == "assumed"]:
+        yield f"{_subject(paths, used)} no year, so it is taken as {calendar.format(start_ns)[:4]}. Give --year if it is not."
+    if len(ensemble.clusters) > 1:
+        yield f"The logs are of {len(ensemble.clusters)} clusters, by their ids. Each is judged as a group of its own."
+    elif len(ensemble.logged) > 1 and not all(any(t.cluster for t in server.tracks) for server in ensemble.logged):
+        yield "All logs are taken to be of one cluster."
+    for name in dict.fromkeys(track.log.name for server in ensemble.logged for track in server.tracks):
+        hosts = [server.host for server in ensemble.logged if any(track.log.name == name for track in server.tracks)]
+        if name and len(hosts) > 1:
+            yield f"The log that you called {_printable(name)} is of several servers: {join_with_and(hosts)}."
+
+
+def _subject(paths: Sequence[str], used: Sequence[ImportedFile]) -> str:
+    if len(paths) == 1:
+        return f"{paths[0]} states"
+    return "The logs state" if len(paths) == len(used) else f"{len(paths)} of the files state"

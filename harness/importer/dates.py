@@ -1,0 +1,122 @@
+"""Completes timestamps that lack a zone, a year or a day.
+
+1.  A time without a zone is in the zone that the user gave, or else in UTC.  In the hour that summer time repeats, it
+    is the first of the two times that does not put its log out of order.
+2.  A time without a year gets the one that puts it nearest to the line before it, so a log may run across New Year.
+3.  The first such time of all gets the year that the user gave; or else that of the logs that state one; or else the
+    last year in which it is not in the future.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from datetime import UTC, datetime, timedelta, timezone, tzinfo
+from functools import lru_cache
+from zoneinfo import ZoneInfo
+
+from onethrone.harness import UsageError
+from onethrone.harness.systems.log_formats import Timestamp
+from onethrone.harness.systems.log_timestamps import with_year
+
+SECOND_NS = 10**9
+MINUTE_NS = 60 * SECOND_NS
+DAY_NS = 86_400 * SECOND_NS
+YEAR_MIN, YEAR_MAX = 1990, 2200
+"""A time outside these years is from a clock that was never set, or from a damaged line."""
+DISORDER_NS = 2 * SECOND_NS
+"""How far a log may go back in time because its threads write out of order, or because some round to seconds."""
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_MIN_NS, _MAX_NS = (int(datetime(year, 1, 1, tzinfo=UTC).timestamp()) * SECOND_NS for year in (YEAR_MIN, YEAR_MAX + 1))
+_OFFSET = re.compile(r"(?:UTC|GMT)?([+-])(\d{1,2})(?::?([0-5]\d))?", re.ASCII)
+
+
+def to_datetime(ns: int) -> datetime:
+    """A time in nanoseconds since 1970, in UTC."""
+    return _EPOCH + timedelta(microseconds=ns // 1000)
+
+
+def parse_zone(text: str) -> tuple[str, tzinfo]:
+    """A zone's usual name and its rules, from "Europe/Berlin" or "+2".  Raises UsageError."""
+    if text.upper() in ("UTC", "Z", "GMT"):
+        return "UTC", UTC
+    match = _OFFSET.fullmatch(text)
+    if match and int(match[2]) <= 14:
+        offset = timedelta(hours=int(match[2]), minutes=int(match[3] or 0))
+        return f"{match[1]}{int(match[2]):02}:{match[3] or '00'}", timezone(offset if match[1] == "+" else -offset)
+    try:
+        return text, ZoneInfo(text)
+    except (KeyError, ValueError, OSError):
+        remedy = "Give a name such as Europe/Berlin, or an offset such as +02:00."
+        raise UsageError(f"{text!r} is not a time zone", where="--zone", remedy=remedy) from None
+
+
+@lru_cache(maxsize=256)
+def _utc_offset_ns(zone: tzinfo, minute: int, fold: int) -> int:
+    offset = to_datetime(minute * MINUTE_NS).replace(tzinfo=zone, fold=fold).utcoffset() or timedelta()
+    return int(offset.total_seconds()) * SECOND_NS
+
+
+class Calendar:
+    """Turns timestamps into nanoseconds since 1970, in UTC.
+
+    Raises:
+        UsageError: The zone or the year is wrong.
+    """
+
+    def __init__(self, zone: str | None = None, year: int | None = None) -> None:
+        if year is not None and not YEAR_MIN <= year <= YEAR_MAX:
+            raise UsageError(f"{year} is not a year from {YEAR_MIN} to {YEAR_MAX}", where="--year")
+        self.zone_name, self._zone = ("", UTC) if zone is None else parse_zone(zone)
+        self.year = year
+        self.anchor_ns: int | None = None
+        """A time of the incident.  A log without years begins within half a year of it."""
+
+    def time_of(self, stamp: Timestamp, previous_ns: int | None) -> int | None:
+        """The time of a line, given that of the line before it.  None if it cannot be true."""
+        ns = stamp.ns if stamp.has_year else self._dated(stamp, previous_ns)
+        if not _MIN_NS <= ns < _MAX_NS:
+            return None
+        if stamp.has_zone or self._zone is UTC:
+            return ns
+        first, second = (ns - _utc_offset_ns(self._zone, ns // MINUTE_NS, fold) for fold in (0, 1))
+        return max(first, second) if previous_ns is not None and first < previous_ns - DISORDER_NS else first
+
+    def _dated(self, stamp: Timestamp, previous_ns: int | None) -> int:
+        if self.anchor_ns is None:
+            self.anchor_ns = self._first_date(stamp)
+        near_ns = self.anchor_ns if previous_ns is None else previous_ns
+        if not stamp.has_date:
+            return stamp.ns + (near_ns - stamp.ns + DAY_NS // 2) // DAY_NS * DAY_NS
+        day, rest_ns = divmod(stamp.ns, DAY_NS)
+        return _nearest_day(day, near_ns // DAY_NS) + rest_ns
+
+    def _first_date(self, stamp: Timestamp) -> int:
+        latest_ns = time.time_ns() + DAY_NS  # its zone may be ahead of ours
+        year = self.year or to_datetime(latest_ns).year
+        ns = with_year(stamp, year).ns
+        return ns if self.year or ns <= latest_ns else with_year(stamp, year - 1).ns
+
+    def parse(self, text: str, option: str, day_ns: int) -> int:
+        """The time that an option gives.  A time of day is the one nearest to `day_ns`.  Raises UsageError."""
+        has_day = re.match(r"\d\d:", text) is None
+        try:
+            moment = datetime.fromisoformat(text if has_day else f"{to_datetime(day_ns).date()} {text}")
+            since_1970 = (moment if moment.tzinfo else moment.replace(tzinfo=self._zone)) - _EPOCH
+        except (ValueError, OverflowError):
+            remedy = 'Write it as "2031-03-04 10:20", or as 10:20:30.'
+            raise UsageError(f"{text!r} is not a time", where=option, remedy=remedy) from None
+        ns = since_1970 // timedelta(microseconds=1) * 1000
+        return ns if has_day else ns + (day_ns - ns + DAY_NS // 2) // DAY_NS * DAY_NS
+
+    def format(self, ns: int) -> str:
+        """A time to the second, in the user's zone."""
+        return f"{to_datetime(ns).astimezone(self._zone):%Y-%m-%d %H:%M:%S}"
+
+
+@lru_cache(maxsize=256)
+def _nearest_day(day: int, near_day: int) -> int:
+    """The start, in nanoseconds, of a day without a year, in the year that puts it nearest to another day."""
+    stamp, year = Timestamp(day * DAY_NS, 1, False, False), to_datetime(near_day * DAY_NS).year
+    return min((with_year(stamp, year + step).ns for step in (0, 1, -1)), key=lambda ns: abs(ns - near_day * DAY_NS))

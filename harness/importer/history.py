@@ -1,0 +1,172 @@
+"""Merges the tracks of all servers into a history, and writes each server's log beside it.
+
+The tracks are read from disk side by side, so memory does not grow with them.  A server's ops keep the order of its
+log.  Where that moves an op away from its corrected time, its `time_error` grows by as much.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator
+from dataclasses import dataclass
+from operator import itemgetter
+from typing import IO, Any
+
+import msgspec
+
+from onethrone.checker.history import Op
+from onethrone.checker.history.op import encode
+from onethrone.harness.importer.clocks import Clocks
+from onethrone.harness.importer.lineage import Lineage
+from onethrone.harness.importer.servers import Ensemble, Server
+from onethrone.harness.importer.tracks import Event, Track
+from onethrone.harness.results import log_index
+from onethrone.harness.results.folder import RunFolder
+
+LOG_NAME = "server.log"
+Span = tuple[int, int]
+
+
+@dataclass(eq=False)
+class PlacedTrack:
+    """A track on the reference's clock."""
+
+    server: Server
+    track: Track
+    corrections: list[tuple[int, int, int]]
+    span: Span
+    """From its first line to its last."""
+    kept: Span = (0, 0)
+    """The bytes of its lines that go into its server's log."""
+    base: int = 0
+    """Where they begin in that log."""
+
+    def events(self, ensemble: Ensemble) -> Iterator[tuple[int, Event, PlacedTrack]]:
+        """Its events with their times, which never decrease."""
+        previous = 0
+        for event in ensemble.events(self.track):
+            offset_ns, error_ns, latest = self.corrections[event.steps]
+            time = max(previous, min(event.at - offset_ns, latest))
+            event.error_ns += error_ns + abs(time - event.at + offset_ns)
+            previous = time
+            yield time, event, self
+
+
+_Entry = tuple[int, Event, PlacedTrack]
+
+
+def place(ensemble: Ensemble, clocks: Clocks) -> list[PlacedTrack]:
+    """All tracks, by server and then by time."""
+    placed = []
+    for server in ensemble.logged:
+        for track in server.tracks:
+            corrections = clocks.corrections(server.host, track)
+            first = min([track.first, *(stretch.first for stretch in track.stretches[:1])]) - corrections[0][0]
+            first = min(first, corrections[0][2])
+            last = max([track.last, *(stretch.last for stretch in track.stretches[-1:])]) - corrections[-1][0]
+            placed.append(PlacedTrack(server, track, corrections, (first, max(first, last)), (0, track.size)))
+    return placed
+
+
+def write_logs(folder: RunFolder, ensemble: Ensemble, tracks: list[PlacedTrack], window: Span) -> None:
+    """Writes each server's lines, from its last event before the window to its first after it.  Raises OSError."""
+    for placed in tracks:
+        if placed.span[0] < window[0] or placed.span[1] > window[1]:
+            placed.kept = _bytes_in(placed, ensemble, window)
+        with (
+            placed.track.lines_path.open("rb") as lines,
+            (folder.host(placed.server.host) / LOG_NAME).open("ab") as log,
+        ):
+            placed.base, (start, end) = log.tell(), placed.kept
+            lines.seek(start)
+            while chunk := lines.read(min(1 << 20, end - lines.tell())):
+                log.write(chunk)
+        placed.track.lines_path.unlink()
+
+
+def _bytes_in(placed: PlacedTrack, ensemble: Ensemble, window: Span) -> Span:
+    start = 0
+    for time, event, _ in placed.events(ensemble):
+        if time > window[1]:
+            return start, event.offset
+        if time < window[0]:
+            start = event.offset
+    return start, placed.track.size
+
+
+class _Writer:
+    """Numbers the ops, and records the line of each."""
+
+    def __init__(self, history: IO[bytes], index: IO[bytes], start_ns: int) -> None:
+        self._history, self._index, self._start_ns = history, index, start_ns
+        self._count = 0
+        self._host_times: dict[Server, int] = {}
+        self._batches: dict[Server, log_index.Batch] = {}
+
+    def note(self, time: int, f: str, value: Any) -> None:
+        self._append(Op(self._count, time - self._start_ns, "controller", "info", f, value))
+
+    def _append(self, op: Op) -> None:
+        self._history.write(encode(op))
+        self._count += 1
+
+    def report(self, time: int, event: Event, placed: PlacedTrack) -> None:
+        server, time = placed.server, max(0, time - self._start_ns)
+        host_time = time + placed.corrections[0][0]
+        host_time = self._host_times[server] = max(host_time, self._host_times.get(server, host_time))
+        if event.offset >= placed.kept[0]:
+            offset, batch = placed.base + event.offset - placed.kept[0], self._batches.get(server)
+            if batch is None or batch.offset != offset:
+                self._write_batch(batch)
+                batch = self._batches[server] = log_index.Batch(server.host, LOG_NAME, offset, 1, time, time)
+            batch.ops.append((0, self._count))
+        self._append(Op(self._count, time, server.host, "info", event.f, event.value, host_time, event.error_ns))
+
+    def _write_batch(self, batch: log_index.Batch | None) -> None:
+        if batch is not None:
+            self._index.write(msgspec.json.encode(batch) + b"\n")
+
+    def end(self, time: int) -> None:
+        for batch in self._batches.values():
+            self._write_batch(batch)
+        self.note(time, "end", {"complete": True})
+
+
+def write(folder: RunFolder, run: dict[str, Any], ensemble: Ensemble, tracks: list[PlacedTrack], window: Span) -> None:
+    """Writes the history of a window.  It opens with the state that each server had at its start.  Raises OSError."""
+    lineage = Lineage(ensemble)
+    before: dict[tuple[Server, str | None], _Entry] = {}
+    with folder.history.open("xb") as history, (folder.path / log_index.FILE_NAME).open("xb") as index:
+        writer = _Writer(history, index, window[0])
+        writer.note(window[0], "run", run)
+        for group, label in ensemble.labels.items():
+            if label:
+                writer.note(window[0], "label", {"group": group, "label": label})
+        for entry in heapq.merge(*(placed.events(ensemble) for placed in tracks), key=itemgetter(0)):
+            time, event, placed = entry
+            if time > window[1]:
+                break
+            lineage.feed(placed.server, event, time, placed.span)
+            if time < window[0]:
+                _remember(before, entry)
+                continue
+            _write_remembered(before, writer)
+            writer.report(*entry)
+        _write_remembered(before, writer)
+        writer.end(window[1])
+
+
+def _remember(before: dict[tuple[Server, str | None], _Entry], entry: _Entry) -> None:
+    _, event, placed = entry
+    if event.f in ("started", "stopped"):
+        for key in [key for key in before if key[0] is placed.server]:
+            del before[key]
+    if event.f in ("state", "stopped"):
+        before[placed.server, event.value.get("group")] = entry
+
+
+def _write_remembered(before: dict[tuple[Server, str | None], _Entry], writer: _Writer) -> None:
+    if before:
+        for entry in sorted(before.values(), key=itemgetter(0)):
+            writer.report(*entry)
+        before.clear()

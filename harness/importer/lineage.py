@@ -1,0 +1,126 @@
+"""Decides whether two leaders of one epoch were two servers of one cluster.  Only then is that a violation.
+
+Logs come without a guarantee that they belong together.  So the later leader is marked `recounted`, which keeps the
+checker from accusing it, if any of these holds:
+
+1.  One of the two lines may be another server's, or may have lost digits.
+2.  Both lines have the same time, and one of the two logs does not say who wrote it.  It may be a copy of the other.
+3.  Both logs mention other servers, but never the same ones.  They may be of two clusters.
+4.  The cluster may have been rebuilt in between, and count its epochs again.  That takes a start of the later leader
+    after the earlier election.  It is ruled out if that server then remembered the epoch; or if another server ran all
+    the time, and none forgot anything.
+
+Example: n1 leads term 2.  A day later all servers start at term 0, and n2 leads term 2.  That is no violation.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from onethrone.harness.importer.dates import MINUTE_NS, SECOND_NS
+from onethrone.harness.importer.servers import Ensemble, Server
+from onethrone.harness.importer.tracks import Event
+
+REBUILD_NS = 10 * MINUTE_NS
+"""Two logs that are less than this apart, and show no start, are taken to have no rebuild between them."""
+_ZONE_NS = 15 * MINUTE_NS
+
+
+class _Claim(NamedTuple):
+    server: Server
+    time: int
+    at: int
+    is_doubtful: bool
+
+
+@dataclass
+class _Life:
+    """A server's process, or the part of it that a track shows."""
+
+    since: int
+    until: int
+    """The end of its track."""
+    has_start: bool
+    first_epochs: dict[str | None, int] = field(default_factory=dict)
+    last_epochs: dict[str | None, int] = field(default_factory=dict)
+    leads: dict[str | None, int | None] = field(default_factory=dict)
+
+
+class Lineage:
+    """Feed it the events of all servers in the order of the history."""
+
+    def __init__(self, ensemble: Ensemble) -> None:
+        self._ensemble = ensemble
+        self._lives: dict[Server, _Life] = {}
+        self._epochs_before: dict[Server, dict[str | None, int]] = {}
+        """The last epochs of each server's earlier lives."""
+        self._claims: defaultdict[str | None, dict[int, _Claim]] = defaultdict(dict)
+        self._forgot_at: int | None = None
+        self.recounts = 0
+
+    def feed(self, server: Server, event: Event, time: int, track_span: tuple[int, int]) -> None:
+        """Takes an event at a time of the history, and marks its value if need be."""
+        life = self._lives.get(server)
+        if life is None or event.f == "started" or life.until != track_span[1]:
+            self._epochs_before[server] = self._epochs_before.get(server, {}) | (life.last_epochs if life else {})
+            has_start = event.f == "started"
+            life = self._lives[server] = _Life(time if has_start else track_span[0], track_span[1], has_start)
+        if event.f == "state":
+            self._enter(server, life, event, time)
+        elif event.f == "stopped":
+            life.leads.clear()
+        elif event.f == "symptom" and event.value["kind"] == "no-data":
+            self._forgot_at = time
+
+    def _enter(self, server: Server, life: _Life, event: Event, time: int) -> None:
+        value = event.value
+        group, epoch = value.get("group"), None if value.get("epoch_inferred") else value["epoch"]
+        leads = epoch if value["established"] else None
+        if leads is not None and life.leads.get(group) != leads:
+            claim, claims = _Claim(server, time, event.at, event.is_doubtful), self._claims[group]
+            earlier = claims.setdefault(leads, claim)
+            if earlier.server is not server and not self._is_proof(earlier, claim, group, leads):
+                value["recounted"] = True
+                self._claims[group] = {leads: claim}
+                self.recounts += 1
+        life.leads[group] = leads
+        known = (epoch, value.get("current_epoch"), value.get("candidate_epoch"))
+        if epochs := [number for number in known if type(number) is int]:
+            if group not in life.first_epochs and max(epochs) < self._epochs_before[server].get(group, 0):
+                self._forgot_at = time
+            life.first_epochs.setdefault(
+                group, max(epochs) - (epoch is None and value.get("candidate_epoch") is not None)
+            )
+            life.last_epochs[group] = max(epochs)
+
+    def _is_proof(self, earlier: _Claim, later: _Claim, group: str | None, epoch: int) -> bool:
+        if earlier.is_doubtful or later.is_doubtful or self._are_strangers(earlier.server, later.server):
+            return False
+        apart_ns = abs((later.at - earlier.at + _ZONE_NS // 2) % _ZONE_NS - _ZONE_NS // 2)
+        if apart_ns < SECOND_NS and not (_is_identified(earlier.server) and _is_identified(later.server)):
+            return False
+        return not self._may_be_rebuilt(earlier, self._lives[later.server], group, epoch)
+
+    def _are_strangers(self, one: Server, other: Server) -> bool:
+        # Ids such as 1, 2, 3 are the same in every cluster, so addresses decide where both logs have some.
+        addresses = [{name for name in server.peers if not name.isdigit()} for server in (one, other)]
+        if all(addresses) and any(name.isdigit() for name in one.names):
+            return addresses[0].isdisjoint(addresses[1]) and len(addresses[0]) > 1 < len(addresses[1])
+        known = [self._ensemble.known_to(server) for server in (one, other)]
+        return all(known) and (known[0] | {one}).isdisjoint(known[1] | {other})
+
+    def _may_be_rebuilt(self, earlier: _Claim, life: _Life, group: str | None, epoch: int) -> bool:
+        if life.since <= earlier.time:
+            return False
+        if life.last_epochs.get(group, 0) > epoch or (life.has_start and life.first_epochs.get(group, -1) >= epoch):
+            return False
+        if self._forgot_at is not None and self._forgot_at > earlier.time:
+            return True
+        latest = life.since if life.has_start else life.since - REBUILD_NS
+        return not any(other.since <= earlier.time and other.until >= latest for other in self._lives.values())
+
+
+def _is_identified(server: Server) -> bool:
+    return any(track.writer is not None or track.log.name or any(track.aliases.values()) for track in server.tracks)

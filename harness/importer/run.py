@@ -1,0 +1,186 @@
+"""`import_logs`: from log files to a run's folder, with its history, its verdict and its report."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from onethrone.checker.imported import JUDGED, Imported, ImportedServer
+from onethrone.checker.schema import SCHEMA
+from onethrone.checker.verdict import Verdict, check
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.common import signals
+from onethrone.harness.common.progress import working
+from onethrone.harness.importer import account, guess, history
+from onethrone.harness.importer.clocks import Clocks
+from onethrone.harness.importer.dates import DAY_NS, Calendar
+from onethrone.harness.importer.history import PlacedTrack, Span
+from onethrone.harness.importer.servers import Ensemble
+from onethrone.harness.importer.sources import Log, Sources, open_sources
+from onethrone.harness.importer.tracks import Intake
+from onethrone.harness.report import incident, incident_file, report_run
+from onethrone.harness.results import folder as folders
+from onethrone.harness.results import verdict_file
+from onethrone.harness.results.folder import RunFolder
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.log_formats import LogFormat
+
+LENGTH_MAX_NS = 10 * 365 * DAY_NS
+PEEKED_LINES = 100
+"""How far into each log we look for a year, for the logs that state none."""
+
+
+@dataclass(frozen=True)
+class ImportOptions:
+    """The options of `onethrone import`, as the user wrote them."""
+
+    system: str | None = None
+    zone: str | None = None
+    year: int | None = None
+    since: str | None = None
+    until: str | None = None
+    name: str = "incident"
+    results: Path = Path("results")
+
+
+def import_logs(logs: Sequence[str], options: ImportOptions) -> tuple[RunFolder, Verdict]:
+    """Makes a run's folder from logs.
+
+    Args:
+        logs: Files, folders, "-" for standard input, or any of these after "NAME=".
+
+    Raises:
+        UsageError: An option is wrong, or the logs cannot be read or say nothing.  No folder is left then.
+        HarnessError: The folder cannot be written.
+    """
+    folders.check_name(options.name)
+    folders.check_writable(options.results)
+    calendar = Calendar(options.zone, options.year)
+    _window(options, calendar, (0, 0))
+    formats = registry.log_formats() if options.system is None else [registry.log_format(options.system)]
+    with signals.handled(signals.TERMINATING, signals.interrupt), open_sources(logs) as sources:
+        folder = folders.create(options.results, options.name)
+        try:
+            write_history(folder, sources, formats, calendar, options)
+        except OSError as error:
+            folder.discard()
+            raise _not_written(folder, error) from None
+        except BaseException:
+            folder.discard()
+            raise
+    with folder.in_progress():
+        try:
+            return folder, _judge(folder)
+        except OSError as error:
+            raise _not_written(folder, error) from None
+
+
+def _not_written(folder: RunFolder, error: OSError) -> HarnessError:
+    remedy = "Make room there, or keep results elsewhere with --results."
+    return HarnessError(f"{folder.path}: the import cannot be written: {error.strerror}", remedy=remedy)
+
+
+def _judge(folder: RunFolder) -> Verdict:
+    with working("checking the history") as work:
+        verdict = check(folder.history, work.advance)
+    verdict_file.write(verdict, folder.verdict)
+    with working("looking for gaps and their causes"):
+        incident_file.write(folder.path, incident.of_history(folder.path))
+        guess.write(folder.path)
+    report_run(folder.path, verdict)
+    return verdict
+
+
+def write_history(
+    folder: RunFolder, sources: Sources, formats: Sequence[LogFormat], calendar: Calendar, options: ImportOptions
+) -> None:
+    """Writes the history and the servers' logs into an empty folder.  Raises UsageError or OSError."""
+    if calendar.year is None:
+        calendar.anchor_ns = next(filter(None, (_first_dated(log, calendar) for log in sources.logs)), None)
+    with tempfile.TemporaryDirectory(prefix=".spool-", dir=folder.path) as spool, working("reading the logs") as work:
+        intake = Intake(formats, calendar, Path(spool), is_given=options.system is not None)
+        for log in sources.logs:
+            work.describe(f"reading {log.files[0].path}")
+            intake.read(log)
+        work.describe("writing the history")
+        ensemble = Ensemble(account.choose_tracks(intake, formats))
+        clocks = Clocks(ensemble)
+        tracks = history.place(ensemble, clocks)
+        span = (min(placed.span[0] for placed in tracks), max(placed.span[1] for placed in tracks))
+        window = _checked(_window(options, calendar, span), span, calendar)
+        imported = _imported(ensemble, clocks, tracks, window)
+        imported.zone, imported.files = calendar.zone_name, account.files(intake, ensemble, sources.skipped)
+        imported.assumptions = list(account.assumptions(imported.files, ensemble, calendar, span[0]))
+        history.write_logs(folder, ensemble, tracks, window)
+        history.write(folder, _run_value(options.name, ensemble, imported), ensemble, tracks, window)
+
+
+def _first_dated(log: Log, calendar: Calendar) -> int | None:
+    stamps = (record.time for record in islice(log.files[0].records(), PEEKED_LINES))
+    return next((calendar.time_of(stamp, None) for stamp in stamps if stamp is not None and stamp.has_year), None)
+
+
+def _window(options: ImportOptions, calendar: Calendar, span: Span) -> Span:
+    """The part of the logs' span that --since and --until leave.  A time of day is nearest to the span's middle."""
+    middle = max(span[1] - DAY_NS // 2, sum(span) // 2)
+    since = span[0] if options.since is None else calendar.parse(options.since, "--since", middle)
+    until = span[1] if options.until is None else calendar.parse(options.until, "--until", middle)
+    return max(since, span[0]), min(until, span[1])
+
+
+def _checked(window: Span, span: Span, calendar: Calendar) -> Span:
+    covered = f"from {calendar.format(span[0])} to {calendar.format(span[1])}"
+    if window[0] > window[1]:
+        raise UsageError("no line is between --since and --until", remedy=f"The logs are {covered}.")
+    if window[1] - window[0] > LENGTH_MAX_NS:
+        raise UsageError(f"the logs span more than 10 years, {covered}", remedy="Give --since and --until.")
+    return window
+
+
+def _imported(ensemble: Ensemble, clocks: Clocks, tracks: Sequence[PlacedTrack], window: Span) -> Imported:
+    log_format = tracks[0].track.log_format
+    by_end = sorted(tracks, key=lambda placed: placed.span[1])
+    servers = {server.host: ImportedServer(server.names) for server in ensemble.servers}
+    for server in ensemble.logged:
+        times = [min(max(time, window[0]), window[1]) for p in tracks if p.server is server for time in p.span]
+        servers[server.host].since, servers[server.host].until = min(times) - window[0], max(times) - window[0]
+    return Imported(
+        log_format.name,
+        window[0],
+        log_format.title,
+        log_format.run_as,
+        next((placed.track.version for placed in reversed(by_end) if placed.track.version), ""),
+        servers=servers,
+        reference=clocks.reference.host,
+        clocks={server.host: clocks.of_host(server.host) for server in ensemble.servers if server.tracks},
+    )
+
+
+def _run_value(name: str, ensemble: Ensemble, imported: Imported) -> dict[str, Any]:
+    log_format = ensemble.logged[0].tracks[0].log_format
+    unjudged = () if log_format.has_epochs else JUDGED
+    return {
+        "schema": SCHEMA,
+        "name": name,
+        "system": log_format.name,
+        "ensemble": {
+            server.host: {"sid": server.sid, "role": "participant", **({} if server.tracks else {"logged": False})}
+            for server in ensemble.servers
+        },
+        **({"groups": {group: list(hosts) for group, hosts in ensemble.groups.items()}} if ensemble.groups else {}),
+        "settings": {},
+        "complete_reports": False,
+        "reports_from": "that the log has the whole election",
+        "vocabulary": msgspec.structs.asdict(log_format.words),
+        **({} if log_format.standing_leader else {"standing_leader": False}),
+        "unjudged": list(unjudged),
+        "why": {promise: f"the log of {log_format.title} has no {log_format.words.epoch}s" for promise in unjudged},
+        "faults_known": False,
+        "imported": msgspec.to_builtins(imported),
+    }

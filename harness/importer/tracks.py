@@ -1,0 +1,424 @@
+"""Finds out which system and which server wrote each line, and gives the line to that server's reader.
+
+The model.  The lines of one log that have the same envelope (a pod, a container, a unit of a host) are a *channel*.  A
+channel belongs to every system that recognizes one of its lines.  Within it, the lines of one server are a *track*.
+
+The rules:
+
+1.  A line that names its writer belongs to that writer's track.
+2.  Any other line belongs to the track of the line before it.
+3.  At the start of a channel, and where it goes back in time, lines wait for the next one that names its writer.  If
+    none does, they begin a new track if they are about as old as the last track's first lines.  Else its clock stepped.
+4.  Where servers are interleaved, rule 2 is a guess.  A leader that rests on such a line is never accused.
+
+Example: in `cat zk1.log zk2.log`, the time goes back where the second file begins.  Its first lines name nobody, so they
+wait until "Starting quorum peer, myid=2".
+
+A track keeps its lines and its events in files, so memory does not grow with the logs.
+"""
+
+from __future__ import annotations
+
+import re
+from array import array
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from onethrone.checker.schema import LABEL_MAX, State
+from onethrone.harness import UsageError
+from onethrone.harness.importer.dates import DISORDER_NS, SECOND_NS, Calendar, to_datetime
+from onethrone.harness.importer.sources import Log, SourceFile
+from onethrone.harness.systems.interface import (
+    GroupCreated,
+    HostTime,
+    ProcessStarted,
+    ProcessStopped,
+    ReportedError,
+    ServerReport,
+    StateReport,
+    UnreadableLine,
+)
+from onethrone.harness.systems.log_formats import LogFormat, Record, ServerNames, Symptom
+
+SELF = "this server"
+"""What a reader calls a server whose lines do not name it."""
+UNDERSTOOD, UNRELATED, UNREADABLE, UNDATED = "understood", "not about elections", "unreadable", "without a time"
+
+TRACKS_MAX = 500
+NAMES_MAX = 1_000
+"""Maximum number of tracks, and of the names and the groups that one of them keeps."""
+WAITING_MAX = 1_000
+"""Maximum number of lines that wait for a system to recognize one, or for one that names its writer."""
+PROBED_LINES, PROBE_EVERY = 2_000, 61
+"""A channel that has a system offers its first lines to all other systems too, and after that only a sample."""
+BUFFER_MAX = 200
+"""Maximum number of lines that a track holds in memory."""
+BURST_NS = 5 * SECOND_NS
+"""A symptom or an error that repeats within this time is counted, not recorded again."""
+STEPS_MAX = 8
+"""Maximum number of times that a track's clock gets a new offset."""
+
+_TIME_OF_DAY = re.compile(r"\d\d:\d\d:\d\d")
+
+
+class Event(msgspec.Struct, array_like=True, gc=False):
+    """An op in the making.  Its value has the numbers of `Track.numbers` where the op will have sids."""
+
+    at: int
+    """Nanoseconds since 1970, by its server's clock."""
+    error_ns: int
+    steps: int
+    """How often that clock had stepped back."""
+    offset: int
+    """Where its line begins in the track's lines, in bytes."""
+    f: str
+    value: dict[str, Any]
+    is_doubtful: bool = False
+    """Whether its line may be another server's, or may have lost digits."""
+
+
+_encoder, _decoder = msgspec.json.Encoder(), msgspec.json.Decoder(Event)
+
+
+@dataclass(eq=False)
+class FileFacts:
+    """What reading one file showed."""
+
+    file: SourceFile
+    records: int = 0
+    sample: str = ""
+    resolution_ns: int = 0
+    lacks_zone: bool = False
+    lacks_year: bool = False
+
+
+@dataclass(eq=False)
+class Stretch:
+    """A part of a track in which its clock did not step back, by the times of its first and its last event."""
+
+    first: int
+    last: int
+    events: int = 0
+
+
+@dataclass(eq=False)
+class Track:
+    """What one reader found in the lines of one server in one channel."""
+
+    log_format: LogFormat
+    log: Log
+    source: str
+    spool: Path
+    writer: str | None
+    """Its server's name, if a line says who wrote it."""
+    first: int
+    last: int
+    """The times of its first and its last line."""
+    size: int = 0
+    version: str = ""
+    cluster: str = ""
+    stretches: list[Stretch] = field(default_factory=list)
+    state_times: array[int] = field(default_factory=lambda: array("q"))
+    counts: defaultdict[FileFacts, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
+    """For each file, its lines by what became of them."""
+    numbers: dict[str, int] = field(default_factory=dict)
+    """A number for each name that a state has used."""
+    aliases: dict[tuple[str, ...], bool] = field(default_factory=dict)
+    """The names that stand for one server, and whether that is the writer."""
+    groups: dict[str | None, dict[str, None]] = field(default_factory=dict)
+    """The names of each group's members."""
+    labels: dict[str, str] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self.identity = SELF if self.writer is None else self.writer
+        self._reader = self.log_format.reader(self.identity)
+        self._lines: list[bytes] = []
+        self._events: list[Event] = []
+        self._bursts: dict[tuple[Any, ...], Event] = {}
+
+    def feed(self, record: Record, facts: FileFacts, at: HostTime, is_guess: bool) -> None:
+        """Reads the next line.  `is_guess` says that it may be another server's."""
+        assert at.wall_ns is not None
+        self.last = at.wall_ns
+        try:
+            reports = list(self._reader.read(record, at))
+            outcome = UNDERSTOOD if reports or self.log_format.recognizes(record) else UNRELATED
+            for report in reports:
+                if isinstance(report, UnreadableLine):
+                    outcome = UNREADABLE
+                else:
+                    self._take(report, at, is_guess or (record.maybe_cut and record.message[-1:].isdigit()))
+        except Exception:  # noqa: BLE001 - a plug-in's reader: whatever it raises, it did not understand
+            outcome = UNREADABLE
+        self.counts[facts][outcome] += 1
+        self._keep(record, at.wall_ns)
+
+    def _keep(self, record: Record, at_ns: int) -> None:
+        text = record.line
+        if record.envelope and record.time and not record.fields and not _TIME_OF_DAY.search(text, 0, 120):
+            text = f"{to_datetime(at_ns):%Y-%m-%d %H:%M:%S.%f} {text}"
+        line = text.replace("\n", " ").encode(errors="replace") + b"\n"
+        self._lines.append(line)
+        self.size += len(line)
+        if len(self._lines) >= BUFFER_MAX:
+            self.flush()
+
+    def _take(self, report: ServerReport | Symptom | ServerNames, at: HostTime, is_doubtful: bool) -> None:
+        if isinstance(report, StateReport):
+            self._take_state(report, at, is_doubtful)
+        elif isinstance(report, ServerNames):
+            self._take_names(report, is_doubtful)
+        elif isinstance(report, GroupCreated):
+            self._members(report.group).update(dict.fromkeys(report.members[:NAMES_MAX]))
+            self.labels[report.group] = report.label[:LABEL_MAX] or self.labels.get(report.group, "")
+        elif isinstance(report, ProcessStarted | ProcessStopped):
+            self.version = str(report.extra.get("version") or self.version)
+            self._add(report.at, at, "started" if isinstance(report, ProcessStarted) else "stopped", dict(report.extra))
+            self._bursts.clear()
+        elif isinstance(report, ReportedError):
+            value = {"signature": report.signature, "line": report.line}
+            self._add_or_count((report.signature,), report.at or at, at, "complaint", value)
+        elif isinstance(report, Symptom):
+            fields = {"kind": report.kind, "peer": report.peer, "duration_s": report.duration_s, "group": report.group}
+            known = {name: item for name, item in fields.items() if item is not None}
+            self._add_or_count(tuple(fields.values()), report.at, at, "symptom", known | {"line": report.line})
+
+    def _take_names(self, report: ServerNames, is_doubtful: bool) -> None:
+        names = tuple(filter(None, report.names))
+        if report.is_self and is_doubtful:
+            return
+        if len(self.aliases) < NAMES_MAX:
+            self.aliases[names] = report.is_self or self.aliases.get(names, False)
+        if report.is_self:
+            self.version = report.version or self.version
+        self.cluster = report.cluster if report.cluster and (report.is_self or not self.cluster) else self.cluster
+
+    def _take_state(self, report: StateReport, at: HostTime, is_doubtful: bool) -> None:
+        for name in (
+            report.leader,
+            report.granted and report.granted.leader,
+            report.deposed_by and report.deposed_by[1],
+        ):
+            if name and len(self.numbers) < NAMES_MAX:
+                self.numbers.setdefault(name, len(self.numbers))
+        value = report.value(0, self.numbers)
+        if report.established and report.epoch is None and self.log_format.has_epochs:
+            value["epoch_inferred"] = True
+        if msgspec.convert(value, State, str_keys=True).established and report.role != "LEADING":
+            raise ValueError("only a leader is established")
+        self._members(report.group)
+        event = self._add(report.at, at, "state", value)
+        event.is_doubtful = is_doubtful
+        self.state_times.append(event.at)
+        self._bursts.clear()
+
+    def _members(self, group: str | None) -> dict[str, None]:
+        if group not in self.groups and len(self.groups) >= NAMES_MAX:
+            raise ValueError("too many groups")
+        return self.groups.setdefault(group, {})
+
+    def _add_or_count(
+        self, key: tuple[Any, ...], at: HostTime, line_at: HostTime, f: str, value: dict[str, Any]
+    ) -> None:
+        first = self._bursts.get(key)
+        if first is not None and 0 <= self.last - first.at < BURST_NS:
+            first.value["count"] = first.value.get("count", 1) + 1
+        else:
+            self._bursts[key] = self._add(at, line_at, f, value)
+
+    def _add(self, at: HostTime, line_at: HostTime, f: str, value: dict[str, Any]) -> Event:
+        ns, stretches = self.last if at.wall_ns is None else at.wall_ns, self.stretches
+        if not stretches or (ns < stretches[-1].last - DISORDER_NS and len(stretches) <= STEPS_MAX):
+            stretches.append(Stretch(ns, ns))
+        stretches[-1].last = max(stretches[-1].last, ns)
+        stretches[-1].events += 1
+        event = Event(ns, max(at.error_ns, line_at.error_ns), len(stretches) - 1, self.size, f, value)
+        self._events.append(event)
+        return event
+
+    @property
+    def lines_path(self) -> Path:
+        """The file that has its lines, after `flush`."""
+        return self.spool.with_suffix(".log")
+
+    def flush(self) -> None:
+        """Writes what it holds in memory to its files.  Raises OSError."""
+        with self.lines_path.open("ab") as lines, self.spool.open("ab") as events:
+            lines.write(b"".join(self._lines))
+            events.write(_encoder.encode_lines(self._events))
+        self._lines, self._events, self._bursts = [], [], {}
+
+    def events(self) -> Iterator[Event]:
+        """Its events in the order of its lines, after `flush`.  No file stays open between two of them."""
+        position = 0
+        while True:
+            with self.spool.open("rb") as file:
+                file.seek(position)
+                chunk = file.read(1 << 15) + file.readline()
+            if not chunk:
+                return
+            position += len(chunk)
+            yield from _decoder.decode_lines(chunk)
+
+
+class _Splitter:
+    """Divides one channel into the tracks of one system."""
+
+    def __init__(self, intake: Intake, log_format: LogFormat, log: Log, source: str) -> None:
+        self.log_format = log_format
+        self._intake, self._log, self._source = intake, log, source
+        self._tracks: dict[str, Track] = {}
+        self._track: Track | None = None
+        self._waiting: list[tuple[Record, FileFacts, HostTime | None]] = []
+        self._is_unsure = True
+        """Whether the present lines may be another server's than those before them."""
+        self._is_interleaved = False
+        self._at: HostTime | None = None
+
+    def feed(self, record: Record, facts: FileFacts) -> None:
+        self._advance(record)
+        writer = self.log_format.writer(record)
+        if writer is not None and self._at is not None:
+            if self._is_unsure or self._track is None or self._track.writer != writer:
+                self._switch(self._track_of(writer))
+        elif self._is_unsure:
+            self._waiting.append((record, facts, self._at))
+            if len(self._waiting) >= WAITING_MAX:
+                self.settle()
+            return
+        assert self._track is not None and self._at is not None
+        self._track.feed(record, facts, self._at, self._is_interleaved and writer is None)
+
+    def _advance(self, record: Record) -> None:
+        previous_ns = None if self._at is None else self._at.wall_ns
+        ns = None if record.time is None else self._intake.calendar.time_of(record.time, previous_ns)
+        if ns is None or record.time is None:
+            return
+        if previous_ns is not None and ns < previous_ns - DISORDER_NS:
+            self.settle()
+            self._is_unsure = True
+        self._at = HostTime(None, ns, record.time.resolution_ns)
+
+    def _track_of(self, writer: str) -> Track:
+        track, current = self._tracks.get(writer), self._track
+        if track is None and current is not None and current.writer is None and not self._begins_again(current):
+            track, current.writer = current, writer
+        elif current is not None and track is not current and (track is not None or not self._is_unsure):
+            self._is_interleaved |= track is not None or self._first_time() - current.last < DISORDER_NS
+        self._tracks[writer] = track = track or self._new_track(writer)
+        return track
+
+    def _first_time(self) -> int:
+        at = next((at for _, _, at in self._waiting if at is not None), self._at)
+        assert at is not None and at.wall_ns is not None
+        return at.wall_ns
+
+    def _begins_again(self, track: Track) -> bool:
+        return self._is_unsure and not self._log.name and self._first_time() < (3 * track.first + track.last) // 4
+
+    def _new_track(self, writer: str | None) -> Track:
+        return self._intake.new_track(self.log_format, self._log, self._source, writer, self._first_time())
+
+    def _switch(self, track: Track) -> None:
+        first = HostTime(None, self._first_time(), 0 if self._at is None else self._at.error_ns)
+        for record, facts, at in self._waiting:
+            track.feed(record, facts, at or first, self._is_interleaved)
+        self._track, self._waiting, self._is_unsure = track, [], False
+
+    def settle(self) -> None:
+        """Stops waiting for a line that names its writer."""
+        if self._waiting and self._at is None:
+            self._intake.undated.update((self.log_format.name, facts) for _, facts, _ in self._waiting)
+            self._waiting = []
+        elif self._waiting:
+            track = self._track
+            is_new = track is None or (not self._is_interleaved and self._begins_again(track))
+            self._switch(self._new_track(None) if track is None or is_new else track)
+
+
+@dataclass
+class _Channel:
+    splitters: list[_Splitter] = field(default_factory=list)
+    lines: int = 0
+
+
+class Intake:
+    """Reads logs into `tracks`.
+
+    Args:
+        formats: The systems that the logs may be of.
+        calendar: It completes their timestamps.
+        spool: An empty folder for the tracks' files.
+        is_given: Whether the user named the system.  A log without envelopes then needs no line that it recognizes.
+    """
+
+    def __init__(self, formats: Sequence[LogFormat], calendar: Calendar, spool: Path, is_given: bool) -> None:
+        self.calendar, self._formats, self._spool, self._is_given = calendar, formats, spool, is_given
+        self.tracks: list[Track] = []
+        self.files: list[FileFacts] = []
+        self.undated: Counter[tuple[str, FileFacts]] = Counter()
+        """By system and file, the lines that were left out because no line before them had a time."""
+
+    def new_track(self, log_format: LogFormat, log: Log, source: str, writer: str | None, at_ns: int) -> Track:
+        """Begins a track.  Raises UsageError if there are too many."""
+        if len(self.tracks) >= TRACKS_MAX:
+            problem = f"the logs have more than {TRACKS_MAX} servers, or go back in time too often"
+            raise UsageError(problem, where=log.files[0].path, remedy="Import the logs of one cluster, oldest first.")
+        self.tracks.append(Track(log_format, log, source, self._spool / str(len(self.tracks)), writer, at_ns, at_ns))
+        return self.tracks[-1]
+
+    def read(self, log: Log) -> None:
+        """Reads all files of one log.  Raises UsageError or OSError."""
+        channels: dict[tuple[str, str], _Channel] = {}
+        recent: deque[tuple[Record, FileFacts]] = deque(maxlen=WAITING_MAX)
+        first_track = len(self.tracks)
+        for file in log.files:
+            self.files.append(facts := FileFacts(file))
+            for record in file.records():
+                _note(record, facts)
+                channel = channels.get((record.source, record.program))
+                if channel is None or channel.lines < PROBED_LINES or not channel.lines % PROBE_EVERY:
+                    channel = self._probe(record, log, channels, recent)
+                if channel is not None:
+                    channel.lines += 1
+                    for splitter in channel.splitters:
+                        splitter.feed(record, facts)
+                recent.append((record, facts))
+        for channel in channels.values():
+            for splitter in channel.splitters:
+                splitter.settle()
+        for track in self.tracks[first_track:]:
+            track.flush()
+
+    def _probe(
+        self,
+        record: Record,
+        log: Log,
+        channels: dict[tuple[str, str], _Channel],
+        recent: deque[tuple[Record, FileFacts]],
+    ) -> _Channel | None:
+        """The record's channel, which gains the systems that recognize the record.  None if it has none yet."""
+        key = (record.source, record.program)
+        known = [splitter.log_format for splitter in channels[key].splitters] if key in channels else []
+        for log_format in self._formats:
+            if log_format not in known and ((self._is_given and not channels) or log_format.recognizes(record)):
+                splitter = _Splitter(self, log_format, log, record.source)
+                channels.setdefault(key, _Channel()).splitters.append(splitter)
+                for earlier, facts in recent:
+                    if (earlier.source, earlier.program) == key:
+                        splitter.feed(earlier, facts)
+        return channels.get(key)
+
+
+def _note(record: Record, facts: FileFacts) -> None:
+    facts.records += 1
+    facts.sample = facts.sample or record.line.strip()[:200]
+    if (stamp := record.time) is not None:
+        facts.lacks_zone |= not stamp.has_zone
+        facts.lacks_year |= not stamp.has_year
+        facts.resolution_ns = max(facts.resolution_ns, stamp.resolution_ns)
