@@ -73,9 +73,8 @@ def _file(facts: FileFacts, intake: Intake, ensemble: Ensemble) -> ImportedFile:
     notes = list(facts.file.notes)
     others = _other_systems(facts, intake.tracks, system, is_shared=bool(hosts))
     notes += [f"has lines of {other.title}; import them with --system {other.name}" for other in others]
-    counts[
-        f"of {others[0].title}" if len(others) == 1 else "of other programs" if hosts or others else UNRECOGNIZED
-    ] = facts.records - counts.total()
+    rest = f"of {others[0].title}" if len(others) == 1 else "of other programs" if hosts or others else UNRECOGNIZED
+    counts[rest] = facts.records - counts.total()
     for path in dict.fromkeys(better.log.files[0].path for track in hosts for better in ensemble.covered[track]):
         notes.append(f"where {path} covers the same time of the same server, that file was used")
     account = facts.file.account
@@ -118,7 +117,8 @@ def assumptions(
     if paths := [account.path for account in used if account.zone == "assumed"]:
         yield f"{_subject(paths, used)} no time zone, so the times are taken as UTC. Give --zone if they are not."
     if paths := [account.path for account in used if account.year == "assumed"]:
-        yield f"{_subject(paths, used)} no year, so it is taken as {calendar.format(start_ns)[:4]}. Give --year if it is not."
+        year = calendar.format(start_ns)[:4]
+        yield f"{_subject(paths, used)} no year, so it is taken as {year}. Give --year if it is not."
     if len(ensemble.clusters) > 1:
         yield f"The logs are of {len(ensemble.clusters)} clusters, by their ids. Each is judged as a group of its own."
     elif len(ensemble.logged) > 1 and not all(any(t.cluster for t in server.tracks) for server in ensemble.logged):

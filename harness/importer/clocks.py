@@ -1,6 +1,6 @@
 """Bounds the offsets between the servers' clocks from cause and effect.
 
-The model.  A clock is ahead of the true time by an unknown, constant offset.  An effect never precedes its cause.  So if
+The model.  A clock is ahead of the true time by an unknown, fixed offset.  An effect never precedes its cause.  So if
 n2 logs that it follows n1 at 10:00:05, and n1 logged its election at 10:00:00, then n2's clock is at most 5 s ahead of
 n1's.  These are difference constraints (Cormen et al., section 24.4), and shortest paths give the tightest bounds.
 
@@ -26,7 +26,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import islice, product
+from itertools import islice, pairwise, product
 from typing import NamedTuple
 
 from onethrone.checker.history.op import TIME_MAX
@@ -83,6 +83,8 @@ class Stint:
     epoch: int | None
     is_prompt: bool
     """Whether its log has the server's state before it."""
+    is_election: bool
+    """Whether its first state is in no phase, as Raft's "became leader" is."""
     sure: tuple[int, int] | None = None
     """The time and the error of its first state that must come after the election."""
     acks: dict[int, tuple[int, int]] = field(default_factory=dict)
@@ -127,7 +129,7 @@ class _Stints:
         if leader is None or event.is_doubtful:
             return leader, stint
         if stint is None:
-            stint = Stint(clock, event.at, TIME_MAX * 8, epoch, before is not None)
+            stint = Stint(clock, event.at, TIME_MAX * 8, epoch, before is not None, value["phase"] is None)
             self.by_server[group, server.sid, leader].append(stint)
         if clock == stint.clock:
             _extend(stint, event, epoch)
@@ -169,7 +171,7 @@ def _needed_votes(stints: _Stints, group: str | None, sid: int, members: int) ->
 
 
 def _lags_of(follow: Stint, reign: Stint, sid: int, ahead_ns: int) -> Iterator[Lag]:
-    if reign.is_prompt or reign.epoch is not None and reign.epoch == follow.epoch and not reign.acks:
+    if reign.is_prompt or (reign.epoch is not None and reign.epoch == follow.epoch and reign.is_election):
         at, slack_ns = follow.sure or (follow.since, UNNAMED_SLACK_NS + SECOND_NS)
         yield Lag(reign.clock, follow.clock, reign.since, at, slack_ns, follow.is_prompt)
     if sid in reign.acks and abs(follow.since - ahead_ns - reign.since) < PROMPT_NS:
@@ -209,7 +211,7 @@ def _matches(follows: Sequence[Stint], reigns: Sequence[Stint], ahead_ns: int) -
     ends = [reign.until for reign in ordered]
     # After an epoch has gone down, the cluster may be another one.  Only the last count of epochs is matched by them.
     epochs = [(position, follow.epoch) for position, follow in enumerate(follows) if follow.epoch is not None]
-    start = max((new[0] for old, new in zip(epochs, epochs[1:], strict=False) if new[1] < old[1]), default=0)
+    start = max((new[0] for old, new in pairwise(epochs) if new[1] < old[1]), default=0)
     for follow in follows[start:]:
         if follow.epoch is not None:
             if len(by_epoch[follow.epoch]) == 1:

@@ -24,6 +24,8 @@ from onethrone.harness.results import log_index
 from onethrone.harness.results.folder import RunFolder
 
 LOG_NAME = "server.log"
+INDEXED_MAX = 100_000
+"""Maximum number of ops whose lines are recorded.  The report reads all of that index."""
 Span = tuple[int, int]
 
 
@@ -114,7 +116,7 @@ class _Writer:
         server, time = placed.server, max(0, time - self._start_ns)
         host_time = time + placed.corrections[0][0]
         host_time = self._host_times[server] = max(host_time, self._host_times.get(server, host_time))
-        if event.offset >= placed.kept[0]:
+        if event.offset >= placed.kept[0] and self._count < INDEXED_MAX:
             offset, batch = placed.base + event.offset - placed.kept[0], self._batches.get(server)
             if batch is None or batch.offset != offset:
                 self._write_batch(batch)

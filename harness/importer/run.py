@@ -91,8 +91,9 @@ def _judge(folder: RunFolder) -> Verdict:
         verdict = check(folder.history, work.advance)
     verdict_file.write(verdict, folder.verdict)
     with working("looking for gaps and their causes"):
-        incident_file.write(folder.path, incident.of_history(folder.path))
-        guess.write(folder.path)
+        summary = incident.of_history(folder.path)
+        incident_file.write(folder.path, summary)
+        guess.write(folder.path, summary)
     report_run(folder.path, verdict)
     return verdict
 
@@ -180,7 +181,7 @@ def _run_value(name: str, ensemble: Ensemble, imported: Imported) -> dict[str, A
         "vocabulary": msgspec.structs.asdict(log_format.words),
         **({} if log_format.standing_leader else {"standing_leader": False}),
         "unjudged": list(unjudged),
-        "why": {promise: f"the log of {log_format.title} has no {log_format.words.epoch}s" for promise in unjudged},
+        "why": dict.fromkeys(unjudged, f"the log of {log_format.title} has no {log_format.words.epoch}s"),
         "faults_known": False,
         "imported": msgspec.to_builtins(imported),
     }

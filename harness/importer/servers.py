@@ -197,6 +197,7 @@ class Ensemble:
                 _renumber(value, server.sid, sids)
             elif event.f == "started":
                 value.pop("sid", None)
+                value |= {"version": track.versions[event.offset]} if event.offset in track.versions else {}
             elif event.f == "symptom" and "peer" in value:
                 name = value.pop("peer")
                 peer = self.named(track, name)
@@ -247,8 +248,9 @@ def _overlaps(server: Server) -> dict[Track, list[Track]]:
         for other in better:
             if _disagree(track, other):
                 paths = " and ".join(f"{t.log.files[0].path}{t.source and f' ({t.source})'}" for t in (other, track))
+                name = [*server.names, track.log.name][0]
                 raise UsageError(
-                    f"{paths} are both of server {[*server.names, track.log.name][0]} at the same time, but they differ",
+                    f"{paths} are both of server {name} at the same time, but they differ",
                     remedy="They seem to be of two clusters. Import the logs of one cluster at a time.",
                 )
     return covered

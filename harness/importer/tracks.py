@@ -11,8 +11,8 @@ The rules:
     none does, they begin a new track if they are about as old as the last track's first lines.  Else its clock stepped.
 4.  Where servers are interleaved, rule 2 is a guess.  A leader that rests on such a line is never accused.
 
-Example: in `cat zk1.log zk2.log`, the time goes back where the second file begins.  Its first lines name nobody, so they
-wait until "Starting quorum peer, myid=2".
+Example: in `cat zk1.log zk2.log`, the time goes back where the second file begins.  Its first lines name nobody, so
+they wait until "Starting quorum peer, myid=2".
 
 A track keeps its lines and its events in files, so memory does not grow with the logs.
 """
@@ -121,6 +121,8 @@ class Track:
     """The times of its first and its last line."""
     size: int = 0
     version: str = ""
+    versions: dict[int, str] = field(default_factory=dict)
+    """By the offset of a start, the release that was logged after it."""
     cluster: str = ""
     stretches: list[Stretch] = field(default_factory=list)
     state_times: array[int] = field(default_factory=lambda: array("q"))
@@ -137,6 +139,9 @@ class Track:
     def __post_init__(self) -> None:
         self.identity = SELF if self.writer is None else self.writer
         self._reader = self.log_format.reader(self.identity)
+        self._epoch: int | None = None
+        self._start = -1
+        """The offset of its last start."""
         self._lines: list[bytes] = []
         self._events: list[Event] = []
         self._bursts: dict[tuple[Any, ...], Event] = {}
@@ -152,11 +157,17 @@ class Track:
                 if isinstance(report, UnreadableLine):
                     outcome = UNREADABLE
                 else:
-                    self._take(report, at, is_guess or (record.maybe_cut and record.message[-1:].isdigit()))
+                    self._take(report, at, is_guess or (record.maybe_cut and self._may_lack_digits(report, record)))
         except Exception:  # noqa: BLE001 - a plug-in's reader: whatever it raises, it did not understand
             outcome = UNREADABLE
         self.counts[facts][outcome] += 1
         self._keep(record, at.wall_ns)
+
+    def _may_lack_digits(self, report: object, record: Record) -> bool:
+        """A number that was cut is smaller than the true one, and so as a rule smaller than the last."""
+        if not isinstance(report, StateReport) or report.epoch is None or not record.message[-1:].isalnum():
+            return False
+        return self._epoch is None or report.epoch < self._epoch
 
     def _keep(self, record: Record, at_ns: int) -> None:
         text = record.line
@@ -177,6 +188,7 @@ class Track:
             self._members(report.group).update(dict.fromkeys(report.members[:NAMES_MAX]))
             self.labels[report.group] = report.label[:LABEL_MAX] or self.labels.get(report.group, "")
         elif isinstance(report, ProcessStarted | ProcessStopped):
+            self._start = self.size if isinstance(report, ProcessStarted) else -1
             self.version = str(report.extra.get("version") or self.version)
             self._add(report.at, at, "started" if isinstance(report, ProcessStarted) else "stopped", dict(report.extra))
             self._bursts.clear()
@@ -194,8 +206,8 @@ class Track:
             return
         if len(self.aliases) < NAMES_MAX:
             self.aliases[names] = report.is_self or self.aliases.get(names, False)
-        if report.is_self:
-            self.version = report.version or self.version
+        if report.is_self and report.version:
+            self.version = self.versions[self._start] = report.version
         self.cluster = report.cluster if report.cluster and (report.is_self or not self.cluster) else self.cluster
 
     def _take_state(self, report: StateReport, at: HostTime, is_doubtful: bool) -> None:
@@ -212,6 +224,7 @@ class Track:
         if msgspec.convert(value, State, str_keys=True).established and report.role != "LEADING":
             raise ValueError("only a leader is established")
         self._members(report.group)
+        self._epoch = report.epoch or value.get("candidate_epoch") or value.get("current_epoch") or self._epoch
         event = self._add(report.at, at, "state", value)
         event.is_doubtful = is_doubtful
         self.state_times.append(event.at)
@@ -291,7 +304,8 @@ class _Splitter:
             if len(self._waiting) >= WAITING_MAX:
                 self.settle()
             return
-        assert self._track is not None and self._at is not None
+        assert self._track is not None
+        assert self._at is not None
         self._track.feed(record, facts, self._at, self._is_interleaved and writer is None)
 
     def _advance(self, record: Record) -> None:
@@ -315,8 +329,7 @@ class _Splitter:
 
     def _first_time(self) -> int:
         at = next((at for _, _, at in self._waiting if at is not None), self._at)
-        assert at is not None and at.wall_ns is not None
-        return at.wall_ns
+        return (at and at.wall_ns) or 0
 
     def _begins_again(self, track: Track) -> bool:
         return self._is_unsure and not self._log.name and self._first_time() < (3 * track.first + track.last) // 4
