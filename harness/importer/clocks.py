@@ -342,7 +342,7 @@ class Clocks:
         return ImportedClock(offset.ns, offset.min_ns, offset.max_ns, is_contradictory, len(clocks) - 1)
 
     def corrections(self, host: str, track: Track) -> list[tuple[int, int, int]]:
-        """For each stretch of a track: what to subtract from its times, their error, and the latest that they can be."""
+        """For each stretch of a track: what to subtract from its times, their error, and their upper limit."""
         shifts: list[tuple[int, int]] = []
         limits: list[int] = []
         for steps, stretch in enumerate(track.stretches):
