@@ -46,13 +46,19 @@ _NOT_A_LEVEL = r"(?!(?i:info|warn(?:ing)?|error|debug|trace|fatal|notice)[ :]|[C
 _KUBECTL = re.compile(rf"\[pod/({_NAME})/({_NAME})\](?: |$)")
 _COMPOSE = re.compile(rf"{_NOT_A_LEVEL}(?:({_NAME})|\[({_NAME})\]) ++\|(?: |$)")
 _GREP = re.compile(r"([\w./@-]{1,300}?[./](?:log|out|txt|json)(?:[.-][\w.-]{1,40}+)?):(?:\d+:(?![XCMS] |\d\d[.,]))?")
-_UNIT = rf" {_NOT_A_LEVEL}({_NAME}) ([\w(/][\w./@()-]{{0,200}}+)(\[\d+\])?:(?: |$)"
+_PROGRAM = r"[\w(/][\w./@()-]{0,200}+"
+_UNIT = rf" {_NOT_A_LEVEL}(?:({_NAME}) |(?={_PROGRAM}\[))({_PROGRAM})(\[\d+\])?:(?: |$)"
 _JOURNAL = re.compile(_UNIT, re.ASCII)
 _MONOTONIC = re.compile(rf"\[ *(\d{{1,9}})\.(\d{{6}})\](?={_UNIT})", re.ASCII)
-_PRIORITY = re.compile(r"<\d{1,3}>(1 )?")
+_SYSLOG_LEAD = re.compile(r"(<\d{1,3}>)(1 )?|[\w.]{2,6} +\d\d? (?=\d\d:)")
+"""A priority, or a month in the user's language."""
+_JSON_AHEAD = re.compile(r'.{1,300}? (?=\{"(?:level|@level|t)":)')
 _RFC_5424 = re.compile(r" (\S+) (\S+) \S+ \S+ (?:-|(?:\[[^\]]*\])+) ?\ufeff?")
 _CRI = re.compile(r" (stdout|stderr) ([FP])(?: |$)")
-_WORDS = re.compile(rf"{_NOT_A_LEVEL}(?:[a-z0-9][a-z0-9.-]{{0,252}}+ ){{1,2}}[a-z0-9][a-z0-9-]{{0,62}}+ |({_NAME}): ")
+_WORDS = re.compile(
+    rf"{_NOT_A_LEVEL}(?:[a-z0-9][a-z0-9.-]{{0,252}}+ ){{1,2}}[a-z0-9][a-z0-9-]{{0,62}}+ |"
+    rf"({_NAME}): |\[([a-z][a-z\d.]*+(?:-[a-z\d.]++)*+(?<=\d)|[a-z\d]++(?:-[a-z\d]++){{2,9}})\] "
+)
 _TIME_AHEAD = re.compile(r'\{"|\d\.\d{9}|.{0,40}?:\d\d:\d\d')
 """A quick test that saves parsing most lines twice."""
 _TEXT_FIELDS = ("log", "MESSAGE", "textPayload", "line", "_raw", "message")
@@ -76,6 +82,7 @@ def unwrap(line: str) -> tuple[Record, list[Envelope]]:
             break
         envelopes.append(record)
         line = record.text
+    record.message = record.message.rstrip(" \t")
     for envelope in reversed(envelopes):
         record.time = combined(record.time, envelope.time)
         record.source, record.program = record.source or envelope.source, record.program or envelope.program
@@ -89,10 +96,12 @@ def _outermost(line: str) -> Envelope | Record:
     time = read_time(line)
     if time is not None:
         return _after_time(line, *time) or parse_layout(line, time)
-    if envelope := _named(line) or _syslog(line):
-        return envelope
+    if line.startswith("\tat "):  # a frame of a stack trace: this only saves time
+        return Record(line, line)
+    if result := _named(line) or _syslog(line) or (line.startswith((" ", "\t", ">", "*")) and _quoted(line)):
+        return result
     record = parse_layout(line)
-    return record if record.time else _bare_names(line) or record
+    return record if record.time else _bare_names(line) or _before_json(line) or record
 
 
 def _after_time(line: str, time: Timestamp, end: int) -> Envelope | None:
@@ -101,7 +110,7 @@ def _after_time(line: str, time: Timestamp, end: int) -> Envelope | None:
         return Envelope("CRI", line[cri.end() :], time, is_partial=cri[2] == "P", stream=cri[1])
     # Without a process id, "host unit:" could be the start of a message, unless the time is syslog's.
     if (unit := _JOURNAL.match(line, end)) and (unit[3] or not time.has_year or _has_time(line[unit.end() :])):
-        return Envelope("journal", line[unit.end() :], time, unit[1], unit[2])
+        return Envelope("journal", line[unit.end() :], time, unit[1] or "", unit[2])
     if not line[end : end + 1].isspace():
         return None
     text = line[end + 1 :]
@@ -128,28 +137,46 @@ def _named(line: str) -> Envelope | None:
 
 
 def _syslog(line: str) -> Envelope | None:
-    if (uptime := _MONOTONIC.match(line)) and (unit := _JOURNAL.match(line, uptime.end())):
+    """The forms of syslog and the journal that do not begin with a date that we know."""
+    if uptime := _MONOTONIC.match(line):
         ns = 730 * DAY_NS + int(uptime[1]) * SECOND_NS + int(uptime[2]) * 1000  # from the start of NO_YEAR
-        return Envelope("journal", line[unit.end() :], Timestamp(ns, 1000, False, False, False), unit[1], unit[2])
-    priority = _PRIORITY.match(line)
-    time = read_time(line, priority.end()) if priority else None
-    if priority and time and (header := (_RFC_5424 if priority[1] else _JOURNAL).match(line, time[1])):
-        return Envelope("syslog", line[header.end() :], time[0], header[1], header[2])
+        name, pattern, time = "journal", _JOURNAL, (Timestamp(ns, 1000, False, False, False), uptime.end())
+    elif (lead := _SYSLOG_LEAD.match(line)) and (result := read_time(line, lead.end())):
+        name, pattern, time = "syslog" if lead[1] else "journal", _RFC_5424 if lead[2] else _JOURNAL, result
+    else:
+        return None
+    header = pattern.match(line, time[1])
+    return Envelope(name, line[header.end() :], time[0], header[1] or "", header[2]) if header else None
+
+
+def _quoted(line: str) -> Envelope | Record | None:
+    """A line that was pasted into a ticket.  A layout's own indentation stays."""
+    text = line.lstrip(" \t>*")
+    result = _outermost(text)
+    if isinstance(result, Envelope) or (result.time and (result.fields or not line.lstrip().startswith(text))):
+        return result
     return None
 
 
 def _bare_names(line: str) -> Envelope | None:
-    """stern's `[namespace] pod container`, or pdsh's `host:`.  Any sentence may begin so, but no time follows there."""
+    """stern's `[namespace] pod container`, `host:` or `[pod]`.  A sentence may begin so, but no log line follows there."""
     match = _WORDS.match(line)
     if match is None:
         return None
-    if match[1]:
-        return Envelope("host prefix", line[match.end() :], None, match[1]) if _has_time(line[match.end() :]) else None
+    if match.lastindex:
+        text = line[match.end() :]
+        return Envelope("host prefix", text, None, match[match.lastindex]) if _has_time(text) else None
     for count in (2, 3):
         *names, text = line.split(" ", count)
         if len(line) - len(text) <= match.end() and _has_time(text):
             return Envelope("stern", text, None, names[-2], names[-1])
     return None
+
+
+def _before_json(line: str) -> Envelope | None:
+    """Any other prefix.  We do not know which part of it names a server, so none does."""
+    match = _JSON_AHEAD.match(line)
+    return Envelope("prefix", line[match.end() :]) if match and _has_time(line[match.end() :]) else None
 
 
 def _json(line: str) -> Envelope | Record:

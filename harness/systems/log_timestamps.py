@@ -34,6 +34,8 @@ _DATES = (
     rf"{_MONTH} +(?P<day>\d\d?),? (?:(?P<year>\d{{4}}),? (?:@ )?)?",  # syslog, Kibana
     rf"(?P<day>\d\d?)[ /-]{_MONTH}(?:[ /-](?P<year>\d{{4}}))?[ :]",  # log4j's DATE, Redis
     r"(?P<year>\d\d)[/-](?P<month>\d\d)[/-](?P<day>\d\d) ",  # Hadoop's console
+    r"(?P<day>\d\d)\.(?P<month>\d\d)\.(?P<year>\d{4}) ",
+    r"\d\d[/-]\d\d[/-]\d{4} ",  # the day or the month may be first, so we use neither
     r"[IWEF](?P<month>\d\d)(?P<day>\d\d) ",  # klog
 )
 _DATE_PATTERNS = tuple(re.compile(pattern) for pattern in _DATES)
@@ -87,7 +89,7 @@ def _minute(text: str, zone: str) -> tuple[int, bool, bool] | None:
     if when.year not in YEARS or hours > 23 or minutes > 59:
         return None
     minutes += hours * 60 - _offset_minutes(zone)
-    return (when - _EPOCH).days * DAY_NS + minutes * 60 * SECOND_NS, bool(year), bool(day)
+    return (when - _EPOCH).days * DAY_NS + minutes * 60 * SECOND_NS, bool(year), bool(parts)
 
 
 def _offset_minutes(zone: str) -> int:
