@@ -159,7 +159,7 @@ def _quoted(line: str) -> Envelope | Record | None:
 
 
 def _bare_names(line: str) -> Envelope | None:
-    """stern's `[namespace] pod container`, `host:` or `[pod]`.  A sentence may begin so, but no log line follows there."""
+    """stern's `[namespace] pod container`, `host:` or `[pod]`.  They count only before a line with a time."""
     match = _WORDS.match(line)
     if match is None:
         return None
