@@ -6,8 +6,8 @@ for what a run knows by itself: who wrote a line, which names belong together, a
 
 The rules:
 
-1.  Patterns see a line without its envelope.  If a line of JSON means nothing to them, they see it once more as
-    `logger: message: key=value ...`, which is how most loggers write the same event as text.
+1.  Patterns see a line without its envelope.  They see a line of JSON as `[LEVEL] logger: message: key=value ...` if
+    more of them match that, because most loggers write the same event as text in this way.
 2.  A placeholder such as `{id}` stands for the name of the server that wrote the log, and never for any other server.
 3.  Lines may be missing.  If those of one pattern are more than GAP_MAX_S apart, the epoch is only inferred.
 4.  `hears` is hearsay, which may be late.  It never ends a leadership, and never begins one.
@@ -165,13 +165,14 @@ def _values(file: SystemFile, identity: str) -> dict[str, str]:
 def _text(record: Record, wanted: PatternSet) -> str:
     """Rule 1: the form of a record that may match one of these patterns, or "".  A run's own lines are left out."""
     line = record.line.partition(PREFIX)[0]
-    if wanted.concerns(line):
-        return line
-    if not (record.fields and line):
-        return ""
-    fields = " ".join(f"{name}={value}" for name, value in record.fields.items() if name[:1] != "@")
-    line = f"{record.context}: {record.message}: {fields}"
-    return line if wanted.concerns(line) else ""
+    count = wanted.count_candidates(line)
+    if record.fields and line:
+        fields = [f"{name}={value}" for name, value in record.fields.items() if type(value) in (str, int, float)]
+        text = f"[{(record.level or '').upper()}] {record.context}: {record.message}: "
+        text += " ".join([field for field in fields if field[0] != "@"])
+        if wanted.count_candidates(text) > count:
+            return text
+    return line if count else ""
 
 
 class PatternReader:
@@ -265,7 +266,7 @@ class PatternReader:
         return GroupCreated(group, [self._identity])
 
     def _read_state(self, text: str, group: str | None, hearsay: str, at: HostTime) -> Iterator[ServerReport]:
-        is_state_line = self._states.concerns(text)
+        is_state_line = self._states.count_candidates(text) > 0
         if is_state_line:
             self._check_gap(at)
             if group is None:

@@ -317,9 +317,9 @@ class PatternSet:
             elif captures := pattern.match_line(Text(line)):
                 yield captures
 
-    def concerns(self, line: str) -> bool:
-        """Whether a line may match a pattern, or a part of one.  This is much faster than matching it."""
-        return bool(self._candidates(line))
+    def count_candidates(self, line: str) -> int:
+        """How many patterns a line may match, or match a part of.  This is much faster than matching it."""
+        return len(self._candidates(line))
 
     def _candidates(self, line: str) -> list[tuple[str, Pattern]]:
         """The patterns whose cues are in a line, in their order.  One pass over the line finds them all."""
