@@ -214,12 +214,14 @@ def has_releases(name: str) -> bool:
 @cache
 def log_formats() -> tuple[LogFormat, ...]:
     """The formats that `import` recognizes.  An installed plug-in that cannot be loaded offers none."""
-    formats = []
+    from onethrone.harness.systems.toml_system.log_format import built_in  # RE2 is slow to import
+
+    formats: list[LogFormat] = []
     for name in sorted(_entry_points()):
         with contextlib.suppress(UsageError):
             if issubclass(plug_in := load(name), SupportsImport):
                 formats.append(plug_in.log_format())
-    return tuple(formats)
+    return (*formats, *built_in().values())
 
 
 def log_format(name: str) -> LogFormat:
@@ -227,7 +229,11 @@ def log_format(name: str) -> LogFormat:
     formats = {known.name: known for known in log_formats()}
     if name in formats:
         return formats[name]
-    if (":" in name or name.endswith(FILE)) and issubclass(plug_in := load(name), SupportsImport):
+    if name.endswith(FILE) or in_catalog(name):
+        from onethrone.harness.systems.toml_system import log_format as toml_format
+
+        return toml_format.load(_catalog().get(name) or Path(name), run_as=name if in_catalog(name) else "")
+    if ":" in name and issubclass(plug_in := load(name), SupportsImport):
         return plug_in.log_format()
     raise UsageError(
         f"the logs of {name!r} cannot be imported",

@@ -73,10 +73,10 @@ _DURATION = re.compile(r"(\d{1,12}(?:\.\d{1,12})?)(h|ms|m|s|us|µs|ns|$)")
 _UNIT_S = {"h": 3600, "m": 60, "s": 1, "": 1, "ms": 1e-3, "us": 1e-6, "µs": 1e-6, "ns": 1e-9}
 
 
-def load(path: Path) -> FileLogFormat:
-    """The log format of a TOML system, which a run can start if it has a `start`.  Raises UsageError."""
+def load(path: Path, run_as: str = "") -> FileLogFormat:
+    """The log format of a TOML system, which a run can start by `run_as` or its path.  Raises UsageError."""
     file = schema.read_for_import(path)
-    return FileLogFormat(file, run_as=str(path.resolve()) if file.start else "")
+    return FileLogFormat(file, run_as=(run_as or str(path.resolve())) if file.start else "")
 
 
 @cache

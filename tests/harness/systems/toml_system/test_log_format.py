@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from onethrone.harness import UsageError
+from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import (
     GroupCreated,
     HostTime,
@@ -26,18 +26,20 @@ from onethrone.harness.systems.toml_system import log_format, schema
 from onethrone.harness.systems.toml_system.patterns import JsonPattern, PatternSet, Text
 
 LOGS = Path(__file__).parents[1] / "catalog_logs"
-LEADS = "[patterns]\nleads = 'won (?P<epoch>\\d+)'\nno_leader = 'campaigning'\n"
+LEADS = "[patterns]\nleads = 'won (?P<epoch>\\d+)'\nfollows = 'joined'\nno_leader = 'campaigning'\n"
 
 
 def load(folder: Path, text: str) -> LogFormat:
     (folder / "thing.toml").write_text(text)
-    return log_format.load(folder / "thing.toml")
+    return registry.log_format(str(folder / "thing.toml"))
 
 
 def read(system: LogFormat | str, log: str, identity: str = "me") -> list[Any]:
     reader = (log_format.built_in()[system] if isinstance(system, str) else system).reader(identity)
     records = [parse_record(line) for line in log.strip().splitlines()]
-    return [each for record in records for each in reader.read(record, HostTime(wall_ns=record.time and record.time.ns))]
+    return [
+        each for record in records for each in reader.read(record, HostTime(wall_ns=record.time and record.time.ns))
+    ]
 
 
 def story(system: LogFormat | str, log: str, identity: str = "me") -> list[str]:
@@ -51,7 +53,9 @@ def story(system: LogFormat | str, log: str, identity: str = "me") -> list[str]:
 
 
 def reigns(system: LogFormat | str, log: str, identity: str = "me") -> list[str]:
-    return [state.replace(f"LEADING {identity}", "leads") for state in story(system, log, identity) if "LEADING" in state]
+    return [
+        state.replace(f"LEADING {identity}", "leads") for state in story(system, log, identity) if "LEADING" in state
+    ]
 
 
 def symptoms(system: LogFormat | str, log: str) -> list[tuple[str, str | None]]:
@@ -108,7 +112,9 @@ def test_a_file_with_claims_is_judged_only_by_those(tmp_path: Path, claims: str,
 
 @pytest.mark.parametrize(("identity", "epochs"), [("node-2", [5]), ("2", [5]), ("node-1", [4]), ("server.log", [])])
 @pytest.mark.parametrize("name", ["{id}", "node-{sid}", "\\({index}\\)"])
-def test_a_placeholder_never_stands_for_another_server(tmp_path: Path, name: str, identity: str, epochs: list[int]) -> None:
+def test_a_placeholder_never_stands_for_another_server(
+    tmp_path: Path, name: str, identity: str, epochs: list[int]
+) -> None:
     thing = load(tmp_path, f"id = 'node-{{sid}}'\n[patterns]\nleads = '{name}.* of {{count}} won (?P<epoch>\\d+)'")
     log = "node-1 (0) of 3 won 4\nnode-2 (1) of 3 won 5"
     assert reigns(thing, log, identity) == [f"leads {epoch}" for epoch in epochs]
@@ -130,7 +136,7 @@ def test_hearsay_neither_begins_nor_ends_a_leadership(tmp_path: Path) -> None:
 @pytest.mark.parametrize(("claims", "epochs"), [("", []), ("[claims]\nvotes = 'always'", [3])])
 def test_votes_are_reported_only_if_they_are_claimed(tmp_path: Path, claims: str, epochs: list[int]) -> None:
     thing = load(tmp_path, f"{LEADS}votes = 'vote (?P<leader>\\w+) (?P<epoch>\\d+)'\n{claims}")
-    assert [each.granted.epoch for each in read(thing, "vote b 3") if each.granted] == epochs
+    assert [each.granted.epoch for each in read(thing, "campaigning\nvote b 3") if each.granted] == epochs
 
 
 @pytest.mark.parametrize(("text", "seconds"), [("2.5", 2.5), ("1m2.5s", 62.5), ("250ms", 0.25), ("long", None)])
@@ -139,7 +145,9 @@ def test_a_symptom_has_a_duration(tmp_path: Path, text: str, seconds: float | No
     assert [each.duration_s for each in read(thing, f"for {text}\ngc 1500")] == [seconds, 1.5]
 
 
-def test_groups_are_limited_and_the_rest_is_not_skipped_silently(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_groups_are_limited_and_the_rest_is_not_skipped_silently(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(log_format, "GROUPS_MAX", 1)
     reports = read(load(tmp_path, f"{LEADS}[imports]\ngroup = 'shard (?P<group>\\w)'"), "shard a won 1\nshard b won 1")
     assert [type(each) for each in reports] == [GroupCreated, StateReport, UnreadableLine]
@@ -326,7 +334,7 @@ def test_a_replica_set_is_a_cluster(file: str, name: str) -> None:
     ],
 )
 def test_only_an_undisturbed_election_of_sentinel_convicts(events: str, leaderships: list[str]) -> None:
-    log = re.sub("master a", "master a 192.0.2.1 6379", events.replace(", ", "\n"))
+    log = events.replace(", ", "\n").replace("master a", "master a 192.0.2.1 6379")
     assert reigns("redis-sentinel", log) == leaderships
 
 
@@ -348,5 +356,6 @@ INFO: no action. I am (n1), a secondary, and following a leader (n2)"""
 
 
 def test_only_a_system_of_the_catalog_can_be_run_again() -> None:
-    runnable = {name for name, each in log_format.built_in().items() if each.run_as == name}
-    assert runnable == {"consul", "nomad", "mongodb", "redis-sentinel"}
+    names = [*log_format.built_in(), "ovsdb"]
+    runnable = {name for name in names if registry.log_format(name).run_as == name}
+    assert runnable == {"consul", "nomad", "mongodb", "redis-sentinel", "ovsdb"}
