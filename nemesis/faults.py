@@ -45,6 +45,8 @@ from onethrone.nemesis import grudges, targets
 from onethrone.nemesis.kinds.clock import ServerClockFault
 from onethrone.nemesis.kinds.cold_start import ColdStart
 from onethrone.nemesis.kinds.corrupt import Corrupt
+from onethrone.nemesis.kinds.cut_clients import CutClients
+from onethrone.nemesis.kinds.cut_port import CutPort
 from onethrone.nemesis.kinds.data import BitFlip, Restore, Truncate, Wipe
 from onethrone.nemesis.kinds.delay import Delay
 from onethrone.nemesis.kinds.disk_failing import DiskFailing
@@ -70,6 +72,7 @@ from onethrone.nemesis.kinds.rolling_restart import RollingRestart
 from onethrone.nemesis.kinds.slow import Slow
 from onethrone.nemesis.kinds.step_down import StepDown
 from onethrone.nemesis.kinds.stop import Stop
+from onethrone.nemesis.kinds.upgrade import RollingUpgrade, Upgrade
 from onethrone.nemesis.targets import ClusterView
 
 __all__ = [
@@ -119,7 +122,8 @@ for _kind in (Partition(), Flap(), PacketLoss(), Rate(), Slow(), Delay(), Reorde
               Kill(), Stop(), HostKill(), Pause(), ServerClockFault(), ColdStart(), RollingRestart(), Hold(),
               DiskFull(), StepDown(), Freeze(), PowerCut(), HostClockFault(),
               DiskSlow(), DiskFailing(), DiskLying(), Refuse(),
-              Wipe(), Restore(), Truncate(), BitFlip()):  # fmt: skip
+              Wipe(), Restore(), Truncate(), BitFlip(),
+              CutPort(), CutClients(), Upgrade(), RollingUpgrade()):  # fmt: skip
     register(_kind)
 
 
@@ -355,6 +359,51 @@ _SHAPES_WITH_A_LEASE = (
 )
 
 
+_DETAILS = """\
+## A single port
+
+Every fault that takes a shape also takes `port`. It then hits only the TCP and UDP packets to or from that port, on
+the links of its shape. Other packets pass, so the checker counts these links as degraded: they excuse an outage, and
+the report still shows it. The fault's `packets` in the report are 0 if nobody used the port.
+
+With `shape = "deaf"` and `port = 2888`, ZooKeeper's leader loses its followers but still wins their votes
+(`examples/schedules/one-port.toml`). `--kinds cut-port` draws such partitions. The simulator models a single port
+for these two kinds only.
+
+## Clients
+
+`cut-clients` drops the packets of the system's ports for clients, from every address but those of the other servers.
+That includes loopback, through which the workload and the [endpoints](live-clusters.md) arrive. There, an open
+connection falls silent and a new one is reset. A server of a store also drops everything from the candidates.
+
+The run's SSH connections are spared, and so are the commands of a [system file](system-files.md), such as its polls.
+They are recognized by their `user`, which must be neither root nor your SSH user. A built-in system's status and
+`step-down` use the port for clients, and get no answer. That never counts against the server.
+
+## Upgrades
+
+`upgrade` needs a system with the setting `version`: etcd, NATS, pysyncobj, or a system file that has one. It is not
+available for attached servers, for candidates and their store, or in the simulator.
+
+- The run fetches every release before it starts a server. A live cluster does so when you ask for the fault.
+- The server is down while the fault lasts. When it ends, the new release starts, and the host verifies that a process
+  runs it: the evidence names the file.
+- **The end of the fault is no rollback**, because a release may have converted the data. To roll back, add another
+  `upgrade` with the old `version`. A release that refuses the data exits, and the run is not valid.
+- For each promise, the weakest claim of all releases holds for the whole run.
+- A system file's `[files]` are written at the first start only. Its commands and patterns follow the release.
+- `--kinds upgrade,rolling-upgrade` draws upgrades to the release after the run's own.
+
+## What no kind does
+
+- **CPU throttling.** `slow` slows links, not processes. A quota stops a process for a part of every period, so write
+  it as a series of short `pause` faults.
+- **Names that do not resolve.** A run gives its servers addresses, so they resolve nothing. For the election, the
+  nearest fault is `refuse`: connections fail at once.
+
+"""
+
+
 def catalog() -> str:
     """`docs/faults.md`, made from the code."""
     lines = [
@@ -381,6 +430,7 @@ def catalog() -> str:
         "",
         _SHAPES_WITH_A_LEASE,
         "",
+        *_DETAILS.splitlines(),
         "## Triggers",
         "",
         "A fault with `when` waits for an event from its `at_s` on: see [triggers](triggers.md).",

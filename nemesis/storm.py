@@ -55,6 +55,7 @@ from onethrone.nemesis.targets import REPORTER
 NFT, TBF, FRAMES, FAKETIME, NETEM, MOUNT, STEP_DOWN = "nft", "tbf", "frames", "faketime", "netem", "mount", "step-down"
 FREEZE, POWER, HOST_CLOCK, DEVICE_MAPPER, DUP = "freeze", "power", "host-clock", "device-mapper", "dup"
 DATA_DIR, DATA_COPY = "data-dir", "data-copy"
+RELEASES = "releases"
 
 MIN_DURATION_S = 20.0
 WARM_UP_S = 1.0

@@ -73,6 +73,7 @@ def summarize_fault(fault: InjectedFault) -> str:
 def describe_fault(fault: InjectedFault) -> str:
     """The fault in one line: `partition of n4 (shape: isolate, target: leader): n4 is cut off from n1 and n2`."""
     name, is_cut = fault_name(fault) + _choices(fault), style(fault) == "cut"
+    is_cut = is_cut or any("drops" in effect for effect in fault.effects)
     verb = "receives nothing from" if is_cut else "has a degraded link from"
     port = on_port(fault.parameters)
     links = [f"{host} {verb} {join_names(peers)}{port}" for host, peers in fault.links.items() if peers]

@@ -35,12 +35,14 @@ def run_value(
     bounds: Mapping[str, float] | None = None,
     *,
     simulated: bool = False,
+    profile: Profile | None = None,
 ) -> dict[str, Any]:
-    """`bounds`: by their names, those that the run sets itself, in seconds, in place of the system's.
+    """`bounds`: by their names, those that the run sets itself, in seconds, in place of the system's.  `profile`
+    takes the place of the system's, too.
 
     Raises UsageError for a plug-in that states no bound.
     """
-    profile, overrides = system.profile(), dict(bounds or {})
+    profile, overrides = profile or system.profile(), dict(bounds or {})
     bounded = {BOUNDS[claim.promise]: claim for claim in profile.claims if claim.promise in BOUNDS and claim.bound_s}
     for promise, bound in BOUNDS.items():
         if bound not in bounded:

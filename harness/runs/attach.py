@@ -106,7 +106,10 @@ class AttachedDeployment(Deployment):
         }
         self._request_all(
             {
-                name: {"do": "start", "server": _helper_spec(POLLER, pollers[name], self._environment(name))}
+                name: {
+                    "do": "start",
+                    "server": _helper_spec(POLLER, pollers[name], self._release_on[name].environment(name)),
+                }
                 for name in pollers
             },
             deadline_s,

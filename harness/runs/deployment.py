@@ -33,10 +33,12 @@ from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, UNREACHABLE
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.runs import releases
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.data_trials import DataTrials
 from onethrone.harness.runs.intake import EVENTS, PULSES, Intake
 from onethrone.harness.runs.power_faults import PowerFaults
+from onethrone.harness.runs.releases import Release
 from onethrone.harness.runs.status_poller import StatusPoller
 from onethrone.harness.systems.interface import (
     SupportsDataDir,
@@ -103,6 +105,9 @@ class Deployment:
         self._lifecycle = system.lifecycle()
         self._installed: dict[str, list[str]] = {}
         """By host, the files that are not its server's data, wherever they lie."""
+        self._releases = {"": Release(system, cluster.programs)}
+        """The first release, and those that are staged, by version."""
+        self._release_on = dict.fromkeys(cluster.remotes, self._releases[""])
         self.still_broken: list[str] = []
         """After the block: what could not be undone, in sentences that name the host."""
         self.unhealed: set[str] = set()
@@ -246,21 +251,28 @@ class Deployment:
             answer.expect()
 
     def _upload_files(self, host: str) -> None:
-        files = self._lifecycle.files(host)
+        release = self._release_on[host]
+        files = release.system.lifecycle().files(host)
         self._installed[host] = [*files, *self._lifecycle.logs(host)]
         for path, content in files.items():
-            mode = 0o755 if content.startswith(ELF_MAGIC) else 0o644
-            self._cluster.remotes[host].put(content, f"{self._directory}/{path}", mode)
-        if host in self._cluster.programs:
-            self._cluster.programs[host].link_into(self._directory)
+            self._put(host, content, f"{self._directory}/{path}")
+        if host in release.programs:
+            release.programs[host].link_into(self._directory)
 
-    def _environment(self, host: str) -> dict[str, str]:
-        """The variables with which the system's commands find its programs."""
-        return self._cluster.programs[host].environment if host in self._cluster.programs else {}
+    def _put(self, host: str, content: bytes, path: str) -> None:
+        self._cluster.remotes[host].put(content, path, 0o755 if content.startswith(ELF_MAGIC) else 0o644)
 
-    def _with_programs(self, host: str, argv: Sequence[str]) -> list[str]:
-        variables = [f"{name}={value}" for name, value in self._environment(host).items()]
-        return ["env", *variables, *argv] if variables and argv else list(argv)
+    def stage(self, release: Release) -> None:
+        """Put a release's files on all hosts, ready for an upgrade.  Raises HostError."""
+        if release.version not in self._releases:
+            self._on_each_host(lambda host: self._stage_on(host, release))
+            self._releases = {**self._releases, release.version: release}
+
+    def _stage_on(self, host: str, release: Release) -> None:
+        for path, content in release.system.lifecycle().files(host).items():
+            self._put(host, content, releases.staged_path(self._directory, release, path))
+        if names := release.programs[host].tree_names:
+            release.programs[host].store.link(names, {})
 
     def init(self, within_s: float) -> None:
         """Make a cluster of servers that need that (`SupportsInit`).  Raises HarnessError."""
@@ -277,7 +289,9 @@ class Deployment:
 
     def _run_init_command(self, host: str, argv: Sequence[str], stdin: bytes, deadline_s: float) -> bytes:
         remote = self._cluster.remotes[host]
-        command = self._cluster.privilege[host] + remote.limited(deadline_s, *self._with_programs(host, argv))
+        command = self._cluster.privilege[host] + remote.limited(
+            deadline_s, *self._release_on[host].with_programs(host, argv)
+        )
         result = remote.run(command, deadline_s=deadline_s + 3, input=stdin, check=False)
         if result.status != 0:
             why = " ".join(result.stderr[-QUOTED_BYTES:].decode(errors="replace").split())
@@ -293,24 +307,28 @@ class Deployment:
         host, remote = next(iter(self._cluster.remotes.items()))
         command = self._lifecycle.prepare(host) if isinstance(self._lifecycle, SupportsPrepare) else ()
         if command:
-            remote.run(shlex.join(self._with_programs(host, command)), deadline_s=deadline_s)
+            remote.run(shlex.join(self._release_on[host].with_programs(host, command)), deadline_s=deadline_s)
         return bool(command)
 
     def _server_spec(self, host: str) -> dict[str, Any]:
-        command = self._lifecycle.command(host)
+        return self._definition(host, self._release_on[host])
+
+    def _definition(self, host: str, release: Release) -> dict[str, Any]:
+        lifecycle = release.system.lifecycle()
+        command = lifecycle.command(host)
         has_faketime = not self._cluster.capabilities[host].get("faketime", "unknown")
         server: dict[str, Any] = {
             "argv": list(command.argv),
             "cwd": command.cwd,
-            "env": self._environment(host) | command.env,
+            "env": release.environment(host) | command.env,
             "stdout": command.output,
             "stderr": command.output,
             "clock": command.clock if has_faketime else None,
         }
-        if isinstance(self._lifecycle, SupportsStoredState):
-            server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in self._lifecycle.state_files(host)]
-            server["watch"] = isinstance(self._lifecycle, SupportsLiveStoredState)
-        if isinstance(self._lifecycle, SupportsDataDir) and (path := self._lifecycle.data_dir(host)):
+        if isinstance(lifecycle, SupportsStoredState):
+            server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in lifecycle.state_files(host)]
+            server["watch"] = isinstance(lifecycle, SupportsLiveStoredState)
+        if isinstance(lifecycle, SupportsDataDir) and (path := lifecycle.data_dir(host)):
             server["data"] = {"path": path, "installed": self._installed[host], "seed": self._seed}
         if command.restart_s is not None:
             server["restart_s"] = command.restart_s
@@ -318,8 +336,8 @@ class Deployment:
             server["reader"] = list(command.reader)
         if command.clck is not None:
             server["clck"] = list(command.clck)
-        if isinstance(self._lifecycle, SupportsStepDown):
-            server["step_down"] = self._with_programs(host, self._lifecycle.step_down(host) or ()) or None
+        if isinstance(lifecycle, SupportsStepDown):
+            server["step_down"] = release.with_programs(host, lifecycle.step_down(host) or ()) or None
         return server
 
     def catch_up(self, deadline_s: float) -> dict[str, dict[str, int | None]]:
@@ -354,6 +372,7 @@ class Deployment:
         if any(request.get("by") == POWER_COMMAND for request in requests.values()):
             return self._power_faults.send_all(requests)
         self.intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
+        requests = {host: self._completed(host, request) for host, request in requests.items()}
         answers = self._injectors.send_all(requests, deadline_s)
         for host, answer in answers.items():
             if answer.verified.get("on_trial"):
@@ -361,14 +380,33 @@ class Deployment:
                 self._trials.begin(host, requests[host]["fault"])
         return answers
 
+    def _completed(self, host: str, request: Request) -> Request:
+        """The request, with what a kind of fault cannot know: the system's releases, and its ports for clients."""
+        if request["do"] == "upgrade":
+            release = self._releases[request["version"]]
+            fields = releases.switch_fields(host, self._directory, release, self._releases.values())
+            return {**request, **fields, "server": self._definition(host, release)}
+        if "clients" in request:
+            return {**request, "clients": self._client_access(host) | request["clients"]}
+        return request
+
+    def _client_access(self, host: str) -> dict[str, Any]:
+        """How clients reach a server.  The other servers are spared, because they may use the same ports."""
+        profile = self._system.profile()
+        ports = {port.number for port in profile.ports if port.protocol == "tcp" and not port.peers}
+        ports = ports.union([profile.client_ports.get(host, profile.default_port)]) - {0}
+        peers = [name for name in self._cluster.addresses if name not in self._candidates]
+        spared = [address for name in peers for address in self._cluster.addresses[name]]
+        return {"ports": sorted(ports), "spared": spared, "user": profile.own_user}
+
     def arm(self, requests: Mapping[str, Request], when: When, cancelled: threading.Event) -> dict[str, Answer]:
         """Have each host apply its request when its server reports the event; see `Injectors.send_armed`."""
         self.intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
         bounds = {"nth": when.nth, "after_ms": when.after_ms, "within_s": when.within_s}
         armed = {}
         for host, request in requests.items():
-            path, lines = self._log_path(host), events_of(self._system, host)[when.event]
-            armed[host] = {**request, "when": {"path": path, "lines": lines, **bounds}}
+            path, lines = self._log_path(host), events_of(self._release_on[host].system, host)[when.event]
+            armed[host] = {**self._completed(host, request), "when": {"path": path, "lines": lines, **bounds}}
         return self._injectors.send_armed(armed, when.within_s + when.after_ms / 1000 + ANSWER_S, cancelled)
 
     def _on_power_loss(self, host: str) -> None:
@@ -386,6 +424,8 @@ class Deployment:
             self._folders[host].run(f'rm -f "$1"/{shlex.quote(parser.pulses_path)}')
             offsets[PULSES] = (0, 0)
         self._upload_files(host)
+        for release in list(self._releases.values())[1:]:
+            self._stage_on(host, release)
         self._injectors.restart(host, offsets)
         self._injectors[host].request("start", reboots.DEADLINE_S, server=self._server_spec(host), booted=True).expect()
 
@@ -396,7 +436,11 @@ class Deployment:
             self.intake.on_lines(host, lines)
 
     def _on_event(self, host: str, event: dict[str, Any]) -> None:
-        self.intake.on_event(host, event)
+        if event["event"] == "upgraded":  # after the last line of the old release, and before the first of the new one
+            release = self._release_on[host] = self._releases[event["version"]]
+            self.intake.parsers[host] = release.system.log_parser(host)
+        else:
+            self.intake.on_event(host, event)
 
     # ---- the servers' files ------------------------------------------------------------------------------------------
 

@@ -47,6 +47,7 @@ from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
 from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import DURATION_MAX_S, Schedule
 from onethrone.nemesis.scheduler import Commands, RecordOp
+from onethrone.nemesis.storm import RELEASES
 from onethrone.nemesis.targets import ACTING, STORE_LEADER, hosts_of
 from onethrone.nemesis.timeline import PHASE, START, STOP, Timeline, TimelineEntry
 
@@ -191,6 +192,9 @@ class LiveNemesis(NemesisDriver):
             HarnessError: No leader came, or the hosts did not verify the fault.  It has been undone.
         """
         request = self._repertoire.request(kind, targets, shape, params or {}, for_s)
+        if KINDS[kind].needs == RELEASES:
+            self._repertoire.check_kinds([kind])
+            self._repertoire.prepare([request])
         self._own.cancel = self._interruption
         self._await_targets(request)
         self._await_servers()

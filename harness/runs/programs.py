@@ -94,10 +94,11 @@ class HostPrograms:
     def link_into(self, run_folder: str) -> None:
         """Create `programs/NAME` in the run's folder.  A host that has rebooted needs this again.  Raises HostError."""
         if self.trees:
-            names = {
-                f"{run_folder}/programs/{program.name}": _root(program, tree) for program, tree in self.trees.items()
-            }
-            self.store.link(self.tree_names, names)
+            self.store.link(self.tree_names, self.links(run_folder))
+
+    def links(self, run_folder: str) -> dict[str, str]:
+        """The target of each `programs/NAME` in the run's folder, by its path."""
+        return {f"{run_folder}/programs/{program.name}": _root(program, tree) for program, tree in self.trees.items()}
 
 
 @contextlib.contextmanager

@@ -8,7 +8,7 @@ announced in the plan's `kinds`.
 from __future__ import annotations
 
 import random
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -38,12 +38,14 @@ class Repertoire:
     Attributes:
         schedule: A schedule without faults, which has conditions.
         capabilities: Those of the hosts, less the ones that need a preparation that nobody asked for.
+        prepare: Puts on the hosts what these faults need.  Raises UsageError and HostError.
     """
 
     def __init__(self, plan: Plan, system: System, ensemble: Ensemble, capabilities: run_schedule.Capabilities) -> None:
         """Raises UsageError if no host can do a kind that the plan announces."""
         self.plan = plan
         self.profile = profile = system.profile()
+        self.prepare: Callable[[Sequence[Fault]], None] = lambda faults: None
         self._system = system
         self._ensemble = ensemble
         self._hosts = host_names(plan)
@@ -127,6 +129,7 @@ class Repertoire:
         faults = [fault for fault in drawn.faults if fault.for_s is not None]
         if not faults:
             raise UsageError("a storm has no fault of these kinds for this cluster", remedy="Give other kinds.")
+        self.prepare(faults)
         moved = (replace(fault, at_s=round(fault.at_s - faults[0].at_s, 3)) for fault in faults)
         return self.alone(storm.numbered(moved, f"s{number}f", damaged))
 

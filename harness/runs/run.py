@@ -72,6 +72,7 @@ from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.lease_watch import LeaseWatch
 from onethrone.harness.runs.live_nemesis import LiveNemesis
 from onethrone.harness.runs.nemesis_driver import LiveWatch, NemesisDriver
+from onethrone.harness.runs.releases import Release, Releases, check_claims
 from onethrone.harness.runs.repertoire import Repertoire
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, Node, System, events_of
@@ -79,7 +80,7 @@ from onethrone.harness.systems.log_parsing import UnreadableLog
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.registers import UnusableClients, Workload
 from onethrone.nemesis import lease_storm, storm
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.data import copy_times
 from onethrone.nemesis.schedule import Schedule
@@ -314,10 +315,12 @@ class _Run:
             schedule.save(folder.schedule)
             with (
                 programs.installed(cluster.remotes, cluster.privilege, system, plan.hosts.directory, progress) as ready,
-                contextlib.closing(Recorder(folder.history)) as recorder,
+                Releases(plan, ensemble, cluster, progress) as releases,
             ):
+                releases.fetch(schedule.faults)
                 needed = dataclasses.replace(cluster, capabilities=capabilities, programs=ready)
-                self.deploy(needed, system, ensemble, directory, faults, recorder)
+                with contextlib.closing(Recorder(folder.history)) as recorder:
+                    self.deploy(needed, system, ensemble, directory, faults, recorder, releases)
 
     def deploy(
         self,
@@ -327,6 +330,7 @@ class _Run:
         directory: str,
         faults: Schedule | Repertoire,
         recorder: Recorder,
+        releases: Releases,
     ) -> None:
         """Begin the history, and go through the phases with the injectors up."""
         self.folder.begin()
@@ -336,7 +340,9 @@ class _Run:
         watch: LiveWatch | LeaseWatch | None = None
         if schedule.conditional and profile.lease is None:
             watch = LiveWatch(recorder, profile.detect_s)
-        value = run_schedule.run_op_value(self.plan, system, ensemble) | self.describe_programs(cluster)
+        upgrades = list(releases.by_version.values())
+        value = run_schedule.run_op_value(self.plan, system, ensemble, [release.system for release in upgrades])
+        value |= self.describe_programs(cluster, upgrades)
         first_op = recorder.note("controller", "info", "run", value)
         run = msgspec.convert(first_op.value, RunOp)
         monitor = ClusterMonitor(
@@ -354,14 +360,15 @@ class _Run:
         )
         try:
             with deployment:
-                phases.run(faults, watch, self.live)
+                phases.run(faults, watch, self.live, releases)
         finally:
             unconfirmed = [failure.message for failure in phases.not_undone if failure.host in deployment.unhealed]
             self.still_broken = [*deployment.still_broken, *unconfirmed]
 
-    def describe_programs(self, cluster: Cluster) -> dict[str, Any]:
+    def describe_programs(self, cluster: Cluster, upgrades: Sequence[Release]) -> dict[str, Any]:
         """The field `programs` of the op `run`.  A rerun warns of each program that differs from the original's."""
         records = programs.provenance(cluster.programs)
+        records += [new for release in upgrades for new in programs.provenance(release.programs) if new not in records]
         if records and self.plan.nemesis.schedule:
             records = programs.compared(records, Path(self.plan.nemesis.schedule).parent)
         for record in (record for record in records if record.original_sha256):
@@ -418,11 +425,15 @@ class Phases:
         competing = self.system.profile().candidates
         return [name for name in self.names if name not in competing]
 
-    def run(self, faults: Schedule | Repertoire, watch: LiveWatch | LeaseWatch | None, live: Live | None) -> None:
+    def run(
+        self, faults: Schedule | Repertoire, watch: LiveWatch | LeaseWatch | None, live: Live | None, releases: Releases
+    ) -> None:
         """The run proper; every host is healed, and its servers are stopped, when this returns or raises."""
         workload = self.create_workload()
         reason = "it was interrupted"
         try:
+            for release in releases.by_version.values():
+                self.deployment.stage(release)
             self.start_servers(faults)
             self.start_candidates()
             if workload:
@@ -437,7 +448,7 @@ class Phases:
             else:
                 assert live is not None
                 assert watch is not None
-                driver = self.run_live(faults, watch, live, workload)
+                driver = self.run_live(faults, watch, live, workload, releases)
             reason = self.problems(driver, workload)
             if self.recorder.failure:
                 raise HarnessError(self.recorder.failure)
@@ -473,8 +484,19 @@ class Phases:
         return driver
 
     def run_live(
-        self, repertoire: Repertoire, watch: LiveWatch | LeaseWatch, live: Live, workload: Workload | None
+        self,
+        repertoire: Repertoire,
+        watch: LiveWatch | LeaseWatch,
+        live: Live,
+        workload: Workload | None,
+        releases: Releases,
     ) -> NemesisDriver:
+        def stage_releases(faults: Sequence[Fault]) -> None:
+            for release in releases.fetch(faults):
+                check_claims(self.system, release)
+                self.deployment.stage(release)
+
+        repertoire.prepare = stage_releases
         send_all, addresses = self.deployment.send_all, self.cluster.addresses
         nemesis = LiveNemesis(
             repertoire, self.folder.schedule, send_all, addresses, self.recorder, self.monitor, self.progress, watch

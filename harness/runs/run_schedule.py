@@ -6,11 +6,13 @@ system, and where a fault cannot keep to the plan's limits (`nemesis.limits`).
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+import random
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from onethrone.checker.convergence_watch import PAST_BOUND
 from onethrone.checker.schema import RunOp
@@ -18,12 +20,14 @@ from onethrone.harness import UsageError
 from onethrone.harness.plan import generator, own, written_schedule
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of, time_limit_s
 from onethrone.harness.results.run_op import CLIENT_PROMISES, run_value
+from onethrone.harness.systems import mixed
 from onethrone.harness.systems.interface import (
     Ensemble,
     Profile,
     SupportsDataDir,
     SupportsStepDown,
     System,
+    Versioned,
     events_of,
     reject_old_methods,
 )
@@ -174,6 +178,7 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
             )
         can_step_down = isinstance(lifecycle, SupportsStepDown) and lifecycle.step_down(name)
         own[storm.STEP_DOWN] = "" if can_step_down else f"{system_name} has no way to ask its leader to step down"
+        own[storm.RELEASES] = mixed.why_no_upgrade(system, name)
         capabilities[name] = {**of_host, **own, **refused}
     return capabilities
 
@@ -257,6 +262,7 @@ def _draw(plan: Plan, system: System, capabilities: Mapping[str, set[str]], ense
         raise UsageError(str(error), where="--time-limit (in a plan, [time] limit_s)") from None
     except ScheduleError as error:
         raise UsageError(str(error)) from None
+    drawn = _for_system(drawn, system, next(iter(capabilities)))
     schedule, refused = _within_limits(plan, drawn)
     if drawn.faults and not schedule.faults:
         raise UsageError(
@@ -265,6 +271,37 @@ def _draw(plan: Plan, system: System, capabilities: Mapping[str, set[str]], ense
         )
     return FilteredSchedule(
         schedule, ", ".join(f"{fault.id} {fault.kind}" for fault in drawn.faults if fault.id in refused)
+    )
+
+
+def _for_system(drawn: Schedule, system: System, host: str) -> Schedule:
+    """The schedule, with the parameters that only the system can give: its ports, and its next release."""
+    rng, faults = random.Random(f"ports {drawn.seed}"), []
+    for fault in drawn.faults:
+        params = dict(fault.params)
+        if "port" in params:
+            params["port"] = rng.choice(_peer_ports(system, fault.kind))
+        if KINDS[fault.kind].needs == storm.RELEASES:
+            params["version"] = _next_release(system, host, fault.kind)
+        faults.append(replace(fault, params=params))
+    return replace(drawn, faults=tuple(faults))
+
+
+def _peer_ports(system: System, kind: str) -> list[int]:
+    if ports := [port.number for port in system.profile().ports if port.peers]:
+        return ports
+    raise UsageError(f"{kind}: the servers' ports are not known", remedy="Give a --schedule that names the port.")
+
+
+def _next_release(system: System, host: str, kind: str) -> str:
+    if why := mixed.why_no_upgrade(system, host):
+        raise UsageError(f"{kind}: {why}", remedy="Leave this kind out of --kinds.")
+    profile, releases = system.profile(), list(system.releases() if isinstance(system, Versioned) else ())
+    if (version := profile.settings.get("version")) in releases[:-1]:
+        return releases[releases.index(version) + 1]
+    raise UsageError(
+        f"{kind}: no release after {profile.title or profile.name} is known",
+        remedy="Start with an earlier one (--system NAME@VERSION), or give a --schedule that names the version.",
     )
 
 
@@ -315,10 +352,15 @@ def _within_limits(plan: Plan, schedule: Schedule) -> tuple[Schedule, dict[str, 
     return within(schedule, limits, host_names(plan), tuple(system_of(plan).profile().candidates))
 
 
-def run_op_value(plan: Plan, system: System, ensemble: Ensemble) -> dict[str, Any]:
-    """The value of the run's op `run`."""
+def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Sequence[System] = ()) -> dict[str, Any]:
+    """The value of the run's op `run`.  `upgrades` are the system's other releases in this run."""
     bounds = {"convergence_s": plan.bounds.convergence_s, "stepping_down_s": plan.bounds.stepping_down_s}
-    value = run_value(plan.name, plan.seed, system, ensemble, {name: s for name, s in bounds.items() if s})
+    profiles = [release.profile() for release in (system, *upgrades)]
+    profile = mixed.weakest_of(profiles) if upgrades else profiles[0]
+    own_bounds = {name: bound_s for name, bound_s in bounds.items() if bound_s}
+    value = run_value(plan.name, plan.seed, system, ensemble, own_bounds, profile=profile)
+    if upgrades:
+        value["upgrades"] = [dict(profile.settings) for profile in profiles[1:]]
     if plan.promises:
         value["promises"] = {own.name_of(reference): reference for reference in plan.promises}
     if plan.workload.own_client:

@@ -89,7 +89,8 @@ class SimulatedClients:
         call = self.calls[cxid] = _Call(process, session, done)
         self.world.at(self.world.now + DEADLINE, self.end, cxid, None)
         wall_ms = process.host.clock.read(self.world.now) // MS
-        self.world.notify(process, ClientRequest(session, cxid, kind, payload, wall_ms))
+        if not process.host.without_clients:
+            self.world.notify(process, ClientRequest(session, cxid, kind, payload, wall_ms))
         if not call.over and not process.alive:
             self.end(cxid, None)
 
@@ -101,7 +102,7 @@ class SimulatedClients:
 
     def on_reply(self, process: SimulatedProcess, reply: Reply) -> None:
         call = self.calls.get(reply.cxid)
-        if call is not None and call.session == reply.session:
+        if call is not None and call.session == reply.session and not process.host.without_clients:
             self.end(reply.cxid, None if reply.error == packets.CONNECTION_LOSS else reply.error)
 
     def on_stopped_serving(self, process: SimulatedProcess) -> None:
@@ -242,7 +243,8 @@ class _SimulatedWorker:
         self.begin("read", [value, None])
         read = _Read(self, clients.new_cxid(), value)
         call = clients.calls[read.cxid] = _Call(process, self.session, read.done)
-        clients.world.notify(process, ClientRead(read.answer))
+        if not process.host.without_clients:
+            clients.world.notify(process, ClientRead(read.answer))
         if not call.over:
             clients.world.at(clients.world.now + DEADLINE, clients.end, read.cxid, None)
 

@@ -25,15 +25,18 @@ from onethrone.harness.simulator.clock import MS, NORMAL_RATE, SECOND
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.topology import Path, SimulatedHost, SimulatedProcess
 from onethrone.harness.simulator.world import World
-from onethrone.nemesis.faults import ResolvedFault
+from onethrone.nemesis.faults import KINDS, Fault, ResolvedFault
 from onethrone.nemesis.injector.data_files import CUT_MAX_BYTES
 from onethrone.nemesis.kinds.clock import JUMP, SKEW, STROBE
 from onethrone.nemesis.kinds.interface import Params
 from onethrone.node.agent.storage import LOG, Disk
 from onethrone.node.protocol.events import Durable, StepDown
+from onethrone.node.wire.messages import ELECTION, QUORUM
 
 FILES, TXN_BYTES = 3, 100
 """How many files our server has on a host, and about how much of its log one transaction takes."""
+PORTS, CLIENT_PORT = {2888: QUORUM, 3888: ELECTION}, 2181
+"""The ports of the simulated servers."""
 
 Evidence = dict[str, Any]
 OnDone = Callable[[Evidence], None]
@@ -312,6 +315,20 @@ class StepDownRequest(FaultModel):
         done({})
 
 
+class CutClients(FaultModel):
+    """Requests of clients, and the replies to them, are lost."""
+
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+        port = resolved.fault.params.get("port", CLIENT_PORT)
+        if port == CLIENT_PORT:
+            host.without_clients[resolved.fault.id] = None
+        done({"ports": [port]})
+
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+        host.without_clients.pop(resolved.fault.id, None)
+        done({"rules": 0})
+
+
 # ---- links ---------------------------------------------------------------------------------------------------------
 
 
@@ -434,6 +451,15 @@ class PacketLoss(DegradedLinks):
     @staticmethod
     def disturb(path: Path, params: Params) -> None:
         path.passed *= 1 - params["percent"] / 100
+
+
+class CutPort(DegradedLinks):
+    """The connections to one port lose everything.  As on a host, a port that no peer uses changes nothing."""
+
+    @staticmethod
+    def disturb(path: Path, params: Params) -> None:
+        if params["port"] in PORTS:
+            path.cut_ports = path.cut_ports + (PORTS[params["port"]],)  # noqa: RUF005 - mypyc
 
 
 class RateLimit(DegradedLinks):
@@ -572,5 +598,14 @@ FAULT_MODELS: dict[str, type[FaultModel]] = {
     "restore": Restore,
     "truncate": Truncate,
     "bitflip": BitFlip,
+    "cut-port": CutPort,
+    "cut-clients": CutClients,
 }
 """By kind of fault."""
+
+
+def model_name(fault: Fault) -> str:
+    """The key of the fault's model in `FAULT_MODELS`, if it has one.  Only a partition can hit a single port."""
+    if "port" not in fault.params or not KINDS[fault.kind].shaped:
+        return fault.kind
+    return "cut-port" if fault.kind in ("partition", "cut-port") else f"{fault.kind} on a single port"

@@ -25,7 +25,7 @@ from onethrone.harness.plan.generator import check_events
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.simulator.clock import MS, SECOND
 from onethrone.harness.simulator.event_queue import Call
-from onethrone.harness.simulator.fault_models import FAULT_MODELS, Evidence, FaultContext
+from onethrone.harness.simulator.fault_models import FAULT_MODELS, Evidence, FaultContext, model_name
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.topology import SimulatedHost
@@ -103,9 +103,9 @@ class SimulatedNemesis:
         self._random = random.Random(f"nemesis {schedule.seed}")
         self._scheduler = NemesisScheduler(schedule)
         for fault in schedule.faults:
-            if fault.kind not in FAULT_MODELS:
+            if model_name(fault) not in FAULT_MODELS:
                 raise UsageError(
-                    f"{fault.id}: {fault.kind} cannot be simulated",
+                    f"{fault.id}: {model_name(fault)} cannot be simulated",
                     remedy="Remove it from the schedule, or run on hosts.",
                 )
         if problems := schedule.unknown_hosts(world.hosts):
@@ -202,7 +202,7 @@ class SimulatedNemesis:
         if resolved is None or name not in resolved.hosts:
             done({})
         else:
-            self._models[resolved.fault.kind].inject(resolved, world.hosts[name], done)
+            self._models[model_name(resolved.fault)].inject(resolved, world.hosts[name], done)
 
     def _expire(self, armed: _ArmedFault) -> None:
         if self._armed.get(armed.arm.fault.id) is armed:
@@ -228,7 +228,7 @@ class SimulatedNemesis:
             world.at(world.now + latency, self._arrive, pending, world.hosts[name])
 
     def _arrive(self, pending: _PendingDispatch, host: SimulatedHost) -> None:
-        model = self._models[pending.send.resolved.fault.kind]
+        model = self._models[model_name(pending.send.resolved.fault)]
         done = partial(self._done, pending, host.name, self._world.now)
         if pending.send.step == START:
             model.inject(pending.send.resolved, host, done)

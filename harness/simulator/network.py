@@ -117,13 +117,13 @@ class Network:
             arrives += path.reorder[1]  # the others are delayed, so the share overtakes them (netem's way)
         return arrives
 
-    def gets_through(self, path: Path, message: Message | LinkEnd | None) -> bool:
+    def gets_through(self, path: Path, port: str, message: Message | LinkEnd | None) -> bool:
         """Whether a packet that is due now arrives."""
         if path.blocked:
             path.hit += 1
             return False
         if path.disturbed:
-            if path.lost and self.random() < path.lost:
+            if port in path.cut_ports or (path.lost and self.random() < path.lost):
                 path.hit += 1
                 return False
             if path.rate:
@@ -141,10 +141,10 @@ class Network:
         if pipe.stalled or not pipe.queue or pipe.link.dead:
             return
         path = pipe.path
-        if (path.blocked or path.disturbed) and not self.gets_through(path, pipe.queue[0]):
+        if (path.blocked or path.disturbed) and not self.gets_through(path, pipe.link.port, pipe.queue[0]):
             self.stall(pipe)
             return
-        if pipe.back.blocked:
+        if pipe.loses_acks():
             if not pipe.unacked:
                 self.begin_waiting(pipe)
             if pipe.unacked >= WINDOW:
@@ -165,7 +165,7 @@ class Network:
         process = to.process
         if process is None:
             self.kill(link)
-            if pipe.open and not pipe.back.blocked:
+            if pipe.open and not pipe.loses_acks():
                 self.world.at(self.world.now + self.delay(pipe.back), self.lose, pipe, RESET.reason)
             return
         self.messages += 1
@@ -199,12 +199,14 @@ class Network:
         if not pipe.queue:  # everything was delivered when the path was released
             pipe.stalled = False
             return
-        if not self.gets_through(pipe.path, pipe.queue[0]) or (pipe.back.blocked and pipe.unacked >= WINDOW):
+        if not self.gets_through(pipe.path, pipe.link.port, pipe.queue[0]) or (
+            pipe.loses_acks() and pipe.unacked >= WINDOW
+        ):
             pipe.rto = min(2 * pipe.rto, RTO_LONGEST)
             self.world.at(self.world.now + pipe.rto, self.retry, pipe)
             return
         pipe.stalled = False
-        if pipe.back.blocked:
+        if pipe.loses_acks():
             pipe.unacked += 1
         else:
             pipe.since = pipe.unacked = 0
@@ -215,7 +217,7 @@ class Network:
     def user_timeout(self, pipe: Pipe, since: int) -> None:
         """Drop a connection whose data has been unacknowledged for too long (rule 3)."""
         link = pipe.link
-        if pipe.since == since and not link.dead and (pipe.stalled or pipe.back.blocked):
+        if pipe.since == since and not link.dead and (pipe.stalled or pipe.loses_acks()):
             self.world.reached("unacknowledged-too-long")
             self.kill(link, silently=True)
             self.lose(pipe, "Connection timed out")
@@ -284,7 +286,7 @@ class Network:
         if not link.dialer.open or link.up:
             return
         for path in (forward, back):
-            if not self.gets_through(path, None):
+            if not self.gets_through(path, link.port, None):
                 if path.holds:
                     path.held.append((self.syn_arrives, (link, target)))
                 return

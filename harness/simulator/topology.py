@@ -34,8 +34,8 @@ FIN, RESET = LinkEnd("closed by the peer"), LinkEnd("reset by the peer")
 class Path:
     """One direction between two hosts: its delay, and the faults that affect its packets."""
 
-    __slots__ = ("base", "blocked", "busy_until", "delay", "disturbed", "faults", "held", "held_until", "hit",
-                 "holds", "jitter", "lost", "passed", "rate", "reorder", "slow")  # fmt: skip
+    __slots__ = ("base", "blocked", "busy_until", "cut_ports", "delay", "disturbed", "faults", "held", "held_until",
+                 "hit", "holds", "jitter", "lost", "passed", "rate", "reorder", "slow")  # fmt: skip
 
     def __init__(self, base: int) -> None:
         self.base = base
@@ -49,6 +49,8 @@ class Path:
         self.passed = 1.0
         """The share of packets that no fault loses."""
         self.lost = 0.0
+        self.cut_ports: tuple[str, ...] = ()
+        """The ports on whose connections it drops all packets."""
         self.delay = self.jitter = self.rate = self.slow = 0
         self.reorder: tuple[float, int] = (0.0, 0)
         self.busy_until = 0
@@ -63,6 +65,7 @@ class Path:
     def combine_faults(self) -> None:
         """Recompute the combined effect of the active faults."""
         self.passed = 1.0
+        self.cut_ports = ()
         self.delay = self.jitter = self.rate = self.slow = 0
         self.reorder = (0.0, 0)
         for disturb, params in self.faults.values():
@@ -99,6 +102,11 @@ class Pipe:
     @property
     def open(self) -> bool:
         return self.process is not None
+
+    def loses_acks(self) -> bool:
+        """Whether a fault drops the acknowledgements of what it sends."""
+        back = self.back
+        return back.blocked > 0 or (back.disturbed and self.link.port in back.cut_ports)
 
     def pop(self) -> Message | LinkEnd:
         """Remove and return the first message."""
@@ -166,6 +174,8 @@ class SimulatedHost:
         """Faults that hold its server down."""
         self.paused: dict[str, None] = {}
         """Faults that hold its server paused."""
+        self.without_clients: dict[str, None] = {}
+        """Faults that cut its clients off."""
         self.unwritable: dict[str, str] = {}
         """Faults that make disk writes fail, each with its error message."""
         self.disk_delay = 0

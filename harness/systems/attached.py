@@ -61,6 +61,7 @@ _UNSUPPORTED = {
     "disk-failing": "the server's data is on its host's own disk, which never has to fail",
     "disk-lying": "the server's data is on its host's own disk, which is never made to lie",
     **dict.fromkeys(("wipe", "restore", "truncate", "bitflip"), "the data of an attached server is never changed"),
+    **dict.fromkeys(("upgrade", "rolling-upgrade"), "the server is somebody else's, so its release is never changed"),
 }
 
 Response = TypeVar("Response")

@@ -528,6 +528,7 @@ class Profile:
         usual_hosts: The number of hosts for the store and the candidates, if the user names none.
         client_port: The port to which endpoints lead.  Default: the first TCP port of `ports` that peers do not use.
         client_ports: By host, a port that takes the place of `client_port`.
+        own_user: The user that runs the server and the commands that poll it.  `cut-clients` spares its connections.
     """
 
     name: str
@@ -567,6 +568,7 @@ class Profile:
     usual_hosts: int = 0
     client_port: int | None = None
     client_ports: Mapping[str, int] = field(default_factory=dict)
+    own_user: str = ""
 
     @property
     def default_port(self) -> int:

@@ -108,12 +108,11 @@ class MixedSystem:
                 _check_compatible(self._profiles[0], profile)
 
     def profile(self) -> Profile:
-        profiles, first = self._profiles, self._profiles[0]
+        profiles = self._profiles
         return dataclasses.replace(
-            first,
+            weakest_of(profiles),
             name=name(profile.name for profile in profiles),
             title="",
-            claims=_weakest([profile.claims for profile in profiles]),
             detect_s=max(profile.detect_s for profile in profiles),
             simulated=False,
             observers=all(profile.observers for profile in profiles),
@@ -122,9 +121,6 @@ class MixedSystem:
             restart_s=max(profile.restart_s for profile in profiles),
             run_s=max(profile.run_s for profile in profiles),
             bugs=tuple(dict.fromkeys(bug for profile in profiles for bug in profile.bugs)),
-            boot_bound_s=max(profile.boot_bound_s for profile in profiles),
-            detection_s=min(profile.detection_s or profile.detect_s for profile in profiles),
-            complete_reports=all(profile.complete_reports for profile in profiles),
             reports_from=" and ".join(dict.fromkeys(filter(None, (profile.reports_from for profile in profiles)))),
             systems={host: _title(system.profile()) for host, system in self._systems.items()},
         )
@@ -220,6 +216,26 @@ class _WatchedMixed(MixedSystem):
     def parse_changed_files(self, host: str, files: Mapping[str, bytes]) -> Iterable[StoredState]:
         lifecycle = self._systems[host].lifecycle()
         return lifecycle.parse_changed_files(host, files) if isinstance(lifecycle, SupportsLiveStoredState) else ()
+
+
+def weakest_of(profiles: Sequence[Profile]) -> Profile:
+    """The first profile, with claims and times that hold for all.  Servers may be upgraded from one to the others."""
+    return dataclasses.replace(
+        profiles[0],
+        claims=_weakest([profile.claims for profile in profiles]),
+        boot_bound_s=max(profile.boot_bound_s for profile in profiles),
+        detection_s=min(profile.detection_s or profile.detect_s for profile in profiles),
+        complete_reports=all(profile.complete_reports for profile in profiles),
+    )
+
+
+def why_no_upgrade(system: System, host: str) -> str:
+    """Why the server on this host cannot be restarted into another release; empty if it can."""
+    own = system.on(host) if isinstance(system, MixedSystem) else system
+    if own.profile().lease:
+        return "an election through a lease cannot be mixed with another release"
+    has_version = "version" in getattr(getattr(own, "Settings", None), "__struct_fields__", ())
+    return "" if has_version else f"{own.profile().name} has no setting `version` that selects a release"
 
 
 def _title(profile: Profile) -> str:

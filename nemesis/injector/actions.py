@@ -25,13 +25,13 @@ import time
 from collections.abc import Generator
 from typing import Any
 
-from onethrone.nemesis.injector import capabilities, faketime, net, packet_queues, tcp_retries, wall_clock
+from onethrone.nemesis.injector import capabilities, faketime, net, packet_queues, releases, tcp_retries, wall_clock
 from onethrone.nemesis.injector.data_faults import DataFaults
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.mapped_disk import TICK_MS
-from onethrone.nemesis.injector.processes import Operation, ServerProcess
+from onethrone.nemesis.injector.processes import Operation, ServerProcess, check_definition
 
 CLOCK_GAP_S = 0.06
 """Seconds between the two readings that measure a clock's rate: much longer than the error of a reading."""
@@ -45,6 +45,10 @@ DRIFT_VERIFY_S = 0.25
 """Seconds until a drift is read back."""
 CLOCK_RETRY_S = 5.0
 """Maximum seconds to retry for two readings between which no other fault changes the clock."""
+RELEASE_S = 8.0
+"""Maximum seconds from the start of an upgraded server until one of its processes runs the new release."""
+IMPORTS_S = 1.0
+"""Seconds after which the search path of a Python is evidence enough of that."""
 FILL_S = 2.0
 """Maximum seconds to retry filling the disk, which fails if the server writes at that instant."""
 
@@ -366,6 +370,62 @@ class KillAction(Action):
         return _raise_problems(problems)
 
 
+class UpgradeAction(Action):
+    """`upgrade`: the server is stopped, and another release takes its place (`nemesis.injector.releases`).
+
+    The fault holds the server down, so `KillAction` starts it.  The release stays: its data may not suit the old one.
+    """
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(host)
+        self._faults: dict[str, ServerProcess] = {}
+        self._latest: dict[str, Any] = {}
+        """The request whose release is in place."""
+
+    def apply(self, request: dict[str, Any]) -> Operation:
+        server, definition = self.host.server(request), check_definition(request.get("server"))
+        if server.attached:
+            raise Refused("the server is somebody else's, so its release is never changed")
+        releases.check(request)
+        server.down.add(request["fault"])
+        verified = yield from server.kill("stop")
+        self.host.update_watchdog()
+        try:
+            replaced = releases.switch(request)
+        except OSError as error:
+            raise Indeterminate("release %s is only partly in place: %s" % (request["version"], error)) from None
+        server.definition, self._latest = definition, request
+        self._faults[request["fault"]] = server
+        self.host.notify("upgraded", version=request["version"])
+        return {**verified, "version": request["version"], "replaced": replaced}
+
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        """Verifies which release runs, unless another fault keeps the server from running."""
+        server, until = self._faults.get(fault_id), time.monotonic() + DEADLINES.scaled(RELEASE_S)
+        if server is None:
+            return {}
+        if retry:
+            yield from restart_exited(self.host)
+        mark, imports_from = None, time.monotonic() + DEADLINES.scaled(IMPORTS_S)
+        while mark is None and server.should_run and not (server.down or server.paused):
+            if server.proc is None:
+                raise Refused("release %s ended as soon as it was started: see its log" % self._latest["version"])
+            if time.monotonic() > until:
+                raise Refused("no process of the server runs release %s" % self._latest["version"])
+            mark = releases.mark_in_use(server.proc.pid, self._latest["marks"], time.monotonic() > imports_from)
+            yield 0.0 if mark else 0.02
+        self._faults.pop(fault_id, None)
+        return {"version": self._latest["version"], "runs": mark}
+
+    def faults(self) -> set[str]:
+        return set(self._faults)
+
+    def heal(self) -> Operation:
+        yield from ()
+        self._faults.clear()
+        return {}
+
+
 class StepDownAction(Action):
     """`step-down`: the server is asked to give up its leadership.  This holds nothing."""
 
@@ -549,6 +609,7 @@ ACTIONS: dict[str, type[Action]] = {
     "lie": LyingDiskAction,
     "data": DataAction,
     "kill": KillAction,
+    "upgrade": UpgradeAction,
     "step-down": StepDownAction,
 }
 """By the request's `do`.  A fault is undone in this order: the network first, servers that were down last."""

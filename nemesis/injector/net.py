@@ -398,12 +398,17 @@ def _link_matches(address: str, link: Link, port_match: str) -> list[tuple[str, 
 
 
 def _client_matches(cut: ClientCut) -> list[tuple[str, str, str]]:
-    """Only a packet that is being sent has a user.  So where one is spared, loopback loses requests, not responses."""
+    """On loopback a new connection is reset, or sshd would complete it long after its client has given up.
+
+    Only a packet that is being sent has a user.  So where one is spared, loopback loses requests, not responses.
+    """
     ports = "{ %s }" % ", ".join(map(str, cut.ports))
+    requests = "%s tcp dport %s" % (_LOOPBACK, ports)
+    if cut.spared_uid is not None:
+        requests += " meta skuid != %d" % cut.spared_uid
+    matches = [("output", requests + " tcp flags & syn != 0", "reset"), ("output", requests, "drop")]
     if cut.spared_uid is None:
-        matches = [("output", "%s tcp %s %s" % (_LOOPBACK, end, ports), "drop") for end in ("dport", "sport")]
-    else:
-        matches = [("output", "%s tcp dport %s meta skuid != %d" % (_LOOPBACK, ports, cut.spared_uid), "drop")]
+        matches.append(("output", "%s tcp sport %s tcp flags & rst == 0" % (_LOOPBACK, ports), "drop"))
     for family, version in (("ip", 4), ("ip6", 6)):
         spared = ", ".join(address for address in cut.spared_addresses if (":" in address) == (version == 6))
         for chain, remote, local in (("input", "saddr", "dport"), ("output", "daddr", "sport")):
@@ -482,8 +487,10 @@ def check_port(port: object) -> int:
 
 def check_clients(clients: object) -> ClientCut:
     """The `clients` of a request.  Raises Refused."""
-    if not isinstance(clients, dict) or not isinstance(clients.get("ports"), list) or not clients["ports"]:
+    if not isinstance(clients, dict) or not isinstance(clients.get("ports"), list):
         raise Refused('"clients" has to be an object with a list of "ports"')
+    if not clients["ports"]:
+        raise Refused("the system does not say which port its clients use; give the fault a port")
     try:
         addresses = [str(ipaddress.ip_address(address)) for address in clients.get("spared", ())]
         uid = pwd.getpwnam(clients["user"]).pw_uid if clients.get("user") else None

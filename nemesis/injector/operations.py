@@ -29,6 +29,7 @@ everything that the fault holds here, and verifies that.  Whatever a second faul
     keep-data, repair   {"fault"}                           end the trial that `undo` began (`injector.data_faults`)
     step-down   {"fault"}                                   run what the server's definition has as "step_down"
     kill        {"fault", "how": "kill" | "stop", "isolate": bool}
+    upgrade     {"fault", "version", "server", "files": {path: source}, "symlinks": {path: target}, "marks": [path]}
     pause       {"fault"}
     clock       {"fault", "change", "offset_ms" | "rate" | "period_ms"}
     host-clock  {"fault", "change", "offset_ms" | "rate"}   the host's own wall clock (`nemesis.injector.wall_clock`)

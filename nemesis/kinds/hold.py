@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-
-from onethrone.nemesis.formatting import describe_links
 from onethrone.nemesis.kinds.interface import AtSender, FaultTemplate
 
 
@@ -20,6 +16,5 @@ class Hold(AtSender):
         FaultTemplate(name, "leader", "mute"),
     )
     outlasts = True
-
-    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
-        return f"{describe_links(value.get('grudge') or {})} {'held up' if begins else 'flowing again'}"
+    link_state = "held up"
+    healed_state = "flowing again"

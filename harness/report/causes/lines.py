@@ -14,6 +14,7 @@ from onethrone.harness.report.faults import cut_off, fault_name, fault_noun, sid
 from onethrone.harness.report.formatting import duration, truncate
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.kinds.interface import on_port
 
 QUOTE_MAX = 90
 """Maximum length of a server's own words in a line."""
@@ -57,7 +58,7 @@ def fault_clause(fault: InjectedFault, begins: bool = True) -> str:
         return f"the {fault_noun(fault) if fault.links else fault_name(fault)} {'begins' if begins else 'ends'}"
     hosts = sorted(fault.links)
     if style(fault) == "cut" and len(hosts) > 2 and all(len(fault.links[host]) == len(hosts) - 1 for host in hosts):
-        return f"{join_names(hosts)} are cut off from each other"
+        return f"{join_names(hosts)} are cut off from each other{on_port(fault.parameters)}"
     return cut_off(fault) or KINDS[fault.kind].describe(
         begins, _targets(fault), fault.parameters | {"grudge": fault.links}
     )

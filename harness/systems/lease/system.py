@@ -56,6 +56,7 @@ from onethrone.nemesis import lease_storm
 
 FIRST_ACT_S, FIRST_PROBED_ACT_S = 30.0, 90.0
 """The defaults of `boot_s`.  What needs a probe is usually a database, which initializes its data first."""
+_NO_CLIENTS = "a candidate has no clients; aim at store or store-leader, whose clients are the candidates"
 
 
 def load_class(path: Path) -> type[System]:
@@ -126,6 +127,7 @@ class LeaseSystem:
             settings=file.settings,
             ports=tuple(dict.fromkeys([*self.store.ports, *map(ServerPort, file.ports)])),
             client_port=self.store.table.port or 0,
+            own_user=store.own_user,
             title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
             run_s=lease_storm.default_s(terms.duration_s, file.store_count),
             lease=terms,
@@ -263,7 +265,7 @@ class LeaseSystem:
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
         """Whether a candidate's clock can be skewed shows only once it runs (`clocks_on_host`)."""
         store = self.store_on(host)
-        return store.unsupported_faults(host) if store else {}
+        return store.unsupported_faults(host) if store else {"cut-clients": _NO_CLIENTS}
 
     def lifecycle(self) -> LeaseSystem:
         if self.store.system:

@@ -155,6 +155,7 @@ class TomlSystem:
             follower_word=file.follower_word,
             settings=settings,
             ports=tuple(ports),
+            own_user=file.user,
             client_port=file.as_store.port or next(iter(file.ports), 0),
             title=f"{file.title or file.name} {settings.get('version', '')}".strip(),
             boot_bound_s=file.boot_s,
@@ -208,7 +209,10 @@ class TomlSystem:
         return TomlSystem(only_polls, Ensemble(self._nodes), attached=True)
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        return {"clock": "the clock cannot be skewed for a system that a TOML file describes"}
+        reasons = {"clock": "the clock cannot be skewed for a system that a TOML file describes"}
+        if self._file.user == "root":
+            reasons["cut-clients"] = "its commands run as root, so their connections look like those of its clients"
+        return reasons
 
     def events(self) -> Mapping[str, EventLines]:
         return self._file.events

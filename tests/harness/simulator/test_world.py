@@ -363,11 +363,12 @@ PARAMS: dict[str, dict[str, Any]] = {
     "cold-start": {"start": "together"},
     "host-clock": {"change": "jump", "offset_ms": -3_600_000},
     "disk-slow": {"delay_ms": 100},
+    "cut-port": {"port": 2888},
 }
 HARMLESS_TO_TCP = ("duplicate",)
 
 
-@pytest.mark.parametrize("kind", list(KINDS))
+@pytest.mark.parametrize("kind", [kind for kind in KINDS if KINDS[kind].needs != "releases"])
 def test_a_fault_has_its_declared_effects_while_it_is_active_and_is_then_undone(kind: str) -> None:
     ensemble = Ensemble(servers=5, parameters=SimulationParameters(fault_latency=20 * MS))
     leader = ensemble.settle()

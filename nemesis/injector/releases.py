@@ -1,0 +1,66 @@
+"""Puts another release of a server in place, and finds the evidence that a process runs it.
+
+The model.  The controller has put each release's files beside the server's.  A switch links them to the server's own
+paths, so a file is never half of one release, and the way back needs no upload.  The *marks* of a release are the files
+and folders that no other has.  A process runs it if it has executed, mapped or was given one of them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterator
+from typing import Any
+
+from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector.errors import Refused
+
+
+def check(request: dict[str, Any]) -> None:
+    """Raises Refused unless everything that the request would put in place is there."""
+    for field in ("files", "symlinks"):
+        if not isinstance(request.get(field), dict):
+            raise Refused('"%s" has to be an object: path -> what it becomes' % field)
+        for source in request[field].values():
+            if not os.path.exists(source):
+                raise Refused("release %s is not on this host: there is no %s" % (request.get("version"), source))
+
+
+def switch(request: dict[str, Any]) -> list[str]:
+    """Put the release's files and links in place, and return their paths.  Raises OSError."""
+    for make_link, sources in ((os.link, request["files"]), (os.symlink, request["symlinks"])):
+        for path, source in sources.items():
+            os.makedirs(os.path.dirname(path), exist_ok=True)
+            with contextlib.suppress(FileNotFoundError):
+                os.unlink(path)
+            make_link(source, path)
+    return [*request["files"], *request["symlinks"]]
+
+
+def mark_in_use(pid: int, marks: list[str], imports: bool) -> str | None:
+    """A file at or below one of `marks` that the process or a descendant uses.  Without marks, its own program.
+
+    With `imports`, it is enough that a Python looks there first: a module that it has imported leaves no trace.
+    """
+    if not marks:
+        return linux.program(pid)
+    roots = tuple(os.path.realpath(mark) + "/" for mark in marks)
+    paths = (path for member in linux.family(pid) for path in _paths_of(member, imports))
+    return next((path for path in paths if (path + "/").startswith(roots)), None)
+
+
+def _paths_of(pid: int, imports: bool) -> Iterator[str]:
+    """Its program and libraries, its arguments as paths, and the folders from which its Python imports first."""
+    folder = "/proc/%d/" % pid
+    with contextlib.suppress(OSError):  # it has exited
+        yield from (line[line.index("/") :] for line in _read(folder + "maps").splitlines() if "/" in line)
+        words = [part for word in _read(folder + "cmdline").split("\0") for part in word.split(":")]
+        if imports and "python" in os.path.basename(os.readlink(folder + "exe")):
+            variables = dict(entry.partition("=")[::2] for entry in _read(folder + "environ").split("\0"))
+            words += variables.get("PYTHONPATH", "").split(":")
+        yield from (os.path.realpath(os.path.join(folder + "cwd", word)) for word in words if word)
+
+
+def _read(path: str) -> str:
+    with open(path, "rb") as file:
+        return os.fsdecode(file.read())

@@ -1,0 +1,51 @@
+"""Servers that their peers reach, but their clients do not."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from onethrone.nemesis.kinds.interface import PORT, Effects, Fault, FaultTemplate, OnServers, Params, Request
+
+
+class CutClients(OnServers):
+    """The run adds to each request which ports clients use, and who is spared (`harness.runs.deployment`)."""
+
+    name = "cut-clients"
+    noun = "loss of clients"
+    doc = (
+        "Packets between the server and its clients are dropped, also on loopback. Its peers still reach it, so no "
+        "promise about the election is suspended. The clients of a store are the candidates."
+    )
+    needs = "nft"
+    params = {"port": PORT._replace(doc="the port to cut in place of the system's port for clients")}
+    effect = "-"
+    usual_targets = "leader"
+    others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "all", high=0.6))
+    by_default = False
+    on_request = True
+    start_verbs = ("is cut off from its clients", "are cut off from their clients")
+    stop_verbs = ("can be reached by clients again", "can be reached by clients again")
+
+    def grudge(self, hosts: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
+        return {host: list(candidates) for host in hosts if candidates}
+
+    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
+        return [{"degraded" if "port" in params else "drops": grudge}] if grudge else []
+
+    def requests(
+        self,
+        fault: Fault,
+        hosts: Sequence[str],
+        grudge: Mapping[str, Sequence[str]],
+        addresses: Mapping[str, Sequence[str]],
+    ) -> dict[str, Request]:
+        return {
+            host: {
+                "do": "net",
+                "fault": fault.id,
+                "links": {address: {"drop": True} for other in grudge.get(host, ()) for address in addresses[other]},
+                "clients": {"ports": [fault.params["port"]]} if "port" in fault.params else {},
+                **fault.params,
+            }
+            for host in hosts
+        }

@@ -1,0 +1,34 @@
+"""A partition of a single port, as a kind that storms can be asked for."""
+
+from __future__ import annotations
+
+import random
+
+from onethrone.nemesis.kinds.interface import PORT, FaultTemplate, OnLinks, Params
+
+
+class CutPort(OnLinks):
+    name = "cut-port"
+    noun = "cut"
+    link_state = "cut"
+    healed_state = "restored"
+    doc = "A partition that hits a single port. A storm chooses among the ports that the servers use for each other."
+    params = {"port": PORT._replace(optional=False)}
+    others = (
+        FaultTemplate(name, "leader", "deaf"),
+        FaultTemplate(name, "leader", "isolate"),
+        FaultTemplate(name, "leader", "link"),
+        FaultTemplate(name, "follower", "isolate"),
+        FaultTemplate(name, "", "shatter", 0.2, 0.6),
+    )
+    long = (FaultTemplate(name, "leader", "deaf"),)
+    by_default = False
+    on_request = True
+    style = "cut"
+
+    def link(self, params: Params) -> Params:
+        return {"drop": True}
+
+    def draw(self, rng: random.Random, variant: str) -> Params:
+        """The ports of the simulated servers.  A run on hosts draws again, from those of its system."""
+        return {"port": rng.choice((2888, 3888))}
