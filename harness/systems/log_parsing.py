@@ -37,7 +37,9 @@ _NUMBERS = re.compile(r"\bN(?:[-.:,/+ ]+N\b)+")
 _FAILURES: dict[SymptomKind, re.Pattern[str]] = {
     "peer-unresolved": re.compile(r"UnknownHost|UnresolvedAddress|no such host|\blookup |name resolution"),
     "peer-refused": re.compile(r"[Cc]onnection refused|actively refused"),
-    "peer-timeout": re.compile(r"[Tt]ime(?:d )?out|deadline exceeded|[Nn]o route to host|unreachable|Stale Connection"),
+    "peer-timeout": re.compile(
+        r"[Tt]ime(?:d )?out|deadline exceeded|[Nn]o route to host|unreachable|Stale Conn|Write Deadline"
+    ),
     "peer-closed": re.compile(
         r"EOF|[Cc]onnection reset|[Bb]roken pipe|forcibly closed|Client Closed|(?:Read|Write) Error"
     ),

@@ -1,8 +1,8 @@
 """Reads an etcd log that no run wrote, from 3.2 to 3.6, also inside k3s.
 
 The model.  The states are those of `harness.systems.etcd.log`.  Raft's lines begin with the id of the member that wrote
-them, so an excerpt needs no start.  Names come from the lines of a start: the member's own with its id, and those of
-the others from `initial-cluster`, by their URLs.
+them, so an excerpt needs no start.  Names come from the lines of a start: the member's own when it publishes it, and
+those of the others from `initial-cluster`, by their URLs.
 
 Symptoms tell the usual faults apart:
 
@@ -34,7 +34,7 @@ from onethrone.harness.systems.interface import (
     UnreadableLine,
 )
 from onethrone.harness.systems.log_formats import Record, ServerNames, Symptom, SymptomKind
-from onethrone.harness.systems.log_parsing import LINE_MAX, SymptomLimiter, failure_kind, go_duration_s
+from onethrone.harness.systems.log_parsing import LINE_MAX, SUBJECTS_MAX, SymptomLimiter, failure_kind, go_duration_s
 
 SHUTDOWN_NS = 30 * 10**9
 """Maximum time that a shutdown takes.  Later lines are from a process whose start is missing in the log."""
@@ -50,12 +50,14 @@ _OWN_MESSAGE = re.compile(
 _OWN_CONTEXT = re.compile(r"\b(?:etcdserver|etcdmain|rafthttp|mvcc)\b")
 _AT_TERM = re.compile(r" at term (\d{1,20})$")
 _SIGNAL = re.compile(r"received (?:signal; shutting down|\w+ signal, shutting down)")
-_MEMBER_STARTS = re.compile(
-    rf"(?P<again>re)?starting (?:local member$|member (?P<id>{ID}) in cluster (?P<cluster>{ID}))"
-)
+_MEMBER_STARTS = re.compile(rf"(?:re)?starting (?:local member$|member {ID} in cluster (?P<cluster>{ID}))")
+_NO_DATA = re.compile(rf"{ID} became follower at term [01]$")
+"""A new member begins in term 0, and one that was restored from a snapshot in term 1."""
 _OWN_NAME = re.compile(r"(?:published )?\{Name:(?P<name>\S+) ClientURLs:.*?(?: to cluster (?P<cluster>[0-9a-f]+))?$")
 _ADDED = re.compile(rf"added member(?:$| (?P<id>{ID}) \[(?P<urls>.*?)\] to cluster (?P<cluster>{ID}))")
-_PEER_STARTS = re.compile(rf"starting (?:remote peer$|peer ({ID})\.\.\.)")
+_MENTION = re.compile(
+    rf"starting (?:remote peer$|peer ({ID})\.\.\.)|{ID} .{{0,80}}?(?:Vote request to|VoteResp(?: rejection)? from) ({ID}) "
+)
 
 _PEER_FAILED = re.compile(
     r"lost TCP streaming connection with remote peer|peer became inactive|prober detected unhealthy status"
@@ -129,7 +131,9 @@ class _Reader:
             yield ProcessStopped(at)
         stopping = self._is_stopping(record.message, at)
         symptom = self._election_symptom(record.message, at) or (None if stopping else _symptom(record, at))
-        yield from self._symptoms.report(symptom)
+        if symptom is not None:
+            yield from self._names.member(symptom.peer)
+            yield from self._symptoms.report(symptom)
         for report in self._states.read(record, at):
             if isinstance(report, ProcessStarted):
                 self._signal_ns = None
@@ -177,7 +181,7 @@ def _symptom(record: Record, at: HostTime) -> Symptom | None:
         return Symptom(at, "peer-back", message, _peer(record, back))
     if _LOST_QUORUM.match(message):
         return Symptom(at, "lost-quorum", message)
-    if (starts := _MEMBER_STARTS.match(message)) and not starts["again"]:
+    if _NO_DATA.match(message):
         return Symptom(at, "no-data", message)
     for kind, (pattern, field) in _DELAYS.items():
         if delay := pattern.match(message):
@@ -196,35 +200,34 @@ class _Names:
 
     def __init__(self) -> None:
         self._id: str | None = None
-        self._name = ""
-        """The name in the last start, until the id follows."""
+        self._has_name = False
+        self._peers: set[str] = set()
         self._name_by_url: dict[str, str] = {}
 
     def read(self, record: Record) -> Iterator[ServerNames]:
         message, cluster = record.message, text_field(record, "cluster-id")
         if (member := _writer(record)) and member != self._id:
-            self._id = member
+            self._id, self._has_name = member, False
             yield ServerNames((member,), is_self=True)
-        if message.startswith(("starting an etcd server", "name = ", "initial cluster = ")):
-            self._configure(record)
+        if message.startswith(("starting an etcd server", "initial cluster = ")):
+            members = (message.partition(" = ")[2] or text_field(record, "initial-cluster")).split(",")
+            self._name_by_url = {url: name for name, _, url in (member.partition("=") for member in members)}
         elif (starts := _MEMBER_STARTS.match(message)) and member:
-            yield ServerNames(_named(self._name, member), True, starts["cluster"] or cluster)
-            self._name = ""
-        elif message.startswith("published "):
-            own = _OWN_NAME.match(text_field(record, "local-member-attributes") or message)
-            if own and self._id:
+            yield ServerNames((member,), True, starts["cluster"] or cluster)
+        elif message.startswith("published ") and self._id and not self._has_name:
+            if own := _OWN_NAME.match(text_field(record, "local-member-attributes") or message):
+                self._has_name = True  # a plain line has no id, so a second name may be another server's
                 yield ServerNames(_named(own["name"], self._id), True, own["cluster"] or cluster)
         elif (added := _ADDED.match(message)) and (peer := added["id"] or text_field(record, "added-peer-id")):
             yield from self._added(peer, added["urls"] or record.fields.get("added-peer-peer-urls"))
-        elif (starts := _PEER_STARTS.match(message)) and (remote := _peer(record, starts)):
-            yield ServerNames((remote,))
+        elif mention := _MENTION.match(message):
+            yield from self.member(_peer(record, mention))
 
-    def _configure(self, record: Record) -> None:
-        key, _, value = record.message.partition(" = ")
-        if key != "initial cluster":
-            self._name = value or text_field(record, "name")
-        members = value if key == "initial cluster" else text_field(record, "initial-cluster")
-        self._name_by_url = {url: name for name, _, url in (member.partition("=") for member in members.split(","))}
+    def member(self, peer: str | None) -> Iterator[ServerNames]:
+        """Name a member, if this is its first mention."""
+        if peer and peer != self._id and peer not in self._peers and len(self._peers) < SUBJECTS_MAX:
+            self._peers.add(peer)
+            yield ServerNames((peer,))
 
     def _added(self, peer: str, urls: object) -> Iterator[ServerNames]:
         """A restart replays the addition of members that have long been removed, so only a named one counts."""

@@ -28,7 +28,9 @@ What the log does not show:
 
 from __future__ import annotations
 
+import hashlib
 import re
+import string
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -51,9 +53,10 @@ LOG = "server.log"
 META = "_meta_"
 """The group that all servers of a cluster are in."""
 
+_DIGITS = string.digits + string.ascii_uppercase + string.ascii_lowercase
 _LINE_START = re.compile(r"\[\d")
 _WITHOUT_TIME = re.compile(r"\[\d+\] \[")
-_RAFT = re.compile(r"RAFT \[(\w+) - ([\w-]+)\] (.*)")
+RAFT = re.compile(r"RAFT \[(\w+) - ([\w-]+)\] (.*)")
 _GROUP_CREATED = re.compile(r"JetStream cluster creating raft group:&\{Name:([\w-]+) Peers:\[([\w ]*)\]")
 _STREAM_STARTED = re.compile(r"Starting stream monitor for '.* > (.+)' \[([\w-]+)\]$")
 _REQUEST_SENT = re.compile(r"Sending out voteRequest \{term:(\d+) ")
@@ -128,7 +131,7 @@ class NatsReader:
             yield from self._errors.report(at, without_numbers(record.line.strip()), record.line)
         elif record.level == "error" and not _CONNECTION_ERROR.match(text):
             yield from self._errors.report(at, without_numbers(text), record.line)
-        if raft := _RAFT.match(text):
+        if raft := RAFT.match(text):
             if self._judged is None or raft[2] in self._judged:
                 yield from self._raft(at, *raft.groups())
         elif text == "Starting nats-server":
@@ -168,6 +171,11 @@ class NatsReader:
             extra["evidence"] = {"votes": votes, "epoch_acks": votes}
         established = leads and group.term is not None
         return StateReport(at, group.role, group.leader, group.term, established, None, extra, group.granted, name)
+
+
+def node_id(name: str) -> str:
+    """The id of a server in its cluster: a hash of its name."""
+    return "".join(_DIGITS[byte % 62] for byte in hashlib.sha256(name.encode(errors="replace")).digest()[:8])
 
 
 def is_debug_line(line: str) -> bool:

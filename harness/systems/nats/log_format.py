@@ -10,9 +10,9 @@ message                                                     meaning
 `JetStream cluster stream 'A > S' has NO quorum, stalled`   it has no leader there, and reaches no quorum
 ==========================================================  ===========================================================
 
-A stream's followers log nothing, and its leader does not log that it was replaced.  A route names its peer only by an
-address.  Starts and errors are those of `harness.systems.nats.log`.  A debug log has the same notices, and we read only
-those: its Raft groups have other names, which an excerpt cannot translate.
+A stream's followers log nothing, and its leader does not log that it was replaced.  Older releases name a route's peer
+only by its address.  Starts and errors are those of `harness.systems.nats.log`.  A debug log has the same notices, and
+we read only those: its Raft groups have other names, which an excerpt cannot translate.
 """
 
 from __future__ import annotations
@@ -31,8 +31,11 @@ from onethrone.harness.systems.interface import (
     StateReport,
 )
 from onethrone.harness.systems.log_formats import Record, ServerNames, Symptom
-from onethrone.harness.systems.log_parsing import LINE_MAX, SymptomLimiter, failure_kind, go_duration_s
-from onethrone.harness.systems.nats.log import META, NatsReader
+from onethrone.harness.systems.log_parsing import LINE_MAX, SUBJECTS_MAX, SymptomLimiter, failure_kind, go_duration_s
+from onethrone.harness.systems.nats.log import META, RAFT, NatsReader, node_id
+
+HANDSHAKE_NS = 10**9
+"""Two servers that dial each other close one of the two routes.  One that closes this soon is such a duplicate."""
 
 _OWN_MESSAGE = re.compile(
     r"Starting nats-server|(?:Self is new )?JetStream |RAFT \[\w+ - |\S+ - [rcgl]id:\d+ - "
@@ -45,10 +48,11 @@ _NO_META_LEADER = ("JetStream cluster no metadata leader", "JetStream has not es
 _ASSET = r"'(?P<group>[^']{1,400})'"
 _LEADS = re.compile(rf"JetStream cluster new (?P<kind>stream|consumer) leader for {_ASSET}")
 _STALLED = re.compile(rf"JetStream cluster (?P<kind>stream|consumer) {_ASSET} has NO quorum, stalled")
-_ROUTE = re.compile(r"(?P<host>\S+):(?P<port>\d+) - rid:\d+ - (?P<text>.*)")
+_ROUTE = re.compile(r"(?P<host>\S+):(?P<port>\d+) - rid:(?P<id>\d+) - (?P<text>.*?)(?: - Remote: (?P<name>\S+))?$")
 _ROUTE_CLOSED = re.compile(r"Router connection closed: (?!Duplicate|Server Shutdown|Route Removed)")
 _DIAL_FAILED = re.compile(r"Error trying to connect to route.*?(?:dial tcp (\S+:\d+): |lookup for host \"(.*?)\"|$)")
 _STALL = re.compile(r"(?:Readloop processing time|Internal subscription on \S+ took too long): (\S+)")
+_TRANSFER = "JetStream initiating meta leader transfer"
 _UNSPECIFIC_HOST = re.compile(r"0\.0\.0\.0|\[::\]|localhost")
 
 
@@ -82,6 +86,9 @@ class _Reader:
         self._states: dict[str, tuple[Role, str | None]] = {}
         """The role and the leader in each group, since the last start."""
         self._route_port = "6222"
+        self._created_ns: dict[str, int] = {}
+        """When each route was created, by its id."""
+        self._node = ""
         self._stopping = False
 
     def read(self, record: Record, at: HostTime) -> Iterator[ServerReport | Symptom | ServerNames]:
@@ -112,13 +119,16 @@ class _Reader:
             self._route_port = listens[2]
             if not _UNSPECIFIC_HOST.fullmatch(listens[1]):
                 yield ServerNames((self._name, f"{listens[1]}:{listens[2]}"), is_self=True)
+        elif (raft := RAFT.match(message)) and raft[1] != self._node:
+            self._node = raft[1]
+            yield ServerNames((self._name, self._node), is_self=True)
 
     def _notice(self, message: str, at: HostTime) -> Iterator[ServerReport | Symptom | ServerNames]:
         if message == "Self is new JetStream cluster metadata leader":
             yield from self._state(at, META, "the meta group", ("LEADING", self._identity), message)
         elif follows := _META_LEADER.match(message):
             if follows[1]:
-                yield ServerNames((follows[1],))
+                yield ServerNames((follows[1], node_id(follows[1])))
             yield from self._state(at, META, "the meta group", ("FOLLOWING", follows[1]), message)
         elif message in _NO_META_LEADER:
             yield from self._state(at, META, "the meta group", ("LOOKING", None), message)
@@ -145,15 +155,21 @@ class _Reader:
         if stall := _STALL.search(message):
             return Symptom(at, "stall", message, duration_s=go_duration_s(stall[1]))
         if route := _ROUTE.match(message):
-            peer = f"{route['host']}:{self._route_port}"  # a route that the peer opened comes from any port
-            if _ROUTE_CLOSED.match(route["text"]):
-                kind = "peer-timeout" if "Slow Consumer" in message else failure_kind(route["text"])
-                return Symptom(at, kind, message, peer)
-            return Symptom(at, "peer-back", message, peer) if route["text"] == "Route connection created" else None
+            return self._route_symptom(route, at)
         if failed := _DIAL_FAILED.match(message):
             return Symptom(at, failure_kind(message), message, failed[1] or failed[2])
-        return (
-            Symptom(at, "transfer", message)
-            if message.startswith("JetStream initiating meta leader transfer")
-            else None
-        )
+        return Symptom(at, "transfer", message) if message.startswith(_TRANSFER) else None
+
+    def _route_symptom(self, route: re.Match[str], at: HostTime) -> Symptom | None:
+        """A route that the peer opened comes from any port, and shows that it runs.  A paused peer accepts ours."""
+        peer, now_ns = route["name"] or f"{route['host']}:{self._route_port}", at.wall_ns or 0
+        if route["text"] == "Route connection created":
+            if len(self._created_ns) >= SUBJECTS_MAX:
+                self._created_ns.clear()
+            self._created_ns[route["id"]] = now_ns
+            return None if route["port"] == self._route_port else Symptom(at, "peer-back", route[0], peer)
+        if not _ROUTE_CLOSED.match(route["text"]):
+            return None
+        if now_ns - self._created_ns.pop(route["id"], -HANDSHAKE_NS) < HANDSHAKE_NS:
+            return None
+        return Symptom(at, failure_kind(route["text"]), route[0], peer)

@@ -23,10 +23,8 @@ witness saw is counted and shown, but not judged, because it has no timestamp.
 
 from __future__ import annotations
 
-import hashlib
 import inspect
 import shlex
-import string
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from types import ModuleType
@@ -51,7 +49,7 @@ from onethrone.harness.systems.interface import (
     run_length_s,
 )
 from onethrone.harness.systems.nats import attach, on_host, release, tap, vote_files
-from onethrone.harness.systems.nats.log import LOG, META, NatsLog
+from onethrone.harness.systems.nats.log import LOG, META, NatsLog, node_id
 from onethrone.harness.systems.nats.log_format import NatsFormat
 from onethrone.harness.systems.nats.settings import DATA, NatsSettings, nats_conf
 from onethrone.harness.workloads import nats_session
@@ -79,8 +77,6 @@ SECOND_LEADER = "second leader in a term on the wire"
 """The error signature of a term in which several servers sent messages as leaders."""
 _START = '{tap} & exec "$@"'
 """Starts the server with the tap as its child: signals reach both, so neither is left behind."""
-
-_DIGITS = string.digits + string.ascii_uppercase + string.ascii_lowercase
 
 
 class Nats:
@@ -147,7 +143,7 @@ class Nats:
         """The id of a server in its cluster: a hash of its name."""
         if host in self._members:
             return self._members[host].identity
-        return "".join(_DIGITS[byte % 62] for byte in hashlib.sha256(host.encode()).digest()[:8])
+        return node_id(host)
 
     @staticmethod
     def log_format() -> NatsFormat:

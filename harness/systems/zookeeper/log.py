@@ -225,7 +225,7 @@ class ZooKeeperReader:
         source, message = logging_class(record.context), record.message
         if error := self._errors.entry(at, (record.level or "").upper(), source, message, record.line):
             yield error
-        if source in ("QuorumPeerMain", "") and message.startswith("Starting quorum peer"):
+        if message.startswith("Starting quorum peer"):
             self._last_value = {}
             self._reset()
             yield ProcessStarted(at, {"sid": self._sid})
@@ -234,11 +234,10 @@ class ZooKeeperReader:
 
     def _apply(self, source: str, record: Record) -> bool:
         """Apply the rule for the class that logged a message.  Returns whether there is one."""
-        names = (source.lower(),) if source else ("quorumpeer", "fastleaderelection", "learner", "leader")
-        rules = [rule for name in names if (rule := getattr(self, f"_class_{name}", None))]
-        for rule in rules:
+        rule = getattr(self, f"_class_{source.lower()}", None)
+        if rule is not None:
             rule(record.message, record.context)
-        return bool(rules)
+        return rule is not None
 
     def _state(self, at: HostTime) -> StateReport | None:
         """A report, if the state has changed."""

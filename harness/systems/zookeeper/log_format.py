@@ -39,7 +39,7 @@ SERVERS_MAX = 255
 _UNKNOWN_SID = -1
 
 _THREAD_ID = re.compile(r"\[myid=(\d{1,10})\]")
-_MDC_ID = re.compile(r"\bmyid[:=](\d{1,10})\b")
+_MDC_ID = re.compile(r"myid[:=](\d{1,10})\b")
 _MESSAGE_ID = re.compile(
     r"(?:Starting quorum peer, myid=|New election\. My id = +"
     r"|(?:Connection broken for id|Send worker leaving thread +id) -?\d+,? my id = )(\d{1,10})\b"
@@ -56,11 +56,19 @@ _IMPLIED_ROLES: dict[Role, re.Pattern[str]] = {
     "LEADING": re.compile(r"LEADING - LEADER ELECTION TOOK|Synchronizing with (?:Learner|Follower) sid"),
     "OBSERVING": re.compile(r"Exception when observing the leader"),
 }
+_RULES = re.compile(
+    r"(?P<quorumpeer>Peer state changed: |(?:LOOKING|FOLLOWING|LEADING|OBSERVING)\b|Exception when \w+ the leader)"
+    r"|(?P<fastleaderelection>Notification|New election)|(?P<leader>Shutdown called|Have quorum|Synchronizing with)"
+    r"|(?P<learner>Set the current epoch)"
+)
+"""The class whose rule applies to a message.  A layout may omit the class, or abbreviate it."""
 _CURRENT_EPOCH = re.compile(r"Set the current epoch to (\d{1,10})$")
 
 _PEER_FAILED = re.compile(r"(?:Cannot open (?:secure )?channel to|Connection broken for id) (\d{1,19})\b")
 _LEADER_FAILED = re.compile(r"Exception when (?:following|observing) the leader|Unexpected exception, tries=")
 _LEARNER_FAILED = re.compile(r"Unexpected exception (?:causing shutdown while sock still open|in LearnerHandler)")
+_PEERS_DOING = re.compile(r"javax?\.(?:io|net|nio)\.(?!.*Socket (?:is )?closed)")
+"""An exception of a connection, unless the server closed that itself."""
 _LEARNER = re.compile(r"Follower sid: (\d{1,10}) ")
 _LOST_QUORUM = re.compile(
     r"(?:Shutdown called\. For the reason |java\.lang\.Exception: shutdown Leader! reason: )"
@@ -120,6 +128,9 @@ class _States(log.ZooKeeperReader):
 
     def _apply(self, source: str, record: Record) -> bool:
         message = record.message
+        rule = _RULES.match(message)
+        if rule is None:
+            return message == "Unexpected exception" and super()._apply(source, record)
         if quorum := log.QUORUM.match(message):
             if self._role != "LEADING" or self._epoch not in (None, int(quorum["zxid"], 16) >> 32):
                 self._looking()  # lines are missing
@@ -127,18 +138,15 @@ class _States(log.ZooKeeperReader):
         elif not self._has_role and (role := _implied_role(message)):
             self._peer_state(role, None)
             self._reason, self._led_before = "", role == "LEADING" and "ELECTION" not in message
-        elif message.removeprefix("Peer state changed: ").upper() in _IMPLIED_ROLES.keys() - {self._role}:
-            self._peer_state(log.ROLES[message.rsplit(" ", 1)[-1].lower()], None)
+        elif message in _IMPLIED_ROLES and message != self._role:
+            self._peer_state(log.ROLES[message.lower()], None)
         elif self._role == "FOLLOWING" and (current := _CURRENT_EPOCH.match(message)):
             self._epoch = int(current[1])
-        return super()._apply(source, record) or self._last_state is None
+        return super()._apply(str(rule.lastgroup), record)
 
     def _class_fastleaderelection(self, message: str, context: str) -> None:
         if len(self._votes) < SERVERS_MAX:
             super()._class_fastleaderelection(message, context)
-
-    def _class_learnerhandler(self, message: str, context: str) -> None:
-        """These lines establish a leader only if its quorum is known."""
 
     def _peer_state(self, role: Role, phase: str | None) -> None:
         if self._role not in ("LOOKING", role):
@@ -256,10 +264,12 @@ class _Reader:
 
     def _explain_failure(self, exception: str) -> list[Symptom]:
         failure, self._failure = self._failure, None
-        if failure is None or "Socket closed" in exception:  # it closed the connection itself
+        if failure is None or (exception and not _PEERS_DOING.match(exception)):
             return []
         line = f"{failure.line.rstrip()} {exception}".strip()
         kind = failure_kind(exception or failure.line)
-        if kind == "peer-timeout" and failure.line.startswith("Exception when") and "Read timed out" in exception:
+        if kind == "peer-refused" and "tries=" in failure.line:
+            return []  # followers often dial a new leader before it listens
+        if failure.line.startswith("Exception when") and "Read timed out" in exception:
             kind = "leader-timeout"
         return self._symptoms.report(replace(failure, kind=kind, line=line))

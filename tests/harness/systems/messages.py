@@ -1,0 +1,35 @@
+"""Reads lines with a system's `LogFormat`, as the log of one server."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.interface import HostTime, ServerReport, StateReport
+from onethrone.harness.systems.log_envelopes import parse_record
+from onethrone.harness.systems.log_formats import ServerNames, Symptom
+
+Item = ServerReport | Symptom | ServerNames
+
+
+def read(system: str, *lines: str, identity: str = "me", cut: bool = False) -> list[Item]:
+    """With `cut`, the end of the last line may be missing."""
+    reader, at, items = registry.log_format(system).reader(identity), HostTime(wall_ns=0), list[Item]()
+    for number, line in enumerate(lines, 1):
+        record = replace(parse_record(line), maybe_cut=cut and number == len(lines))
+        at = HostTime(wall_ns=record.time.ns) if record.time else at
+        items += reader.read(record, at)
+    return items
+
+
+def states(items: list[Item]) -> list[tuple[str, str | None, int | None, bool | None]]:
+    return [(item.role, item.leader, item.epoch, item.established) for item in items if isinstance(item, StateReport)]
+
+
+def symptoms(items: list[Item]) -> list[tuple[str, str | float | None]]:
+    """The kind of each symptom, with its peer or its duration."""
+    return [(item.kind, item.peer or item.duration_s) for item in items if isinstance(item, Symptom)]
+
+
+def names(items: list[Item]) -> list[ServerNames]:
+    return [item for item in items if isinstance(item, ServerNames)]
