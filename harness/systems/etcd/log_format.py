@@ -56,7 +56,8 @@ _NO_DATA = re.compile(rf"{ID} became follower at term [01]$")
 _OWN_NAME = re.compile(r"(?:published )?\{Name:(?P<name>\S+) ClientURLs:.*?(?: to cluster (?P<cluster>[0-9a-f]+))?$")
 _ADDED = re.compile(rf"added member(?:$| (?P<id>{ID}) \[(?P<urls>.*?)\] to cluster (?P<cluster>{ID}))")
 _MENTION = re.compile(
-    rf"starting (?:remote peer$|peer ({ID})\.\.\.)|{ID} .{{0,80}}?(?:Vote request to|VoteResp(?: rejection)? from) ({ID}) "
+    rf"starting (?:remote peer$|peer ({ID})\.\.\.)"
+    rf"|{ID} .{{0,80}}?(?:Vote request to|VoteResp(?: rejection)? from) ({ID}) "
 )
 
 _PEER_FAILED = re.compile(

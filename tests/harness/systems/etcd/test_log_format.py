@@ -109,7 +109,10 @@ def test_the_default_name_joins_no_two_members() -> None:
         ([plain("a1 stepped down to follower since quorum is not active")], [("lost-quorum", None)]),
         ([plain("failed to send out heartbeat on time (exceeded the 100ms timeout for 1m2.5s)")], [("stall", 62.5)]),
         ([zap("leader failed to send out heartbeat on time; took", exceeded_duration="250ms")], [("stall", 0.25)]),
-        ([plain("sync duration of 1.5s, expected less than 1s"), zap("slow fdatasync")], [("slow-disk", 1.5)]),
+        (
+            [plain("sync duration of 1.5s, expected less than 1s"), zap("slow fdatasync", took="1.5s")],
+            [("slow-disk", 1.5)] * 2,
+        ),
         ([plain("a1 became follower at term 0"), plain("a1 became follower at term 10", 9)], [("no-data", None)]),
     ],
 )
