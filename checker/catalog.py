@@ -77,6 +77,12 @@ CODES = {
 }
 """The stable code of each type of violation.  Programs group and compare failures by it, never by a message."""
 
+DATA_FAULT = "data-fault"
+"""The `excuse` of the damage that a fault did to a server's data, and the code of the reason that it may leave."""
+
+REFUSED_DATA, NOT_REJOINED = "refused-data", "not-rejoined"
+"""The codes that only such damage has.  Its other codes are those of `CODES`."""
+
 RENAMED = {"best-history": ("leader-history", "durability")}
 """Names in the histories and run folders of version 0.1, and the promises that each stands for."""
 

@@ -6,6 +6,10 @@ all groups share, with what the group's servers reported last.
 A server is *healthy* while it runs, its state is known, and no fault may impair it.  A server *boots* from its start to
 its first report.  Meanwhile it counts as down, so the others must converge without it.
 
+A server whose data a fault has changed is *recovering* until it leads or follows.  It belongs to no majority, and
+neither its exit nor its boot is held against it.  It is recovering again if it exits or drops out alone, either within
+the bound for booting after it rejoined, or at any time while its data is corrupt.
+
 An unreported field matches anything: a follower that names no leader or epoch is taken to follow whoever leads.
 
 The time of a host's report has an error bound.  So a window opens at `settled`, when everything that caused it has
@@ -29,7 +33,10 @@ from onethrone.checker.fault_state import FaultState
 from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER, LeaderRef, RoleIntervals, may_follow
 from onethrone.checker.majority import VoterSet
-from onethrone.checker.schema import RunOp, State, Stored
+from onethrone.checker.schema import Repaired, RunOp, State, Stopped, Stored
+
+EXITS_MAX = 1000
+"""Maximum number of exits on changed data that are recorded."""
 
 
 class ServerStates:
@@ -150,7 +157,13 @@ class ClusterState(ServerStates):
         """The hosts that take part in the group."""
         self.with_state = 0
         """The hosts whose servers run in a known state."""
-        self.health = self.voter_set.health(self.fault_state, 0, 0, self.effects.downs, 0)
+        self.health = self.voter_set.health(self.fault_state, 0, 0, self.effects.downs, 0, 0)
+        self.recovering = 0
+        """The hosts whose servers have not rejoined since a fault changed their data."""
+        self.exits: list[Op] = []
+        """The first `stopped` reports that only changed data explains."""
+        self._rejoined_at: dict[str, int] = {}
+        """When each server last stopped recovering, in ns."""
         self.joined: Op | None = None
         """The last `state` of a server that had no known state before it."""
         self.error_ns = 0
@@ -205,12 +218,50 @@ class ClusterState(ServerStates):
                 times.last_state = -FOREVER
         if changed:
             self._unseen &= self.fault_state.unseen
+            if self.fault_state.data.changes:
+                self._note_changed_data(op)
             if erased := self.with_state & self.fault_state.state_lost:
                 self.with_state ^= erased
                 for host in self.effects.hosts_in(erased):
                     self.states[host] = None
                     self._set_role(op, host, None, False, False)
             self._update_health()
+
+    def _note_changed_data(self, op: Op) -> None:
+        fault_state, host = self.fault_state, str(op.process)
+        if op.process != "nemesis" or op.type != "invoke":
+            self.recovering |= fault_state.state_lost & self.effects.of_kind("data", fault_state.possible)
+        if type(op.value) is Repaired:
+            self.recovering |= self.effects.down[host]
+        elif type(op.value) is Stopped and fault_state.crashed & self.effects.down[host] and self._on_trial(host):
+            self.recovering |= self.effects.down[host]
+            if len(self.exits) < EXITS_MAX:
+                self.exits.append(op)
+
+    def _on_trial(self, host: str) -> bool:
+        """Whether the server's changed data may explain that it fails now."""
+        fault_state, down = self.fault_state, self.effects.down[host]
+        if fault_state.phase == "end" or fault_state.data.repaired & down:
+            return False
+        lately = self.now - self._rejoined_at.get(host, -FOREVER) <= self.run.boot_ns
+        return lately or (self.recovering | fault_state.data.corrupted) & down != 0
+
+    def _note_membership(self, op: Op, host: str) -> bool:
+        """Handles a state of a server that has had its data changed.  Returns whether it rejoined or dropped out."""
+        down = self.effects.down[host]
+        if self.recovering & down and self.leader_refs[host] is not None:
+            self._rejoined_at[host] = self.now
+        elif self.recovering & down or self.leader_refs[host] is not None or not self._drops_out(host):
+            return False
+        self.recovering ^= down
+        self.joined = op
+        self._joins += 1
+        self._update_health()
+        return True
+
+    def _drops_out(self, host: str) -> bool:
+        down = self.effects.down[host]
+        return self.health.members & down != 0 and self._on_trial(host) and self.converged(down)
 
     def feed_state(self, op: Op, state: State) -> bool:
         """Applies a `state` op with this value.  Returns whether the liveness promises need to see it."""
@@ -235,6 +286,12 @@ class ClusterState(ServerStates):
             return True
         self.states[host] = state
         self.state_ops[host] = op.index
+        relevant = self._take_role(op, host, state, relevant)
+        if self.recovering or host in self._rejoined_at:
+            return self._note_membership(op, host) or relevant
+        return relevant
+
+    def _take_role(self, op: Op, host: str, state: State, relevant: bool) -> bool:
         role, phase = state.role, state.phase
         in_broadcast = phase is None or phase == "broadcast"
         if role == "LEADING":
@@ -295,6 +352,7 @@ class ClusterState(ServerStates):
             self.health.crashed,
             self._unseen,
             silent and self._maybe_restarted(silent),
+            self.recovering,
         )
         self._once_healthy |= health.healthy & ~self.fault_state.starvation.now
         self.majority = health.majority
@@ -320,6 +378,15 @@ class ClusterState(ServerStates):
     def sure(self) -> frozenset[Effect]:
         """The effects that are surely active."""
         return self.effects.to_tuples(self.fault_state.sure)
+
+    @property
+    def absent(self) -> int:
+        """The voters that are recovering, and still have their changed data.  Full recovery does not need them."""
+        return self.recovering & self.voter_set.voters & ~self.fault_state.data.repaired
+
+    def data_faults(self) -> int:
+        """Returns `ChangedData.changes` of the fault state that is current."""
+        return self.fault_state.data.changes
 
     @property
     def events(self) -> int:

@@ -4,7 +4,8 @@ The model (docs/schedules.md, "Conditions").  The watch feeds the ops so far to 
 `stepping-down`, and reads their clocks.  It ends waits, and judges nothing: the verdict comes from the whole history.
 
 A wait goes on while the clock of a bound runs in any group: a healthy majority has not converged, a leader leads
-without a quorum, or a server boots.  Each clock runs to 4/3 of its bound, so that a violation can be proved.  Excuses
+without a quorum, or a server boots or has yet to rejoin after a data fault.
+Each clock runs to 4/3 of its bound, so that a violation can be proved.  Excuses
 stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when every group has been stable:
 
 1.  for a third of `detect_s` since the last step, and since a server last took a role;
@@ -188,7 +189,10 @@ class _Group:
         self._stepping_down = stepping_down
         self._claims_convergence = convergence.name not in cluster.run.unjudged
         self._losses = [] if stepping_down.name in cluster.run.unjudged else list(stepping_down.open_losses.values())
-        booting = cluster.health.booting & cluster.servers & ~cluster.fault_state.unhealthy
+        recovering = cluster.recovering & cluster.voter_set.voters
+        if cluster.fault_state.possible:  # another fault may keep it from rejoining
+            recovering = 0
+        booting = (cluster.health.booting & cluster.servers | recovering) & ~cluster.fault_state.unhealthy
         self._booting = cluster.effects.hosts_in(booting if self._claims_convergence else 0)
 
     def clock_runs(self, now_ns: int) -> bool:
@@ -200,9 +204,17 @@ class _Group:
             clocks.append((stretch.hosts, stretch.since, self._convergence.bound_ns))
         return (
             bool(fault_state.unanswered)
-            or any(now_ns - fault_state.released_at.get(host, 0) < boot_ns for host in self._booting)
+            or any(now_ns - self._boot_began_ns(host) < boot_ns for host in self._booting)
             or not all(self._ran_out(hosts, since, now_ns, limit_ns) for hosts, since, limit_ns in clocks)
         )
+
+    def _boot_began_ns(self, host: str) -> int:
+        fault_state = self.cluster.fault_state
+        released_ns = fault_state.released_at.get(host, 0)
+        if not self.cluster.recovering & self.cluster.effects.down[host]:
+            return released_ns
+        repaired = fault_state.data.repaired & self.cluster.effects.down[host]
+        return max(released_ns, fault_state.last_step, fault_state.stopped_at.get(host, 0) if repaired else 0)
 
     def _ran_out(self, hosts: frozenset[str], since: int, now_ns: int, limit_ns: int) -> bool:
         excuses = self.cluster.fault_state.starvation.excuses(hosts, since, now_ns, self.cluster.error_ns)

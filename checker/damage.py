@@ -18,7 +18,7 @@ from collections.abc import Iterable, Sequence
 from itertools import groupby
 from typing import NamedTuple
 
-from onethrone.checker.catalog import CODES, rank
+from onethrone.checker.catalog import CODES, NOT_REJOINED, REFUSED_DATA, rank
 from onethrone.checker.history.own import PREFIX
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Result, Violation, format_age
@@ -52,6 +52,12 @@ SENTENCES = {
     "no-takeover": "No candidate took over for {duration}",
 }
 """The sentence for each code of `checker.catalog.CODES`, worst first."""
+
+_FAULT_SENTENCES = {
+    REFUSED_DATA: "{} refused to serve with the changed data.",
+    NOT_REJOINED: "{} never rejoined.",
+}
+"""The same for the codes that only damage by a fault has."""
 
 _EXTENTS = ("lost", "duration_s", "age_s", "overlap_s", "late_s")
 """The numbers that say how bad a violation is."""
@@ -95,6 +101,20 @@ def damage_of(results: Sequence[Result], words: Vocabulary) -> list[Damage]:
         damage.append(Damage(_sentence(violations, by_name[promise], words), code, number))
         number += len(violations)
     return damage
+
+
+def fault_damage_of(damage: Sequence[Violation], results: Sequence[Result], words: Vocabulary) -> list[str]:
+    """Returns a sentence for each type of damage in `Verdict.fault_damage`, worst first."""
+    stats = {result.name: result.stats for result in results}
+    ordered = worst_first([Result("", False, list(damage))])
+    sentences = []
+    for promise, code in dict.fromkeys((violation.promise, violation.code) for violation in ordered):
+        same = [violation for violation in ordered if (violation.promise, violation.code) == (promise, code)]
+        if code in _FAULT_SENTENCES:
+            sentences.append(_FAULT_SENTENCES[code].format(_servers(s for v in same for s in v.servers)))
+        else:
+            sentences.append(_sentence(same, Result(promise, False, same, stats=stats.get(promise, {})), words))
+    return sentences
 
 
 def _sentence(violations: Sequence[Violation], result: Result, words: Vocabulary) -> str:

@@ -42,6 +42,7 @@ from onethrone.checker.schema import (
     Healed,
     Phase,
     Recovered,
+    Repaired,
     RunOp,
     Started,
     Starved,
@@ -112,6 +113,31 @@ class ActiveFault:
             self.saved = was_possible & ~down, was_sure & ~down, surely
 
 
+class ChangedData:
+    """What faults have done to the servers' data so far.  It outlasts the faults."""
+
+    def __init__(self) -> None:
+        self.changes = 0
+        """Counts the ops that may have changed the data of a server, once for each server."""
+        self.corrupted = 0
+        """The hosts whose data may be wrong, and was not repaired since."""
+        self.repaired = 0
+        """The hosts that have had their good data back since its last change."""
+
+    def change(self, op: Op, step: FaultOp, hosts: int) -> None:
+        """Applies an op of a fault that may change the data of these hosts."""
+        if step.step != "stop":
+            self.changes += hosts.bit_count()
+            if op.type in ("ok", "info"):
+                self.corrupted |= hosts if step.corrupts else 0
+                self.repaired &= ~hosts
+
+    def repair(self, host: int) -> None:
+        """Records that a host has put its good data back."""
+        self.corrupted &= ~host
+        self.repaired |= host
+
+
 class FaultState:
     """The faults and the server processes of `run`, after the ops so far."""
 
@@ -119,10 +145,8 @@ class FaultState:
         self.effects = effects = run.effects
         self.phase: str | None = None
         """The phase of the run; None before the first `phase` op."""
-        self.possible = 0
-        """The effects that may be active."""
-        self.sure = 0
-        """The effects that are surely active."""
+        self.possible = self.sure = 0
+        """The effects that may be active, and those that surely are."""
         self.verified = 0
         """The sure effects whose faults were verified."""
         self.explaining = 0
@@ -148,6 +172,7 @@ class FaultState:
         """The hosts whose servers are down, although no injected fault explains it."""
         self.state_lost = 0
         """The hosts whose servers have no known state after the last op."""
+        self.data = ChangedData()
         self.stopped_at: dict[str, int] = {}
         """The latest time, in ns, of the last `stopped` of each host."""
         self.paused_at: dict[str, int] = {}
@@ -209,6 +234,8 @@ class FaultState:
             fault = self._faults[name] = ActiveFault(op.f, value.hosts)
         if fault.step(op.type, value):
             del self._faults[name]
+        if changed := self.effects.of_kind("data", fault.possible):
+            self.data.change(op, value, changed)
         if self._heals and op.type == "invoke":
             self._replay_heals(op, name, fault)
         self._active_faults = None
@@ -254,12 +281,18 @@ class FaultState:
             for name, fault in self._faults.items():
                 if value.faults is None or name in value.faults:
                     fault.mark_healed(self.effects.all_on(host))
+        else:
+            self._feed_condition(op, host, value)
+        self._merge_faults(op)
+        self._derive_hosts()
+
+    def _feed_condition(self, op: Op, host: str, value: Any) -> None:
+        if type(value) is Repaired:
+            self.data.repair(self.effects.down[host])
         elif type(value) is Starved:
             self.starvation.feed_starved(host, op)
         elif type(value) is Recovered:
             self.starvation.feed_recovered(host, op)
-        self._merge_faults(op)
-        self._derive_hosts()
 
     def _set_running(self, hosts: int, runs: bool) -> None:
         self.unseen &= ~hosts

@@ -29,6 +29,7 @@ class GroupHealth:
         crashed: int,
         unseen: int,
         maybe_restarted: int,
+        recovering: int,
     ) -> None:
         effects = voter_set.effects
         possible, sure, verified = fault_state.possible, fault_state.sure, fault_state.verified
@@ -38,11 +39,11 @@ class GroupHealth:
         """The servers that have no known state, but whose last state may be from after their restart."""
         self.booting = effects.downs & ~(with_state | fault_state.stopped | unseen | maybe_restarted)
         """The servers that run, and have not reported a state since they started."""
-        self.crashed = (crashed | fault_state.crashed) & voter_set.voters & ~(with_state | verified)
+        self.crashed = (crashed | fault_state.crashed) & voter_set.voters & ~(with_state | verified | recovering)
         """The voters that stopped with no verified fault, and have not reported a state since."""
         self.offline = fault_state.offline & ~maybe_restarted | effects.paused(sure) | self.booting
         """The servers that are down, booting, or surely paused."""
-        self.members = voter_set.majority(possible, sure, self.offline, healthy)
+        self.members = voter_set.without(voter_set.majority(possible, sure, self.offline, healthy), recovering)
         """The healthy majority as a bit set; 0 if there is none."""
         self.majority = voter_set.quorum(self.members)
         """The healthy majority by name; None if there is none."""
@@ -54,10 +55,13 @@ class GroupHealth:
             up = with_state | self.crashed | maybe_restarted
             offline = effects.downs & ~up | effects.paused(verified)
             members = voter_set.majority(verified, verified, offline, up & ~effects.unhealthy(verified))
+            members, up = voter_set.without(members, recovering), up & ~recovering
             self.verified_majority = voter_set.quorum(members)
             self.faulted = not members and not (self.crashed and self._crashes_cost_the_quorum(voter_set, verified, up))
         certain = possible == sure and fault_state.stopped | with_state == effects.downs
-        self.partly_connected = not self.members and certain and voter_set.connected_quorum(possible, healthy)
+        self.partly_connected = (
+            not self.members and certain and voter_set.connected_quorum(possible, healthy & ~recovering)
+        )
         """Whether there is no healthy majority, no fault is in doubt, and yet a quorum of healthy voters is connected,
         directly or through each other.
         """
@@ -80,10 +84,10 @@ class VoterSet:
         self.voters = sum(self.effects.down[host] for host in run.voters)
         self._quorums: dict[int, frozenset[str] | None] = {}
         self._majorities: dict[tuple[int, int, int, int], int] = {}
-        self._healths: dict[tuple[int, int, int, int, int], GroupHealth] = {}
+        self._healths: dict[tuple[int, int, int, int, int, int], GroupHealth] = {}
 
     def health(
-        self, fault_state: FaultState, with_state: int, crashed: int, unseen: int, maybe_restarted: int
+        self, fault_state: FaultState, with_state: int, crashed: int, unseen: int, maybe_restarted: int, recovering: int
     ) -> GroupHealth:
         """Returns the group's health.
 
@@ -93,14 +97,23 @@ class VoterSet:
             crashed: The servers that had crashed before this op.
             unseen: The servers of which nothing is known yet.
             maybe_restarted: The servers without a known state whose last report may be from after their restart.
+            recovering: The servers that have not rejoined since a fault changed their data.
         """
-        key = (fault_state.key, with_state, crashed, unseen, maybe_restarted)
+        key = (fault_state.key, with_state, crashed, unseen, maybe_restarted, recovering)
         health = self._healths.get(key)
         if health is None:
             if len(self._healths) > MEMO_MAX:
                 self._healths.clear()
-            health = self._healths[key] = GroupHealth(self, fault_state, with_state, crashed, unseen, maybe_restarted)
+            health = self._healths[key] = GroupHealth(
+                self, fault_state, with_state, crashed, unseen, maybe_restarted, recovering
+            )
         return health
+
+    def without(self, members: int, recovering: int) -> int:
+        """Returns the `members` that are not `recovering`, or 0 if those are no quorum."""
+        if not members & recovering:
+            return members
+        return 0 if self.quorum(members & ~recovering) is None else members & ~recovering
 
     def majority(self, possible: int, sure: int, offline: int, healthy: int) -> int:
         """Finds the healthy majority.

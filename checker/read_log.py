@@ -38,7 +38,7 @@ _time_of = attrgetter("time")
 class StaleRead:
     """A read that missed `value`.  `commit` is the op that committed it, or None if that was forgotten."""
 
-    __slots__ = ("age_ns", "commit", "faults", "invoke", "ok", "successor", "value")
+    __slots__ = ("age_ns", "causes", "commit", "faults", "invoke", "ok", "successor", "value")
 
     def __init__(self, invoke: Op, ok: Op, value: int, commit: Op | None, age_ns: int) -> None:
         self.invoke = invoke
@@ -48,6 +48,8 @@ class StaleRead:
         self.age_ns = age_ns
         self.faults: list[dict[str, Any]] = []
         """The faults that may have been active at its `invoke`."""
+        self.causes: list[dict[str, Any]] = []
+        """The data faults that explain it (`checker.forgetting`)."""
         self.successor: str | None = None
         """The host that led instead, if the read's server still believed that it led."""
 

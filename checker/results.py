@@ -6,6 +6,7 @@ violations ("What must hold") and of reasons ("The verdict").
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Literal
 
 import msgspec
@@ -20,6 +21,9 @@ NOT_TESTED = "not-tested"
 
 VIOLATIONS_MAX = 100
 """Maximum number of violations listed for a promise.  The rest are only counted."""
+
+VIOLATIONS_PER_DATA_FAULT = 4
+"""Room for what one server forgets, for each of the two ops of a data fault's start."""
 
 
 class Violation(msgspec.Struct, omit_defaults=True):
@@ -50,7 +54,8 @@ class Violation(msgspec.Struct, omit_defaults=True):
     """For `leader-behind`, which of `servers` leads.  For `stale-read`, the successor of a deposed leader.  For
     `overlap` and the codes of tokens, the newer candidate."""
     excuse: str | None = None
-    """For an `overlap` that no lease could have prevented, the reason: a key of `checker.leases.excuses.EXCUSES`."""
+    """For an `overlap` that no lease could have prevented, the reason: a key of `checker.leases.excuses.EXCUSES`.
+    For damage by a fault, `checker.catalog.DATA_FAULT`; `faults` then has its causes."""
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -110,10 +115,14 @@ class Result(msgspec.Struct):
 
 
 class Violations:
-    """Collects the violations of the promise named `promise`.  Lists the first `VIOLATIONS_MAX`, and counts all."""
+    """Collects the violations of the promise named `promise`.  Lists the first `VIOLATIONS_MAX`, and counts all.
 
-    def __init__(self, promise: str) -> None:
+    `data_faults` returns the number of data faults so far.  Each makes room for the violations that it will explain.
+    """
+
+    def __init__(self, promise: str, data_faults: Callable[[], int] = int) -> None:
         self.promise = promise
+        self._data_faults = data_faults
         self.listed: list[Violation] = []
         self.count = 0
 
@@ -146,7 +155,7 @@ class Violations:
             KeyError: The code is not in the catalog.
         """
         self.count += 1
-        if len(self.listed) < VIOLATIONS_MAX:
+        if len(self.listed) < VIOLATIONS_MAX + VIOLATIONS_PER_DATA_FAULT * self._data_faults():
             violation = Violation(self.promise, message, sorted(set(ops)), sorted(set(servers)), faults, time, *span)
             violation.code, violation.severity, violation.leader = code, CODES[code].severity, leader
             violation.numbers = {name: number for name, number in numbers.items() if number is not None}

@@ -407,6 +407,14 @@ class Healed(msgspec.Struct):
     faults: list[str] | None = None
 
 
+class Repaired(msgspec.Struct):
+    """The value of `repaired`: the server did not rejoin with the data that `fault` left, and has its own back."""
+
+    fault: str | None = None
+    why: str | None = None
+    """It "exited", or it ran and stayed "absent"."""
+
+
 class Starved(msgspec.Struct):
     """The value of `starved`: from now on, the host's processes are short of CPU time."""
 
@@ -456,7 +464,19 @@ class End(msgspec.Struct):
     """Host -> a problem of the environment, such as a missing route, that kept its server from taking part."""
 
 
-SORTED_TYPES: tuple[type, ...] = (Phase, End, State, Started, Stopped, Stored, Healed, Starved, Recovered, FaultOp)
+SORTED_TYPES: tuple[type, ...] = (
+    Phase,
+    End,
+    State,
+    Started,
+    Stopped,
+    Stored,
+    Healed,
+    Repaired,
+    Starved,
+    Recovered,
+    FaultOp,
+)
 """The value types of the ops that are sorted by time."""
 
 CANDIDATE_TYPES: tuple[type, ...] = (Act, Lead, Want)

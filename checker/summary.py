@@ -10,7 +10,7 @@ import msgspec
 
 from onethrone.checker.catalog import ALL_PROMISES, MEASURED_ONLY, OPT_IN
 from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.damage import damage_of, describe_overlap, missing_writes, worst_first
+from onethrone.checker.damage import damage_of, describe_overlap, fault_damage_of, missing_writes, worst_first
 from onethrone.checker.history import History
 from onethrone.checker.history.own import PREFIX
 from onethrone.checker.inconclusive import FAULTS_UNKNOWN, RunFacts
@@ -313,6 +313,23 @@ def _describe_limits(results: Mapping[str, Result], limits: Sequence[Violation])
     )
 
 
+def describe_causes(damage: Sequence[Violation]) -> str:
+    """Names the data faults behind this damage: "the wipe of n2 (f1)", or "4 data faults on n2"."""
+    causes = {(fault["fault"], fault["f"], host) for one in damage for fault in one.faults for host in fault["hosts"]}
+    names, kinds, hosts = (sorted({cause[part] for cause in causes}) for part in range(3))
+    if len(names) == 1:
+        return f"the {kinds[0]} of {join_with_and(hosts)} ({names[0]})"
+    return f"{len(names)} data faults on {join_with_and(hosts)}"
+
+
+def describe_fault_damage(damage: Sequence[Violation], results: Sequence[Result], words: Vocabulary) -> str:
+    """Returns sentences on the damage that data faults did; or nothing."""
+    if not damage:
+        return ""
+    sentences = " ".join(fault_damage_of(damage, results, words))
+    return f"Damage from {describe_causes(damage)}, not held against the system: {sentences}"
+
+
 def _describe_slow_pace(result: Result) -> str:
     """A sentence on what the run could not see, if its acts were far apart; or nothing."""
     if not (pace_s := result.stats.get("slow_pace_s")):
@@ -363,17 +380,20 @@ def _summarize_invalid(results: Sequence[Result], words: Vocabulary) -> Summary:
     return Summary(text, f"Invalid: {' '.join(damage[:in_headline])}", "")
 
 
-def notes(history: History, cluster: ClusterState, unknown_f: Mapping[str, int]) -> list[str]:
+def notes(
+    history: History, cluster: ClusterState, unknown_f: Mapping[str, int], explained: Collection[int] = ()
+) -> list[str]:
     """Returns sentences about anything unusual that breaks no promise.
 
     Args:
         history: The file, read to its end.
         cluster: The state after the last op.
         unknown_f: The number of ops with each `f` that the checkers do not parse.
+        explained: The indexes of the stops that a data fault explains.
     """
     sentences = list(history.notes)
     for host, index in cluster.fault_state.unexplained_stops:
-        if host not in cluster.run.candidates:  # many exit when they lose the lease
+        if host not in cluster.run.candidates and index not in explained:  # many exit when they lose the lease
             sentences.append(f"{host} stopped although no fault had taken it down (op {index})")
     sentences += cluster.fault_state.starvation.notes(cluster.now, cluster.run.candidates)
     for f, count in unknown_f.items():

@@ -287,7 +287,7 @@ class TimeAccount:
                 self._boot_since[host] = now if self._opened_at is None else self._opened_at
                 self._stop_boot_clock(host, now)
         self._unseen &= ~(cluster.with_state | cluster.health.booting | cluster.health.maybe_restarted)
-        booting = cluster.health.booting & cluster.servers
+        booting = cluster.health.booting & cluster.servers & ~(cluster.recovering & ~fault_state.data.repaired)
         if booting and fault_state.verified:
             booting &= ~effects.unhealthy(fault_state.verified)
         for host in effects.hosts_in(booting ^ self._booting):

@@ -19,6 +19,7 @@ from onethrone.checker.cross_check import SuspectedViolation, cross_check
 from onethrone.checker.damage import Damage, damage_of, worst_first
 from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.fast_decoder import FastDecoder
+from onethrone.checker.forgetting.damage import FaultDamage
 from onethrone.checker.group_results import combine
 from onethrone.checker.history import History, HistoryError, Op, read
 from onethrone.checker.imported import JUDGED
@@ -61,6 +62,8 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """The system's own words, for sentences about this verdict."""
     limits: list[Violation] = []
     """The overlaps that no lease could have prevented, by time.  Each has an `excuse`.  They break no promise."""
+    fault_damage: list[Violation] = []
+    """What faults did by changing a server's data, by time.  `faults` has the causes.  None of it is a system's bug."""
 
     @property
     def reasons(self) -> list[str]:
@@ -184,8 +187,19 @@ def _cross_check(dispatcher: Dispatcher, ops: Iterable[Op]) -> None:
         cross_check(ops, suspects, dispatcher.written_group)
 
 
+def _read_again(dispatcher: Dispatcher, run: RunOp, ops: Iterable[Op], gaps: dict[str, Reason]) -> FaultDamage | None:
+    """Makes the further passes that this history needs.  Returns None if no fault changed a server's data."""
+    assert dispatcher.cluster is not None
+    damage = FaultDamage(dispatcher, ops, gaps) if dispatcher.cluster.data_faults() else None
+    if dispatcher.durability is not None and dispatcher.durability.lost():
+        dispatcher.durability.find_proofs(ops)
+    if run.complete_reports is False:
+        _cross_check(dispatcher, ops)
+    return damage
+
+
 def _finish_promises(
-    dispatcher: Dispatcher, run: RunOp, gaps: dict[str, Reason], hindered: dict[str, Reason]
+    dispatcher: Dispatcher, run: RunOp, gaps: dict[str, Reason], hindered: dict[str, Reason], damage: FaultDamage | None
 ) -> dict[str | None, dict[str, Result]]:
     """Returns the results by group and promise, less the violations that are in doubt."""
     facts, late = dispatcher.facts, dispatcher.order.late
@@ -203,6 +217,8 @@ def _finish_promises(
             result.judged = result.judged and result.name not in run.unjudged
             inconclusive.withdraw(result, group.cluster.voters, gaps, late, hindered)
             inconclusive.withdraw_after_lost_sync(result, facts)
+            if damage is not None and (result.judged or result.name not in LIVENESS):
+                damage.set_aside(result, name)
             if not (run.standing_leader or result.judged) and result.name in LIVENESS:
                 results[result.name] = Result(result.name, True, judged=False)
     return by_group
@@ -241,18 +257,15 @@ def build_verdict(
     assert run is not None
     assert cluster is not None
     dispatcher.drain()
-    if dispatcher.durability is not None and dispatcher.durability.lost():
-        dispatcher.durability.find_proofs(second_pass)
-    if run.complete_reports is False:
-        _cross_check(dispatcher, second_pass)
     cluster.lines_missing = history.missing
     gaps, reasons = inconclusive.missing_events(
         run, facts.end, history.missing, dispatcher.order.late, dispatcher.unreadable, dispatcher.why_unreadable
     )
+    damage = _read_again(dispatcher, run, second_pass, gaps)
     hindered = inconclusive.hindered_hosts(run, facts.end)
     reasons = reasons if run.faults_known else [inconclusive.FAULTS_UNKNOWN, *reasons]
     if dispatcher.lease_record is None:
-        by_group = _finish_promises(dispatcher, run, gaps, hindered)
+        by_group = _finish_promises(dispatcher, run, gaps, hindered, damage)
         results = by_group[None] if run.groups is None else group_results.merge_all(by_group, dispatcher.labels)
         limits: list[Violation] = []
         vacuity = inconclusive.vacuity_reasons(results, facts, dispatcher.clusters) if run.faults_known else []
@@ -261,7 +274,11 @@ def build_verdict(
         results, limits, vacuity = leases.judge(dispatcher.lease_record, facts, gaps, hindered)
     if promises or run.promises:
         ops = History(history.path) if second_pass is history else second_pass  # without the typed decoder
-        results = results | own.judge(promises or {}, ops, run, facts, cluster.now, bool(history.missing))
+        own_results = own.judge(promises or {}, ops, run, facts, cluster.now, bool(history.missing))
+        results = results | own_results
+        for result in own_results.values():
+            if damage is not None:
+                damage.set_aside(result, None)
     judged = [result for result in results.values() if result.decides]
     systems = {host: server.system for host, server in run.ensemble.items() if server.system}
     for result in judged:
@@ -272,13 +289,18 @@ def build_verdict(
     if valid is True and reasons:
         valid = "unknown"
     sentences = summary.summarize(valid, results, run.unjudged, reasons, facts, run.words, limits)
-    sentences = summary.append_sentences(sentences, dispatcher.reported_errors.summary())
+    fault_damage = [] if damage is None else damage.finish()
+    damage_text = summary.describe_fault_damage(fault_damage, list(results.values()), run.words)
+    sentences = summary.append_sentences(sentences, damage_text, dispatcher.reported_errors.summary())
     return Verdict(
         valid,
         sentences.text,
         reasons,
         list(results.values()),
-        [*summary.notes(history, cluster, dispatcher.unknown_f), *dispatcher.backoff_notes.notes],
+        [
+            *summary.notes(history, cluster, dispatcher.unknown_f, damage.exits if damage else ()),
+            *dispatcher.backoff_notes.notes,
+        ],
         {
             "name": run.name,
             "seed": run.seed,
@@ -299,4 +321,5 @@ def build_verdict(
         details=sentences.details,
         words=run.words,
         limits=limits,
+        fault_damage=fault_damage,
     )

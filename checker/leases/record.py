@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import defaultdict
+from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import combinations
 from typing import Any
@@ -20,7 +21,7 @@ from typing import Any
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER
-from onethrone.checker.leases.spans import Span, Switch
+from onethrone.checker.leases.spans import Span, Spans, Switch
 from onethrone.checker.promises.interface import ALL_STATES
 from onethrone.checker.results import Result
 from onethrone.checker.schema import CANDIDATE_TYPES, SORTED_TYPES, Act, FaultOp, Phase, Started, Stopped
@@ -123,6 +124,11 @@ class LeaseRecord:
         return len(self.actors) > 1
 
     # ---- updates ----
+
+    def add_data_losses(self, spans: Iterable[Span]) -> None:
+        """Adds times in which the store may have lost data, after the last op."""
+        switch = self._switches["data-loss",]
+        switch.spans = Spans([*switch.spans, *spans]).spans
 
     def feed(self, op: Op) -> None:
         """Records the next sorted op."""

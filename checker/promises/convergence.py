@@ -37,6 +37,7 @@ the same three waits.
 A run ends with two recovery phases.  In majority recovery (phase `majority`) some healthy majority must be seen
 converged, and in full recovery (phase `everyone`) all voters together.  That counts only while no step of the nemesis
 is pending, after the last fault that starts in the phase, and, in full recovery, when no fault has any effect left.
+Full recovery does not need a server that has not rejoined with the data that a fault left it (`ClusterState.absent`).
 A state that is only `assumed` does not count.  Otherwise the run has not shown that the ensemble recovers, and the
 result is unknown.
 
@@ -194,7 +195,7 @@ class Convergence:
         """Processes the next op; see `SortedOpsPromise.feed`."""
         cluster = self.cluster
         self.account.feed(op)
-        if self.recovered_phases and op.type == "invoke" and op.value.step == "start":
+        if self.recovered_phases and (op.value.step == "start" if op.type == "invoke" else op.f == "repaired"):
             self.recovered_phases.discard(str(cluster.fault_state.phase))
         if op.time - (op.time_error or 0) < cluster.now:
             self._shorten_closed_windows(op)
@@ -231,7 +232,9 @@ class Convergence:
                 cluster.snapshot_due = since + self.bound_ns
         fault_state = cluster.fault_state
         if self._converged and fault_state.phase in RECOVERY_PHASES and not fault_state.unanswered:
-            whole = len(window.majority) == len(cluster.voters) and not fault_state.possible
+            whole = (
+                len(window.majority) + cluster.absent.bit_count() == len(cluster.voters) and not fault_state.possible
+            )
             if (whole or fault_state.phase == "majority") and not cluster.any_assumed(window.majority):
                 self.recovered_phases.add(str(fault_state.phase))
 

@@ -42,6 +42,7 @@ from typing import Any
 
 import msgspec
 
+from onethrone.checker.catalog import DATA_FAULT
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
 from onethrone.checker.history.own import is_own
@@ -160,14 +161,30 @@ class ValueTable:
 
 
 class IncompleteRead:
-    """A final read, and the values that it lacks."""
+    """A final read, and the sorted `values` that it lacks.  `causes` are the data faults that explain the loss."""
 
-    def __init__(self, op: Op, missing: int, only_read: int, sample: list[int]) -> None:
+    def __init__(self, op: Op, values: Iterable[int], statuses: ValueTable, causes: list[dict[str, Any]]) -> None:
         self.op = op
-        self.missing = missing
-        self.only_read = only_read
+        self.causes = causes
+        self.missing = 0
+        self.only_read = 0
         """How many of the missing values were never acknowledged."""
-        self.sample = sample
+        self.sample: list[int] = []
+        self._ranges: list[list[int]] = []
+        for value in values:
+            self.missing += 1
+            self.only_read += statuses[value] != ACKNOWLEDGED
+            if len(self.sample) < LISTED_MAX:
+                self.sample.append(value)
+            if self._ranges and self._ranges[-1][1] == value - 1:
+                self._ranges[-1][1] = value
+            else:
+                self._ranges.append([value, value])
+
+    def values(self) -> Iterator[int]:
+        """Yields all missing values."""
+        for first, last in self._ranges:
+            yield from range(first, last + 1)
 
 
 class Durability:
@@ -196,6 +213,8 @@ class Durability:
         """(client, server) -> the `invoke` of its read-all, the phase then, and the values committed since."""
         self.final_reads: set[str] = set()
         """The servers that were read at the end."""
+        self.absent: list[str] = []
+        """The servers that need no final read, because they never rejoined after a data fault."""
         self.failed_final_reads: dict[str | None, Op] = {}
         """By server, the last final read that ended as `fail` or `info`."""
         self.incomplete_reads: list[IncompleteRead] = []
@@ -427,18 +446,13 @@ class Durability:
 
     def _check_final_read(self, op: Op, ranges: Ranges, concurrent: set[int]) -> None:
         """`concurrent` are the values that were committed after the read was invoked, which it may lack."""
-        missing = only_read = 0
-        sample: list[int] = []
-        for value in self.values.committed_outside(ranges):
-            if value not in concurrent:
-                missing += 1
-                only_read += self.values[value] != ACKNOWLEDGED
-                self.lost_values.page(value)[value & _IN_PAGE] = self.values[value]
-                if len(sample) < LISTED_MAX:
-                    sample.append(value)
+        missing = (value for value in self.values.committed_outside(ranges) if value not in concurrent)
+        read = IncompleteRead(op, missing, self.values, [])
+        for value in read.values():
+            self.lost_values.page(value)[value & _IN_PAGE] = self.values[value]
         self.final_reads.add(str(op.server))
-        if missing and len(self.incomplete_reads) < LISTED_MAX:
-            self.incomplete_reads.append(IncompleteRead(op, missing, only_read, sample))
+        if read.missing and len(self.incomplete_reads) < LISTED_MAX:
+            self.incomplete_reads.append(read)
 
     def _aborted(self, op: Op, values: list[int]) -> None:
         """A read returned values whose create failed; `op` is that read, or the answer to the create after it."""
@@ -481,7 +495,7 @@ class Durability:
             yield Reason("few-writes", f"only {self.acknowledged} of {self.tried} writes {verb} acknowledged")
 
     def _final_read_reasons(self) -> Iterator[Reason]:
-        unread = [host for host in self.cluster.voters if host not in self.final_reads]
+        unread = [host for host in self.cluster.voters if host not in self.final_reads and host not in self.absent]
         failed = [self.failed_final_reads[host] for host in unread if host in self.failed_final_reads]
         if len(self.final_reads) == 1 and self.cluster.run.leader_reads:
             refused = [op.server for op in failed if op.type == "fail"]
@@ -493,12 +507,15 @@ class Durability:
         elif unread:
             yield Reason("no-final-read", f"no final read of {', '.join(unread)}{cause}", tuple(unread))
 
-    def finish(self) -> Result:
-        """Returns the result, after the last op."""
-        reasons = [*self._write_reasons(), *self._final_read_reasons()]
-        lost_in_all, only_read_in_all = self.lost_values.count(*COMMITTED), self.lost_values.count(ABORTED, READ)
-        reads_differ = all(read.missing < lost_in_all for read in self.incomplete_reads)
-        for read in self.incomplete_reads:
+    def _add_losses(self, reads: list[IncompleteRead]) -> None:
+        lost = self.lost_values
+        if any(read.causes for read in self.incomplete_reads):
+            lost = ValueTable()
+            for value in (value for read in reads for value in read.values()):
+                lost.page(value)[value & _IN_PAGE] = self.lost_values[value]
+        lost_in_all, only_read_in_all = lost.count(*COMMITTED), lost.count(ABORTED, READ)
+        reads_differ = all(read.missing < lost_in_all for read in reads)
+        for read in reads:
             ops = [read.op.index, *(index for value in read.sample for index in self.committed_at.get(value, []))]
             message = (
                 f"{read.missing} committed value{'s are' if read.missing > 1 else ' is'} lost on {read.op.server}: "
@@ -510,7 +527,7 @@ class Durability:
                 message,
                 ops,
                 [str(read.op.server)],
-                self.cluster.active_faults(),
+                read.causes or self.cluster.active_faults(),
                 read.op.time,
                 lost=read.missing,
                 first=read.sample[0],
@@ -519,6 +536,14 @@ class Durability:
                 lost_in_all=lost_in_all if reads_differ else None,
                 only_read_in_all=only_read_in_all if reads_differ else None,
             )
+            if read.causes and self.violations.count == len(self.violations.listed):
+                self.violations.listed[-1].excuse = DATA_FAULT
+
+    def finish(self) -> Result:
+        """Returns the result, after the last op."""
+        reasons = [*self._write_reasons(), *self._final_read_reasons()]
+        self._add_losses([read for read in self.incomplete_reads if not read.causes])
+        self._add_losses([read for read in self.incomplete_reads if read.causes])
         for op, count, sample in self.phantoms:
             listing = f"{format_ranges(sample)}{', ...' if count > len(sample) else ''}"
             failed = [value for value in sample if self.values[value] == FAILED]

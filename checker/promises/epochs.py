@@ -45,7 +45,7 @@ class Epochs:
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
-        self.violations = Violations(self.name)
+        self.violations = Violations(self.name, cluster.data_faults)
         self.last: dict[Process, _LastEpochs] = {}
         self.on_disk: dict[Process, Op] = {}
         """By server, the last `stored` since its last start."""

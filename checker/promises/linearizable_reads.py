@@ -7,6 +7,7 @@
     its violation.  Such reads only keep this promise from being valid.
 *   The stale reads of one server are one violation, whose proof is the stalest of them.  Those that it answered as a
     deposed leader are a second one.  Those after a disk lost synced data are kept apart too, and are then withdrawn.
+    So are those that a data fault explains.
 *   It is not tested if no read was answered for which a value was due.
 """
 
@@ -15,6 +16,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any
 
+from onethrone.checker.catalog import DATA_FAULT
 from onethrone.checker.inconclusive import RunFacts
 from onethrone.checker.plural import plural
 from onethrone.checker.promises.durability import UNTRIED, Durability
@@ -44,10 +46,10 @@ class LinearizableReads:
         stats = self._stats(stale, of_lost_values)
         if self.name in self._run.unjudged:
             return Result(self.name, "unknown", stats=stats if log.checked else {}, judged=False)
-        merged: dict[tuple[str | None, bool, bool], list[StaleRead]] = {}
+        merged: dict[tuple[str | None, bool, bool, bool], list[StaleRead]] = {}
         for read in stale:
             excused = self._facts.after_lost_sync(read.ok.time, read.ok.index)
-            merged.setdefault((read.ok.server, read.successor is not None, excused), []).append(read)
+            merged.setdefault((read.ok.server, read.successor is not None, excused, bool(read.causes)), []).append(read)
         violations = Violations(self.name)
         for reads in merged.values():
             self._accuse(violations, reads)
@@ -88,7 +90,7 @@ class LinearizableReads:
             message,
             [worst.invoke.index, worst.ok.index, *([] if commit is None else [commit.index])],
             [server] if server else [],
-            worst.faults,
+            worst.causes or worst.faults,
             worst.ok.time,
             leader=worst.successor,
             reads=len(reads),
@@ -97,3 +99,5 @@ class LinearizableReads:
             first_s=seconds(min(read.invoke.time for read in reads)),
             last_s=seconds(max(read.ok.time for read in reads)),
         )
+        if worst.causes and violations.count == len(violations.listed):
+            violations.listed[-1].excuse = DATA_FAULT

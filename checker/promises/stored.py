@@ -45,7 +45,7 @@ class StoredState:
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
-        self.violations = Violations(self.name)
+        self.violations = Violations(self.name, cluster.data_faults)
         self.last_reports: dict[Process, _LastReports] = {}
         self.compared = 0
 

@@ -62,7 +62,7 @@ class Votes:
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
-        self.violations = Violations(self.name)
+        self.violations = Violations(self.name, cluster.data_faults)
         self.reported: dict[Process, Op] = {}
         """By server, the last `state` with a vote."""
         self.on_disk: dict[Process, Op] = {}

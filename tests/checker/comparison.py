@@ -13,7 +13,7 @@ from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
 from tests.checker.random_leases import random_lease_history
-from tests.checker.referee.case import INVALID, NOT_TESTED, UNKNOWN, VALID
+from tests.checker.referee.case import DAMAGE_OR_BUG, INVALID, NOT_TESTED, UNKNOWN, VALID
 from tests.checker.referee.client_reads import Reads
 from tests.checker.referee.cluster import read
 from tests.checker.referee.trial import LEASE_PROMISES, PROMISES, LeaseTrial, Trial, has_lease
@@ -57,6 +57,7 @@ def differences(checkers: Verdicts, referee: Verdicts) -> list[Kind]:
         Kind(name, checkers.get(name, "not judged"), referee.get(name, "not judged"))
         for name in ROWS
         if checkers.get(name) != referee.get(name)
+        if referee.get(name) != DAMAGE_OR_BUG or checkers.get(name) not in (INVALID, UNKNOWN)
     ]
     return [kind for kind in kinds if kind.promise != "verdict"] or kinds
 

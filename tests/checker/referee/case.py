@@ -11,8 +11,11 @@ from tests.checker.referee.cluster import (
     Period,
     Snapshot,
     Value,
+    earliest,
+    effects_of,
     fields_of,
     is_established,
+    latest,
     periods,
     snapshots,
 )
@@ -21,6 +24,8 @@ VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
 NOT_JUDGED = "not judged"
 NOT_TESTED = "not tested"
 """Unknown, and for no other reason."""
+DAMAGE_OR_BUG = "invalid or unknown"
+"""Broken only after a data fault.  The referee does not decide whether the fault explains it."""
 
 TAIL_S = 30.0
 
@@ -175,10 +180,58 @@ class Case:
             for lost_sync in self.lost_syncs
         )
 
-    def of_proofs(self, proofs: Sequence[Sequence[Value]], *, unknown: bool) -> str:
-        """The verdict on violations, each a list of ops whose first has its time; `unknown`: there are reasons."""
-        if not all(self.after_a_lost_sync(proof[0]["time"], proof) for proof in proofs):
-            return INVALID
+    # Data faults
+
+    def changes_membership(self, n: int) -> bool:
+        """Whether the op at place n is a state with which a server rejoins after a data fault, or drops out."""
+        return (
+            self.sorted[n]["f"] == "state"
+            and self.snapshots[n].data.recovering != self.snapshots[n - 1].data.recovering
+        )
+
+    @cached_property
+    def data_changes(self) -> list[tuple[str, Value, Value]]:
+        """Each change of a server's data: its host, and the first and the last op between which it happened."""
+        changes = [(op["process"], op, op) for op in self.ops if op["f"] == "repaired"]
+        steps = [op for op in self.ops if op["process"] == "nemesis" and op["value"]["step"] != "arm"]
+        never = {"index": len(self.ops), "time": 2**62}
+        for name in dict.fromkeys(op["value"]["fault"] for op in steps):
+            first, *rest = [op for op in steps if op["value"]["fault"] == name]
+            answer = rest[0] if rest else never | {"type": "info"}
+            stop = next((op for op in rest if (op["type"], op["value"]["step"]) == ("ok", "stop")), never)
+            for kind, *of in effects_of(first["value"]) or ():
+                if kind == "data" and answer["type"] != "fail":
+                    exits = [
+                        op
+                        for op in self.ops[answer["index"] : stop["index"]]
+                        if (op["process"], op["f"]) == (of[0], "stopped")
+                    ]
+                    last = max([answer, *exits], key=latest) if answer["type"] == "ok" else stop
+                    changes.append((of[0], first, last))
+        return changes
+
+    def was_forgotten(self, proof: Sequence[Value]) -> bool:
+        """Whether these reports of one server lie on both sides of a change of its data."""
+        return any(
+            {op["process"] for op in proof} == {host}
+            and any(latest(op) >= earliest(first) or op["index"] > first["index"] for op in proof)
+            and any(earliest(op) <= latest(last) or op["index"] < last["index"] for op in proof)
+            for host, first, last in self.data_changes
+        )
+
+    def unless_damage(self, verdict: str, times: Sequence[float]) -> str:
+        """Leaves an accusation open if each of its violations, at these times, came after a data fault began."""
+        began = min((first["time"] for _, first, _ in self.data_changes), default=float("inf"))
+        return DAMAGE_OR_BUG if verdict == INVALID and min(times) >= began else verdict
+
+    def of_proofs(self, proofs: Sequence[Sequence[Value]], *, unknown: bool, own: bool = False) -> str:
+        """The verdict on violations, each a list of ops whose first has its time; `unknown`: there are reasons.
+
+        `own`: they are about what one server remembers or shows, for which only its own forgetting is an excuse.
+        """
+        standing = [proof for proof in proofs if not self.after_a_lost_sync(proof[0]["time"], proof)]
+        if standing:
+            return INVALID if own else self.unless_damage(INVALID, [max(map(latest, proof)) for proof in standing])
         return UNKNOWN if unknown or proofs else VALID
 
     def of_time(self, ran_out: Sequence[float], *, unknown: bool, tested: bool) -> str:
@@ -188,7 +241,10 @@ class Case:
             return INVALID
         return UNKNOWN if unknown or ran_out else VALID if tested else NOT_TESTED
 
-    def of_order(self, proofs: Sequence[Sequence[Value]], *, unknown: bool = False) -> str:
+    def of_order(self, proofs: Sequence[Sequence[Value]], *, unknown: bool = False, own: bool = True) -> str:
         """As `of_proofs`, where two reports of one host prove something by their order alone."""
         sure = [ops for ops in proofs if not any([op["process"] for op in ops] == [host] * 2 for host in self.late)]
-        return self.of_proofs(sure, unknown=unknown or bool(proofs))
+        doubted = len(sure) < len(proofs) or any(self.after_a_lost_sync(ops[0]["time"], ops) for ops in sure)
+        return self.of_proofs(
+            [ops for ops in sure if not (own and self.was_forgotten(ops))], unknown=unknown or doubted, own=own
+        )

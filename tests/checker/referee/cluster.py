@@ -24,7 +24,7 @@ FOREVER = float("inf")
 NOTHING: Effects = frozenset()
 ANYTHING: Effects = frozenset({("anything",)})
 LINKS = ("drops", "degraded")
-SERVERS = ("down", "paused", "clock", "disk")
+SERVERS = ("down", "paused", "clock", "disk", "data")
 REPORTS = ("state", "started", "stopped")
 
 DECODER = msgspec.json.Decoder()
@@ -76,7 +76,7 @@ def is_sorted(op: Value) -> bool:
         return True
     if op["process"] == "controller":
         return op["f"] in ("run", "phase", "end")
-    return op["f"] in (*REPORTS, "stored", "healed", "starved", "recovered", "act", "lead", "want")
+    return op["f"] in (*REPORTS, "stored", "healed", "repaired", "starved", "recovered", "act", "lead", "want")
 
 
 def keys(ops: list[Value]) -> list[int]:
@@ -131,6 +131,7 @@ class Ensemble:
     weights: dict[int, int]
     followers_report: bool
     complete_reports: bool
+    boot_ns: int
     known: dict[frozenset[int], bool] = field(default_factory=dict)
     """What `is_quorum` found: it is asked of few sets, and often."""
 
@@ -153,6 +154,7 @@ class Ensemble:
             {sid: weights.get(sid, 1) for sid in voting},
             "convergence" not in (run.get("unjudged") or ()),
             run.get("complete_reports") is not False,
+            15 * 10**9 if (boot_s := (run.get("bounds") or {}).get("boot_s")) is None else round(boot_s * 1e9),
         )
 
     def is_quorum(self, sids: Iterable[int]) -> bool:
@@ -235,6 +237,7 @@ class Situation:
     """The servers whose state is known."""
     maybe_restarted: frozenset[str] = frozenset()
     """The servers that may be back."""
+    recovering: frozenset[str] = frozenset()
 
     @cached_property
     def healthy(self) -> frozenset[str]:
@@ -264,7 +267,8 @@ class Situation:
         for size in range(len(healthy), 0, -1):
             for members in combinations(healthy, size):
                 if self.ensemble.are_quorum(members) and self.is_apart(members):
-                    return frozenset(members)
+                    others = frozenset(members) - self.recovering
+                    return others if self.ensemble.are_quorum(others) else None
         return None
 
     def is_apart(self, members: tuple[str, ...]) -> bool:
@@ -285,7 +289,7 @@ class Situation:
         return any(
             self.ensemble.are_quorum(self.reached_from(voter))
             for voter in self.ensemble.voters
-            if voter in self.healthy
+            if voter in self.healthy - self.recovering
         )
 
     def reached_from(self, voter: str) -> set[str]:
@@ -297,7 +301,7 @@ class Situation:
             new = {
                 other
                 for other in self.ensemble.voters
-                if other in self.healthy
+                if other in self.healthy - self.recovering
                 and other not in reached
                 and any(self.link_is_intact(other, near) and self.link_is_intact(near, other) for near in reached)
             }
@@ -319,6 +323,17 @@ class Situation:
         ]
 
 
+@dataclass(frozen=True)
+class Data:
+    """What data faults have done to the servers, by the greatest time so far, `now`."""
+
+    now: int = 0
+    recovering: frozenset[str] = frozenset()
+    corrupt: frozenset[str] = frozenset()
+    repaired: frozenset[str] = frozenset()
+    rejoined: dict[str, int] = field(default_factory=dict)
+
+
 @dataclass
 class Snapshot:
     """What is known after an op."""
@@ -335,6 +350,12 @@ class Snapshot:
     situation: Situation
     verified: Situation
     """The situation if only verified faults had happened."""
+    data: Data = field(default_factory=Data)
+
+    @property
+    def absent(self) -> frozenset[str]:
+        """The servers that have not rejoined with their changed data."""
+        return self.data.recovering - self.data.repaired
 
     def is_established(self, host: str) -> bool:
         state = self.states[host]
@@ -351,9 +372,14 @@ class Snapshot:
 
     def crashes_cost_the_quorum(self) -> bool:
         up = self.verified
-        without = Situation(up.ensemble, up.possible, up.sure, up.runs, up.known - self.crashed)
+        without = Situation(
+            up.ensemble, up.possible, up.sure, up.runs, up.known - self.crashed, recovering=up.recovering
+        )
         with_them, without_them = (
-            any(up.ensemble.are_quorum(one.reached_from(v)) for v in up.ensemble.voters if v in one.healthy)
+            any(
+                up.ensemble.are_quorum(one.reached_from(v))
+                for v in set(up.ensemble.voters) & one.healthy - one.recovering
+            )
             for one in (up, without)
         )
         return with_them and not without_them
@@ -499,13 +525,47 @@ Situations = dict[Any, Situation]
 
 def remembered(situations: Situations, new: Situation) -> Situation:
     return situations.setdefault(
-        (new.possible, new.sure, tuple(new.runs.values()), new.known, new.maybe_restarted), new
+        (new.possible, new.sure, tuple(new.runs.values()), new.known, new.maybe_restarted, new.recovering), new
     )
 
 
 def crashed_after(last: Snapshot, faults: Faults, runs: Runs, known: frozenset[str]) -> frozenset[str]:
     stopped = {host for host in runs if runs[host] is False and not faults.ours & {("down", host), ("disk", host)}}
     return frozenset(h for h in last.crashed | stopped if h not in known and ("down", h) not in faults.verified)
+
+
+def is_on_trial(last: Snapshot, data: Data, host: str) -> bool:
+    lately = data.now - data.rejoined.get(host, -FOREVER) <= last.situation.ensemble.boot_ns
+    return last.phase != "end" and host not in data.repaired and (lately or host in data.recovering | data.corrupt)
+
+
+def data_after_state(last: Snapshot, data: Data, host: str, state: Value | None) -> Data:
+    follower = state is not None and state["role"] == "FOLLOWING" and state.get("phase") in (None, "broadcast")
+    leader = state is not None and state["role"] == "LEADING" and state.get("established") is not False
+    if follower or (leader and state is not None and state.get("phase") in (None, "broadcast")):
+        rejoined = {host: data.now} if host in data.recovering else {}
+        return replace(data, recovering=data.recovering - {host}, rejoined=data.rejoined | rejoined)
+    members = last.situation.majority or frozenset()
+    alone = host in members and host in data.rejoined and last.has_converged(members - {host})
+    return replace(data, recovering=data.recovering | {host}) if alone and is_on_trial(last, data, host) else data
+
+
+def data_after(last: Snapshot, op: Value, faults: Faults, runs: Runs, states: dict[str, Value | None]) -> Data:
+    data, host, value = replace(last.data, now=max(last.data.now, op["time"])), op["process"], fields_of(op)
+    if host in runs and op["f"] == "state":
+        return data_after_state(last, data, host, states[host]) if runs[host] else data
+    if host == "nemesis" and op["type"] in ("ok", "info") and value["step"] != "stop":
+        hit = {effect[1] for effect in faults[value["fault"]].possible if effect[0] == "data"}
+        data = replace(
+            data, repaired=data.repaired - hit, corrupt=data.corrupt.union(hit if value.get("corrupts") else ())
+        )
+    lost = {server for server in runs if runs[server] is False or (host, op["f"]) == (server, "started")}
+    new = {server for server in lost if ("data", server) in faults.possible and op["type"] != "invoke"}
+    if host in runs and op["f"] == "repaired":
+        data, new = replace(data, repaired=data.repaired | {host}, corrupt=data.corrupt - {host}), new | {host}
+    if host in runs and op["f"] == "stopped" and not faults.ours & {("down", host), ("disk", host)}:
+        new |= {host} if is_on_trial(last, data, host) else set()
+    return replace(data, recovering=data.recovering | new)
 
 
 def next_snapshot(last: Snapshot, op: Value, heals: list[Value], situations: Situations) -> Snapshot:
@@ -539,7 +599,8 @@ def next_snapshot(last: Snapshot, op: Value, heals: list[Value], situations: Sit
                 states[of[0]] = states[of[0]] if runs[of[0]] else None
                 runs[of[0]] = True
     known = frozenset(server for server, state in states.items() if state is not None)
-    crashed = crashed_after(last, faults, runs, known)
+    data = data_after(last, op, faults, runs, states)
+    crashed = crashed_after(last, faults, runs, known) - data.recovering
     reported = {**last.reported, host: op} if f in REPORTS else last.reported
     released = last.released | {effect[1]: op for effect in last.faults.sure - faults.sure if effect[0] == "down"}
     maybe_restarted = frozenset(
@@ -549,10 +610,19 @@ def next_snapshot(last: Snapshot, op: Value, heals: list[Value], situations: Sit
         if reported[server]["f"] == "state" and latest(reported[server]) >= earliest(released[server])
     )
     ensemble, up = last.situation.ensemble, known | crashed | maybe_restarted
-    situation = remembered(situations, Situation(ensemble, faults.possible, faults.sure, runs, known, maybe_restarted))
-    verified = Situation(ensemble, faults.verified, faults.verified, {server: server in up for server in runs}, up)
+    situation = remembered(
+        situations, Situation(ensemble, faults.possible, faults.sure, runs, known, maybe_restarted, data.recovering)
+    )
+    verified = Situation(
+        ensemble,
+        faults.verified,
+        faults.verified,
+        {server: server in up for server in runs},
+        up,
+        recovering=data.recovering,
+    )
     return Snapshot(
-        phase, faults, runs, states, crashed, reported, released, situation, remembered(situations, verified)
+        phase, faults, runs, states, crashed, reported, released, situation, remembered(situations, verified), data
     )
 
 

@@ -80,7 +80,7 @@ def restores(case: Case, n: int) -> bool:
     if op["process"] not in case.ensemble.sids:
         return False
     return op["f"] in ("started", "healed") or (
-        op["f"] == "state" and case.snapshots[n - 1].states[op["process"]] is None
+        op["f"] == "state" and (case.snapshots[n - 1].states[op["process"]] is None or case.changes_membership(n))
     )
 
 
@@ -324,7 +324,7 @@ def convergence(case: Case) -> str:
         or not all(explains(case, stretch, bound) for stretch in account.stretches())
         or account.has_slow_boot()
     )
-    return case.of_time(ran_out, unknown=unknown, tested=tested)
+    return case.unless_damage(case.of_time(ran_out, unknown=unknown, tested=tested), ran_out)
 
 
 def is_too_imprecise(case: Case) -> bool:
@@ -347,7 +347,9 @@ def is_shown(case: Case, recovery_phase: str) -> bool:
     for op, snapshot in reversed(of_phase):
         if shows(case, recovery_phase, snapshot):
             return True
-        if op["process"] == "nemesis" and op["type"] == "invoke" and op["value"]["step"] == "start":
+        if op["f"] == "repaired" or (
+            op["process"] == "nemesis" and op["type"] == "invoke" and op["value"]["step"] == "start"
+        ):
             return False
     return False
 
@@ -356,7 +358,9 @@ def shows(case: Case, recovery_phase: str, snapshot: Snapshot) -> bool:
     majority = snapshot.situation.majority
     if majority is None or snapshot.faults.under_way:
         return False
-    if recovery_phase == "everyone" and (majority != set(case.ensemble.voters) or snapshot.faults.possible):
+    if recovery_phase == "everyone" and (
+        majority != set(case.ensemble.voters) - snapshot.absent or snapshot.faults.possible
+    ):
         return False
     assumed = any((snapshot.states[host] or {}).get("assumed") for host in majority)
     return snapshot.has_converged(majority) and not assumed

@@ -33,7 +33,7 @@ def unique_leader(case: Case) -> str:
             before = epoch
     in_order = [sorted(ops, key=case.sorted.index) for ops in taken.values() if len(ops) > 1]
     return case.of_order(
-        [[op, first] for first, *others in in_order for op in others], unknown=inferred_in_doubt(case, taken)
+        [[op, first] for first, *others in in_order for op in others], unknown=inferred_in_doubt(case, taken), own=False
     )
 
 
@@ -235,7 +235,7 @@ def evidence(case: Case) -> str:
                 doubtful |= bool(established)
             proofs += [[min(never, key=leadership.index)]] if never else []
     reliable = [proof for proof in proofs if proof[0]["process"] not in case.silent_hosts()]
-    return case.of_proofs(reliable, unknown=doubtful or not ever or bool(proofs))
+    return case.of_proofs(reliable, unknown=doubtful or not ever or bool(proofs), own=True)
 
 
 def had_no_time(case: Case, kill: Value, since: int) -> bool:

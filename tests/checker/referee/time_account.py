@@ -146,7 +146,11 @@ class Account:
                 counts = op["type"] == "ok" and op["value"]["step"] != "arm"
             else:
                 stopped = op["f"] == "stopped" and not snapshots[n].faults.under_way
-                counts = stopped or bool(snapshots[n].situation.known - snapshots[n - 1].situation.known)
+                counts = (
+                    stopped
+                    or self.case.changes_membership(n)
+                    or bool(snapshots[n].situation.known - snapshots[n - 1].situation.known)
+                )
             members = snapshots[n].verified.majority if counts else members
             yield members
 
@@ -176,7 +180,7 @@ class Account:
         alive = next((n for n, snapshot in enumerate(snapshots) if snapshot.runs[host] is not None), None)
         if alive is not None and self.case.sorted[alive]["f"] == "state":
             yield length([self.between(0, alive)])
-        hindered = [impairs(snapshot.faults.verified, host) for snapshot in snapshots]
+        hindered = [impairs(snapshot.faults.verified, host) or host in snapshot.absent for snapshot in snapshots]
         excused = [self.between(n, over) for n, over in spans(hindered) if hindered[n]]
         yield from (length(outside(self.between(n, over), excused)) for n, over in spans(booting) if booting[n])
 

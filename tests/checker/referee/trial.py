@@ -10,7 +10,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.checker.referee import client_reads, client_values, lease_safety, liveness, safety
-from tests.checker.referee.case import INVALID, NOT_JUDGED, NOT_TESTED, UNKNOWN, VALID, Case
+from tests.checker.referee.case import DAMAGE_OR_BUG, INVALID, NOT_JUDGED, NOT_TESTED, UNKNOWN, VALID, Case
 from tests.checker.referee.cluster import Value, in_order, read
 from tests.checker.referee.lease_case import Judgment, LeaseCase
 from tests.checker.referee.lease_takeover import Takeover
@@ -46,7 +46,7 @@ def has_lease(ops: list[Value]) -> bool:
 def worst(name: str, verdicts: list[str]) -> str:
     """The verdict on a promise in several groups."""
     last = (NOT_TESTED, VALID) if name == "convergence" else (VALID, NOT_TESTED)
-    return next((label for label in (INVALID, UNKNOWN, *last) if label in verdicts), NOT_JUDGED)
+    return next((label for label in (INVALID, DAMAGE_OR_BUG, UNKNOWN, *last) if label in verdicts), NOT_JUDGED)
 
 
 def is_verified_start(op: Value) -> bool:
@@ -88,6 +88,8 @@ class Trial:
         }
         if INVALID in judged.values():
             judged["verdict"] = INVALID
+        elif DAMAGE_OR_BUG in judged.values():
+            judged["verdict"] = DAMAGE_OR_BUG
         else:
             unknown = not judged or UNKNOWN in judged.values() or judged.get("convergence") == NOT_TESTED
             judged["verdict"] = UNKNOWN if unknown or self.is_doubtful() else VALID
