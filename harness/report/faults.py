@@ -8,7 +8,7 @@ from typing import Any
 from onethrone.checker.plural import plural
 from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.report.formatting import US, compact, format_field, truncate, visible
-from onethrone.nemesis.faults import KINDS, kind_noun
+from onethrone.nemesis.faults import KINDS, describe_changes, kind_noun
 from onethrone.nemesis.formatting import describe_trigger, join_names
 from onethrone.nemesis.kinds.interface import on_port
 
@@ -81,7 +81,8 @@ def describe_fault(fault: InjectedFault) -> str:
         return f"{name}: {cut_off(fault)}"
     if len(links) > LINKS_NAMED_MAX:
         return f"{name}: {plural(sum(map(len, fault.links.values())), 'link')} {'cut' if is_cut else 'degraded'}{port}"
-    return f"{name}: {'; '.join(links)}" if links else name
+    details = "; ".join(links) or _changes(fault)
+    return f"{name}: {details}" if details else name
 
 
 def kind_descriptions(timeline: Timeline) -> dict[str, str]:
@@ -102,7 +103,7 @@ def fault_row(fault: InjectedFault) -> dict[str, Any]:
         "hosts": [visible(host) for host in fault.hosts],
         "links": [(visible(host), [visible(peer) for peer in peers]) for host, peers in fault.links.items()],
         "aim": visible(_aim(fault)),
-        "parameters": _parameters(fault),
+        "parameters": visible(_changes(fault)) or _parameters(fault),
         "requested": fault.requested,
         "started": fault.started,
         "stop_requested": fault.stop_requested,
@@ -148,9 +149,14 @@ def _choices(fault: InjectedFault) -> str:
     return (f" ({', '.join(choices)})" if choices else "") + trigger
 
 
+def _changes(fault: InjectedFault) -> str:
+    return truncate(describe_changes(fault.kind, fault.evidence), EVIDENCE_MAX)
+
+
 def _parameters(fault: InjectedFault) -> str:
     stated = {name: value for name, value in fault.parameters.items() if value is not None}
     stated.pop("runs_ordinarily", None)  # it is for the checker, and follows from `change`
+    stated.pop("corrupts", None)  # and this from the kind
     return ", ".join(" ".join(format_field(*field)) for field in stated.items())
 
 

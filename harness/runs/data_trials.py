@@ -3,7 +3,7 @@
 Its host keeps the server's good data during that *trial*, and puts it back by itself if the server exits
 (`nemesis.injector.data_faults`).  But only the controller knows whether a server that runs has rejoined.  The rules:
 
-1.  A server that has followed the leader, or led, for half of `detect_s` without a break keeps its data.
+1.  A server that has followed the leader, or led, for SERVE_S without a break keeps its data.
 2.  A server that has not is repaired once it has had its time to boot while another server led.  If nobody leads,
     the bound of `convergence` is added.  Only time without faults counts.
 """
@@ -21,6 +21,8 @@ from onethrone.nemesis.faults import Request
 
 POLL_S = 0.05
 ANSWER_S = 20.0
+SERVE_S = 0.5
+"""Seconds.  A server may follow the leader, and exit at its next message."""
 
 
 class DataTrials:
@@ -33,7 +35,6 @@ class DataTrials:
         send_all: Callable[[Mapping[str, Request], float], Mapping[str, Answer]],
         fail: Callable[[str, str], None],
     ) -> None:
-        self._serve_s = profile.detect_s / 2
         bounds_s = [claim.bound_s for claim in profile.claims if claim.promise == "convergence"]
         self._boot_s = profile.boot_bound_s
         self._patience_s = profile.boot_bound_s + max(bounds_s, default=0.0)
@@ -50,6 +51,10 @@ class DataTrials:
         self._latest[host] = fault, thread
         thread.start()
 
+    def with_outcome(self, host: str, request: Request) -> Request:
+        """The request.  One that changes data says whether the server `serves`, which ends an open trial."""
+        return request | {"serves": host not in self._monitor.absent()} if request["do"] == "data" else request
+
     def stop(self) -> None:
         """Leave the open trials undecided, and wait for a repair that is under way."""
         self._stopped.set()
@@ -60,13 +65,11 @@ class DataTrials:
     def _decide(self, host: str, fault: str) -> None:
         served_s = absent_s = left_out_s = 0.0
         last = time.monotonic()
-        while served_s < self._serve_s and absent_s < self._patience_s and left_out_s < self._boot_s:
+        while served_s < SERVE_S and absent_s < self._patience_s and left_out_s < self._boot_s:
             if self._stopped.wait(POLL_S) or self._latest[host][0] != fault:
                 return
-            passed_s, last = (
-                min(time.monotonic() - last, 4 * POLL_S),
-                time.monotonic(),
-            )  # a stall of ours is no evidence
+            passed_s = min(time.monotonic() - last, 4 * POLL_S)  # a stall of ours is no evidence
+            last = time.monotonic()
             is_absent = host in self._monitor.absent()
             served_s = 0.0 if is_absent else served_s + passed_s
             if is_absent and not self._monitor.faults_in_force:

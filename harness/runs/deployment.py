@@ -373,6 +373,7 @@ class Deployment:
             return self._power_faults.send_all(requests)
         self.intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
         requests = {host: self._completed(host, request) for host, request in requests.items()}
+        requests = {host: self._trials.with_outcome(host, request) for host, request in requests.items()}
         answers = self._injectors.send_all(requests, deadline_s)
         for host, answer in answers.items():
             if answer.verified.get("on_trial"):

@@ -11,7 +11,7 @@ The rules:
 
 1.  Only a server that the run started, and whose definition has `data`, is ever touched.
 2.  What can be checked is checked before the kill.  A failure after it is Indeterminate, and the good data is put back.
-3.  A fault that begins before the last one's trial is over shares its good data.
+3.  A fault that begins before the last one's trial is over shares its good data, unless the server `serves`.
 4.  A repair is reported as the event `repaired`, between the end of one process and the start of the next.
 5.  All copies are in one folder, which the daemon or its watchdog deletes when it ends.
 6.  One operation at a time works on the files.
@@ -129,6 +129,8 @@ class DataFaults:
     def _apply(self, request: dict[str, Any]) -> Operation:
         fault_id, server, directory = request["fault"], self._server, self._directory()
         self._check(directory, request)
+        if self._on_trial and request.get("serves") and server.proc is not None:
+            self._drop_good()
         self.in_force.add(fault_id)
         server.down.add(fault_id)
         self._on_trial = ""

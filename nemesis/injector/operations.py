@@ -24,7 +24,7 @@ everything that the fault holds here, and verifies that.  Whatever a second faul
     disk        {"fault", "delay_ms" | "fails": true}       the disk of that file system is slow, or no write succeeds
     lie         {"fault"}                                   that disk drops writes; `undo` restarts the server
     data        {"fault", "change": "wipe" | "restore" | "truncate" | "bitflip", "copy_at_s", "file", "bytes", "offset",
-                "bit"}                                      the server is killed, and its data changed
+                "bit", "serves"}                            the server is killed, and its data changed
     copy-data   {"at_s": [seconds from now]}                copies for "restore"
     keep-data, repair   {"fault"}                           end the trial that `undo` began (`injector.data_faults`)
     step-down   {"fault"}                                   run what the server's definition has as "step_down"
