@@ -411,6 +411,7 @@ def catalog() -> str:
         "",
         "Made from the code by `python -m onethrone.nemesis.faults > docs/faults.md`; do not edit.",
         "[Writing a fault](writing-a-fault.md) says how to add a kind.",
+        "The [faults that change data](data-faults.md) have a page of their own.",
         "",
         "## Kinds",
         "",

@@ -742,7 +742,9 @@ class Phases:
         workload.stop(10.0)
         if not reason:
             self.progress.log("reading everything back from every server")
-            unread = workload.read_all(self.plan.time.collect_s / 2, leader_reads=self.system.profile().leader_reads)
+            ruined = [host for host in self.deployment.intake.changed_data if self.monitor.all_exited([host])]
+            leader_reads = self.system.profile().leader_reads
+            unread = workload.read_all(self.plan.time.collect_s / 2, leader_reads=leader_reads, without=ruined)
             for host, problem in unread.items():
                 self.progress.log(f"no final read of {host}: {problem}")
         counts = ", ".join(f"{count} {WRITE_OUTCOMES[outcome]}" for outcome, count in workload.counts["create"].items())

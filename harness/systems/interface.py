@@ -698,7 +698,7 @@ class SupportsPrograms(Protocol):
 
 @runtime_checkable
 class SupportsDataDir(Protocol):
-    """A `Lifecycle` whose servers store everything in one directory.  Disk faults require this."""
+    """A `Lifecycle` whose servers store everything in one directory.  Faults of disks and data require this."""
 
     def data_dir(self, host: str) -> str:
         """Name the data directory.

@@ -40,7 +40,7 @@ import logging
 import random
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from onethrone.checker.history import OpType, Writer
 from onethrone.harness import UsageError, describe_unexpected
@@ -163,12 +163,15 @@ class Workload:
                 client.thread.join(max(0.0, deadline - time.monotonic()))
         return not any(client.thread.is_alive() for client in self._threads)
 
-    def read_all(self, deadline_s: float = 30.0, *, leader_reads: bool = False) -> dict[str, str]:
+    def read_all(
+        self, deadline_s: float = 30.0, *, leader_reads: bool = False, without: Collection[str] = ()
+    ) -> dict[str, str]:
         """Make the final reads, after `stop`.  Returns the hosts that have none, each with the reason.
 
-        With `leader_reads`, followers may refuse.
+        With `leader_reads`, followers may refuse.  The hosts in `without` are not asked.
         """
-        reads = FinalReads(self._hosts, self._operations, self._session, self._leader(), leader_reads=leader_reads)
+        hosts = [host for host in self._hosts if host not in without]
+        reads = FinalReads(hosts, self._operations, self._session, self._leader(), leader_reads=leader_reads)
         return reads.run(deadline_s)
 
     def _session(self, host: str) -> RegisterClient:

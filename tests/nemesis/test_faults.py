@@ -132,7 +132,7 @@ def test_a_fault_that_makes_no_sense_is_refused_with_its_field(wrong: dict[str, 
 
 
 def test_kinds_that_spoil_each_other_are_not_in_one_run() -> None:
-    spoiling = {"power-cut", "host-clock", "disk-full", "disk-lying"}
+    spoiling = {"power-cut", "host-clock", "disk-full", "disk-lying", "disk-slow", "disk-failing"}
     assert conflicts(["kill", "power-cut", "clock"]) == conflicts(KINDS.keys() - spoiling) == []
     assert [why.split(":")[0] for why in conflicts(["disk-full", "power-cut", "host-clock", "clock"])] == [
         "power-cut and disk-full cannot be in one run",
@@ -156,6 +156,8 @@ def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_ask
         "power",
         "host-clock",
         "device-mapper",
+        "data-dir",
+        "data-copy",
     }
     assert all(kind.doc.endswith(".") for kind in KINDS.values())
 

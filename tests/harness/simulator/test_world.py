@@ -401,7 +401,7 @@ def assert_taken(ensemble: Ensemble, kind: str, effect_name: str, whom: Any, sin
     elif effect_name == "drops":
         assert whom
         assert all(ensemble.deliveries(since, b, a) == [] for a, others in whom.items() for b in others)
-    elif effect_name == "disk":
+    elif effect_name in ("disk", "data"):
         assert whom  # what a server does then has a test of its own
     elif kind == "host-clock":
         assert all(ensemble.steps(since, host) for host in whom), "our server waits by the monotonic clock"

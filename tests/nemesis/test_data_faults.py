@@ -1,0 +1,71 @@
+"""The kinds that change a server's data: their parameters, and how storms draw them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from onethrone.nemesis import lease_storm, storm
+from onethrone.nemesis.faults import KINDS, Fault, FaultError, check, describe_changes
+from onethrone.nemesis.kinds.data import copy_times
+from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
+
+DATA = ("wipe", "restore", "truncate", "bitflip")
+CAPABILITIES = {kind.needs for kind in KINDS.values()}
+
+
+def of_data(schedule: Schedule) -> list[Fault]:
+    return [fault for fault in schedule.faults if fault.kind in DATA]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_storm_changes_the_data_of_one_server_while_nothing_else_happens(seed: int) -> None:
+    schedule = storm.draw(seed, 3, 90, capabilities=CAPABILITIES, kinds=(*DATA, "kill", "partition"), lasting=0.7)
+    first, *later = of_data(schedule)
+    assert {fault.kind for fault in of_data(schedule)} == set(DATA)
+    assert {fault.targets for fault in later} == {f"@{first.id}"}
+    for fault in of_data(schedule):
+        assert [other for other in schedule.faults if other.at_s <= fault.at_s < schedule.end_s(other)] == [fault]
+    assert parse(schedule.to_json()) == schedule
+    assert of_data(storm.draw(seed, 3, capabilities=CAPABILITIES)) == []
+
+
+def test_a_later_storm_of_a_live_cluster_hits_the_server_of_the_first() -> None:
+    faults = [Fault("", "kill", 0, 1, "leader"), Fault("", "wipe", 2, 1, "leader")]
+    assert [fault.targets for fault in storm.numbered(faults, "s2f", "s1f7")] == ["leader", "@s1f7"]
+
+
+def test_with_a_lease_they_hit_one_server_of_a_store_that_can_spare_it() -> None:
+    first, *later = of_data(lease_storm.draw(1, lease_storm.Roles(3, 2, DATA, ()), 4.0, 150.0))
+    assert (first.targets, {fault.targets for fault in later}) == ("store-leader", {f"@{first.id}"})
+    with pytest.raises(ScheduleError, match="only for a store of 3 or more"):
+        lease_storm.draw(1, lease_storm.Roles(1, 2, DATA, ()), 4.0, 150.0)
+
+
+@pytest.mark.parametrize(
+    ("kind", "params"),
+    [
+        ("truncate", {"file": "../zoo.cfg"}),
+        ("truncate", {"file": "/etc/passwd"}),
+        ("truncate", {"file": 3}),
+        ("truncate", {"bytes": 0}),
+        ("bitflip", {"bit": 1.5}),
+        ("restore", {"copy_at_s": 5}),
+    ],
+)
+def test_wrong_parameters_are_named(kind: str, params: dict[str, Any]) -> None:
+    with pytest.raises(FaultError) as error:
+        check(Fault("f1", kind, 5.0, 1.0, "leader", params=params))
+    assert error.value.field == f"params.{next(iter(params))}"
+
+
+def test_the_time_of_a_copy_is_scaled_with_the_lease() -> None:
+    restore = Fault("f1", "restore", 5.0, 1.0, "store-leader", params={"copy_at_s": 4})
+    schedule = Schedule(1, 5, 9.0, 1.0, 7.0, 8.0, (restore,), lease_time_s=4.0)
+    assert copy_times(schedule.for_lease(1.0).faults) == [1.0]
+
+
+def test_the_evidence_becomes_words_unless_it_is_malformed() -> None:
+    assert describe_changes("truncate", {"n1": {"file": "log", "cut_bytes": 1}}) == "log lost its last 1 byte"
+    assert describe_changes("wipe", {"n1": 3}) == describe_changes("kill", {"n1": {}}) == ""
