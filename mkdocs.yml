@@ -69,6 +69,7 @@ nav:
       - plans.md
       - schedules.md
       - faults.md
+      - data-faults.md
       - systems.md
       - history.md
       - api.md

@@ -146,7 +146,7 @@ class DataFaults:
                 yield from directory.copy_to(self._good)
                 self._has_good = True
             self._incomplete = True
-            server.definition["env"] = {**server.definition.get("env", {}), "ONETHRONE_DATA_CHANGED": "1"}
+            server.data_changed = True
             verified.update((yield from self._change(directory, request)))
             self._incomplete = False
         except (Refused, OSError) as error:

@@ -16,6 +16,7 @@ The rules:
     crash loop the delay doubles, up to RESTART_MAX_S.
 6.  With `reader`, the server writes to a terminal (`nemesis.injector.terminal`).  ONETHRONE_STARTED_NS then tells it
     when it was started, because its own clock may be skewed.
+7.  Once a fault has changed the server's data, ONETHRONE_DATA_CHANGED is set at every start.
 """
 
 from __future__ import annotations
@@ -61,6 +62,7 @@ class ServerProcess:
         self.starts = 0
         self.own_exits = 0
         """How often it has ended although nobody asked it to."""
+        self.data_changed = False
         self._requested_stop = ""
         self._last_code: int | None = None
         self._terminal: Terminal | None = None
@@ -277,6 +279,8 @@ class ServerProcess:
         for name in ("LD_PRELOAD", "SSH_CONNECTION", "SSH_CLIENT", "SSH_TTY"):
             environment.pop(name, None)
         environment.update(definition.get("env", {}))
+        if self.data_changed:
+            environment["ONETHRONE_DATA_CHANGED"] = "1"
         self._started_at = time.monotonic()
         try:
             with open(definition["stdout"], "ab") as stdout, open(definition["stderr"], "ab") as stderr:

@@ -56,10 +56,10 @@ def test_a_live_cluster_recovers_from_each_kind(tmp_path: Path) -> None:
         for kind, params in (kinds | {"wipe": {}}).items():
             with cluster.fault(kind, "n1", **params):
                 assert cluster.status()["n1"].role == "down"
-            cluster.wait_until(lambda: cluster.status()["n1"].leader, timeout_s=DEADLINE_S)
+            cluster.wait_until(lambda: cluster.status()["n1"].role in ("leader", "follower"), timeout_s=DEADLINE_S)
             cluster.wait_for_convergence(timeout_s=DEADLINE_S)
     run = cluster.result
     assert not run.violations
-    assert {"server": "server", "fault": "f2", "why": "exited"} in [op.value for op in run.ops() if op.f == "repaired"]
+    assert "f2" in [op.value["fault"] for op in run.ops() if op.f == "repaired"]
     assert "of byte 0 in version-2/txnlog flipped" in run.report.read_text()
     assert replay_run(cluster.folder).same

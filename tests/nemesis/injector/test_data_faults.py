@@ -171,7 +171,7 @@ def test_damage_lands_in_the_content_of_a_file_that_matters(injector: Injector) 
         (injector.data / name).write_bytes(LOG * 100)
     injector.start()
     flip = injector.change("bitflip")
-    differences = [(offset, old ^ new) for offset, (old, new) in enumerate(zip(LOG, injector.log.read_bytes()[:800]))]
+    differences = [(offset, LOG[offset] ^ byte) for offset, byte in enumerate(injector.content())]
     assert [pair for pair in differences if pair[1]] == [(flip["offset"], 1 << flip["bit"])]
     cut = injector.change("truncate", "f2")
     assert flip["file"] == cut["file"] == "wal/log"
