@@ -69,6 +69,7 @@ _STATE_KEYS = (*ROLE_KEYS, "epoch", "votes")
 _NOTE_KEYS = ("alias", "writer", "cluster", "version", "group", "started", "stopped", "hears", "error")
 _SERVER_PLACEHOLDER = re.compile(r"(?<!\$)\{(host|sid|index|address)\}")
 _CLUSTER_PLACEHOLDER = re.compile(r"(?<!\$)\{(first|count|peers|others|programs)\}")
+_HEX_ID, _IP_ADDRESS = re.compile(r"[0-9a-f-]{16,}"), re.compile(r"\d+(\.\d+){3}(:\d+)?")
 _DURATION = re.compile(r"(\d{1,12}(?:\.\d{1,12})?)(h|ms|m|s|us|µs|ns|$)")
 _UNIT_S = {"h": 3600, "m": 60, "s": 1, "": 1, "ms": 1e-3, "us": 1e-6, "µs": 1e-6, "ns": 1e-9}
 
@@ -191,13 +192,15 @@ class PatternReader:
         self._reports_votes = "votes" in log_format.file.claims and not self._has_groups
         self._errors = ErrorLimiter()
         self._version = ""
-        """The release, if the log has named it since the last start."""
+        """The release of the next start, if a banner has named it."""
+        self._has_started = False
+        self._start_without_version: HostTime | None = None
         self._reported: set[log_formats.ServerNames] = set()
         self._parsers: dict[str | None, PatternLogParser] = {} if self._has_groups else {None: self._parser()}
         self._last: dict[str | None, StateReport] = {}
         """The latest report of each group, without its time."""
         self._recent: deque[str] = deque(maxlen=RECENT_MAX)
-        self._state_line_ns: int | None = None
+        self._state_line_at: HostTime | None = None
         """When the latest line about the state was logged."""
 
     def _parser(self) -> PatternLogParser:
@@ -212,11 +215,9 @@ class PatternReader:
     def _read(self, text: str, line: str, at: HostTime) -> Iterator[Report]:
         notes = self._notes.match_line(text)
         group = _captured(notes, "group", "group") or None
-        yield from self._read_names(text, notes)
+        yield from self._read_names(text, notes, at)
         if "started" in notes:
-            self._restart()
-            yield ProcessStarted(at, {"version": self._version} if self._version else {})
-            self._version = ""
+            yield self._start(at)
         if group is not None and group not in self._parsers:
             if len(self._parsers) >= GROUPS_MAX:
                 yield UnreadableLine(line, f"the log has more than {GROUPS_MAX} groups")
@@ -232,14 +233,16 @@ class PatternReader:
             self._restart()
             yield ProcessStopped(at)
 
-    def _read_names(self, text: str, notes: Mapping[str, Captures]) -> Iterator[log_formats.ServerNames]:
+    def _read_names(self, text: str, notes: Mapping[str, Captures], at: HostTime) -> Iterator[log_formats.ServerNames]:
         own = [name for key in ("alias", "writer") if (name := _captured(notes, key, "alias"))]
         cluster, version = _captured(notes, "cluster", "cluster"), _captured(notes, "version", "version")
-        self._version = version or self._version
+        if version and not _is_soon(at, self._start_without_version):  # then it is that of the next start
+            self._version, version = version, "" if self._has_started else version
         if own or cluster or version:
             yield from self._if_new(log_formats.ServerNames(tuple(own or [self._identity]), True, cluster, version))
         for captures in self._members.match_repeatedly(text):
             names = [captures[field][:NAME_MAX] for field in patterns.IMPORT_FIELDS["names"] if field in captures]
+            names.sort(key=lambda name: (bool(_HEX_ID.fullmatch(name)), bool(_IP_ADDRESS.fullmatch(name))))
             yield from self._if_new(log_formats.ServerNames(tuple(dict.fromkeys(names))))
 
     def _if_new(self, report: log_formats.ServerNames) -> Iterator[log_formats.ServerNames]:
@@ -251,6 +254,12 @@ class PatternReader:
                 self._reported.clear()
             self._reported.add(report)
             yield report
+
+    def _start(self, at: HostTime) -> ProcessStarted:
+        self._restart()
+        version, self._version, self._has_started = self._version, "", True
+        self._start_without_version = None if version else at
+        return ProcessStarted(at, {"version": version} if version else {})
 
     def _restart(self) -> None:
         for forget in (self._last.clear, self._recent.clear, self._reported.clear, self._notes.reset):
@@ -281,9 +290,8 @@ class PatternReader:
 
     def _check_gap(self, at: HostTime) -> None:
         """Rule 3."""
-        now_ns, before_ns = at.host_ns if at.wall_ns is None else at.wall_ns, self._state_line_ns
-        self._state_line_ns = now_ns
-        if now_ns is not None and before_ns is not None and abs(now_ns - before_ns) > GAP_MAX_S * 1e9:
+        before, self._state_line_at = self._state_line_at, at
+        if not _is_soon(at, before):
             self._recent.clear()
             for parser in self._parsers.values():
                 parser.log.skip()
@@ -300,11 +308,17 @@ class PatternReader:
         vote = report.granted if self._reports_votes else None
         if last is not None and last.role == state.role == "FOLLOWING" and state.leader is state.epoch is None:
             state = last  # "I am a follower" takes nothing away
+        if state.role == "FOLLOWING" and state.leader is None:  # the epoch may be one that it is about to propose
+            state = replace(state, epoch=None)
         self._last[group] = state
         if last is not None and last.role == "LEADING" != state.role:
             self._notes.reset()  # what a leader began to say is void
         if state != last or vote is not None:
             yield replace(state, at=at, granted=vote, group=group)
+
+
+def _is_soon(at: HostTime, before: HostTime | None) -> bool:
+    return before is not None and abs((at.wall_ns or 0) - (before.wall_ns or 0)) <= GAP_MAX_S * 1e9
 
 
 def _captured(matches: Mapping[str, Captures], key: str, field: str) -> str:

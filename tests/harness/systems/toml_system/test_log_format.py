@@ -268,7 +268,7 @@ def test_how_a_peer_failed_is_read_in_both_styles(error: str, kind: str) -> None
 def test_every_member_of_a_configuration_is_named_once() -> None:
     servers = "[{Suffrage:Voter ID:a Address:192.0.2.1:8300} {Suffrage:Voter ID:b Address:192.0.2.2:8300}]"
     log = f"raft: updating configuration: servers={servers}\n" * 2
-    assert read("consul", log) == [ServerNames(("192.0.2.1:8300", "a")), ServerNames(("192.0.2.2:8300", "b"))]
+    assert read("consul", log) == [ServerNames(("a", "192.0.2.1:8300")), ServerNames(("b", "192.0.2.2:8300"))]
 
 
 @pytest.mark.parametrize(("between", "is_own"), [("", True), ("raft: entering follower state: leader=\n", False)])
