@@ -32,6 +32,7 @@ MAIN_GROUP = "main"
 
 _NUMBER = re.compile(r"[0-9]{1,9}")
 _RESERVED = re.compile(r".*\.(?:jsonl?|toml|html|log|md|xml)")
+_RANDOM_ID = re.compile(r"[0-9a-f-]{32,}")
 _Node = str | Track
 
 
@@ -86,6 +87,11 @@ def _join_names(tracks: Sequence[Track]) -> _Sets:
     sets.writers = {track.writer: track.writer for track in tracks if track.writer is not None}
     for track in tracks:
         sets.join([track] if track.writer is None else [track.writer, track])
+    for track in tracks:
+        before = track.predecessor
+        if before is not None and before.last <= track.first and sets.find(before) != sets.find(track):
+            sets.writers.pop(sets.find(track), None)
+            sets.join([before, track])
     for wanted in (True, False):
         for track in tracks:
             for names, is_self in track.aliases.items():
@@ -288,5 +294,6 @@ def _labels(server: Server) -> list[str]:
     for name in names:
         labels += [f"server-{name}"] if _NUMBER.fullmatch(name) else [_stem(name), name] if ":" in name else [name]
     labels += [track.log.stem for track in tracks]
+    labels.sort(key=lambda label: bool(_RANDOM_ID.fullmatch(label)))
     safe = (re.sub(r"[^A-Za-z0-9._-]+", "-", label).strip(".-")[:60] for label in labels)
     return [*filter(None, safe), "server"]

@@ -10,6 +10,7 @@ The rules:
 3.  At the start of a channel, and where it goes back in time, lines wait for the next one that names its writer.  If
     none does, they begin a new track if they are about as old as the last track's first lines.  Else its clock stepped.
 4.  Where servers are interleaved, rule 2 is a guess.  A leader that rests on such a line is never accused.
+5.  A writer that is named by its address may have another one after a start, as a pod does.  It is the same server.
 
 Example: in `cat zk1.log zk2.log`, the time goes back where the second file begins.  Its first lines name nobody, so
 they wait until "Starting quorum peer, myid=2".
@@ -135,6 +136,10 @@ class Track:
     groups: dict[str | None, dict[str, None]] = field(default_factory=dict)
     """The names of each group's members."""
     labels: dict[str, str] = field(default_factory=dict)
+    is_starting: bool = False
+    """Whether its server has started, and reported no state since."""
+    predecessor: Track | None = None
+    """The track of the same server, if that has started again under a new address."""
 
     def __post_init__(self) -> None:
         self.identity = SELF if self.writer is None else self.writer
@@ -189,6 +194,7 @@ class Track:
             self.labels[report.group] = report.label[:LABEL_MAX] or self.labels.get(report.group, "")
         elif isinstance(report, ProcessStarted | ProcessStopped):
             self._start = self.size if isinstance(report, ProcessStarted) else -1
+            self.is_starting = isinstance(report, ProcessStarted)
             self.version = str(report.extra.get("version") or self.version)
             self._add(report.at, at, "started" if isinstance(report, ProcessStarted) else "stopped", dict(report.extra))
             self._bursts.clear()
@@ -226,7 +232,7 @@ class Track:
         self._members(report.group)
         self._epoch = report.epoch or value.get("candidate_epoch") or value.get("current_epoch") or self._epoch
         event = self._add(report.at, at, "state", value)
-        event.is_doubtful = is_doubtful
+        event.is_doubtful, self.is_starting = is_doubtful, False
         self.state_times.append(event.at)
         self._bursts.clear()
 
@@ -322,6 +328,9 @@ class _Splitter:
         track, current = self._tracks.get(writer), self._track
         if track is None and current is not None and current.writer is None and not self._begins_again(current):
             track, current.writer = current, writer
+        elif track is None and current is not None and current.is_starting and ":" in writer and not self._is_unsure:
+            track = self._new_track(writer)
+            track.predecessor = current
         elif current is not None and track is not current and (track is not None or not self._is_unsure):
             self._is_interleaved |= track is not None or self._first_time() - current.last < DISORDER_NS
         self._tracks[writer] = track = track or self._new_track(writer)
