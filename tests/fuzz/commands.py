@@ -36,11 +36,11 @@ from random import Random
 from types import FrameType
 from typing import Any, NamedTuple, NoReturn
 
-from tests.fuzz import targets, tool_targets
+from tests.fuzz import log_targets, targets, tool_targets
 from tests.fuzz.box import STARTED, Box, isolated
 from tests.fuzz.prepared import prepared
 
-TARGETS = targets.TARGETS | tool_targets.TARGETS
+TARGETS = targets.TARGETS | tool_targets.TARGETS | log_targets.TARGETS
 
 CPU_S = 10
 WALL_S = 120
