@@ -37,7 +37,7 @@ def zookeeper(server: int) -> Iterator[str]:
             quorum = f"Have quorum of supporters, sids: [[1, 2]]; starting up and setting last processed zxid: 0x{epoch + 1:x}00000000"  # noqa: E501
             for text in ("LOOKING", "LEADING", quorum) if is_leader else ("LOOKING", "FOLLOWING"):
                 yield f"{head}[QuorumPeer[myid={server + 1}]/0.0.0.0:2181:QuorumPeer@100] - {text}\n"
-        yield f"{head}[CommitProcessor:1:ZooKeeperServer@683] - Established session 0x{n:x} for client /192.0.2.7:4711\n"
+        yield f"{head}[CommitProcessor:1:ZooKeeperServer@683] - Established session 0x{n:x} for client /192.0.2.7:80\n"
         if step % 100 == 50:
             yield "java.io.EOFException\n" + "\tat org.apache.zookeeper.server.Cnxn.doIO(Cnxn.java:326)\n" * 4
 
