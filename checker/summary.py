@@ -392,7 +392,7 @@ def notes(
         explained: The indexes of the stops that a data fault explains.
     """
     sentences = list(history.notes)
-    for host, index in cluster.fault_state.unexplained_stops:
+    for host, index in cluster.fault_state.unexplained_stops if cluster.run.faults_known else ():
         if host not in cluster.run.candidates and index not in explained:  # many exit when they lose the lease
             sentences.append(f"{host} stopped although no fault had taken it down (op {index})")
     sentences += cluster.fault_state.starvation.notes(cluster.now, cluster.run.candidates)

@@ -24,6 +24,6 @@ def rerun_command(path: Path, display_name: str = "") -> str:
     name = display_name or str(folder)
     if (folder / "simulated.json").exists():
         return shlex.join(["onethrone", "simulate", "--schedule", name])
-    if (folder / "schedule.json").exists():
+    if (folder / "schedule.json").exists() or all((folder / name).exists() for name in ("schedule.toml", "plan.toml")):
         return shlex.join(["onethrone", "run", "--schedule", name])
     return shlex.join(["onethrone", "check", str(path)])

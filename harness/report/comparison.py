@@ -107,11 +107,12 @@ def _differ(one: bool | None, other: bool | None) -> bool:
 def _of_incident(incident: Incident, group: str | None, words: Vocabulary) -> Iterator[Step]:
     of_group = (reign for reign in reigns(incident) if reign.group == group)
     for position, (gap, leader) in enumerate(of_group):
-        if gap and (gap.is_same_leadership or (gap.is_partial and position)):
+        if gap and (gap.is_same_leadership or (gap.is_partial and position) or (gap.is_routine and not leader)):
             continue
         is_change = gap is not None and gap.cause != "start"
         if is_change and not position:
-            yield Step(None, "not in the logs", "")
+            old = gap.old_leader if gap else None
+            yield Step(old, visible(old or "not in the logs"), "")
         change = f"{gap.cause.replace('-', ' ')}, {gap_length(gap)}" if gap and is_change else ""
         yield _step(leader.host if leader else None, leader.epoch if leader else None, change, words)
 

@@ -36,6 +36,8 @@ from onethrone.harness.report.incident_file import Flapping, Gap, Incident, Lead
 SECOND_NS = 1_000_000_000
 LEADERS_MAX = 5_000
 """Maximum number of leaders and gaps of a summary, together."""
+VOTERS_MIN = 3
+"""If the logs name fewer servers, the others were probably never mentioned."""
 FLAPPING_MIN = 3
 FLAPPING_NS = 120 * SECOND_NS
 """Flapping is at least this many losses of a leader, each within this time of the gap before it."""
@@ -200,15 +202,14 @@ class _Group:
     def _is_lost(self, leader: Leader, state: Transition) -> bool:
         if leader.host in self._leavers:
             return True
-        return state.is_report and not self._backers if leader.seen_by != leader.host else self._lacks_quorum()
-
-    def _lacks_quorum(self) -> bool:
-        return bool(self._leavers) and self._rules_out_a_quorum(self._leavers)
+        if leader.seen_by == leader.host:
+            return self._rules_out_a_quorum(self._leavers)
+        return state.is_report and not self._backers
 
     def _rules_out_a_quorum(self, hosts: Iterable[str]) -> bool:
         run = self._timeline.run
         voters = self._timeline.members.get(self._name or "") or (run.voters if run else [])
-        return 2 * len(set(voters).difference(hosts)) <= len(voters)
+        return 2 * len(set(voters).intersection(hosts)) >= max(len(voters), VOTERS_MIN)
 
     # ---- gaps ----------------------------------------------------------------------------------------------------
 
@@ -244,7 +245,7 @@ class _Group:
 
 def _flapping(gaps: Iterable[Gap]) -> Iterator[Flapping]:
     bursts: defaultdict[str | None, list[list[Gap]]] = defaultdict(list)
-    for gap in (gap for gap in gaps if gap.old_leader and not gap.is_partial):
+    for gap in (gap for gap in gaps if gap.old_leader and not (gap.is_partial or gap.is_routine)):
         of_group = bursts[gap.group]
         if not of_group or gap.since - of_group[-1][-1].until > FLAPPING_NS:
             of_group.append([])

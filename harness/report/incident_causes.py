@@ -13,6 +13,7 @@ The cause of a gap is the first of these that fits:
     disconnected   the others' connections to it were closed or refused
     unresolved     they could not resolve a name
     silent         they heard nothing from it in time
+    unreachable    they lost contact with it, and do not say how
 
 A gap with no leader before it has the cause `start` if a server had just started.
 """
@@ -32,6 +33,8 @@ from onethrone.harness.report.incident_file import Cause, Clue, Gap, Leader, Sym
 NEAR_NS = 10_000_000_000
 """A sign this close to a gap may explain it."""
 SAME_TIME_NS = 1_000_000_000
+ROUTINE_NS = 30_000_000_000
+"""A start or a shutdown of the cluster that takes longer is an incident."""
 STALL_MIN_S = 0.5
 """A shorter stall explains no election."""
 STALL_MAX_NS = 600_000_000_000
@@ -60,13 +63,16 @@ class Loss:
     down: list[str]
     last: Transition | None = None
     """The transition with which it ended."""
+    departures: dict[str, Transition] = field(default_factory=dict)
+    """By server, its first transition without a leader."""
     attempts: Counter[str] = field(default_factory=Counter)
 
     def note(self, before: Transition | None, state: Transition) -> None:
         """Takes a server's transition during the gap."""
-        if state.host not in self.gap.seen_by:
+        if state.host not in self.departures:
+            self.departures[state.host] = state
             self.gap.seen_by.append(state.host)
-        won = state.role == "LEADING" and (before is None or before.role != "LEADING")
+        won = state.role == "LEADING" and state.phase is not None and (before is None or before.role != "LEADING")
         campaigns = state.candidate_epoch not in (None, before and before.candidate_epoch)
         self.attempts[state.host] += won or campaigns
 
@@ -87,6 +93,7 @@ class Signs:
         clue = Clue(str(op.process), op.time, op.index, str(value.get("kind")), _line(value.get("line")))
         clue.peer = peer if isinstance(peer, str) else None
         clue.duration_s = duration_s if isinstance(duration_s, int | float) and 0 <= duration_s < 1e9 else None
+        clue.group = group if isinstance(group := value.get("group"), str) else None
         self._keep(clue)
         key = (clue.host, clue.kind, clue.peer)
         if key in self._counts or len(self._counts) < COUNTS_MAX:
@@ -112,11 +119,15 @@ class Signs:
         gap, signs = loss.gap, self._around(loss.gap)
         causes = _of_old_leader(loss, signs) if loss.old else _without_old_leader(gap, signs)
         gap.cause, clues = next(((cause, clues) for cause, clues in causes if clues), ("unknown", []))
-        began = _clue(loss.first)
-        if loss.old and gap.cause in ("restarted", "disconnected") and gap.began_earlier:
-            began = min([began, *_closed(loss, signs)], key=lambda clue: clue.time)
-            gap.since = max(began.time, loss.old.since)
-            loss.old.until = loss.old.until if gap.is_same_leadership else gap.since
+        began = _beginning(loss, signs)
+        gap.since = min(max(began.time, loss.old.since if loss.old else 0), gap.until)
+        if loss.old and not gap.is_same_leadership:
+            loss.old.until = gap.since
+        if loss.old is None:
+            gap.old_leader = next((clue.peer for clue in clues if clue.kind == "leader-timeout"), None)
+        stops = [clue for clue in signs if clue.kind == "down" and gap.since - SAME_TIME_NS <= clue.time <= gap.until]
+        is_ordinary = gap.cause == "start" if gap.new_leader else bool(stops)
+        gap.is_routine = is_ordinary and gap.length_ns < ROUTINE_NS
         gap.clues = list({clue.op: clue for clue in [*clues[: CLUES_MAX - 1], began]}.values())
         gap.down = [host for host in loss.down if host != gap.old_leader]
         gap.failed_elections = max(
@@ -130,7 +141,22 @@ class Signs:
         middle = bisect_left(self._signs, gap.since, key=lambda clue: clue.time)
         first = bisect_left(self._signs, gap.since - NEAR_NS, key=lambda clue: clue.time)
         end = bisect_right(self._signs, gap.until + STALL_MAX_NS, key=lambda clue: clue.time)
-        return self._signs[max(first, middle - SCANNED_MAX) : min(end, middle + SCANNED_MAX)]
+        signs = self._signs[max(first, middle - SCANNED_MAX) : min(end, middle + SCANNED_MAX)]
+        return [clue for clue in signs if clue.group in (None, gap.group)]
+
+
+def _beginning(loss: Loss, signs: list[Clue]) -> Clue:
+    """The first sign of a gap.  One that is nearly as early, and on the clock of the gap's end, is better."""
+    gap, clues = loss.gap, [_clue(loss.first)]
+    if loss.old and gap.cause in ("restarted", "disconnected") and gap.began_earlier:
+        clues += _closed(loss, signs)
+    first = min(clues, key=lambda clue: clue.time)
+    if loss.last is None or not gap.began_earlier:
+        return first
+    clues += [_clue(state) for state in loss.departures.values() if state is not loss.last]
+    latest = first.time + (gap.until - first.time) // 10
+    on_one_clock = (clue for clue in clues if clue.host == loss.last.host and first.time <= clue.time <= latest)
+    return min(on_one_clock, key=lambda clue: clue.time, default=first)
 
 
 def _without_old_leader(gap: Gap, signs: list[Clue]) -> Iterator[tuple[Cause, list[Clue]]]:
@@ -139,7 +165,8 @@ def _without_old_leader(gap: Gap, signs: list[Clue]) -> Iterator[tuple[Cause, li
     yield "start", starts if gap.new_leader else []
     yield "unresolved", [clue for clue in during if clue.kind == "peer-unresolved"]
     yield "disconnected", [clue for clue in during if clue.kind in _CLOSED]
-    yield "silent", [clue for clue in during if clue.kind in ("leader-timeout", "peer-timeout")]
+    yield "silent", [clue for clue in during if clue.kind == "leader-timeout"]
+    yield "silent", [clue for clue in during if clue.kind == "peer-timeout"]
     yield "start", starts
 
 
@@ -158,7 +185,7 @@ def _of_old_leader(loss: Loss, signs: list[Clue]) -> Iterator[tuple[Cause, list[
     yield "transferred", near("transfer", within_ns=3 * SAME_TIME_NS)
     yield "stalled", [clue for clue in own if clue.kind in ("stall", "slow-disk") and _covers(clue, gap.since)]
     yield "store-lost", near("store-lost")
-    yield "lost-quorum", near("lost-quorum") if stepped_down or not after else []
+    yield "lost-quorum", [clue for clue in near("lost-quorum") if clue.time <= gap.until + 2 * SAME_TIME_NS]
     yield "lost-quorum", [_clue(loss.first)] if loss.first.host != gap.old_leader and not loss.first.is_report else []
     if after and not gap.began_earlier:
         yield "deposed" if after.deposed_by else "resigned", [_clue(after)]
@@ -169,6 +196,8 @@ def _of_old_leader(loss: Loss, signs: list[Clue]) -> Iterator[tuple[Cause, list[
     yield "disconnected", closed if closed and not (timeouts and timeouts[0].time <= closed[0].time) else []
     yield "unresolved", [clue for clue in about_it if clue.kind == "peer-unresolved"]
     yield "silent", timeouts
+    yield "unreachable", [clue for clue in about_it if clue.kind == "peer-lost"]
+    yield "lost-quorum", near("lost-quorum")
 
 
 def _closed(loss: Loss, signs: list[Clue]) -> list[Clue]:

@@ -18,7 +18,7 @@ FILE_NAME = "incident.json"
 
 Cause = Literal[
     "start", "stopped", "transferred", "restarted", "stalled", "store-lost", "lost-quorum", "deposed", "resigned",
-    "disconnected", "silent", "unresolved", "unknown",
+    "disconnected", "silent", "unresolved", "unreachable", "unknown",
 ]  # fmt: skip
 """Why there was no leader, as the logs give it (docs/report.md)."""
 
@@ -48,6 +48,7 @@ class Clue(msgspec.Struct):
     line: str = ""
     peer: str | None = None
     duration_s: float | None = None
+    group: str | None = None
 
 
 class Gap(msgspec.Struct):
@@ -56,7 +57,7 @@ class Gap(msgspec.Struct):
     since: Time
     until: Time
     old_leader: str | None
-    """None if the logs show no leader before it."""
+    """None if the logs name no leader before it."""
     new_leader: str | None = None
     """None if it lasts until the logs end."""
     new_epoch: int | None = None
@@ -82,6 +83,8 @@ class Gap(msgspec.Struct):
     """Whether the other servers may have had a leader all the time."""
     is_same_leadership: bool = False
     """Whether the servers went back to the old leader, and no log shows a new election."""
+    is_routine: bool = False
+    """Whether it is only the short time in which the cluster started, or was shut down."""
     failed_elections: int = 0
     """The most elections that one server began, or won, without a result."""
 

@@ -13,7 +13,7 @@ from onethrone.harness.report.incident_file import Incident
 from onethrone.harness.report.incident_view import IncidentView, incident_view
 from onethrone.harness.report.next_steps import steps_after_import
 
-ROWS_MAX = 12
+ROWS_MAX = 16
 QUOTE_MAX = 140
 
 
@@ -63,6 +63,8 @@ def leader_lines(view: IncidentView) -> Iterator[str]:
             yield from (f"  {'':{len(at)}}    {_quote(clue.host, clue.line)}" for clue in row.clues[:1])
         if row.leader != "nobody":
             yield f"  {view.clock.time(row.until)}  {group}{', '.join(filter(None, [row.leader, row.tenure]))}"
+    if any(gap.old_leader and gap.began_earlier and not gap.is_routine for gap in view.incident.gaps):
+        yield "  A gap counts from the first line that shows it. A leader may fail a timeout before anybody notices."
     if view.all_rows > len(view.rows):
         yield f"  These are the {len(view.rows)} longest gaps of {thousands(view.all_rows)}; incident.json has all."
 

@@ -14,7 +14,7 @@ from onethrone.harness.report.causes.lines import StoryLine
 from onethrone.harness.report.formatting import duration, thousands, visible
 from onethrone.harness.report.incident import of_history
 from onethrone.harness.report.incident_file import Clue, Gap, Incident, Leader
-from onethrone.harness.report.incident_words import Reign, Wording, gap_length, notable_gap, reigns
+from onethrone.harness.report.incident_words import INSTANT_NS, Reign, Wording, gap_length, notable_gap, reigns
 from onethrone.harness.report.story import NO_STORY, Story
 from onethrone.harness.report.wall_clock import WallClock
 from onethrone.harness.results.run_op import run_of
@@ -22,7 +22,6 @@ from onethrone.harness.results.run_op import run_of
 ROWS_MAX = 100
 """Maximum number of rows of a table."""
 MARGIN_NS = 1_000_000_000
-_ROUTINE = ("peer-back",)
 
 
 class ReignRow(NamedTuple):
@@ -103,7 +102,10 @@ def incident_view(
     clock = WallClock.of(imported, incident.length_ns)
     wording, gap = Wording(incident, run.words, clock), notable_gap(incident)
     every, headline = reigns(incident), wording.headline()
-    ranked = sorted(every, key=lambda reign: (reign.gap is not gap, -reign.gap.length_ns if reign.gap else 0))
+    ranked = sorted(
+        every,
+        key=lambda reign: (reign.gap is not gap, -reign.gap.length_ns if reign.gap and not reign.gap.is_routine else 0),
+    )
     shown = sorted(ranked[:rows_max], key=lambda reign: reign.since)
     first = clock.second(0) if clock.has_days else f"{clock.date} {clock.second(0)}"
     year = f" {clock.date[:4]}" if clock.has_days else ""
@@ -118,7 +120,7 @@ def incident_view(
         [text for flapping in incident.flapping[:rows_max] if (text := wording.flapping(flapping)) != headline],
         _story(gap, every, incident, wording) if gap else NO_STORY,
         gap.group if gap else None,
-        gap if gap and gap.length_ns and gap.cause != "start" else None,
+        gap if gap and not gap.is_routine and (gap.length_ns >= INSTANT_NS or not gap.began_earlier) else None,
         [_row(reign, incident, wording, run, imported) for reign in shown],
         len(every),
         _symptom_rows(incident, wording, rows_max),
@@ -126,7 +128,14 @@ def incident_view(
         [(visible(host), _server_text(host, imported, clock)) for host in run.ensemble],
         [visible(assumption) for assumption in imported.assumptions],
         _unlogged(run),
-        visible(verdict.summary),
+        visible(
+            " ".join(
+                [
+                    verdict.headline or verdict.summary,
+                    *(f"{v.message[0].upper()}{v.message[1:]}." for v in verdict.worst_first[:1]),
+                ]
+            )
+        ),
     )
 
 
@@ -148,7 +157,7 @@ def _row(reign: Reign, incident: Incident, wording: Wording, run: RunOp, importe
         gap_length(gap) if gap else "",
         _uncertainty(gap, imported) if gap else "",
         wording.cause(gap) if gap else "",
-        [_printable(clue) for clue in gap.clues if clue.line] if gap else [],
+        [_printable(clue) for clue in gap.clues if clue.line and gap.cause != "start"] if gap else [],
         name,
         tenure,
         leader.op if leader else None,
@@ -166,7 +175,9 @@ def _uncertainty(gap: Gap, imported: Imported) -> str:
     files = [file for file in imported.files if not set(file.servers).isdisjoint(gap.clocks)]
     error_ns = max(gap.error_ns, *(file.resolution_ns for file in files), 0)
     clocks = [imported.clocks.get(host, ImportedClock()) for host in gap.clocks if host != imported.reference]
-    if len(gap.clocks) > 1 and not all(clock.is_bounded for clock in clocks):
+    if not gap.length_ns or gap.is_routine:
+        return ""
+    if len(gap.clocks) > 1 and (gap.error_ns > gap.length_ns or not all(clock.is_bounded for clock in clocks)):
         return visible(f"if the clocks of {join_with_and(gap.clocks)} agree")
     return f"± {duration(error_ns)}" if error_ns > 2_000_000 else ""
 
@@ -191,7 +202,9 @@ def _story(gap: Gap, every: list[Reign], incident: Incident, wording: Wording) -
 
 
 def _symptom_rows(incident: Incident, wording: Wording, rows_max: int) -> list[SymptomRow]:
-    totals = [total for total in incident.symptoms if total.first.kind not in _ROUTINE][:rows_max]
+    first_led = min((leader.since for leader in incident.leaders), default=0)
+    totals = [t for t in incident.symptoms if t.first.kind != "peer-back"]
+    totals = [t for t in totals if t.first.kind != "no-data" or t.last_time > first_led][:rows_max]
     return [SymptomRow(wording.clue(t.first), t.count, _printable(t.first), t.last_time) for t in totals]
 
 
@@ -244,13 +257,18 @@ def _offset(clock: ImportedClock, reference: str) -> str:
         return f"its clock jumped or drifted against {reference}'s{corrected}"
     if clock.min_ns is None and clock.max_ns is None:
         return f"nothing shows how far its clock is from {reference}'s{corrected}"
-    low, high = (None if ns is None else _apart(ns) for ns in (clock.min_ns, clock.max_ns))
-    bounds = f"between {low} and {high}" if low and high else f"{low} or later" if low else f"{high} or earlier"
+    low, high = _apart(clock.min_ns, "behind"), _apart(clock.max_ns, "ahead")
+    if low and high:
+        bounds = f"between {low} and {high}"
+    elif low:
+        bounds = f"at most {low}, and may be far ahead" if (clock.min_ns or 0) <= 0 else f"at least {low}"
+    else:
+        bounds = f"at most {high}, and may be far behind" if (clock.max_ns or 0) >= 0 else f"at least {high}"
     return f"against {reference}'s, its clock is {bounds}{corrected}"
 
 
-def _apart(ns: int) -> str:
-    return f"{duration(abs(ns))} {'behind' if ns < 0 else 'ahead'}"
+def _apart(ns: int | None, side_of_zero: str) -> str:
+    return "" if ns is None else f"{duration(abs(ns))} {'behind' if ns < 0 else 'ahead' if ns else side_of_zero}"
 
 
 def _unlogged(run: RunOp) -> str:

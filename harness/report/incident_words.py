@@ -13,13 +13,15 @@ from onethrone.harness.report.wall_clock import WallClock
 
 INSTANT_NS = 20_000_000
 """A gap this short is only the election.  If the old leader failed unseen, that says nothing about its length."""
+EXCERPT_NS = 2_000_000_000
+"""A shorter gap with no leader before it may be only the beginning of an excerpt."""
 
 _CAUSES: dict[Cause, str] = {
     "start": "The servers were starting.",
     "stopped": "{old} was shut down.",
     "transferred": "{old} handed the lead over.",
     "restarted": "{old} crashed or was killed: its log goes on with a start.",
-    "stalled": "{old} stalled.",
+    "stalled": "{old} stalled{stall}.",
     "store-lost": "{old} lost contact with its store.",
     "lost-quorum": "{old} lost its quorum.",
     "deposed": "{old} stepped down for a higher {epoch}.",
@@ -27,6 +29,7 @@ _CAUSES: dict[Cause, str] = {
     "disconnected": "Connections to {old} were closed or refused.",
     "silent": "{old} did not answer in time.",
     "unresolved": "{witness} could not resolve the address of {peer}.",
+    "unreachable": "{witness} lost contact with {old}.",
     "unknown": "{witness} gave up on {old}; the logs do not say why.",
 }
 
@@ -79,9 +82,9 @@ def reigns(incident: Incident) -> list[Reign]:
 def notable_gap(incident: Incident) -> Gap | None:
     """The gap that the report opens on: the longest, unless it is routine or only some servers saw it."""
 
-    def rank(gap: Gap) -> tuple[bool, bool, int]:
-        is_routine = gap.cause == "start" or (gap.cause == "stopped" and not gap.new_leader)
-        return not is_routine, not gap.is_partial, gap.length_ns
+    def rank(gap: Gap) -> tuple[bool, bool, bool, int]:
+        is_loss = gap.old_leader is not None or gap.length_ns > EXCERPT_NS
+        return not gap.is_routine, is_loss, not gap.is_partial, gap.length_ns
 
     return max(incident.gaps, key=rank, default=None)
 
@@ -89,7 +92,7 @@ def notable_gap(incident: Incident) -> Gap | None:
 def gap_length(gap: Gap) -> str:
     """Such as "at least 290 ms"."""
     is_open = gap.new_leader is None
-    if gap.began_earlier and not is_open and not gap.length_ns:
+    if (gap.began_earlier or is_open) and gap.length_ns < 500_000:
         return "an unknown time"
     is_longer, is_shorter = gap.began_earlier or is_open, gap.ended_earlier
     bound = "about " if is_longer and is_shorter else "at least " if is_longer else "at most " if is_shorter else ""
@@ -112,7 +115,7 @@ class Wording:
             and (flapping.since <= gap.since <= flapping.until or gap.length_ns < flapping.leaderless_ns)
         ):
             return self.flapping(flapping)
-        if gap and gap.cause != "start":
+        if gap and not (gap.is_routine and gap.new_leader):
             return self._about(gap.group, self._gap_headline(gap))
         if not incident.leaders:
             return f"The logs show no {leader} and no election."
@@ -124,7 +127,7 @@ class Wording:
             return self._about(
                 last.group, f"The last of {len(incident.leaders)} {self._words.leaders} is {self.leader(last)}, {when}."
             )
-        return self._about(last.group, f"{self.leader(last)} led {when}, and the logs show no change of {leader}.")
+        return self._about(last.group, f"{self.leader(last)} is the only {leader} in the logs, {when}.")
 
     def _gap_headline(self, gap: Gap) -> str:
         leader, at, length = self._words.leader, self._clock.second(gap.since), gap_length(gap)
@@ -146,14 +149,18 @@ class Wording:
 
     def details(self) -> str:
         """What the headline leaves out: how many losses there were, and the time without a leader in all."""
-        gaps = [gap for gap in self._incident.gaps if gap.cause != "start" and not gap.is_partial]
+        gaps = [gap for gap in self._incident.gaps if gap.old_leader and not (gap.is_routine or gap.is_partial)]
         if len(gaps) < 2:
             return ""
         longest, leader = max(gaps, key=lambda gap: gap.length_ns), self._words.leader
         total = duration(sum(gap.length_ns for gap in gaps))
-        where = f", in {plural(count, self._words.group)}" if (count := len({gap.group for gap in gaps})) > 1 else ""
+        where = (
+            f", in {plural(count, self._words.group)}"
+            if (count := len({gap.group for gap in gaps})) > 1
+            else f", of {total} in all"
+        )
         return (
-            f"The logs show {len(gaps)} gaps without a {leader}{where}, of {total} in all. "
+            f"The logs show {len(gaps)} gaps without a {leader}{where}. "
             f"The longest began at {self._clock.second(longest.since)}, and lasted {gap_length(longest)}."
         )
 
@@ -161,12 +168,16 @@ class Wording:
         """A sentence on several losses in quick succession."""
         span, at = duration(flapping.until - flapping.since), self._clock.second(flapping.since)
         return self._about(
-            flapping.group, f"Flapping: the {self._words.leader} was lost {flapping.losses} times in {span}, from {at}."
+            flapping.group,
+            f"The {self._words.leader} flapped: it was lost {flapping.losses} times in {span}, from {at}.",
         )
 
     def _about(self, group: str | None, sentence: str) -> str:
         label = self._incident.labels.get(group or "", "") if len(self._incident.labels) > 1 else ""
-        return visible(f"{label[:1].upper()}{label[1:]}: {sentence}" if label else sentence)
+        is_word = sentence.startswith(("The ", "There "))  # as opposed to the name of a host
+        return visible(
+            f"In {label}, {sentence[0].lower() if is_word else sentence[0]}{sentence[1:]}" if label else sentence
+        )
 
     def leader(self, leader: Leader) -> str:
         """Such as "n2 (term 8)"."""
@@ -185,7 +196,7 @@ class Wording:
             yield f"The logs do not say what became of {gap.old_leader}."
         else:
             sentence = _CAUSES[gap.cause].format(
-                old=gap.old_leader or peer, epoch=words.epoch, witness=clue.host, peer=peer
+                old=gap.old_leader or peer, epoch=words.epoch, stall=_lasting(clue), witness=clue.host, peer=peer
             )
             yield sentence[:1].upper() + sentence[1:] if sentence.startswith(peer) and not clue.peer else sentence
         if gap.down:
@@ -199,4 +210,8 @@ class Wording:
         """A clause such as "n3 stalls for 4.20 s"."""
         template = _CLUES.get(clue.kind, "{host} logs a symptom")
         text = template.format(host=clue.host, peer=clue.peer or "another server", leader=self._words.leader)
-        return visible(text + (f" for {duration(round(clue.duration_s * 1e9))}" if clue.duration_s else ""))
+        return visible(text + _lasting(clue))
+
+
+def _lasting(clue: Clue) -> str:
+    return f" for {duration(round(clue.duration_s * 1e9))}" if clue.duration_s else ""

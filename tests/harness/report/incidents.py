@@ -32,7 +32,12 @@ def _op(host: str, verb: str, arguments: list[str], hosts: str) -> tuple[str, di
         return "state", states[verb] | group | {"sid": hosts.index(host) + 1, "reason": f"{host} says that it {verb}"}
     if verb in ("starts", "stops"):
         return {"starts": "started", "stops": "stopped"}[verb], {}
-    return "symptom", {"kind": verb, "peer": peer, "duration_s": numbers[0] if numbers else None, "line": f"<b>{verb}"}
+    return "symptom", {
+        "kind": verb,
+        "peer": peer,
+        "duration_s": numbers[0] if numbers else None,
+        "line": f"<b>{verb}",
+    } | group
 
 
 def imported(folder: Path, script: str, hosts: str = "abc", clocks: Any = None, zone: str = "", **run: Any) -> Path:

@@ -91,6 +91,9 @@ def test_leaders_and_gaps(tmp_path: Path, script: str, expected: str) -> None:
         (LED + "59 b peer-refused a;" + B_WINS, "disconnected"),
         (LED + "59 b peer-refused c;" + B_WINS, "unknown"),
         (LED + "59 b leader-timeout; 59 b peer-closed a;" + B_WINS, "silent"),
+        (LED + "59 b leader-timeout;" + B_WINS + "66 a lost-quorum; 66 a looks", "silent"),
+        (LED + "59 b peer-lost a;" + B_WINS, "unreachable"),
+        ("0 a leads @x; 9 a lost-quorum @y; 9 a looks @x", "resigned"),
         ("0 b starts; 1 b looks; 2 b leads 1", "start"),
         ("0 b starts; 1 b looks; 2 b peer-unresolved c", "unresolved"),
     ],
@@ -108,18 +111,34 @@ FLAPS = "".join(f"{n * 10} a looks; {n * 10 + 1} a leads {7 + n};" for n in rang
         (LED + B_WINS, "a lost the lead at 10:01:00; b took over after at least 2.00 s."),
         (LED + "59 a looks;" + B_WINS, "a lost the lead at 10:00:59; b took over after 3.00 s."),
         (LED + "59 a looks; 62 a follows b 8", "a lost the lead at 10:00:59; b took over after at most 3.00 s."),
-        (LED + FLAPS, "Flapping: the leader was lost 3 times in 21.00 s, from 10:00:10."),
+        (LED + FLAPS, "The leader flapped: it was lost 3 times in 21.00 s, from 10:00:10."),
         (LED + FLAPS.replace("30 a looks; 31", "300 a looks; 302"), "a lost the lead at 10:05:00; it was elected"),
         (LED + "60 b looks; 60 c looks; 99 b looks", "There was no leader from 10:01:00 until the logs end."),
         ("0 b looks; 9 b looks", "b had no leader from 10:00:00 until the logs end."),
-        (LED, "a (term 7) led from 10:00:00, and the logs show no change of leader."),
+        (LED, "a (term 7) is the only leader in the logs, from 10:00:00."),
         ("0 a starts", "The logs show no leader and no election."),
         (LED + "180000 a looks; 180001 b leads 8", "a lost the lead at Mar 6 12:00:00; b took over after 1.00 s."),
+        # The beginning of an excerpt, a start and a shutdown do not hide a short loss, unless they are long.
+        ("0 b looks; 1 b follows a 7; 60 b looks; 60.1 b leads 8", "a lost the lead at 10:01:00; b took"),
+        (LED + B_WINS + "70 b stops; 80 c looks", "a lost the lead at 10:01:00; b took"),
+        (LED + B_WINS + "70 b stops; 180 c looks", "b stopped leading at 10:01:10"),
+        ("0 b starts; 0 b looks; 9 b leads 8", "b (term 8) is the only leader"),
+        ("0 b starts; 0 b looks; 90 b leads 8", "b became the leader at 10:01:30, after at least 1 min 30 s"),
+        ("0 b leader-timeout a; 0 b looks; 3 b leads 8", "a lost the lead at 10:00:00; b took"),
         (LED + "5 b leads 7", "Invalid: "),
     ],
 )
 def test_the_headline_states_the_incident(tmp_path: Path, script: str, headline: str) -> None:
     assert told(imported(tmp_path, script)).startswith(headline)
+
+
+@pytest.mark.parametrize(
+    ("attempts", "failed"),
+    [("61 b campaigns 8", 0), ("61 b campaigns 8; 62 b campaigns 9", 1), ("61 a elected; 62 a looks; 63 a elected", 2)],
+)
+def test_elections_without_a_result_are_counted(tmp_path: Path, attempts: str, failed: int) -> None:
+    (gap,) = of_history(imported(tmp_path, f"{LED} 60 a looks; {attempts}; 70 b leads 9")).gaps
+    assert gap.failed_elections == failed
 
 
 def test_a_system_without_a_standing_leader_has_no_gaps(tmp_path: Path) -> None:
@@ -137,12 +156,16 @@ def test_only_a_gap_between_two_clocks_is_uncertain(tmp_path: Path) -> None:
     across, bounded, unbounded = LED + "59 a looks;" + B_WINS, {"min_ns": -1, "max_ns": 1}, {"max_ns": 1}
     assert "3.00 s ± 50 ms." in told(imported(tmp_path, across, clocks={"b": bounded}))
     assert "3.00 s if the clocks of a and b agree." in told(imported(tmp_path, across, clocks={"b": unbounded}))
+    both_notice = LED + "59.99 c looks;" + B_WINS
+    assert "at least 2.00 s. " in told(imported(tmp_path, both_notice, clocks={"b": unbounded}))
     assert "at least 2.00 s. b gave up" in told(imported(tmp_path, LED + B_WINS, clocks={"b": unbounded}))
 
 
-@pytest.mark.parametrize("forged", ["", "70 b looks; 71 c leads 8"])
+@pytest.mark.parametrize("forged", ["", "70 b looks; 70 c starts; 71 c leads 8"])
 def test_every_output_tells_the_incident_and_presumes_no_fault(tmp_path: Path, forged: str) -> None:
-    folder = imported(tmp_path, "0 b follows a 7; 0 c follows a 7; 59 b peer-closed a;" + B_WINS + forged)
+    folder = imported(
+        tmp_path, "0 b follows a 7; 0 c follows a 7; 59 b peer-closed a;" + B_WINS + "63 c stops;" + forged
+    )
     for name in ("schedule.toml", "plan.toml"):
         (folder / name).touch()
     verdict = check(folder)
