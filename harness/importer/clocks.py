@@ -13,7 +13,7 @@ The causes and their effects:
 
 The rules for the estimate:
 
-1.  It is 0 where that is possible, unless a follower keeps up with its leader a whole number of time zones later.
+1.  It is 0 where that is possible, unless a follower names its leaders whole time zones late, or always equally late.
 2.  The reference is the server whose clock is in the middle, so that one wrong clock moves only its own lines.
 3.  A log that goes back in time gets a new offset from there on.
 4.  If no offsets satisfy all constraints, the typical ones decide.  The error then covers the others.
@@ -29,7 +29,6 @@ from dataclasses import dataclass, field
 from itertools import islice, pairwise, product
 from typing import NamedTuple
 
-from onethrone.checker.history.op import TIME_MAX
 from onethrone.checker.imported import ImportedClock
 from onethrone.harness.importer.dates import MINUTE_NS, SECOND_NS
 from onethrone.harness.importer.servers import Ensemble, Server
@@ -40,6 +39,7 @@ EVENTS_MAX = 50_000
 MATCHED_MAX = 100
 """Maximum number of a pair's elections, and of its follower's lines, that are matched in every combination."""
 CLOCKS_MAX = 100
+NEVER = 1 << 63
 OFFSET_MAX_NS = 27 * 60 * MINUTE_NS
 """Time zones are less than this apart.  A longer lag says nothing, or compares the wrong lines."""
 ZONE_NS = 30 * MINUTE_NS
@@ -64,8 +64,8 @@ class Lag(NamedTuple):
     cause_at: int
     effect_at: int
     slack_ns: int
-    is_prompt: bool = False
-    """Whether the effect's server was running before, so that it probably did not lag."""
+    delay_ns: int | None = None
+    """How long after the election a follower turned to the leader, if it was running and so had no reason to lag."""
 
     @property
     def ns(self) -> int:
@@ -79,6 +79,7 @@ class Stint:
 
     clock: Clock
     since: int
+    error_ns: int
     until: int
     epoch: int | None
     is_prompt: bool
@@ -129,7 +130,7 @@ class _Stints:
         if leader is None or event.is_doubtful:
             return leader, stint
         if stint is None:
-            stint = Stint(clock, event.at, TIME_MAX * 8, epoch, before is not None, value["phase"] is None)
+            stint = Stint(clock, event.at, event.error_ns, NEVER, epoch, before is not None, value["phase"] is None)
             self.by_server[group, server.sid, leader].append(stint)
         if clock == stint.clock:
             _extend(stint, event, epoch)
@@ -145,21 +146,33 @@ def _extend(stint: Stint, event: Event, epoch: int | None) -> None:
         stint.acks.setdefault(int(sid), (event.at, event.error_ns))
 
 
+class _Following(NamedTuple):
+    """One server's stints as the follower of another, in one group, and the other's reigns."""
+
+    sid: int
+    sign: int
+    """1 if the follower is the first of the pair, else -1."""
+    follows: list[Stint]
+    reigns: list[Stint]
+
+
 def find_lags(ensemble: Ensemble) -> list[Lag]:
     """The causes and effects between the logs of different servers."""
-    stints, lags = _Stints(ensemble), []
-    pairs: defaultdict[tuple[int, int], list[tuple[int, list[Stint], list[Stint]]]] = defaultdict(list)
+    stints = _Stints(ensemble)
+    lags: list[Lag] = []
+    pairs: defaultdict[frozenset[int], list[_Following]] = defaultdict(list)
     for (group, sid, leader), follows in stints.by_server.items():
         reigns = stints.by_server.get((group, leader, leader), [])
         if sid != leader and reigns:
-            pairs[min(sid, leader), max(sid, leader)].append((sid, follows, reigns))
+            pairs[frozenset((sid, leader))].append(_Following(sid, 1 if sid < leader else -1, follows, reigns))
         elif sid == leader and len(ensemble.logged) == len(ensemble.servers) > 2:
             lags += _needed_votes(stints, group, sid, len(ensemble.groups.get(group or "", ensemble.servers)))
-    for (low, _), of_pair in pairs.items():
-        ahead_ns = _likeliest_offset([(1 if sid == low else -1, *rest) for sid, *rest in of_pair])  # type: ignore[misc]
-        for sid, follows, reigns in of_pair:
-            for follow, reign in _matches(follows, reigns, ahead_ns if sid == low else -ahead_ns):
-                lags += _lags_of(follow, reign, sid, ahead_ns if sid == low else -ahead_ns)
+    for of_pair in pairs.values():
+        likeliest_ns = _likeliest_offset(of_pair)
+        for sid, sign, follows, reigns in of_pair:
+            ahead_ns = None if likeliest_ns is None else sign * likeliest_ns
+            for follow, reign in _matches(follows, reigns, ahead_ns):
+                lags += _lags_of(follow, reign, sid, ahead_ns)
     return [lag for lag in lags if abs(lag.ns) < OFFSET_MAX_NS]
 
 
@@ -170,39 +183,49 @@ def _needed_votes(stints: _Stints, group: str | None, sid: int, members: int) ->
             yield from (Lag(clock, reign.clock, at, *reign.sure) for clock, at in votes.items())
 
 
-def _lags_of(follow: Stint, reign: Stint, sid: int, ahead_ns: int) -> Iterator[Lag]:
+def _lags_of(follow: Stint, reign: Stint, sid: int, ahead_ns: int | None) -> Iterator[Lag]:
+    delay_ns = follow.since - reign.since
     if reign.is_prompt or (reign.epoch is not None and reign.epoch == follow.epoch and reign.is_election):
-        at, slack_ns = follow.sure or (follow.since, UNNAMED_SLACK_NS + SECOND_NS)
-        yield Lag(reign.clock, follow.clock, reign.since, at, slack_ns, follow.is_prompt)
-    if sid in reign.acks and abs(follow.since - ahead_ns - reign.since) < PROMPT_NS:
+        at, slack_ns = follow.sure or (follow.since, follow.error_ns + UNNAMED_SLACK_NS)
+        yield Lag(reign.clock, follow.clock, reign.since, at, slack_ns, delay_ns if follow.is_prompt else None)
+    if sid in reign.acks and ahead_ns is not None and abs(delay_ns - ahead_ns) < PROMPT_NS:
         yield Lag(follow.clock, reign.clock, follow.since, *reign.acks[sid])
 
 
-def _is_zone(ns: int) -> bool:
-    return abs(ns) > ZONE_NS // 2 and abs((ns + ZONE_NS // 2) % ZONE_NS - ZONE_NS // 2) < 2 * PROMPT_NS
+def _whole_zones(ns: int) -> int | None:
+    """The multiple of half an hour, perhaps 0, that a delay is close to."""
+    zones_ns = round(ns / ZONE_NS) * ZONE_NS
+    return zones_ns if abs(ns - zones_ns) < 2 * PROMPT_NS else None
 
 
-def _likeliest_offset(of_pair: Sequence[tuple[int, list[Stint], list[Stint]]]) -> int:
-    """How far one server of a pair is ahead of the other, roughly.  The sign is 1 where it is the follower."""
-    offsets = sorted(
+def _likeliest_offset(of_pair: Sequence[_Following]) -> int | None:
+    """Roughly how far the first server of a pair is ahead of the other.  None if no offset stands out."""
+    of_pair = of_pair[:MATCHED_MAX]
+    delays = sorted(
         (sign * (follow.since - reign.since), id(follow))
-        for sign, follows, reigns in of_pair[:MATCHED_MAX]
-        for follow, reign in product(follows[:MATCHED_MAX], reigns[:MATCHED_MAX])
+        for _, sign, follows, reigns in of_pair
+        for follow, reign in product(follows[: MATCHED_MAX // len(of_pair)], reigns[:MATCHED_MAX])
         if reign.is_prompt and len({follow.epoch, reign.epoch} - {None}) < 2
         if abs(follow.since - reign.since) < OFFSET_MAX_NS
     )
 
-    def explained(ns: int) -> int:
-        since, until = bisect_left(offsets, (ns - SECOND_NS,)), bisect_left(offsets, (ns + SECOND_NS,))
-        return len({follow for _, follow in offsets[since : min(until, since + MATCHED_MAX)]})
+    def rank(ns: int) -> tuple[int, bool]:
+        since, until = bisect_left(delays, (ns - SECOND_NS,)), bisect_left(delays, (ns + SECOND_NS,))
+        explained = {follow for _, follow in delays[since : min(until, since + MATCHED_MAX)]}
+        return len(explained), _whole_zones(ns) is not None
 
-    best = max([0, *(ns for ns, _ in offsets)], key=lambda ns: (explained(ns), -abs(ns)))
-    possible = sum(min(len(follows), len(reigns), MATCHED_MAX) for _, follows, reigns in of_pair[:MATCHED_MAX])
-    is_likely = explained(best) > 1 or _is_zone(best) or abs(best) < MINUTE_NS
-    return best if is_likely and 2 * explained(best) >= possible else 0
+    ranks = {ns: rank(ns) for ns, _ in delays}
+    best = max(ranks, key=lambda ns: (ranks[ns], -abs(ns)), default=None)
+    if best is None or abs(best) < PROMPT_NS:
+        return best
+    explained, is_zone = ranks[best]
+    has_rival = any(other == ranks[best] and abs(ns - best) > PROMPT_NS for ns, other in ranks.items())
+    possible = sum(min(len(follows), len(reigns), MATCHED_MAX // len(of_pair)) for _, _, follows, reigns in of_pair)
+    is_likely = explained > 1 or is_zone or abs(best) < MINUTE_NS
+    return best if is_likely and not has_rival and 3 * explained >= possible else None
 
 
-def _matches(follows: Sequence[Stint], reigns: Sequence[Stint], ahead_ns: int) -> Iterator[tuple[Stint, Stint]]:
+def _matches(follows: Sequence[Stint], reigns: Sequence[Stint], ahead_ns: int | None) -> Iterator[tuple[Stint, Stint]]:
     """Each stint of a follower with the reign that it joined.  In doubt that is the earlier, which bounds less."""
     by_epoch: defaultdict[int | None, list[Stint]] = defaultdict(list)
     for reign in reigns:
@@ -216,11 +239,10 @@ def _matches(follows: Sequence[Stint], reigns: Sequence[Stint], ahead_ns: int) -
         if follow.epoch is not None:
             if len(by_epoch[follow.epoch]) == 1:
                 yield follow, by_epoch[follow.epoch][0]
-            continue
-        at = (follow.sure or (follow.since,))[0] - ahead_ns
-        for reign in ordered[(position := bisect_right(ends, at - PROMPT_NS)) : position + 1]:
-            if reign.since <= at + PROMPT_NS:
-                yield follow, reign
+        elif ahead_ns is not None:
+            at = (follow.sure or (follow.since,))[0] - ahead_ns
+            position = bisect_right(ends, at - PROMPT_NS)
+            yield from ((follow, reign) for reign in ordered[position : position + 1] if reign.since <= at + PROMPT_NS)
 
 
 @dataclass
@@ -270,9 +292,25 @@ def _shorten(distances: _Distances) -> bool:
     return True
 
 
-def _estimate(low: float, high: float, zones: Iterable[int]) -> int:
-    """The offset to assume between two bounds.  `zones` are the whole time zones that the lags suggest."""
-    preferred = next((ns for ns in zones if low - PROMPT_NS * 2 <= ns <= high + PROMPT_NS * 2), 0)
+def _usual_delays(lags: Iterable[Lag]) -> dict[tuple[Clock, Clock], int]:
+    """How far a follower's clock seems ahead of its leader's, where that is whole time zones, or the same again."""
+    by_edge: defaultdict[tuple[Clock, Clock], list[int]] = defaultdict(list)
+    for lag in lags:
+        if lag.delay_ns is not None:
+            by_edge[lag.cause, lag.effect].append(lag.delay_ns)
+    usual = {}
+    for (cause, effect), delays in by_edge.items():
+        least = min(delays)
+        repeats = sum(delay - least < SECOND_NS // 2 for delay in delays)
+        ns = _whole_zones(least) or (least if least > PROMPT_NS and 1 < repeats >= len(delays) / 2 else 0)
+        if ns:
+            usual[cause, effect], usual[effect, cause] = ns, -ns
+    return usual
+
+
+def _estimate(low: float, high: float, suggested: Iterable[int]) -> int:
+    """The offset to assume between two bounds, given those that the usual delays suggest."""
+    preferred = next((ns for ns in suggested if low - PROMPT_NS * 2 <= ns <= high + PROMPT_NS * 2), 0)
     if low <= preferred <= high:
         return preferred
     if high - low <= PROMPT_NS:
@@ -280,24 +318,19 @@ def _estimate(low: float, high: float, zones: Iterable[int]) -> int:
     return int(low if preferred < low else high)
 
 
+def _finite(bound: float) -> int | None:
+    return None if math.isinf(bound) else int(bound)
+
+
 def _solve(reference: Clock, distances: _Distances, lags: Sequence[Lag]) -> dict[Clock, Offset]:
-    tightest: dict[tuple[Clock, Clock], Lag] = {}
-    for lag in sorted(lags, key=lambda lag: (lag.ns, not lag.is_prompt)):
-        tightest.setdefault((lag.cause, lag.effect), lag)
-    prompt = {(lag.cause, lag.effect) for lag in lags if lag.is_prompt and _is_zone(lag.ns)}
-    zones = {
-        edge: round(lag.ns / ZONE_NS) * ZONE_NS for edge, lag in tightest.items() if edge in prompt and _is_zone(lag.ns)
-    }
-    zones |= {(effect, cause): -ns for (cause, effect), ns in zones.items()}
+    """Fixes one clock after the other, the most tightly bound first.  Each stays within the bounds of those before."""
+    usual = _usual_delays(lags)
     offsets: dict[Clock, Offset] = {}
-    for clock in sorted(
-        distances, key=lambda c: (c != reference, min(distances[reference][c], distances[c][reference]))
-    ):
+    for clock in sorted(distances, key=lambda c: (c != reference, sum(_both(distances, reference, c)))):
         low = max((known.ns - distances[clock][other] for other, known in offsets.items()), default=0)
         high = min((known.ns + distances[other][clock] for other, known in offsets.items()), default=0)
-        ns = _estimate(low, high, (known.ns + zones[o, clock] for o, known in offsets.items() if (o, clock) in zones))
-        bounds = (-distances[clock][reference], distances[reference][clock])
-        offsets[clock] = Offset(ns, *(None if math.isinf(bound) else int(bound) for bound in bounds))  # type: ignore[arg-type]
+        ns = _estimate(low, high, (known.ns + usual[o, clock] for o, known in offsets.items() if (o, clock) in usual))
+        offsets[clock] = Offset(ns, _finite(-distances[clock][reference]), _finite(distances[reference][clock]))
     return offsets
 
 
@@ -355,7 +388,7 @@ class Clocks:
             limits.append((stretch.first if offset.anchor is None else offset.anchor) - ns)
         first = self._offsets[Clock(host, 0)]
         shifts = shifts or [(first.ns, first.error_ns)]
-        return [(*shift, min(limits[steps + 1 :], default=TIME_MAX * 8)) for steps, shift in enumerate(shifts)]
+        return [(*shift, min(limits[steps + 1 :], default=NEVER)) for steps, shift in enumerate(shifts)]
 
 
 def _both(distances: _Distances, one: Clock, other: Clock) -> tuple[float, float]:

@@ -236,11 +236,11 @@ def _servers(tracks: Sequence[Track], sets: _Sets) -> list[Server]:
     logged = len(by_root)
     if logged > LOGGED_MAX:
         raise UsageError(f"the logs are of {logged} servers", remedy=f"Import one cluster, of at most {LOGGED_MAX}.")
-    aliases = sorted(((names, track) for track in tracks for names in track.aliases), key=lambda pair: -len(pair[0]))
-    readable = [_own(track, name) for names, track in aliases for name in names]
-    for name in dict.fromkeys([*readable, *sets.parents]):
-        if isinstance(name, str):
-            by_root[sets.find(name)].names.append(name)
+    ranks = {name: 0 for name in sets.parents if isinstance(name, str)}
+    for names in (names for track in tracks for names in track.aliases):
+        ranks |= {name: max(rank, ranks[name]) for rank, name in enumerate(names) if name in ranks}
+    for name in sorted(ranks, key=ranks.__getitem__):  # the most readable first
+        by_root[sets.find(name)].names.append(name)
     return list(by_root.values())[: logged + MENTIONED_MAX]
 
 
