@@ -56,6 +56,7 @@ __all__ = [
     "Run",
     "Violation",
     "check",
+    "import_logs",
     "load",
     "run",
     "simulate",
@@ -213,6 +214,16 @@ def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
     return Run(outcome.folder.path, outcome.verdict)
 
 
+class _ImportOptions(TypedDict):
+    system: StrPath | None
+    zone: str | None
+    year: int | None
+    since: str | None
+    until: str | None
+    results: StrPath
+    name: str
+
+
 class _SimulationOptions(TypedDict):
     seed: int
     servers: int
@@ -306,6 +317,47 @@ def check(path: StrPath, *, promises: Sequence[PromiseFunction | str] = (), trus
     with as_library():
         located = run_path(Path(path))
         return Run(located, checker.check(located, promises=own.promises_of_run(located, promises, trusted=trust)))
+
+
+def import_logs(
+    *logs: StrPath,
+    system: StrPath | None = None,
+    zone: str | None = None,
+    year: int | None = None,
+    since: str | None = None,
+    until: str | None = None,
+    results: StrPath = "results",
+    name: str = "incident",
+) -> Run:
+    """Make a run from the logs of an incident, as `onethrone import` does.
+
+    Args:
+        *logs: Files or folders.  Write "NAME=PATH" to name the server that wrote one.
+        system: The name of their system, or its TOML file.  Default: recognize it.
+        zone: The zone of times that state none, such as "Asia/Tokyo" or "+09:00".  Default: UTC.
+        year: The year in which the logs begin, if they state none.  Default: the latest possible.
+        since: Leave out everything before this time, such as "2031-03-04 10:20".
+        until: Leave out everything after this time.
+        results: The folder that holds all runs.
+        name: The name of the run's folder in it.
+
+    Returns:
+        The run.  It is invalid if two leaders shared an epoch, and otherwise unknown: logs cannot prove a run valid.
+
+    Raises:
+        UsageError: An argument is wrong, a log cannot be read, or no line is about an election.
+    """
+    keywords = {key: value for key, value in locals().items() if key != "logs"}
+    check_keywords(keywords, _ImportOptions)
+    if not logs or not all(isinstance(log, str | PathLike) for log in logs):
+        raise UsageError("give one or more paths, each as an argument of its own", where="logs")
+    from onethrone.harness.importer import run as importer
+
+    named = None if system is None else os.fspath(system)
+    options = importer.ImportOptions(named, zone, year, since, until, name, Path(results))
+    with as_library():
+        folder, verdict = importer.import_logs([os.fspath(log) for log in logs], options)
+    return Run(folder.path, verdict)
 
 
 def load(path: StrPath) -> Run:

@@ -294,12 +294,13 @@ def _shorten(distances: _Distances) -> bool:
 
 def _usual_delays(lags: Iterable[Lag]) -> dict[tuple[Clock, Clock], int]:
     """How far a follower's clock seems ahead of its leader's, where that is whole time zones, or the same again."""
-    by_edge: defaultdict[tuple[Clock, Clock], list[int]] = defaultdict(list)
+    by_edge: defaultdict[tuple[Clock, Clock], dict[int, int]] = defaultdict(dict)
     for lag in lags:
         if lag.delay_ns is not None:
-            by_edge[lag.cause, lag.effect].append(lag.delay_ns)
+            by_edge[lag.cause, lag.effect].setdefault(lag.cause_at, lag.delay_ns)
     usual = {}
-    for (cause, effect), delays in by_edge.items():
+    for (cause, effect), by_election in by_edge.items():
+        delays = by_election.values()
         least = min(delays)
         repeats = sum(delay - least < SECOND_NS // 2 for delay in delays)
         ns = _whole_zones(least) or (least if least > PROMPT_NS and 1 < repeats >= len(delays) / 2 else 0)

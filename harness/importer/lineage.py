@@ -9,6 +9,7 @@ checker from accusing it, if any of these holds:
 4.  The cluster may have been rebuilt in between, and count its epochs again.  That takes a start of the later leader
     after the earlier election.  It is ruled out if that server then remembered the epoch; or if another server ran all
     the time, and none forgot anything.
+5.  The two logs only meet because we moved one by an odd offset, which rests on little.
 
 Example: n1 leads term 2.  A day later all servers start at term 0, and n2 leads term 2.  That is no violation.
 """
@@ -16,15 +17,19 @@ Example: n1 leads term 2.  A day later all servers start at term 0, and n2 leads
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from onethrone.checker.imported import ImportedClock
 from onethrone.harness.importer.dates import MINUTE_NS, SECOND_NS
 from onethrone.harness.importer.servers import Ensemble, Server
 from onethrone.harness.importer.tracks import Event
 
 REBUILD_NS = 10 * MINUTE_NS
 """Two logs that are less than this apart, and show no start, are taken to have no rebuild between them."""
+SKEW_NS = 10 * SECOND_NS
+"""Clocks that are less than this apart, beyond whole time zones, are nothing unusual."""
 _ZONE_NS = 15 * MINUTE_NS
 
 
@@ -51,14 +56,13 @@ class _Life:
 class Lineage:
     """Feed it the events of all servers in the order of the history."""
 
-    def __init__(self, ensemble: Ensemble) -> None:
-        self._ensemble = ensemble
+    def __init__(self, ensemble: Ensemble, clocks: Mapping[str, ImportedClock]) -> None:
+        self._ensemble, self._clocks = ensemble, clocks
         self._lives: dict[Server, _Life] = {}
         self._epochs_before: dict[Server, dict[str | None, int]] = {}
         """The last epochs of each server's earlier lives."""
         self._claims: defaultdict[str | None, dict[int, _Claim]] = defaultdict(dict)
         self._forgot_at: int | None = None
-        self.recounts = 0
 
     def feed(self, server: Server, event: Event, time: int, track_span: tuple[int, int]) -> None:
         """Takes an event at a time of the history, and marks its value if need be."""
@@ -84,22 +88,22 @@ class Lineage:
             if earlier.server is not server and not self._is_proof(earlier, claim, group, leads):
                 value["recounted"] = True
                 self._claims[group] = {leads: claim}
-                self.recounts += 1
         life.leads[group] = leads
-        known = (epoch, value.get("current_epoch"), value.get("candidate_epoch"))
-        if epochs := [number for number in known if type(number) is int]:
+        known = (epoch, value.get("current_epoch"), (value.get("candidate_epoch") or 0) - 1)
+        if epochs := [number for number in known if type(number) is int and number >= 0]:
             if group not in life.first_epochs and max(epochs) < self._epochs_before[server].get(group, 0):
                 self._forgot_at = time
-            life.first_epochs.setdefault(
-                group, max(epochs) - (epoch is None and value.get("candidate_epoch") is not None)
-            )
+            life.first_epochs.setdefault(group, max(epochs))
             life.last_epochs[group] = max(epochs)
 
     def _is_proof(self, earlier: _Claim, later: _Claim, group: str | None, epoch: int) -> bool:
         if earlier.is_doubtful or later.is_doubtful or self._are_strangers(earlier.server, later.server):
             return False
-        apart_ns = abs((later.at - earlier.at + _ZONE_NS // 2) % _ZONE_NS - _ZONE_NS // 2)
-        if apart_ns < SECOND_NS and not (_is_identified(earlier.server) and _is_identified(later.server)):
+        servers = (earlier.server, later.server)
+        if _beyond_zones(later.at - earlier.at) < SECOND_NS and not all(map(_is_identified, servers)):
+            return False
+        moved_ns = (later.at - later.time) - (earlier.at - earlier.time)
+        if _beyond_zones(moved_ns) > SKEW_NS and not all(_is_tight(self._clocks[server.host]) for server in servers):
             return False
         return not self._may_be_rebuilt(earlier, self._lives[later.server], group, epoch)
 
@@ -120,6 +124,15 @@ class Lineage:
             return True
         latest = life.since if life.has_start else life.since - REBUILD_NS
         return not any(other.since <= earlier.time and other.until >= latest for other in self._lives.values())
+
+
+def _beyond_zones(ns: int) -> int:
+    """How far a time is from a whole number of time zones."""
+    return abs((ns + _ZONE_NS // 2) % _ZONE_NS - _ZONE_NS // 2)
+
+
+def _is_tight(clock: ImportedClock) -> bool:
+    return clock.is_bounded and (clock.max_ns or 0) - (clock.min_ns or 0) < SKEW_NS
 
 
 def _is_identified(server: Server) -> bool:

@@ -183,5 +183,5 @@ def _run_value(name: str, ensemble: Ensemble, imported: Imported) -> dict[str, A
         "unjudged": list(unjudged),
         "why": dict.fromkeys(unjudged, f"the log of {log_format.title} has no {log_format.words.epoch}s"),
         "faults_known": False,
-        "imported": msgspec.to_builtins(imported),
+        "imported": imported,
     }

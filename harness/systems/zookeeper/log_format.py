@@ -183,7 +183,12 @@ class _States(log.ZooKeeperReader):
             return None
         self._last_state = state
         reason, self._reason = self._reason, ""
-        return replace(state, at=at, extra={**state.extra, "reason": reason[:LINE_MAX]})
+        extra = {**state.extra, "reason": reason[:LINE_MAX]}
+        if self._current is not None:
+            extra["current_epoch"] = self._current
+        if leads and self._newleader_acks:
+            extra["evidence"] = {"newleader_acks": sorted(self._newleader_acks)}
+        return replace(state, at=at, extra=extra)
 
 
 def _implied_role(message: str) -> Role | None:

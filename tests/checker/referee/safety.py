@@ -37,6 +37,23 @@ def unique_leader(case: Case) -> str:
     )
 
 
+def unique_leader_without_faults(case: Case) -> str:
+    """In an imported history: only two hosts convict, and `recounted` begins a new count of the epochs."""
+    counts: list[dict[int, list[Value]]] = [{}]
+    for op in (op for op in case.sorted if any(op in reports for reports in case.reports.values())):
+        if op["f"] == "state" and is_established(op["value"]):
+            counts += [{}] if op["value"].get("recounted") else []
+            reports = case.reports[op["process"]]
+            before = next(iter(reports[: reports.index(op)][-1:]), op)
+            epoch = named_epoch(op["value"])
+            goes_on = before is not op and is_established(before["value"]) and named_epoch(before["value"]) == epoch
+            if epoch is not None and (not goes_on or op["value"].get("recounted")):
+                counts[-1].setdefault(epoch, []).append(op)
+    claims = [ops for taken in counts for ops in taken.values()]
+    proofs = [[op, first] for first, *others in claims for op in others if op["process"] != first["process"]]
+    return case.of_proofs(proofs, unknown=len(counts) > 1 or inferred_in_doubt(case, counts[0]))
+
+
 def inferred_in_doubt(case: Case, taken: dict[int, list[Value]]) -> bool:
     """Whether an inferred epoch is another host's too, or a leader of over 2 s has none."""
     hosts = {epoch: {op["process"] for op in ops} for epoch, ops in taken.items()}

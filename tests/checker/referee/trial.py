@@ -77,6 +77,8 @@ class Trial:
         self.cases = [self.run] if groups is None else [Case(ops, ordered, late, name) for name in groups]
 
     def verdicts(self) -> dict[str, str]:
+        if self.run.value.get("faults_known") is False:
+            return self.verdicts_without_faults()
         # Clients know of no groups.
         cases = {name: [self.run] if name in ("durability", "linearizable-reads") else self.cases for name in PROMISES}
         by_promise = {name: worst(name, [judge(case) for case in cases[name]]) for name, judge in JUDGES.items()}
@@ -94,6 +96,13 @@ class Trial:
             unknown = not judged or UNKNOWN in judged.values() or judged.get("convergence") == NOT_TESTED
             judged["verdict"] = UNKNOWN if unknown or self.is_doubtful() else VALID
         return judged
+
+    def verdicts_without_faults(self) -> dict[str, str]:
+        """Of an imported history, which is never valid."""
+        if "unique-leader" in (self.run.value.get("unjudged") or ()):
+            return {"verdict": UNKNOWN}
+        verdict = worst("unique-leader", [safety.unique_leader_without_faults(case) for case in self.cases])
+        return {"unique-leader": verdict, "verdict": INVALID if verdict == INVALID else UNKNOWN}
 
     def is_doubtful(self) -> bool:
         """Whether too little happened, or something is missing."""
