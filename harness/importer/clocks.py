@@ -188,8 +188,9 @@ def _lags_of(follow: Stint, reign: Stint, sid: int, ahead_ns: int | None) -> Ite
     if reign.is_prompt or (reign.epoch is not None and reign.epoch == follow.epoch and reign.is_election):
         at, slack_ns = follow.sure or (follow.since, follow.error_ns + UNNAMED_SLACK_NS)
         yield Lag(reign.clock, follow.clock, reign.since, at, slack_ns, delay_ns if follow.is_prompt else None)
-    if sid in reign.acks and ahead_ns is not None and abs(delay_ns - ahead_ns) < PROMPT_NS:
-        yield Lag(follow.clock, reign.clock, follow.since, *reign.acks[sid])
+    ack = reign.acks.pop(sid, None)  # it is about the follower's first stint in this reign
+    if ack is not None and ahead_ns is not None and abs(delay_ns - ahead_ns) < PROMPT_NS:
+        yield Lag(follow.clock, reign.clock, follow.since, *ack)
 
 
 def _whole_zones(ns: int) -> int | None:

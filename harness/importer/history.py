@@ -136,7 +136,7 @@ class _Writer:
 
 def write(folder: RunFolder, run: dict[str, Any], ensemble: Ensemble, tracks: list[PlacedTrack], window: Span) -> None:
     """Writes the history of a window.  It opens with the state that each server had at its start.  Raises OSError."""
-    lineage = Lineage(ensemble, run["imported"].clocks)
+    lineage = Lineage(ensemble)
     before: dict[tuple[Server, str | None], _Entry] = {}
     with folder.history.open("xb") as history, (folder.path / log_index.FILE_NAME).open("xb") as index:
         writer = _Writer(history, index, window[0])

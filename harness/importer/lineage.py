@@ -9,7 +9,7 @@ checker from accusing it, if any of these holds:
 4.  The cluster may have been rebuilt in between, and count its epochs again.  That takes a start of the later leader
     after the earlier election.  It is ruled out if that server then remembered the epoch; or if another server ran all
     the time, and none forgot anything.
-5.  The two logs only meet because we moved one by an odd offset, which rests on little.
+5.  The two logs only meet because we moved one by an offset that is no time zone.  Two clusters' lives may look alike.
 
 Example: n1 leads term 2.  A day later all servers start at term 0, and n2 leads term 2.  That is no violation.
 """
@@ -17,11 +17,9 @@ Example: n1 leads term 2.  A day later all servers start at term 0, and n2 leads
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from onethrone.checker.imported import ImportedClock
 from onethrone.harness.importer.dates import MINUTE_NS, SECOND_NS
 from onethrone.harness.importer.servers import Ensemble, Server
 from onethrone.harness.importer.tracks import Event
@@ -56,8 +54,8 @@ class _Life:
 class Lineage:
     """Feed it the events of all servers in the order of the history."""
 
-    def __init__(self, ensemble: Ensemble, clocks: Mapping[str, ImportedClock]) -> None:
-        self._ensemble, self._clocks = ensemble, clocks
+    def __init__(self, ensemble: Ensemble) -> None:
+        self._ensemble = ensemble
         self._lives: dict[Server, _Life] = {}
         self._epochs_before: dict[Server, dict[str | None, int]] = {}
         """The last epochs of each server's earlier lives."""
@@ -103,9 +101,10 @@ class Lineage:
         if _beyond_zones(later.at - earlier.at) < SECOND_NS and not all(map(_is_identified, servers)):
             return False
         moved_ns = (later.at - later.time) - (earlier.at - earlier.time)
-        if _beyond_zones(moved_ns) > SKEW_NS and not all(_is_tight(self._clocks[server.host]) for server in servers):
+        life = self._lives[later.server]
+        if _beyond_zones(moved_ns) > SKEW_NS and not life.since <= earlier.time - moved_ns <= life.until:
             return False
-        return not self._may_be_rebuilt(earlier, self._lives[later.server], group, epoch)
+        return not self._may_be_rebuilt(earlier, life, group, epoch)
 
     def _are_strangers(self, one: Server, other: Server) -> bool:
         # Ids such as 1, 2, 3 are the same in every cluster, so addresses decide where both logs have some.
@@ -129,10 +128,6 @@ class Lineage:
 def _beyond_zones(ns: int) -> int:
     """How far a time is from a whole number of time zones."""
     return abs((ns + _ZONE_NS // 2) % _ZONE_NS - _ZONE_NS // 2)
-
-
-def _is_tight(clock: ImportedClock) -> bool:
-    return clock.is_bounded and (clock.max_ns or 0) - (clock.min_ns or 0) < SKEW_NS
 
 
 def _is_identified(server: Server) -> bool:
