@@ -4,7 +4,7 @@ The model.  Logs know no faults.  But they show that a server was *absent*: it r
 leader while the others kept theirs.  Each absence becomes one fault on a server of the same role.
 
     its own log shows                                    fault
-    a shutdown, and perhaps a start                      stop; upgrade if the release changed
+    a shutdown, and perhaps a start                      stop
     a start with no shutdown before it                   kill; wipe if it started without its data
     a handover                                           step-down
     a stall, or silence for most of its absence          pause
@@ -17,27 +17,30 @@ The rules:
 1.  Where the logs cannot tell two faults apart, the schedule names the others.
 2.  Faults keep their order and their overlaps.  The time between them is left out, and long ones are shortened.
 3.  The lab's timeouts are not yours.  So a fault that moved the lead is held until the cluster has a leader again.
+    Any other cut or pause is lengthened by the time that the system needs to notice it.
 """
 
 from __future__ import annotations
 
+import math
 import textwrap
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
 import tomli_w
 
-from onethrone.checker.history import Op, ordered, read
+from onethrone.checker.history import History, ordered, read
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import RunOp
 from onethrone.harness import UsageError
 from onethrone.harness.common import durations, files
 from onethrone.harness.plan import checks, file
-from onethrone.harness.plan.schema import HostsPlan, NemesisPlan, Plan
+from onethrone.harness.plan.schema import HostsPlan, NemesisPlan, Plan, system_of
 from onethrone.harness.plan.written_schedule import GUESS_NAME
 from onethrone.harness.report.incident_file import Gap, Incident
 from onethrone.harness.systems import registry
@@ -46,6 +49,8 @@ from onethrone.harness.systems.log_parsing import printable
 FAULTS_MAX = 12
 EVENTS_MAX = 200_000
 """Maximum number of ops that are read.  The guess ends with them."""
+ABSENCES_MAX = 200
+"""Maximum number of absences of each sort and server that are considered."""
 SERVERS_MAX = 9
 LENGTH_MAX_S = 30.0
 """Maximum length of a fault, or of several that overlap."""
@@ -56,6 +61,7 @@ NOTICE_S = 15.0
 
 _CLOSED = ("peer-closed", "peer-refused")
 _LOST = (*_CLOSED, "peer-timeout", "peer-unresolved", "peer-lost")
+_CUT_OFF = "kept running, but lost its peers"
 
 
 class Event(NamedTuple):
@@ -80,9 +86,12 @@ class Absence:
     """What the logs show, as the rest of a sentence that starts with the server."""
     alternatives: Sequence[str] = ()
     """Kinds of fault that would leave the same logs."""
-    version: str = ""
+    is_doubtful: bool = False
+    """Whether any other absence at about that time would explain it."""
     led: bool = False
     moved_the_lead: bool = False
+    unnoticed_s: float = 0.0
+    """How long the fault has to last before a log shows it."""
 
     @property
     def end_s(self) -> float:
@@ -100,12 +109,16 @@ def write(folder: Path, incident: Incident) -> None:
     Raises:
         OSError: A file cannot be written.
     """
-    ops = read(folder)
-    run = msgspec.convert(next(iter(ops)).value, RunOp)
-    absences = _Logs(run, ordered(ops), incident).absences()
+    history = read(folder)
+    run = msgspec.convert(next(iter(history)).value, RunOp)
+    absences = _Logs(run, history, incident).absences()
     if not absences:
         return
     plan, remark = _plan(run)
+    detect_s = system_of(plan).profile().detect_s if plan else 0.0
+    for absence in absences:
+        if absence.kind in ("partition", "pause") and not absence.moved_the_lead:
+            absence.unnoticed_s = detect_s
     longest = max(incident.gaps, key=lambda gap: gap.length_ns, default=None)
     text = _schedule(absences, longest.since / 1e9 if longest else 0, remark)
     files.write_atomically(folder / GUESS_NAME, text.encode())
@@ -119,12 +132,19 @@ def write(folder: Path, incident: Incident) -> None:
 class _Logs:
     """The events of each server, and what the others logged about it."""
 
-    def __init__(self, run: RunOp, ops: Iterable[Op], incident: Incident) -> None:
+    def __init__(self, run: RunOp, history: History, incident: Incident) -> None:
         self._incident = incident
-        self._has_followers = not run.groups and run.standing_leader
+        self._has_followers = run.standing_leader
+        self._group: str | None = None
+        """Of many groups, the first whose followers report.  The others show less, and their leaders move anyway."""
         self._own: dict[str, list[Event]] = {host: [] for host in run.ensemble}
         self._about: dict[str, list[Event]] = {host: [] for host in run.ensemble}
-        for _, op in zip(range(EVENTS_MAX), ops, strict=False):
+        for op in islice(history, EVENTS_MAX):
+            if op.f == "state" and op.value["role"] == "FOLLOWING":
+                self._group = op.value.get("group")
+                break
+        self._gaps = [gap for gap in incident.gaps if self._group in (None, gap.group)]
+        for op in islice(ordered(history), EVENTS_MAX):
             if isinstance(op.process, str) and op.process in self._own:
                 self._add(op.process, op.f, op.time / 1e9, op.value or {})
 
@@ -134,39 +154,44 @@ class _Logs:
             self._about.get(value.get("peer") or "", []).append(Event(at_s, value["kind"]))
         elif f in ("started", "stopped"):
             self._own[host].append(Event(at_s, f, value.get("version")))
-        elif f == "state":
+        elif f == "state" and self._group in (None, value.get("group")):
             has_leader = value.get("leader") is not None and value["role"] != "LOOKING"
             kind = "leading" if value["role"] == "LEADING" else "following" if has_leader else "looking"
             self._own[host].append(Event(at_s, kind))
 
     def absences(self) -> list[Absence]:
-        """All absences in the order of their starts.  Of two that overlap on one server, the better known one stays."""
-        kept: dict[str, list[Absence]] = {host: [] for host in self._own}
-        losses = [gap for gap in self._incident.gaps if gap.old_leader]
-        for absence in (absence for host in self._own for absence in self._restarts(host)):
-            kept[absence.host].append(absence)
-        followers = [absence for host in self._own for absence in self._as_follower(host)]
-        for absence in [*followers, *map(self._as_leader, losses)]:
-            others = [other for of_host in kept.values() for other in of_host[-100:] if _overlap(absence, other)]
-            if not (any(other.host == absence.host for other in others) or self._follows_from(absence, others)):
-                kept[absence.host].append(absence)
-        ordered_absences = sorted((a for of_host in kept.values() for a in of_host), key=lambda a: a.since_s)
-        for absence in ordered_absences:
+        """All absences in the order of their starts, without those that others explain."""
+        kept = [absence for host in self._own for absence in islice(self._restarts(host), ABSENCES_MAX)]
+        candidates = [
+            *(absence for host in self._own for absence in islice(self._as_follower(host), ABSENCES_MAX)),
+            *islice((self._as_leader(gap) for gap in self._gaps if gap.old_leader), ABSENCES_MAX),
+            *(absence for host in self._own for absence in islice(self._as_peer(host), ABSENCES_MAX)),
+        ]
+        for absence in sorted(candidates, key=lambda absence: absence.is_doubtful):
+            if not self._is_explained(absence, kept):
+                kept.append(absence)
+        kept.sort(key=lambda absence: absence.since_s)
+        for absence in kept:
             self._set_role(absence)
-        return self._without_final_shutdown(ordered_absences)
+        return self._without_final_shutdown(kept)
 
-    def _follows_from(self, absence: Absence, others: list[Absence]) -> bool:
-        """Whether a leader fell because of other absences: it had no quorum left, or a server came back."""
-        if absence.kind != "partition" and absence.evidence != _DEPOSED:
-            return False
-        gone = {other.host for other in others if other.since_s <= absence.since_s + NEAR_S}
-        return bool(gone) if absence.evidence == _DEPOSED else 2 * len(gone) >= len(self._own)
+    def _is_explained(self, absence: Absence, others: list[Absence]) -> bool:
+        """Whether it is a part of another absence, or a result: a leader without a quorum looks cut off."""
+        margin_s = NOTICE_S if absence.is_doubtful else 0
+        gone = {other.host for other in others if other.since_s - NEAR_S <= absence.since_s <= other.end_s + margin_s}
+        if absence.is_doubtful:
+            return bool(gone) or any(absence.since_s <= other.since_s <= absence.end_s for other in others)
+        return absence.host in gone or (absence.kind == "partition" and 2 * len(gone) >= len(self._own))
 
     def _set_role(self, absence: Absence) -> None:
         for gap in self._incident.gaps:
-            if gap.old_leader == absence.host and absence.since_s - NEAR_S <= gap.since / 1e9 <= absence.end_s:
+            before_s = NEAR_S if self._group in (None, gap.group) else NOTICE_S
+            if gap.old_leader == absence.host and -before_s <= gap.since / 1e9 - absence.since_s <= NOTICE_S:
                 absence.led = True
                 absence.moved_the_lead |= gap.new_leader not in (None, absence.host)
+        if not self._incident.labels:  # with many groups, every server leads some
+            earlier = [leader for leader in self._incident.leaders if leader.since / 1e9 <= absence.since_s]
+            absence.led |= bool(earlier) and earlier[-1].host == absence.host and earlier[-1].until is None
 
     def _without_final_shutdown(self, absences: list[Absence]) -> list[Absence]:
         """Somebody turned the whole cluster off after the incident.  Repeating that would show nothing."""
@@ -199,8 +224,7 @@ class _Logs:
         if any(event.kind == "no-data" and event.at_s <= start.at_s + NOTICE_S for event in new_life):
             absence.kind, absence.evidence = "wipe", f"{absence.evidence}, without its data"
         elif version and start.detail not in (None, version):
-            absence.evidence += f", as release {start.detail} after {version}"
-            absence.version = start.detail
+            absence.evidence += f', as {start.detail} after {version}; try kind = "upgrade" with a `version`'
         return absence
 
     def _first_missed_s(self, host: str, last_s: float, start_s: float) -> float:
@@ -218,7 +242,8 @@ class _Logs:
         if gap.cause == "transferred":
             return Absence(host, since_s, since_s + 1, "step-down", "handed the lead over")
         if gap.cause == "deposed" and not gap.began_earlier:
-            return Absence(host, since_s, gap.until / 1e9, "pause", _DEPOSED, ("partition",))
+            evidence = f"deposed {host} with a higher epoch, as a follower does that was cut off"
+            return Absence("Another server", since_s - 1, since_s, "partition", evidence, ("pause",), is_doubtful=True)
         events = [event for event in _between(self._own[host], since_s - NEAR_S) if event.kind != "leading"]
         if not events:
             return self._unseen(host, since_s, gap.cause == "disconnected")
@@ -227,7 +252,11 @@ class _Logs:
             noun, others = ("stall", ()) if stall.kind == "stall" else ("slow write", ("disk-slow",))
             evidence = f"logged a {noun} of {durations.text(stall.detail)}"
             return Absence(host, min(since_s, stall.at_s - stall.detail), stall.at_s, "pause", evidence, others)
-        return _paused_or_cut_off(host, since_s, events[0].at_s, self._return_s(host, events))
+        back_s = self._return_s(host, events)
+        alone_until_s = back_s or max(event.at_s for event in events if event is events[0] or event.kind in _LOST)
+        absence = _paused_or_cut_off(host, since_s, events[0].at_s, back_s, alone_until_s)
+        absence.is_doubtful = absence.end_s - since_s < NEAR_S
+        return absence
 
     def _return_s(self, host: str, events: list[Event]) -> float | None:
         """When a server that had lost its peers had a leader again, or they could reach it."""
@@ -246,14 +275,28 @@ class _Logs:
         evidence = "logged nothing, and the others heard nothing from it"
         return Absence(host, since_s, next(back, None), "partition", evidence, ("pause", "host-kill"))
 
+    def _as_peer(self, host: str) -> Iterator[Absence]:
+        """A server that the others lost for a while, once the cluster had a leader."""
+        own, leaders = self._own[host], self._incident.leaders
+        next_s = leaders[0].since / 1e9 + NEAR_S if leaders else 0.0
+        for lost in self._about[host]:
+            if lost.kind not in _LOST or lost.at_s < next_s or (own and lost.kind in _CLOSED):
+                continue
+            absence = self._unseen(host, lost.at_s, lost.kind in _CLOSED)
+            absence.is_doubtful = bool(own)
+            if own:
+                absence.until_s = absence.until_s or self._return_s(host, [lost])
+                meanwhile = _between(own, absence.since_s - NEAR_S, absence.end_s - NEAR_S)
+                if any(event.kind in _LOST for event in meanwhile):
+                    absence.evidence, absence.alternatives = _CUT_OFF, ()
+                else:
+                    absence.kind, absence.alternatives = "pause", ("partition",)
+            yield absence
+            next_s = math.inf if absence.until_s is None else absence.until_s + NEAR_S
+
     def _as_follower(self, host: str) -> Iterator[Absence]:
-        """A follower that lost a leader which the others kept; or, without a log, one that the others lost."""
+        """A follower that lost a leader which the others kept."""
         events = self._own[host]
-        if not events:
-            lost = next((event for event in self._about[host] if event.kind in _LOST), None)
-            if lost and not any(gap.old_leader == host for gap in self._incident.gaps):
-                yield self._unseen(host, lost.at_s, lost.kind in _CLOSED)
-            return
         states = [event for event in events if event.kind in ("looking", "following", "leading", "started", "stopped")]
         changes = [event for index, event in enumerate(states) if not index or event.kind != states[index - 1].kind]
         for before, event, after in zip(changes, changes[1:], [*changes[2:], None], strict=False):
@@ -263,33 +306,26 @@ class _Logs:
                 yield Absence(host, event.at_s, after.at_s if after else None, "partition", evidence)
 
     def _was_led(self, at_s: float) -> bool:
-        gaps = (gap for gap in self._incident.gaps if not gap.is_partial)
+        gaps = (gap for gap in self._gaps if not gap.is_partial)
         return self._has_followers and not any(gap.since / 1e9 - NEAR_S <= at_s <= gap.until / 1e9 for gap in gaps)
 
 
-_DEPOSED = "was deposed by a server that had stopped hearing from it"
-
-
-def _paused_or_cut_off(host: str, since_s: float, awake_s: float, back_s: float | None) -> Absence:
+def _paused_or_cut_off(
+    host: str, since_s: float, awake_s: float, back_s: float | None, alone_until_s: float
+) -> Absence:
     """A server that is cut off notices it when the others do.  A paused one notices nothing until it is back."""
-    silent_s = awake_s - since_s
-    alone_s = NOTICE_S / 3 if back_s is None else back_s - awake_s
+    silent_s, alone_s = awake_s - since_s, alone_until_s - awake_s
     is_unclear = abs(alone_s - silent_s) < NEAR_S
-    if alone_s >= silent_s:
-        evidence = "kept running, but lost its peers"
-        return Absence(host, since_s, back_s, "partition", evidence, ("pause",) if is_unclear else ())
+    if silent_s <= max(alone_s, NEAR_S / 2):
+        return Absence(host, since_s, back_s, "partition", _CUT_OFF, ("pause",) if is_unclear else ())
     evidence = f"logged nothing for {durations.text(silent_s)} after the others had lost it, and then went on"
-    return Absence(host, since_s, awake_s, "pause", evidence, ("partition",) if is_unclear or back_s is None else ())
+    return Absence(host, since_s, awake_s, "pause", evidence, ("partition",) if is_unclear else ())
 
 
-def _between(events: list[Event], since_s: float, until_s: float = float("inf")) -> list[Event]:
+def _between(events: list[Event], since_s: float, until_s: float = math.inf) -> list[Event]:
     """At most the first thousand."""
     first = bisect_left(events, since_s, key=lambda event: event.at_s)
     return [event for event in events[first : first + 1000] if event.at_s <= until_s]
-
-
-def _overlap(one: Absence, other: Absence) -> bool:
-    return one.since_s <= other.end_s + NEAR_S and other.since_s <= one.end_s
 
 
 # ---- the files -------------------------------------------------------------------------------------------------------
@@ -330,7 +366,7 @@ def _timing(absence: Absence, burst: list[Absence], scale: float, first_id: str)
         timing = {"with": first_id, "at": _duration((absence.since_s - burst[0].since_s) * scale)}
         follows_a_leader = any(other.moved_the_lead for other in burst[: burst.index(absence)])
         timing |= {"after": "converged"} if absence.led and follows_a_leader else {}
-    timing["for"] = _duration(max(1.0, (absence.end_s - absence.since_s) * scale))
+    timing["for"] = _duration(max(1.0, (absence.end_s - absence.since_s) * scale) + absence.unnoticed_s)
     return timing | ({"until": "converged"} if absence.moved_the_lead else {})
 
 
