@@ -112,6 +112,11 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return damage_of(self.results, self.words)
 
     @property
+    def fault_damage_text(self) -> str:
+        """`fault_damage` in a few sentences, as the summary has it; empty if there is none."""
+        return summary.describe_fault_damage(self.fault_damage, self.results, self.words)
+
+    @property
     def broken(self) -> list[str]:
         """The judged promises that were broken."""
         return [result.name for result in self.results if result.judged and result.valid is False]

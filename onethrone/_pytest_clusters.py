@@ -230,7 +230,8 @@ class Clusters:
                 use.cluster.close()  # says why it has ended, unless the test has closed it
         use.raise_caught_violation()
         if run:
-            state.verdict = run.summary if run.valid is False or run.warnings else "No promise was violated."
+            held = f"No promise was violated. {run.verdict.fault_damage_text}".strip()
+            state.verdict = run.summary if run.valid is False or run.warnings else held
             use.violated = run.valid is False
             self.report_unknown(use, run)
             use.broken = use.violated

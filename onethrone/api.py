@@ -130,6 +130,11 @@ class Run:
         """The violations, worst first, as the report numbers them; at most 100 of each promise."""
         return with_ops(self.verdict.worst_first, self.ops())
 
+    @cached_property
+    def fault_damage(self) -> list[Violation]:
+        """What faults did by changing a server's data, by time.  None of it is held against the system."""
+        return with_ops(self.verdict.fault_damage, self.ops())
+
     @property
     def unknown(self) -> list[Reason]:
         """Why the verdict is unknown, or would be if no promise had been violated."""

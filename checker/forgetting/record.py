@@ -175,6 +175,7 @@ class ForgettingRecord:
         """The times without any fault."""
         self._active: dict[str, list[Forgetting]] = {}
         """By fault that may be active, the changes that it made."""
+        self._invokes: dict[str, Op] = {}
         self._in_doubt: set[str] = set()
         for op in ops:
             if op.index in indexes:
@@ -214,21 +215,29 @@ class ForgettingRecord:
         if not self._active:
             self.quiet[-1] = (self.quiet[-1][0], op.time)
         changes = self._active.setdefault(step.fault, [])
-        if (op.type, step.step) == ("fail", "start") and step.fault not in self._in_doubt:
-            self.forgettings = [forgetting for forgetting in self.forgettings if forgetting not in changes]
-            del self._active[step.fault]
-        elif step.step == "stop":
+        if op.type == "invoke":
+            self._invokes[step.fault] = op
+        if step.step == "stop":
             self._feed_stop(op, changes)
+        elif op.type == "fail":
+            self._feed_failure(step, changes)
         else:
             self._feed_change(op, changes)
         if not self._active:
             self.quiet.append((op.time, FOREVER))
 
+    def _feed_failure(self, step: FaultOp, changes: list[Forgetting]) -> None:
+        for forgetting in [f for f in changes if f.op is self._invokes.get(step.fault) and f.cut == FOREVER]:
+            changes.remove(forgetting)
+            self.forgettings.remove(forgetting)
+        if step.step == "start" and step.fault not in self._in_doubt:
+            del self._active[step.fault]
+
     def _feed_change(self, op: Op, changes: list[Forgetting]) -> None:
         step, effects = op.value, self.run.effects
         hosts = effects.hosts_in(effects.of_kind("data", step.effects_after))
         for host in hosts:
-            if op.type != "fail" and all(forgetting.host != host for forgetting in changes):
+            if all(forgetting.host != host for forgetting in changes):
                 changes.append(Forgetting(host, {"fault": step.fault, "f": op.f, "hosts": [host], "surely": False}, op))
                 self.forgettings.append(changes[-1])
         if op.type == "info":

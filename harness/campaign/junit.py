@@ -57,8 +57,8 @@ def _systems(suites: ET.Element, verdict: CampaignVerdict) -> None:
             add_result(case, "failure", often + system.outcome, _failures(verdict, system.target))
         elif system.word == "unknown" and verdict.doubts:
             add_result(case, "error", system.outcome, "", "unknown")
-        if system.counts.limited.runs:
-            ET.SubElement(case, "system-out").text = system.counts.limited.sentence
+        if system.counts.remarks:
+            ET.SubElement(case, "system-out").text = system.counts.remarks
 
 
 def _failures(verdict: CampaignVerdict, target: str) -> str:

@@ -39,9 +39,7 @@ def of_campaign(folder: Path) -> str:
 
 
 def _row(system: SystemResult) -> str:
-    sentences = filter(
-        None, [system.outcome, system.checked, system.counts.limited.sentence, system.counts.longest.sentence]
-    )
+    sentences = filter(None, [system.outcome, system.checked, system.counts.remarks, system.counts.longest.sentence])
     cells = (system.label, system.word, str(system.rate), " ".join(sentences))
     return f"| {' | '.join(map(text, cells))} |"
 

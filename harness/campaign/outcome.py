@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.catalog import legacy_name
+from onethrone.checker.catalog import DATA_FAULT, legacy_name
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.own import PREFIX
 from onethrone.checker.plural import plural
@@ -119,6 +119,33 @@ class Limited(msgspec.Struct, frozen=True, omit_defaults=True):
         )
 
 
+class Damaged(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Runs in which a data fault did damage (`Verdict.fault_damage`).  They are shown, and are no failures."""
+
+    runs: RunsOfJob = 0
+    unknown: RunsOfJob = 0
+    """Those in which it went beyond the forgetful server's own state, so that a promise is unknown."""
+
+    @classmethod
+    def of(cls, verdict: Verdict) -> Damaged:
+        return cls(int(bool(verdict.fault_damage)), int(any(reason.code == DATA_FAULT for reason in verdict.unknown)))
+
+    def __add__(self, other: Damaged) -> Damaged:
+        return Damaged(self.runs + other.runs, self.unknown + other.unknown)
+
+    @property
+    def sentence(self) -> str:
+        """Empty if there are none."""
+        if not self.runs:
+            return ""
+        reach = (
+            f"In {self.unknown:,} of them, a promise is unknown because of that."
+            if self.unknown
+            else "It affected only the servers whose data was changed."
+        )
+        return f"In {plural(self.runs, 'run')}, a data fault did damage, which is no failure. {reach}"
+
+
 class JobProblem(msgspec.Struct, omit_defaults=True):
     """Why a run is unknown, or what failed in the harness."""
 
@@ -164,6 +191,7 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
     repeat: bool = False
     """The run is unknown because of its hosts, so it is to be repeated."""
     limited: Limited = Limited()
+    damaged: Damaged = Damaged()
 
     @property
     def runs(self) -> int:
@@ -181,7 +209,8 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
             self.unknown += 1
 
     def note_checked(self, verdict: Verdict) -> None:
-        """Record the promises that this single run showed to hold, if it is valid."""
+        """Record the promises that this single run showed to hold, if it is valid, and its damage by faults."""
+        self.damaged = Damaged.of(verdict)
         self.checked = {result.name: 1 for result in verdict.results if self.valid and result.status == "valid"}
 
     def failed(self, failure: Failure) -> None:
@@ -200,6 +229,7 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
             problems += getattr(other, name)[: LISTED_MAX - len(problems)]
         self.coverage.add(other.coverage)
         self.longest |= other.longest
+        self.damaged += other.damaged
         for name in ("coverage_points", "groups", "checked"):
             counts = getattr(self, name)
             for key, count in getattr(other, name).items():

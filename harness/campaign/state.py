@@ -183,7 +183,7 @@ class CampaignState:
             outcome.valid, outcome.invalid, outcome.unknown, outcome.aborted, len(outcome.harness), outcome.seconds,
             outcome.ops, outcome.bytes, outcome.groups,
             with_errors=int(bool(outcome.reported_errors)), longest=outcome.longest, checked=outcome.checked,
-            limited=outcome.limited,
+            limited=outcome.limited, damaged=outcome.damaged,
         )  # fmt: skip
         if not job.canary:
             runs.system, runs.notable = outcome.system, self.totals.notable(job, outcome.failures)

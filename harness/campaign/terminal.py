@@ -59,8 +59,8 @@ def result(campaign: Path, totals: Totals, verdict: CampaignVerdict) -> str:
     lines = [verdict.sentence, "", *_table(verdict.systems)]
     if valid := [system for system in verdict.systems if system.checked]:
         lines += ["", *(f"{system.label}: {system.checked}" for system in valid[:SHOWN_MAX])]
-    if limited := [system for system in verdict.systems if system.counts.limited.runs]:
-        lines += ["", *(f"{system.label}: {system.counts.limited.sentence}" for system in limited[:SHOWN_MAX])]
+    if remarkable := [system for system in verdict.systems if system.counts.remarks]:
+        lines += ["", *(f"{system.label}: {system.counts.remarks}" for system in remarkable[:SHOWN_MAX])]
     names = {system.target: system.name for system in verdict.systems}
     lines += [f"\n{names[target]}: {finding.sentence}" for target, finding in known_errors(campaign, verdict).items()]
     for about in details(campaign, totals, verdict)[:SHOWN_MAX]:

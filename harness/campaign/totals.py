@@ -16,7 +16,7 @@ from onethrone.checker.summary import LongestTimes
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.journal import HOSTS, Amount, Job, Measure, RunsOfJob, UnixTime, job_of
-from onethrone.harness.campaign.outcome import Failure, Limited
+from onethrone.harness.campaign.outcome import Damaged, Failure, Limited
 from onethrone.harness.systems import registry
 
 GROUPS_MAX = 200
@@ -55,6 +55,12 @@ class RunCounts(msgspec.Struct, omit_defaults=True):
     checked: dict[str, RunsOfJob] = {}
     """Promise -> number of valid runs that judged and tested it.  Earlier versions did not record it."""
     limited: Limited = Limited()
+    damaged: Damaged = Damaged()
+
+    @property
+    def remarks(self) -> str:
+        """Sentences on what is shown, and is no failure; or nothing."""
+        return " ".join(filter(None, [self.limited.sentence, self.damaged.sentence]))
 
     @property
     def runs(self) -> int:
@@ -70,6 +76,7 @@ class RunCounts(msgspec.Struct, omit_defaults=True):
             setattr(self, name, getattr(self, name) + getattr(other, name))
         self.longest |= other.longest
         self.limited += other.limited
+        self.damaged += other.damaged
         self.checked = self.checked | {name: self.checked.get(name, 0) + n for name, n in other.checked.items()}
 
 

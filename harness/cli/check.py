@@ -137,7 +137,9 @@ def render(verdict: Verdict, story: Callable[[Violation], Story] | None = None) 
     for promise in dict.fromkeys(violation.promise for violation in verdict.worst_first):
         lines += ["", *_violations(results[promise], story)]
     if verdict.limits:
-        lines += ["", *_limits(verdict.limits)]
+        lines += ["", *_set_aside("Overlaps that no lease can prevent", verdict.limits)]
+    if verdict.fault_damage:
+        lines += ["", *_set_aside("Consequences of data faults", verdict.fault_damage)]
     if verdict.reasons:
         lines += ["", "Not shown:"] + [f"  - {reason}" for reason in verdict.reasons]
     if verdict.reported_errors:
@@ -152,10 +154,10 @@ def render(verdict: Verdict, story: Callable[[Violation], Story] | None = None) 
     return "\n".join(lines) + "\n"
 
 
-def _limits(limits: list[Violation]) -> list[str]:
-    lines = ["Overlaps that no lease can prevent, which are not violations:"]
-    lines += [f"  {limit.time / 1e9:.3f} s  {limit.message}" for limit in limits[:VIOLATIONS_SHOWN]]
-    return lines + ([f"  ... and {len(limits) - VIOLATIONS_SHOWN} more"] if len(limits) > VIOLATIONS_SHOWN else [])
+def _set_aside(title: str, cases: list[Violation]) -> list[str]:
+    lines = [f"{title}, which are not violations:"]
+    lines += [f"  {case.time / 1e9:.3f} s  {case.message}" for case in cases[:VIOLATIONS_SHOWN]]
+    return lines + ([f"  ... and {len(cases) - VIOLATIONS_SHOWN} more"] if len(cases) > VIOLATIONS_SHOWN else [])
 
 
 def _reported_error(error: ReportedError) -> str:

@@ -46,6 +46,10 @@ EXPLANATIONS = {
     "no-final-read": ("The final read is missing.", _WORKLOAD),
     "values-lost": ("Reads missed writes that were lost.", "Look at the result of durability."),
     "disk-lied": ("A fault lost synced data, so the system is not to blame.", "Run it without that fault."),
+    "data-fault": (
+        "A fault changed a server's data, and that can explain the damage.",
+        "No protocol survives this. To judge the system, let that server catch up before the next fault.",
+    ),
     "promise-failed": ("A promise of yours raised an exception.", "Correct it, and use `onethrone check`."),
     "promise-not-loaded": ("A promise of yours was not checked.", "Give it to `onethrone check` with --promise."),
     "workload-failed": ("No operation of your workload succeeded.", _WORKLOAD),

@@ -4,7 +4,7 @@
 
 A run has one case for its verdict, which passes exactly when the run is valid and the harness finished.  Then each
 promise has one.  A broken promise is a `failure`, and an unknown one an `error`.  One that was not tested, or is not
-judged, is `skipped`.
+judged, is `skipped`.  The damage that a data fault did is in the output of its promise.
 
 Names do not depend on the seed, since CI compares the cases of two pipelines by name.  The text of a result repeats
 its message, since GitLab shows only the text.
@@ -17,7 +17,8 @@ from pathlib import Path
 from xml.etree import ElementTree as ET
 
 from onethrone.checker.damage import worst_first
-from onethrone.checker.results import Result, Valid
+from onethrone.checker.results import Result, Valid, Violation
+from onethrone.checker.summary import describe_causes
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import report_path, rerun_command
 from onethrone.harness.report.markdown import status_of
@@ -39,7 +40,8 @@ def run_junit(path: Path, verdict: Verdict, failure: str = "") -> bytes:
     lines = [failure, verdict.summary, *verdict.reasons, _story(path, verdict), *_pointers(path)]
     _add_verdict(case, verdict.valid, failure, "\n".join(filter(None, lines)))
     for result in verdict.results:
-        _add_promise(add_case(suite, result.name, name, 0.0), result)
+        _add_promise(case := add_case(suite, result.name, name, 0.0), result)
+        _add_fault_damage(case, [damage for damage in verdict.fault_damage if damage.promise == result.name])
     return document(suites)
 
 
@@ -83,6 +85,12 @@ def _add_promise(case: ET.Element, result: Result) -> None:
     elif result.status != "valid":
         message = ": ".join([status_of(result), *result.reasons[:1]])
         add_result(case, "skipped", message, message)
+
+
+def _add_fault_damage(case: ET.Element, damage: list[Violation]) -> None:
+    if damage:
+        lines = [f"At {one.time / 1e9:.3f} s: {one.message}" for one in damage[:VIOLATIONS_SHOWN]]
+        ET.SubElement(case, "system-out").text = clean("\n".join([f"Damage from {describe_causes(damage)}:", *lines]))
 
 
 # ---- elements --------------------------------------------------------------------------------------------------------

@@ -57,6 +57,7 @@ def run_markdown(path: Path, verdict: Verdict) -> str:
         *_log_lines(view["story_log"], "candidates'" if "lease" in view else "servers'"),
         *_violations(view["violated"]),
         *_limits(view),
+        *_fault_damage(verdict),
         "### Set-up",
         _table((name, value) for name, value in _set_up(path, system, verdict, view) if value),
         *_proof(path, verdict),
@@ -188,6 +189,13 @@ def _limits(view: Mapping[str, Any]) -> Iterator[str]:
             f"- At {timestamp(row.limit.since)}: {text(row.story.why)}" for row in lease.limits[:PROOFS_MAX]
         )
         yield text(lease.advice)
+
+
+def _fault_damage(verdict: Verdict) -> Iterator[str]:
+    if verdict.fault_damage:
+        yield "### Damage that the faults did"
+        yield text(verdict.fault_damage_text)
+        yield "\n".join(f"- At {timestamp(one.time)}: {text(one.message)}" for one in verdict.fault_damage[:PROOFS_MAX])
 
 
 def _finding(view: Mapping[str, Any]) -> Iterator[str]:

@@ -89,11 +89,26 @@ def span_of(violation: Violation) -> tuple[int, int]:
 
 def headline(verdict: Verdict) -> dict[str, Any]:
     """The verdict as the top of the page states it."""
+    fault_damage = {
+        "fault_damage_text": visible(verdict.fault_damage_text),
+        "fault_damage": [_damage_row(damage, verdict) for damage in verdict.fault_damage],
+    }
     return {
         "status": {True: "valid", False: "invalid", "unknown": "unknown"}[verdict.valid],
         "headline": visible(verdict.headline or verdict.summary),
         "details": visible(verdict.details),
         "reasons": [visible(reason) for reason in verdict.reasons],
+    } | (fault_damage if verdict.fault_damage else {})
+
+
+def _damage_row(damage: Violation, verdict: Verdict) -> dict[str, Any]:
+    group = "" if damage.group is None else f" ({verdict.group_name(damage.group)})"
+    faults = list(dict.fromkeys(fault["fault"] for fault in damage.faults))
+    return {
+        "time": damage.time,
+        "message": visible(damage.message + group),
+        "faults": faults,
+        "promise": damage.promise,
     }
 
 

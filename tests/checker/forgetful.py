@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import random
+from dataclasses import replace
 from typing import Any
 
+from tests.checker.random_histories import RandomHistory, random_history
 from tests.checker.story import Story, cut
 
 
@@ -100,3 +103,22 @@ def elected_by_a_wiped_server(n: int = 3, voters: str = "n2 n3", **run: Any) -> 
     for host in sorted(set(story.hosts) - {"n1", *voters.split()}):
         story.follow(host, "n3", 2, at=3.6)
     return story
+
+
+def random_history_with_data_faults(seed: int) -> RandomHistory:
+    """A random history in which most faults that take servers down also wipe them, and some exits are repaired."""
+    history, rng = random_history(seed), random.Random(f"{seed} data")
+    wipes: dict[str, bool] = {}
+    wiped: set[str] = set()
+    ops = []
+    for op in history.ops:
+        ops.append(dict(op))
+        value = op.get("value")
+        if op["process"] == "nemesis" and value and wipes.setdefault(value["fault"], rng.random() < 0.8):
+            effects = value.get("effects") or []
+            if hosts := [host for effect in effects for host in effect.get("down", ())]:
+                ops[-1]["value"] = value | {"effects": [*effects, {"data": hosts}]}
+                wiped.update(hosts)
+        elif op["f"] == "stopped" and op["process"] in wiped and rng.random() < 0.2:
+            ops.append(op | {"f": "repaired", "value": {}})
+    return replace(history, ops=tuple(op | {"index": index} for index, op in enumerate(ops)))

@@ -53,6 +53,7 @@ def test_the_example_of_the_docs_is_not_valid_by_luck(tmp_path: Path) -> None:
         schema.Stored,
         schema.Granted,
         schema.Healed,
+        schema.Repaired,
         schema.Starved,
         schema.Recovered,
         schema.FaultOp,

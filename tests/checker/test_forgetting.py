@@ -9,7 +9,13 @@ import pytest
 
 from onethrone.checker import own
 from onethrone.checker.verdict import Verdict, check
-from tests.checker.forgetful import Forgetful, elected_by_a_wiped_server, wiped_follower
+from tests.checker.comparison import compare
+from tests.checker.forgetful import (
+    Forgetful,
+    elected_by_a_wiped_server,
+    random_history_with_data_faults,
+    wiped_follower,
+)
 
 WITHOUT_2 = [[1, 1], [3, 3]]
 
@@ -387,3 +393,8 @@ def test_your_own_promise_is_excused_only_after_an_unsafe_election(
 ) -> None:
     path = story.finish(6).write(tmp_path / "history.jsonl")
     assert check(path, promises={"mine": lambda _: own.Violation("it broke")}).valid == valid
+
+
+def test_the_referee_agrees_on_random_histories_with_data_faults(tmp_path: Path) -> None:
+    for seed in range(60):
+        assert compare(random_history_with_data_faults(seed), tmp_path / "history.jsonl")[1] == [], seed

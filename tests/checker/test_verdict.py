@@ -12,6 +12,7 @@ import pytest
 
 import onethrone.checker.cluster_state
 import onethrone.checker.fault_effects
+import onethrone.checker.forgetting.judge
 import onethrone.checker.intervals
 import onethrone.checker.promises.convergence
 import onethrone.checker.promises.durability
@@ -275,6 +276,11 @@ RULES: dict[str, tuple[Any, str, Any]] = {
         onethrone.checker.promises.durability.ValueTable,
         "committed_outside",
         lambda *_: iter(()),
+    ),
+    "bad-value-lost-although-the-wiped-followers-leader-stayed": (
+        onethrone.checker.forgetting.judge.GroupJudge,
+        "causes_of_miss",
+        lambda judge, *_: judge._forgettings,
     ),
     "bad-value-once-read-lost": (onethrone.checker.promises.durability.Durability, "_read", nothing),
     "bad-value-from-nowhere": (onethrone.checker.promises.durability.Durability, "_phantom", nothing),

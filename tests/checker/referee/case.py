@@ -192,11 +192,13 @@ class Case:
     @cached_property
     def data_changes(self) -> list[tuple[str, Value, Value]]:
         """Each change of a server's data: its host, and the first and the last op between which it happened."""
-        changes = [(op["process"], op, op) for op in self.ops if op["f"] == "repaired"]
+        changes: list[tuple[str, Value, Value]] = []
         steps = [op for op in self.ops if op["process"] == "nemesis" and op["value"]["step"] != "arm"]
         never = {"index": len(self.ops), "time": 2**62}
-        for name in dict.fromkeys(op["value"]["fault"] for op in steps):
-            first, *rest = [op for op in steps if op["value"]["fault"] == name]
+        for n, first in enumerate(steps):
+            if (first["type"], first["value"]["step"]) != ("invoke", "start"):
+                continue
+            rest = [op for op in steps[n + 1 :] if op["value"]["fault"] == first["value"]["fault"]]
             answer = rest[0] if rest else never | {"type": "info"}
             stop = next((op for op in rest if (op["type"], op["value"]["step"]) == ("ok", "stop")), never)
             for kind, *of in effects_of(first["value"]) or ():
@@ -208,7 +210,12 @@ class Case:
                     ]
                     last = max([answer, *exits], key=latest) if answer["type"] == "ok" else stop
                     changes.append((of[0], first, last))
-        return changes
+        repairs = [op for op in self.ops if op["f"] == "repaired"]
+        return changes + [
+            (op["process"], op, op)
+            for op in repairs
+            if any(host == op["process"] and first["index"] < op["index"] for host, first, _ in changes)
+        ]
 
     def was_forgotten(self, proof: Sequence[Value]) -> bool:
         """Whether these reports of one server lie on both sides of a change of its data."""
@@ -222,6 +229,7 @@ class Case:
     def unless_damage(self, verdict: str, times: Sequence[float]) -> str:
         """Leaves an accusation open if each of its violations, at these times, came after a data fault began."""
         began = min((first["time"] for _, first, _ in self.data_changes), default=float("inf"))
+        began -= 2 * max(op.get("time_error", 0) for op in self.ops)
         return DAMAGE_OR_BUG if verdict == INVALID and min(times) >= began else verdict
 
     def of_proofs(self, proofs: Sequence[Sequence[Value]], *, unknown: bool, own: bool = False) -> str:

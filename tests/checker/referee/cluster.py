@@ -328,6 +328,7 @@ class Data:
     """What data faults have done to the servers, by the greatest time so far, `now`."""
 
     now: int = 0
+    began: bool = False
     recovering: frozenset[str] = frozenset()
     corrupt: frozenset[str] = frozenset()
     repaired: frozenset[str] = frozenset()
@@ -559,10 +560,13 @@ def data_after(last: Snapshot, op: Value, faults: Faults, runs: Runs, states: di
         data = replace(
             data, repaired=data.repaired - hit, corrupt=data.corrupt.union(hit if value.get("corrupts") else ())
         )
+    data = replace(data, began=data.began or any(effect[0] == "data" for effect in faults.possible))
     lost = {server for server in runs if runs[server] is False or (host, op["f"]) == (server, "started")}
     new = {server for server in lost if ("data", server) in faults.possible and op["type"] != "invoke"}
+    new = set() if host == "controller" or op["f"] == "stored" else new
     if host in runs and op["f"] == "repaired":
-        data, new = replace(data, repaired=data.repaired | {host}, corrupt=data.corrupt - {host}), new | {host}
+        data = replace(data, repaired=data.repaired | {host}, corrupt=data.corrupt - {host})
+        new |= {host} if data.began else set()
     if host in runs and op["f"] == "stopped" and not faults.ours & {("down", host), ("disk", host)}:
         new |= {host} if is_on_trial(last, data, host) else set()
     return replace(data, recovering=data.recovering | new)

@@ -1,0 +1,52 @@
+"""The damage that a data fault did appears in every output, and in none of them as a failure."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from xml.etree import ElementTree as ET
+
+import pytest
+
+import onethrone
+from onethrone.checker.verdict import check
+from onethrone.harness.campaign.outcome import JobOutcome
+from onethrone.harness.campaign.totals import RunCounts
+from onethrone.harness.cli.check import render
+from onethrone.harness.report.build import build
+from onethrone.harness.report.junit import run_junit
+from onethrone.harness.report.markdown import run_markdown
+from onethrone.harness.report.page import render as render_page
+from tests.support.paths import HISTORIES
+
+VALID = HISTORIES / "good-wiped-follower-forgets-its-epochs.jsonl"
+UNKNOWN = HISTORIES / "unknown-value-lost-in-an-election-with-a-wiped-voter.jsonl"
+INVALID = HISTORIES / "bad-value-lost-although-the-wiped-followers-leader-stayed.jsonl"
+UNDAMAGED = HISTORIES / "good-run.jsonl"
+
+
+@pytest.mark.parametrize("path", [VALID, UNKNOWN, INVALID, UNDAMAGED], ids=lambda path: path.stem)
+def test_every_output_of_a_run_shows_the_damage(path: Path) -> None:
+    verdict = check(path)
+    junit, page = run_junit(path, verdict), render_page(build(path, verdict), "")
+    for output in (render(verdict), run_markdown(path, verdict), page, junit.decode()):
+        assert ("Damage from the wipe of n2" in output) is (path != UNDAMAGED)
+        assert ("accepted epoch fell from 1" in output) is (path != UNDAMAGED)
+    assert (ET.fromstring(junit).get("failures") != "0") is (path == INVALID)
+
+
+def test_the_api_has_the_damage_with_its_ops() -> None:
+    run = onethrone.check(UNKNOWN)
+    assert not run.violations
+    assert {damage.code for damage in run.fault_damage} == {"epoch-decreased", "lost-write"}
+    assert run.fault_damage[-1].ops[-1].f == "read-all"
+
+
+def test_a_campaign_counts_the_runs_with_damage() -> None:
+    batch, counts = JobOutcome(), RunCounts()
+    for path in (VALID, UNKNOWN, UNDAMAGED):
+        outcome = JobOutcome()
+        outcome.note_checked(check(path))
+        batch.add(outcome)
+    assert not counts.remarks
+    counts.add(RunCounts(damaged=batch.damaged))
+    assert counts.remarks.startswith("In 2 runs, a data fault did damage, which is no failure. In 1 of them,")
