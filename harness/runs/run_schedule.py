@@ -296,8 +296,10 @@ def _peer_ports(system: System, kind: str) -> list[int]:
 def _next_release(system: System, host: str, kind: str) -> str:
     if why := mixed.why_no_upgrade(system, host):
         raise UsageError(f"{kind}: {why}", remedy="Leave this kind out of --kinds.")
-    profile, releases = system.profile(), list(system.releases() if isinstance(system, Versioned) else ())
-    if (version := profile.settings.get("version")) in releases[:-1]:
+    profile = system.profile()
+    version = profile.settings.get("version", "")
+    releases = list(system.releases() if version and isinstance(system, Versioned) else ())
+    if version in releases[:-1]:
         return releases[releases.index(version) + 1]
     raise UsageError(
         f"{kind}: no release after {profile.title or profile.name} is known",

@@ -367,9 +367,10 @@ def _matches(fault: NetFault) -> list[tuple[str, str, str]]:
     if fault.isolate:
         return [("input", "", "isolate"), ("output", "", "isolate")]
     matches = _client_matches(fault.clients) if fault.clients else []
+    port_matches = [" %s %s %d" % (name, end, fault.port) for name in ("tcp", "udp") for end in ("dport", "sport")]
     for address, link in fault.links.items():
-        for end in ("dport", "sport") if fault.port else ("",):
-            matches += _link_matches(address, link, end and " meta l4proto { tcp, udp } th %s %d" % (end, fault.port))
+        for port_match in port_matches if fault.port else [""]:
+            matches += _link_matches(address, link, port_match)
     return matches
 
 
@@ -384,10 +385,11 @@ def _link_matches(address: str, link: Link, port_match: str) -> list[tuple[str, 
         matches.append(("output", match, "duplicate %s" % address))
     if link.get("drop"):
         matches.append(("input", source, "drop"))
-    if link.get("refuse"):  # whichever end sends first gets a reset, also on an established connection
+    if link.get("refuse") and "udp" not in port_match:  # whichever end sends first gets a reset
         matches.append(("input", source + " tcp flags & rst == 0", "reset"))
         matches.append(("output", destination + " tcp flags & rst == 0", "reset"))
-        matches.append(("input", source + " meta l4proto != tcp", "drop"))
+    if link.get("refuse") and "tcp" not in port_match:
+        matches.append(("input", source if port_match else source + " meta l4proto != tcp", "drop"))
     if link.get("loss_percent"):
         matches.append(("input", "%s %s" % (source, _share(link["loss_percent"])), "loss"))
     if link.get("bytes_per_s"):

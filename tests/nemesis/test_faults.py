@@ -175,3 +175,9 @@ def test_the_page_on_hosts_names_for_each_capability_the_faults_that_need_it() -
     for kind in KINDS.values():
         needs.setdefault(kind.needs or "-", []).append(kind.name)
     assert {capability: faults.replace("`", "").split(", ") for capability, _, faults in rows} == needs
+
+
+def test_the_clients_of_a_store_are_its_candidates() -> None:
+    fault, hosts = Fault("f1", "cut-clients", 0, 1, "n1"), ("n1", "n2", "n3")
+    assert resolve(fault, ClusterView(hosts), seed=1).effects == []
+    assert resolve(fault, ClusterView(hosts, candidates=hosts[1:]), seed=1).effects == [{"drops": {"n1": ["n2", "n3"]}}]

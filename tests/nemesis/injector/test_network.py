@@ -417,3 +417,73 @@ def test_what_makes_no_sense_is_refused_and_nothing_of_it_is_in_force(
 ) -> None:
     assert says in three.refused("n1", "net", **request_)
     assert three.table("n1") == ""
+
+
+_CONNECTS = """
+import socket, sys
+if sys.argv[1] == "serve":
+    servers = [socket.create_server(("", port)) for port in (7124, 7125)]
+    print("ready", flush=True)
+    sys.stdin.read()
+else:
+    with socket.socket() as client:
+        client.settimeout(float(sys.argv[3]))
+        print(client.connect_ex((sys.argv[1], int(sys.argv[2]))) == 0)
+"""
+
+
+@pytest.fixture(scope="module")
+def listening(three: Ensemble) -> Iterator[None]:
+    """n1 listens on the ports 7124 and 7125."""
+    for host in three.lab.hosts:
+        three.sh(host, f"cat > /run/connects.py <<'END'{_CONNECTS}END\nchmod a+r /run/connects.py")
+    server = three.remotes["n1"].spawn("exec python3 /run/connects.py serve")
+    assert server.read_line(DEADLINE_S) == b"ready"
+    yield
+    server.close()
+
+
+def check_connection(three: Ensemble, source: str, port: int, works: bool, prefix: str = "") -> None:
+    """Tries to connect to n1."""
+    address, wait_s = "127.0.0.1" if source == "n1" else three.addresses["n1"][0], 20 if works else 0.1
+    answer = three.sh(source, f"{prefix} python3 /run/connects.py {address} {port} {wait_s}")
+    assert answer.strip() == str(works), (source, port)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("listening")
+@pytest.mark.parametrize(
+    ("kind", "shape", "params"),
+    [
+        ("partition", "deaf", {}),
+        ("partition", "mute", {}),
+        ("refuse", "deaf", {}),
+        ("loss", "mute", {"percent": 100}),
+        ("hold", "deaf", {}),
+    ],
+)
+def test_a_fault_with_a_port_spares_the_others(three: Ensemble, kind: str, shape: str, params: dict[str, int]) -> None:
+    fault = Fault("f1", kind, 0, 1, "leader", shape, {"port": 7124, **params})
+    resolved = resolve(fault, ClusterView(servers=tuple(three.lab.hosts), leader="n1"), seed=1)
+    assert resolved.effects == [{"degraded": resolved.grudge}]
+    for answer in three.injectors.send_all(resolved.requests(three.addresses), DEADLINE_S).values():
+        answer.expect()
+    check_connection(three, "n2", 7124, False)
+    check_connection(three, "n2", 7125, True)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("listening")
+def test_a_cut_of_clients_spares_peers_other_ports_and_one_user(three: Ensemble) -> None:
+    clients = {"ports": [7124], "spared": three.addresses["n2"]}
+    as_nobody = "setpriv --reuid=nobody"
+    three.ask("n1", "net", fault="f1", clients=clients | {"user": "nobody"})
+    for source, port, works in (("n1", 7124, False), ("n2", 7124, True), ("n3", 7124, False), ("n3", 7125, True)):
+        check_connection(three, source, port, works)
+    check_connection(three, "n1", 7124, True, as_nobody)
+    three.ask("n1", "net", fault="f2", clients=clients)
+    check_connection(three, "n1", 7124, False, as_nobody)
+    for fault in ("f1", "f2"):
+        assert three.ask("n1", "undo", fault=fault)["packets"]
+    check_connection(three, "n1", 7124, True)
+    assert "give the fault a port" in three.refused("n1", "net", fault="f3", clients={"ports": []})
