@@ -40,7 +40,7 @@ RUNS, RUNS_MAX = 3, 1000
 
 
 @click.command()
-@click.argument("run", metavar="[RUN|FOLDER]", required=False, type=RunPath())
+@click.argument("run", metavar="[RUN|FOLDER]", required=False, type=RunPath(needs_faults=True))
 @click.option(
     "--versions", metavar="A..B|A,B,C", help="The releases to search: a range, or a list. A.. ends with the newest."
 )

@@ -101,26 +101,38 @@ class Seconds(click.FloatRange):
 class RunPath(click.Path):
     """The path of a run, or a schedule of one.  A packed run is unpacked beside its file, and the folder is taken.
 
-    A campaign's folder is refused, unless the command takes those too (`or_campaign`).
+    A campaign's folder is refused, unless the command takes those too (`or_campaign`).  So are imported logs, if
+    the command repeats a run's faults (`needs_faults`).
     """
 
-    def __init__(self, *, or_campaign: bool = False) -> None:
+    def __init__(self, *, or_campaign: bool = False, needs_faults: bool = False) -> None:
         super().__init__(path_type=Path)
         self._or_campaign = or_campaign
+        self._needs_faults = needs_faults
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         path = Path(os.fsdecode(super().convert(value, param, ctx)))
         if not (self._or_campaign or (ctx and ctx.resilient_parsing)):
             refuse_campaign(path)
-        if path.suffix != files.PACK_SUFFIX or not path.is_file() or (ctx and ctx.resilient_parsing):
+        if ctx and ctx.resilient_parsing:
             return path
-        from onethrone.harness.results import packed_run
+        if path.suffix == files.PACK_SUFFIX and path.is_file():
+            path = _unpacked(path)
+        if self._needs_faults and os.path.isdir(path):
+            from onethrone.harness.results.run_op import refuse_imported
 
-        existed = packed_run.folder_of(path).exists()
-        folder = packed_run.unpack(path)
-        if not existed:
-            click.echo(f"onethrone: unpacked into {folder}", err=True)
-        return folder
+            refuse_imported(path)
+        return path
+
+
+def _unpacked(pack: Path) -> Path:
+    from onethrone.harness.results import packed_run
+
+    existed = packed_run.folder_of(pack).exists()
+    folder = packed_run.unpack(pack)
+    if not existed:
+        click.echo(f"onethrone: unpacked into {folder}", err=True)
+    return folder
 
 
 def complete_system(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:

@@ -70,7 +70,7 @@ class _Options:
 
 
 @click.command()
-@click.argument("run", type=RunPath())
+@click.argument("run", type=RunPath(needs_faults=True))
 @click.option("--out", type=click.Path(path_type=Path), help="The folder to write. Default: a new one in --results.")
 @click.option(
     "--promise",

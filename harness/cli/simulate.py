@@ -139,7 +139,7 @@ class _Options:
 @click.option(
     "--schedule",
     metavar="PATH",
-    type=RunPath(),
+    type=RunPath(needs_faults=True),
     help="Inject these faults: a schedule, or a run's folder.",
 )
 @REPEAT

@@ -11,7 +11,7 @@ leads, or whom it follows.
 The rules:
 
 1.  A leader is known from its own log, or else from a follower's.  A follower that names no epoch is not believed
-    against the leader's own log.
+    against the leader's own log.  Within the error of the clocks, a follower may name a leader before it wins.
 2.  A leader is lost when it says so, when too many servers have left it for a quorum, when the last server that we
     know of has left it, or when it has a successor.
 3.  If the leader itself logged nothing, the gap begins with the first sign of its loss in another log.  It may have
@@ -149,6 +149,8 @@ class _Group:
             leader = self._known(state, named) or self._succeed(state, named)
         leader.epoch = state.epoch if leader.epoch is None else leader.epoch
         if is_own:
+            for loss in self._losses[-1:]:
+                loss.gap.ended_earlier &= loss.gap.new_op != leader.op
             self._own[named], leader.seen_by = leader, named
         return leader
 
@@ -193,6 +195,8 @@ class _Group:
 
     def _leave(self, state: Transition) -> None:
         leader = self._recent[-1]
+        if state.host == leader.host and state.host not in self._backers and _is_before_its_win(state, leader):
+            return
         if state.host in self._backers or state.host == leader.host or not state.is_report:
             self._backers.discard(state.host)
             self._leavers.setdefault(state.host, state)
@@ -241,6 +245,13 @@ class _Group:
         gap.ended_earlier = state.host != leader.host and not gap.is_same_leadership
         gap.is_partial = gap.is_same_leadership and not self._rules_out_a_quorum(gap.seen_by)
         self._open = None
+
+
+def _is_before_its_win(state: Transition, leader: Leader) -> bool:
+    """Whether only a skewed or coarse clock has put this report of a leader after its follower's."""
+    if state.candidate_epoch is not None and leader.epoch is not None:
+        return state.candidate_epoch <= leader.epoch
+    return leader.seen_by != leader.host and state.time - leader.since <= min(state.time_error, NOTICE_NS) + SECOND_NS
 
 
 def _flapping(gaps: Iterable[Gap]) -> Iterator[Flapping]:

@@ -129,7 +129,7 @@ class Signs:
         is_ordinary = gap.cause == "start" if gap.new_leader else bool(stops)
         gap.is_routine = is_ordinary and gap.length_ns < ROUTINE_NS
         gap.clues = list({clue.op: clue for clue in [*clues[: CLUES_MAX - 1], began]}.values())
-        gap.down = [host for host in loss.down if host != gap.old_leader]
+        gap.down = sorted(host for host in loss.down if host != gap.old_leader)
         gap.failed_elections = max(
             (count - (host == gap.new_leader) for host, count in loss.attempts.items() if count > 1), default=0
         )

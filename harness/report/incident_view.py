@@ -186,7 +186,7 @@ def _story(gap: Gap, every: list[Reign], incident: Incident, wording: Wording) -
     lines = [StoryLine(clue.time, f"{wording.clue(clue)}.", clue.op, clue.host) for clue in gap.clues]
     leader = next(reign.leader for reign in every if reign.gap is gap)
     if leader:
-        is_own, name = leader.seen_by == leader.host and not gap.ended_earlier, wording.leader(leader)
+        is_own, name = gap.clocks[-1] == leader.host, wording.leader(leader)
         lines = [line for line in lines if line.op != leader.op]
         text = f"{name} leads." if is_own else f"{visible(gap.clocks[-1])} follows {name}."
         lines.append(StoryLine(gap.until, text, leader.op, leader.host if is_own else gap.clocks[-1]))

@@ -21,6 +21,7 @@ from onethrone.checker.results import Result, Valid, Violation
 from onethrone.checker.summary import describe_causes
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import report_path, rerun_command
+from onethrone.harness.report import incident_text
 from onethrone.harness.report.markdown import status_of
 from onethrone.harness.report.next_steps import briefing
 from onethrone.harness.results.best_effort import warn_on_error
@@ -65,6 +66,8 @@ def _add_verdict(case: ET.Element, valid: Valid, failure: str, text: str) -> Non
 
 def _story(path: Path, verdict: Verdict) -> str:
     with warn_on_error(f"{path}: the story cannot be told"):
+        if incident := incident_text.render(path, verdict):
+            return f"\n{incident}"
         return f"\n{briefing(path, verdict)}\n" if verdict.violations else ""
     return ""
 

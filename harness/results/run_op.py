@@ -136,6 +136,16 @@ def run_of(path: Path) -> RunOp | None:
         return None
 
 
+def refuse_imported(folder: Path) -> None:
+    """Raise UsageError if this folder was made from logs, where a run with known faults is needed."""
+    if (run := run_of(folder)) and run.imported:
+        raise UsageError(
+            "this folder was imported from logs, so its faults are only a guess",
+            where=str(folder),
+            remedy=f"Try the guess with `onethrone run --schedule {folder}`, and give the folder of that run.",
+        )
+
+
 def own_promises(path: Path) -> dict[str, str]:
     """The reference of each promise of the user's that a history names, by name.  Nothing is loaded."""
     try:

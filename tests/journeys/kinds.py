@@ -6,6 +6,7 @@ Runs that need hosts are recorded (`record.py`).  A new kind needs a function he
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -60,6 +61,20 @@ def shrunk_on_hosts() -> Path:
     return result.parent / str(json.loads(result.read_bytes())["failing"])
 
 
+def imported(second_leader: bool = False) -> Path:
+    """Logs of etcd, in which n2 takes over from n1."""
+    lines = {
+        "n1": ["00:00 INFO: a1 became leader at term 7"],
+        "n2": ["00:00 INFO: raft.node: b2 elected leader a1 at term 7", "00:05 INFO: b2 became leader at term 8"],
+        "n3": ["00:00 INFO: raft.node: c3 elected leader a1 at term 7"],
+    }
+    lines["n3"] += ["00:06 INFO: c3 became leader at term 8"] if second_leader else []
+    for host, of_host in lines.items():
+        text = "".join(f"raft2031/03/04 10:{line}\n" for line in of_host)
+        Path(f"{host}.log").write_text(re.sub(r"\b(a1|b2|c3)\b", r"\1" * 8, text), encoding="utf-8")
+    return onethrone("import", *(f"{host}.log" for host in lines), "--json").expect(1 if second_leader else 2).folder
+
+
 KINDS: dict[str, Callable[[], Path]] = {
     "own server on hosts": partial(unpack, "own-server"),
     "simulated": simulated,
@@ -83,4 +98,6 @@ KINDS: dict[str, Callable[[], Path]] = {
     "passing run of campaign": partial(of_campaign, True),
     "campaign without a plan": partial(unpack, "campaign-without-plan"),
     "shrunk on hosts": shrunk_on_hosts,
+    "imported": imported,
+    "imported and invalid": partial(imported, True),
 }

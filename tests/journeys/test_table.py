@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import re
+import tomllib
 from collections.abc import Callable, Iterator
 from functools import cache
 from pathlib import Path
@@ -73,7 +74,10 @@ class Run(NamedTuple):
 
 
 def gives_the_verdict(result: CommandResult, run: Run) -> None:
-    assert result.expect(run.code).stdout.startswith(("Valid", "Invalid", "Unknown")[run.code])
+    """That of imported logs follows the incident."""
+    lines = result.expect(run.code).stdout.splitlines()
+    word = ("Valid", "Invalid", "Unknown")[run.code]
+    assert any(line.startswith(word) for line in (lines if run.kind == "imported" else lines[:1]))
 
 
 def writes_a_page(result: CommandResult, run: Run) -> None:
@@ -83,7 +87,8 @@ def writes_a_page(result: CommandResult, run: Run) -> None:
 
 def prints_markdown(result: CommandResult, run: Run) -> None:
     headline = result.expect(0).stdout.partition("\n")[0]
-    assert re.match(("## (.*: )?Valid", "## (?!.*(Valid|Unknown))", "## (.*: )?Unknown")[run.code], headline)
+    unknown = "## etcd: n1 lost the lead" if run.kind == "imported" else "## (.*: )?Unknown"
+    assert re.match(("## (.*: )?Valid", "## (?!.*(Valid|Unknown))", unknown)[run.code], headline)
 
 
 def keeps_the_verdict_when_unpacked(result: CommandResult, run: Run) -> None:
@@ -128,9 +133,16 @@ def breaks_the_same_promise(result: CommandResult, run: Run) -> None:
 
 
 def shows_its_faults(result: CommandResult, run: Run) -> None:
-    for fault in json.loads((run.folder / "schedule.json").read_bytes())["faults"]:
+    for fault in faults_of(run.folder):
         assert re.search(rf"\b{fault['id']}\b", result.expect(0).stdout)
     assert not Path("results").exists()
+
+
+def faults_of(folder: Path) -> list[dict[str, Any]]:
+    """The faults of a run, or those that an import guessed."""
+    if (folder / "schedule.json").exists():
+        return list(json.loads((folder / "schedule.json").read_bytes())["faults"])
+    return list(tomllib.loads((folder / "schedule.toml").read_text(encoding="utf-8"))["fault"])
 
 
 def usual_faults(folder: Path) -> list[Fault]:
@@ -142,7 +154,11 @@ def usual_faults(folder: Path) -> list[Fault]:
 def runs_it_again(result: CommandResult, run: Run) -> None:
     """Hosts never behave the same twice, so a failure may not come again.  But a correct server stays correct."""
     again = result.expect(0, 2, *([1] if run.code == 1 else [])).folder
-    assert usual_faults(again) == usual_faults(run.folder)
+    if run.kind.startswith("imported"):
+        assert result.json["comparison"]["incident"][:2] == ["n1", "n2"]
+        assert [fault["kind"] for fault in faults_of(again)] == [fault["kind"] for fault in faults_of(run.folder)]
+    else:
+        assert usual_faults(again) == usual_faults(run.folder)
     assert "--trust" not in onethrone("run", "--schedule", again, "--dry-run").expect(0).stdout, "it was made here"
 
 

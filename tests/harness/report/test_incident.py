@@ -13,6 +13,7 @@ from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.plan.schema import Nemesis, Plan
 from onethrone.harness.report import incident, incident_file, incident_page
 from onethrone.harness.report.build import build
 from onethrone.harness.report.comparison import compare
@@ -22,6 +23,8 @@ from onethrone.harness.report.leader_changes import Election
 from onethrone.harness.report.logs import ServerLogs
 from onethrone.harness.report.markdown import run_markdown
 from onethrone.harness.report.page import write_report
+from onethrone.harness.results import folder as folders
+from onethrone.harness.runs.run import save_plan
 from tests.harness.report.incidents import imported
 from tests.harness.report.pages import drawn_labels, view
 from tests.journeys.command import onethrone
@@ -59,6 +62,8 @@ def outline(folder: Path) -> str:
         ("0 a leads; 0 b follows a; 60 a looks; 61 b follows a; 65 b leads", "a b 60-65"),
         # A follower's line comes first, as with a skewed clock.
         (LED + "60 a looks; 61 c follows b 8; 61.1 b leads 8", "a7 b8 60-61"),
+        (LED + "60 a looks; 61 c follows b 8; 61 b looks; 61 b campaigns 8; 61 b leads 8", "a7 b8 60-61"),
+        (LED + "60 a looks; 61 c follows b 8; 61 b campaigns 9; 62 b leads 9", "a7 b8 b9 60-61 61-62"),
         ("0 a leads; 60 a looks; 61 a leads", "a a 60-61"),
         ("0 a leads @x; 5 b leads @y; 60 b leads @x; 70 a leads @x", "a b b a 60-60 70-70"),
         (LED + "60 a looks; 61 a elected; 62 a looks; 63 a elected; 64 a looks", "a7 60-65"),
@@ -229,6 +234,16 @@ def test_two_sequences_match_by_their_shape(tmp_path: Path, script: str, winners
     elections = [Election(old, new, None, 0, 1) for old, new in zip([None, *winners], winners, strict=False)]
     comparison = compare(of_history(imported(tmp_path, script)), elections, RAFT)
     assert (comparison.matches, "This run matches" in str(comparison)) == (matches, matches)
+
+
+def test_a_run_keeps_the_incident_that_stands_beside_its_schedule(tmp_path: Path) -> None:
+    source, summary = tmp_path / "import", of_history(imported(tmp_path / "import", LED + B_WINS))
+    plan = Plan(nemesis=Nemesis(schedule=str(source / "schedule.toml")))
+    for expected in (None, summary):
+        folder = folders.create(tmp_path, "run")
+        save_plan(plan, folder)
+        assert incident_file.read(folder.path) == expected
+        incident_file.write(source, summary)
 
 
 def test_the_report_of_a_repeat_has_both_sequences(tmp_path: Path) -> None:
