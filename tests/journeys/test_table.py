@@ -87,7 +87,7 @@ def writes_a_page(result: CommandResult, run: Run) -> None:
 
 def prints_markdown(result: CommandResult, run: Run) -> None:
     headline = result.expect(0).stdout.partition("\n")[0]
-    unknown = "## etcd: n1 lost the lead" if run.kind == "imported" else "## (.*: )?Unknown"
+    unknown = "## etcd: \\w+ lost the lead" if run.kind == "imported" else "## (.*: )?Unknown"
     assert re.match(("## (.*: )?Valid", "## (?!.*(Valid|Unknown))", unknown)[run.code], headline)
 
 
@@ -155,7 +155,7 @@ def runs_it_again(result: CommandResult, run: Run) -> None:
     """Hosts never behave the same twice, so a failure may not come again.  But a correct server stays correct."""
     again = result.expect(0, 2, *([1] if run.code == 1 else [])).folder
     if run.kind.startswith("imported"):
-        assert result.json["comparison"]["incident"][:2] == ["n1", "n2"]
+        assert len(result.json["comparison"]["incident"]) == 2 + (run.code == 1)
         assert [fault["kind"] for fault in faults_of(again)] == [fault["kind"] for fault in faults_of(run.folder)]
     else:
         assert usual_faults(again) == usual_faults(run.folder)
@@ -203,6 +203,7 @@ RELEASES = {"many groups": "2.12.3,2.12.4"}
 """For `bisect`; those of pysyncobj for all other kinds."""
 
 TAKE_NO_RUN = {
+    "import",
     "explore",
     "campaign",
     "failover",

@@ -13,7 +13,7 @@ from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.plan.schema import Nemesis, Plan
+from onethrone.harness.plan.schema import NemesisPlan, Plan
 from onethrone.harness.report import incident, incident_file, incident_page
 from onethrone.harness.report.build import build
 from onethrone.harness.report.comparison import compare
@@ -238,7 +238,7 @@ def test_two_sequences_match_by_their_shape(tmp_path: Path, script: str, winners
 
 def test_a_run_keeps_the_incident_that_stands_beside_its_schedule(tmp_path: Path) -> None:
     source, summary = tmp_path / "import", of_history(imported(tmp_path / "import", LED + B_WINS))
-    plan = Plan(nemesis=Nemesis(schedule=str(source / "schedule.toml")))
+    plan = Plan(nemesis=NemesisPlan(schedule=str(source / "schedule.toml")))
     for expected in (None, summary):
         folder = folders.create(tmp_path, "run")
         save_plan(plan, folder)
