@@ -10,7 +10,8 @@ The rules:
     more of them match that, because most loggers write the same event as text in this way.
 2.  A placeholder such as `{id}` stands for the name of the server that wrote the log, and never for any other server.
 3.  Lines may be missing.  If those of one pattern are more than GAP_MAX_S apart, the epoch is only inferred.
-4.  `hears` is hearsay, which may be late.  It never ends a leadership, and never begins one.
+4.  `hears` is hearsay, which may be late.  It never begins or ends a leadership, but a leader that steps down
+    right afterward follows the server that it has heard of.
 5.  Each group has a state of its own.  A line that names no group is about all of them.
 6.  A server may log a vote before it has stored it.  So votes are reported only if the file claims `votes`.
 
@@ -56,6 +57,8 @@ from onethrone.harness.systems.toml_system.tables import Patterns, SystemFile
 
 GAP_MAX_S = 60
 """Maximum seconds between the lines of one election."""
+STEP_DOWN_S = 2
+"""Maximum seconds from when a leader hears of its successor until it steps down."""
 GROUPS_MAX = 200
 """Maximum number of groups in one server's log."""
 RECENT_MAX = 8
@@ -199,6 +202,7 @@ class PatternReader:
         self._parsers: dict[str | None, PatternLogParser] = {} if self._has_groups else {None: self._parser()}
         self._last: dict[str | None, StateReport] = {}
         """The latest report of each group, without its time."""
+        self._hearsay: dict[str | None, tuple[str, HostTime]] = {}
         self._recent: deque[str] = deque(maxlen=RECENT_MAX)
         self._state_line_at: HostTime | None = None
         """When the latest line about the state was logged."""
@@ -262,8 +266,9 @@ class PatternReader:
         return ProcessStarted(at, {"version": version} if version else {})
 
     def _restart(self) -> None:
-        for forget in (self._last.clear, self._recent.clear, self._reported.clear, self._notes.reset):
-            forget()
+        for memory in (self._last, self._hearsay, self._recent, self._reported):
+            memory.clear()
+        self._notes.reset()
         for parser in self._parsers.values():
             parser.restart()
 
@@ -282,11 +287,11 @@ class PatternReader:
                 self._recent.append(text)
         for name in self._parsers if group is None else [group]:
             parser = self._parsers[name]
-            reports = list(parser.parse(text)) if is_state_line else []
-            if hearsay and not (is_state_line and any(update.role for update in parser.updates)):
-                reports += self._hear(name, hearsay)
-            for report in reports:
+            for report in parser.parse(text) if is_state_line else ():
                 yield from self._changed(report, name, at) if isinstance(report, StateReport) else [report]
+            if hearsay and not (is_state_line and any(update.role for update in parser.updates)):
+                self._hearsay[name] = (hearsay, at)
+            yield from self._hear(name, at)
 
     def _check_gap(self, at: HostTime) -> None:
         """Rule 3."""
@@ -296,12 +301,15 @@ class PatternReader:
             for parser in self._parsers.values():
                 parser.log.skip()
 
-    def _hear(self, group: str | None, leader: str) -> Iterable[ServerReport]:
+    def _hear(self, group: str | None, at: HostTime) -> Iterator[StateReport]:
         """Rule 4."""
-        leads = group in self._last and self._last[group].role == "LEADING"
-        if leads or self._names.resolve(leader, self._identity) in (None, self._identity):
-            return ()
-        return self._parsers[group].apply(Update(("hears",), "follows", leader))
+        if group not in self._hearsay or (group in self._last and self._last[group].role == "LEADING"):
+            return
+        leader, heard_at = self._hearsay.pop(group)
+        is_other = self._names.resolve(leader, self._identity) not in (None, self._identity)
+        if is_other and _is_soon(at, heard_at, STEP_DOWN_S):
+            for report in self._parsers[group].apply(Update(("hears",), "follows", leader)):
+                yield from self._changed(report, group, at) if isinstance(report, StateReport) else ()
 
     def _changed(self, report: StateReport, group: str | None, at: HostTime) -> Iterator[StateReport]:
         state, last = replace(report, granted=None), self._last.get(group)
@@ -317,8 +325,8 @@ class PatternReader:
             yield replace(state, at=at, granted=vote, group=group)
 
 
-def _is_soon(at: HostTime, before: HostTime | None) -> bool:
-    return before is not None and abs((at.wall_ns or 0) - (before.wall_ns or 0)) <= GAP_MAX_S * 1e9
+def _is_soon(at: HostTime, before: HostTime | None, within_s: float = GAP_MAX_S) -> bool:
+    return before is not None and abs((at.wall_ns or 0) - (before.wall_ns or 0)) <= within_s * 1e9
 
 
 def _captured(matches: Mapping[str, Captures], key: str, field: str) -> str:

@@ -133,6 +133,20 @@ def test_hearsay_neither_begins_nor_ends_a_leadership(tmp_path: Path) -> None:
     assert story(thing, "gossip me\ngossip b\nwon 4\ngossip b") == ["FOLLOWING b", "LEADING me 4"]
 
 
+@pytest.mark.parametrize(("second", "state"), [("01", "FOLLOWING b"), ("30", "FOLLOWING")])
+def test_a_leader_may_hear_of_its_successor_just_before_it_steps_down(tmp_path: Path, second: str, state: str) -> None:
+    thing = load(tmp_path, f"{LEADS}[imports]\nhears = 'gossip (?P<leader>\\w+)'")
+    log = f"won 4\n2031-03-04 10:00:00 gossip b\n2031-03-04 10:00:{second} joined"
+    assert story(thing, log)[-1] == state
+
+
+def test_a_release_belongs_to_the_start_that_it_precedes_or_soon_follows(tmp_path: Path) -> None:
+    thing = load(tmp_path, f"{LEADS}[imports]\nstarted = 'up'\nversion = 'v(?P<version>\\d)'")
+    reports = read(thing, "up\nv1\n2031-03-04 10:00:00 v2\nup\nv3\nup")
+    versions = [each.extra if isinstance(each, ProcessStarted) else each.version for each in reports]
+    assert versions == [{}, "1", {"version": "2"}, {"version": "3"}]
+
+
 @pytest.mark.parametrize(("claims", "epochs"), [("", []), ("[claims]\nvotes = 'always'", [3])])
 def test_votes_are_reported_only_if_they_are_claimed(tmp_path: Path, claims: str, epochs: list[int]) -> None:
     thing = load(tmp_path, f"{LEADS}votes = 'vote (?P<leader>\\w+) (?P<epoch>\\d+)'\n{claims}")

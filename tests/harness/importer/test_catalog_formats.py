@@ -1,0 +1,74 @@
+"""Whole imports of the formats in TOML: a second leader is found, and what only looks like one is not."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+import onethrone
+
+ELECTIONS = {
+    "consul": """
+{t} [INFO] raft: Node at {me}:8300 [Candidate] entering Candidate state in term 2
+{t} [INFO] raft: Election won. Tally: 2
+{t} [INFO] raft: Node at {me}:8300 [Leader] entering Leader state""",
+    "vault": """
+{t} [INFO]  storage.raft: entering candidate state: node="Node at {me}:8201 [Candidate]" term=2
+{t} [INFO]  storage.raft: election won: term=2 tally=2""",
+    "kraft": """
+{t} INFO [RaftManager id={sid}] Completed transition to Leader(localId={sid}, epoch=2) from CandidateState(epoch=2)""",
+    "mongodb": """
+{t} I REPL [replexec-0] This node is {me}:27017 in the config
+{t} I REPL [replexec-0] New replica set config in use: {{ _id: "{cluster}", version: 1 }}
+{t} I REPL [replexec-0] transition to SECONDARY from RECOVERING
+{t} I ELECTION [replexec-1] election succeeded, assuming primary role in term 2""",
+    "redis-sentinel": """
+{t} # +config-update-from sentinel c 192.0.2.3 26379 @ {cluster} 192.0.2.9 6379
+{t} # +new-epoch 2
+{t} # +try-failover master {cluster} 192.0.2.9 6379
+{t} # +elected-leader master {cluster} 192.0.2.9 6379""",
+}
+EMPTY_STARTS = {
+    "consul": "{t} [INFO] raft: Initial configuration (index=0): []",
+    "vault": "{t} [INFO]  storage.raft: initial configuration: index=1 servers=[]",
+    "kraft": "{t} INFO [RaftManager id={sid}] Completed transition to Unattached(epoch=0, voters=[1, 2]) from null",
+    "mongodb": "{t} I CONTROL [initandlisten] db version v4.2.15",
+    "redis-sentinel": "{t} # Sentinel ID is {sid}{sid}",
+}
+
+
+def lines(text: str, sid: int, time: str, cluster: str = "one") -> str:
+    return text.strip().format(t=f"2031-03-04 {time}.100", me=f"192.0.2.{sid}", sid=sid, cluster=cluster) + "\n"
+
+
+def imported(folder: Path, *logs: str) -> onethrone.Run:
+    paths = [folder / f"host{number}.log" for number in range(len(logs))]
+    for path, log in zip(paths, logs, strict=True):
+        path.write_text(log)
+    return onethrone.import_logs(*paths, results=folder / "results")
+
+
+@pytest.mark.parametrize("system", ELECTIONS)
+def test_a_second_leader_of_an_epoch_is_found(tmp_path: Path, system: str) -> None:
+    run = imported(tmp_path, lines(ELECTIONS[system], 1, "10:00:00"), lines(ELECTIONS[system], 2, "10:00:05"))
+    assert [violation.code for violation in run.violations] == ["two-leaders"]
+
+
+@pytest.mark.parametrize("system", ELECTIONS)
+def test_a_cluster_that_was_rebuilt_counts_its_epochs_again(tmp_path: Path, system: str) -> None:
+    rebuilt = lines(EMPTY_STARTS[system], 2, "10:03:00") + lines(ELECTIONS[system], 2, "10:03:05")
+    assert not imported(tmp_path, lines(ELECTIONS[system], 1, "10:00:00"), rebuilt).violations
+
+
+@pytest.mark.parametrize("system", ["mongodb", "redis-sentinel"])
+def test_each_replica_set_and_each_master_has_its_own_epochs(tmp_path: Path, system: str) -> None:
+    logs = lines(ELECTIONS[system], 1, "10:00:00"), lines(ELECTIONS[system], 2, "10:00:05", cluster="two")
+    assert not imported(tmp_path, *logs).violations
+
+
+@pytest.mark.parametrize(("start", "servers"), [("{t} [INFO] raft: Initial configuration (index=9): []", 1), ("", 2)])
+def test_a_server_that_starts_under_a_new_address_is_the_same_one(tmp_path: Path, start: str, servers: int) -> None:
+    later = lines(start, 2, "10:01:00") + lines(ELECTIONS["consul"].replace("term 2", "term 3"), 2, "10:01:05")
+    run = imported(tmp_path, lines(ELECTIONS["consul"], 1, "10:00:00") + later)
+    assert len(list(run.folder.glob("*/server.log"))) == servers
