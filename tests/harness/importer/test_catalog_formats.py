@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 import onethrone
+from onethrone.harness.importer.run import ImportOptions, import_logs
 
 ELECTIONS = {
     "consul": """
@@ -46,7 +47,8 @@ def imported(folder: Path, *logs: str) -> onethrone.Run:
     paths = [folder / f"host{number}.log" for number in range(len(logs))]
     for path, log in zip(paths, logs, strict=True):
         path.write_text(log)
-    return onethrone.import_logs(*paths, results=folder / "results")
+    import_logs([str(path) for path in paths], ImportOptions(results=folder / "results"))
+    return onethrone.load(folder / "results" / "incident" / "latest")
 
 
 @pytest.mark.parametrize("system", ELECTIONS)
