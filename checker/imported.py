@@ -89,3 +89,5 @@ class Imported(msgspec.Struct):
     """For each host that has a log."""
     assumptions: list[str] = []
     """Whole sentences."""
+    has_quorum: bool = True
+    """False if a leader needs no followers, as the holder of a lock does not."""

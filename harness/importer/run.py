@@ -160,6 +160,7 @@ def _imported(ensemble: Ensemble, clocks: Clocks, tracks: Sequence[PlacedTrack],
         servers=servers,
         reference=clocks.reference.host,
         clocks={server.host: clocks.of_host(server.host) for server in ensemble.servers if server.tracks},
+        has_quorum=getattr(log_format, "has_quorum", True),
     )
 
 

@@ -294,13 +294,24 @@ class _Splitter:
         self._tracks: dict[str, Track] = {}
         self._track: Track | None = None
         self._waiting: list[tuple[Record, FileFacts, HostTime | None]] = []
+        self._banner: list[tuple[Record, FileFacts]] = []
+        """Lines without a time that open a log, and so belong to the line after them."""
         self._is_unsure = True
         """Whether the present lines may be another server's than those before them."""
         self._is_interleaved = False
         self._at: HostTime | None = None
 
     def feed(self, record: Record, facts: FileFacts) -> None:
+        if record.time is None and (self._banner or record.line.startswith("==> ")) and len(self._banner) < WAITING_MAX:
+            self._banner.append((record, facts))
+            return
+        banner, self._banner = self._banner, []
         self._advance(record)
+        for earlier in banner:
+            self._place(*earlier)
+        self._place(record, facts)
+
+    def _place(self, record: Record, facts: FileFacts) -> None:
         writer = self.log_format.writer(record)
         if writer is not None and self._at is not None:
             if self._is_unsure or self._track is None or self._track.writer != writer:
@@ -354,6 +365,9 @@ class _Splitter:
 
     def settle(self) -> None:
         """Stops waiting for a line that names its writer."""
+        banner, self._banner = self._banner, []
+        for earlier in banner:
+            self._place(*earlier)
         if self._waiting and self._at is None:
             self._intake.undated.update((self.log_format.name, facts) for _, facts, _ in self._waiting)
             self._waiting = []

@@ -18,6 +18,7 @@ The rules:
     failed earlier, by up to the system's timeout.
 4.  The gap ends with the next claim.  If a follower makes it, the leader was elected earlier.
 5.  A system that elects only when it has a job for a leader has no gaps.
+6.  Some followers never name their leader.  They follow the one that leads by its own log.
 
 `incident_causes` finds the cause of each gap.  All times are nanoseconds of the history.
 """
@@ -109,6 +110,8 @@ class _Group:
         leader = self._leadership(state, named) if named else None
         if leader is not None and leader is self._recent[-1]:
             self._back(state, leader)
+        elif self._recent and self._joins_silently(before, state):
+            self._back(state, self._recent[-1])
         elif self._recent:
             self._leave(state)
         elif self._open is None and state.role == "LOOKING":
@@ -136,6 +139,14 @@ class _Group:
             return None
         named = run.host(state.leader) if run and state.leader is not None else None
         return None if named == state.host else named
+
+    def _follows_anyone(self, state: Transition) -> bool:
+        return state.role == "FOLLOWING" and state.leader is None and not self._timeline.words.zab
+
+    def _joins_silently(self, before: Transition | None, state: Transition) -> bool:
+        """Rule 6.  During a gap, only a server that has just started does: any other has given up on that leader."""
+        is_led = self._recent[-1].host in self._own and state.host not in self._backers
+        return is_led and self._follows_anyone(state) and (self._open is None or not (before and before.is_report))
 
     def _leadership(self, state: Transition, named: str) -> Leader | None:
         """The leadership that a claim is about, which may be new; None if we do not believe it."""
@@ -181,7 +192,11 @@ class _Group:
         self._incident.leaders.append(leader)
         self._own = {host: own for host, own in self._own.items() if own.epoch is not None}  # some never log their end
         self._recent = [*self._recent[-7:], leader]
-        self._backers = {host for host, other in self._states.items() if self._named_leader(other) == named}
+        self._backers = {
+            host
+            for host, other in self._states.items()
+            if self._named_leader(other) == named or (named == state.host and self._follows_anyone(other))
+        }
         self._leavers = {host: other for host, other in self._states.items() if other.role == "down" and host != named}
         return leader
 
@@ -207,7 +222,8 @@ class _Group:
         if leader.host in self._leavers:
             return True
         if leader.seen_by == leader.host:
-            return self._rules_out_a_quorum(self._leavers)
+            imported = self._timeline.run and self._timeline.run.imported
+            return (not imported or imported.has_quorum) and self._rules_out_a_quorum(self._leavers)
         return state.is_report and not self._backers
 
     def _rules_out_a_quorum(self, hosts: Iterable[str]) -> bool:

@@ -145,6 +145,8 @@ class LogFormat(Protocol):
         has_epochs: Whether its default level shows the epoch of a leader.  If not, `unique-leader` is not judged.
         standing_leader: See `Profile.standing_leader`.
         run_as: The system that a run can start to repeat an incident, or "" if there is none.
+
+    It may also have `has_quorum = False`, if a leader needs no followers.
     """
 
     name: str

@@ -116,7 +116,9 @@ def _merged(own: Any, base: dict[str, Any]) -> Any:
     for key, value in patterns.as_lists(base).items():
         if key == "symptoms":
             table[key] = _merged(table.get(key, {}), value)
-        elif key != "recognize" or key not in table:  # what tells a product from others with the same library
+        elif key in ("recognize", "quorum"):  # a product is told from others with the same library by its own lines
+            table.setdefault(key, value)
+        else:
             table[key] = [*table.get(key, ()), *value]
     return table
 

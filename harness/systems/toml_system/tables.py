@@ -86,6 +86,8 @@ class ImportsTable(PatternsTable, frozen=True):
     stopped: Patterns = ()
     symptoms: dict[str, Any] = msgspec.field(default_factory=dict)
     """The patterns of each kind of symptom."""
+    quorum: bool = True
+    """False if a leader needs no followers, because it holds a lock in some store."""
 
     def by_key(self) -> dict[str, Patterns]:
         """The keys that have patterns, and then the kinds of symptom that have."""

@@ -8,6 +8,9 @@ import pytest
 
 import onethrone
 from onethrone.harness.importer.run import ImportOptions, import_logs
+from onethrone.harness.report import incident
+
+pytestmark = pytest.mark.slow
 
 ELECTIONS = {
     "consul": """
@@ -74,3 +77,33 @@ def test_a_server_that_starts_under_a_new_address_is_the_same_one(tmp_path: Path
     later = lines(start, 2, "10:01:00") + lines(ELECTIONS["consul"].replace("term 2", "term 3"), 2, "10:01:05")
     run = imported(tmp_path, lines(ELECTIONS["consul"], 1, "10:00:00") + later)
     assert len(list(run.folder.glob("*/server.log"))) == servers
+
+
+def test_a_banner_without_a_time_belongs_to_the_server_after_it(tmp_path: Path) -> None:
+    banner = "==> Starting Consul agent...\n   Node name: 'node{sid}'\n"
+    log = banner + EMPTY_STARTS["consul"] + "\n{t} [INFO] raft: Node at {me}:8300 [Follower] entering Follower state"
+    later = lines(ELECTIONS["consul"], 1, "10:30:00")
+    run = imported(tmp_path, lines(log, 1, "10:00:00") + later + lines(log, 2, "10:00:00"))
+    logs = [path.read_text() for path in run.folder.glob("*/server.log")]
+    assert sorted(("'node2'" in log, "192.0.2.2" in log) for log in logs) == [(False, False), (True, True)]
+
+
+def test_the_holder_of_a_lock_leads_without_its_followers(tmp_path: Path) -> None:
+    leads = "{t} INFO: no action. I am (n1), the leader with the lock"
+    follows = "{t} INFO: no action. I am (n2), a secondary, and following a leader (n1)"
+    restart = lines("{t} INFO: Patroni global thread_pool_size = 5", 2, "10:00:20") + lines(follows, 2, "10:00:40")
+    logs = lines(leads, 1, "10:00:00") + lines(leads, 1, "10:01:00"), lines(follows, 2, "10:00:01") + restart
+    third = lines(follows.replace("n2", "n3"), 3, "10:00:01") + restart.replace("n2", "n3")
+    assert incident.of_history(imported(tmp_path, *logs, third).folder).gaps == []
+
+
+def test_followers_that_never_name_their_leader_restart_without_a_gap(tmp_path: Path) -> None:
+    start = (
+        EMPTY_STARTS["vault"]
+        + '\n{t} [INFO]  storage.raft: entering follower state: follower="Node at {me}:8201 [Follower]"'
+    )
+    leader = lines(ELECTIONS["vault"], 1, "10:00:00") + lines(
+        "{t} [INFO]  storage.raft: snapshot complete", 1, "10:09:00"
+    )
+    run = imported(tmp_path, leader, lines(start, 2, "10:01:00"), lines(start, 3, "10:02:00"))
+    assert [gap for gap in incident.of_history(run.folder).gaps if gap.old_leader] == []
