@@ -276,13 +276,13 @@ def _draw(plan: Plan, system: System, capabilities: Mapping[str, set[str]], ense
 
 def _for_system(drawn: Schedule, system: System, host: str) -> Schedule:
     """The schedule, with the parameters that only the system can give: its ports, and its next release."""
-    rng, faults = random.Random(f"ports {drawn.seed}"), []
+    rng, faults, version = random.Random(f"ports {drawn.seed}"), [], ""
     for fault in drawn.faults:
         params = dict(fault.params)
         if "port" in params:
             params["port"] = rng.choice(_peer_ports(system, fault.kind))
         if KINDS[fault.kind].needs == storm.RELEASES:
-            params["version"] = _next_release(system, host, fault.kind)
+            params["version"] = version = version or _next_release(system, host, fault.kind)
         faults.append(replace(fault, params=params))
     return replace(drawn, faults=tuple(faults))
 

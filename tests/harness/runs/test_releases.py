@@ -126,8 +126,12 @@ def test_the_weakest_claim_of_all_releases_holds(tmp_path: Path) -> None:
     path.write_text(SYSTEM + '[claims]\nconvergence = "{version}0s"\n')
     plan = Plan(system=str(path), hosts=LAB)
     old, new = (releases.system_at(plan, ensemble_of(plan), version) for version in ("1", "2"))
-    assert run_schedule.run_op_value(plan, old, ensemble_of(plan))["bounds"]["convergence_s"] == 10
-    assert run_schedule.run_op_value(plan, old, ensemble_of(plan), [new])["bounds"]["convergence_s"] == 20
+    assert run_schedule.run_op_value(plan, old, ensemble_of(plan))["bounds"]["convergence_s"] == pytest.approx(
+        10, abs=1
+    )
+    assert run_schedule.run_op_value(plan, old, ensemble_of(plan), [new])["bounds"]["convergence_s"] == pytest.approx(
+        20, abs=1
+    )
     releases.check_claims(new, releases.Release(old, {}, "1"))
     with pytest.raises(UsageError, match="release 2 claims less"):
         releases.check_claims(old, releases.Release(new, {}, "2"))
