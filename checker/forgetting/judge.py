@@ -281,7 +281,8 @@ class GroupJudge:
 
     def _electors(self, leader: str, epoch: int) -> set[str]:
         roles = [role for role in self._group.roles[leader] if role.leads and role.epoch == epoch]
-        return {leader}.union(self._group.votes.get((epoch, leader), ()), *(role.supporters for role in roles))
+        voters = self._group.votes.get((epoch, leader), set()) - {f.host for f in self._forgettings}  # they vote again
+        return voters.union([leader], *(role.supporters for role in roles))
 
     def _causes_of_outage(self, violation: Violation, corrupt: list[Forgetting]) -> list[Forgetting]:
         """Servers whose histories diverged may refuse each other, and one with corrupt data may refuse anybody."""

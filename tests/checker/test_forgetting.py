@@ -398,3 +398,13 @@ def test_your_own_promise_is_excused_only_after_an_unsafe_election(
 def test_the_referee_agrees_on_random_histories_with_data_faults(tmp_path: Path) -> None:
     for seed in range(60):
         assert compare(random_history_with_data_faults(seed), tmp_path / "history.jsonl")[1] == [], seed
+
+
+@pytest.mark.parametrize(("voter", "expected"), [("n4", counts("two-leaders")), ("n2", is_damage("two-leaders"))])
+def test_a_reported_vote_shows_who_cannot_have_elected_the_second_leader(
+    tmp_path: Path, voter: str, expected: Any
+) -> None:
+    story = second_leader(3.2, "n1 n2 n5", n=5)
+    for host in ("n5", voter):
+        story.follow(host, "n1", 2, at=1.7).value["granted"] = {"epoch": 2, "to": 1}
+    assert outcome(story.finish(6).check(tmp_path)) == expected

@@ -1,0 +1,21 @@
+"""Schedules that damage more data than a drawn storm would, to try the checkers on runs that really lose writes."""
+
+from __future__ import annotations
+
+import random
+
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
+
+
+def data_storm(seed: int) -> Schedule:
+    """Data faults on any servers, which overlap kills, pauses and partitions."""
+    rng = random.Random(seed)
+    faults = []
+    for number in range(rng.randint(2, 8)):
+        kind = rng.choice(("wipe", "wipe", "restore", "truncate", "bitflip", "kill", "pause", "partition", "partition"))
+        targets = rng.choice(("leader", "follower", "follower", *(["majority-with-leader"] * (kind != "partition"))))
+        at_s, for_s = round(rng.uniform(1, 12), 2), round(rng.choice((0.1, 1, 4)) * rng.uniform(0.5, 2), 2)
+        faults.append(Fault(f"f{number}", kind, at_s, for_s, targets, shape="isolate" * (kind == "partition")))
+    faults.sort(key=lambda fault: fault.at_s)
+    return Schedule(seed, rng.choice((3, 3, 4, 5)), 40.0, 1.0, 21.0, 30.0, tuple(faults), until="converged")
