@@ -175,8 +175,8 @@ def _text(record: Record, wanted: PatternSet) -> str:
         text = f"[{(record.level or '').upper()}] {record.context}: {record.message}: "
         text += " ".join([field for field in fields if field[0] != "@"])
         if wanted.count_candidates(text) > count:
-            return text
-    return line if count else ""
+            line, count = text, 1
+    return line.encode(errors="replace").decode() if count else ""  # RE2 takes no lone surrogates
 
 
 class PatternReader:
@@ -314,7 +314,7 @@ class PatternReader:
     def _changed(self, report: StateReport, group: str | None, at: HostTime) -> Iterator[StateReport]:
         state, last = replace(report, granted=None), self._last.get(group)
         vote = report.granted if self._reports_votes else None
-        if last is not None and last.role == state.role == "FOLLOWING" and state.leader is state.epoch is None:
+        if last is not None and last.role == state.role == "FOLLOWING" and (state.leader, state.epoch) == (None, None):
             state = last  # "I am a follower" takes nothing away
         if state.role == "FOLLOWING" and state.leader is None:  # the epoch may be one that it is about to propose
             state = replace(state, epoch=None)

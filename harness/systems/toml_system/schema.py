@@ -86,8 +86,9 @@ def read_for_import(path: Path) -> SystemFile:
         polls = " ([poll] needs running servers, and takes [patterns] if it has none)" if system.poll.command else ""
         message = f"is missing: an import needs the line that a new leader logs, here or in [imports]{polls}"
         problems.append(Problem("patterns", "leads", message))
+    system = msgspec.structs.replace(system, name=system.name or path.stem)
     toml.refuse(path, [*problems, *_name_problems(system.name), *_source_problems(system)])
-    return msgspec.structs.replace(system, name=system.name or path.stem)
+    return system
 
 
 def log_formats() -> dict[str, Path]:
@@ -187,7 +188,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
 
 
 def _name_problems(name: str) -> Iterator[Problem]:
-    if name and not NAME.fullmatch(name):
+    if not NAME.fullmatch(name):
         yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {name!r}")
 
 

@@ -38,7 +38,9 @@ def read(system: LogFormat | str, log: str, identity: str = "me") -> list[Any]:
     reader = (log_format.built_in()[system] if isinstance(system, str) else system).reader(identity)
     records = [parse_record(line) for line in log.strip().splitlines()]
     return [
-        each for record in records for each in reader.read(record, HostTime(wall_ns=record.time and record.time.ns))
+        each
+        for record in records
+        for each in reader.read(record, HostTime(wall_ns=record.time.ns if record.time else None))
     ]
 
 
@@ -215,7 +217,7 @@ def test_a_real_log_shows_its_life_and_the_killed_leader(file: str, system: str,
     assert [each.extra for each in reports if isinstance(each, ProcessStarted)] == [{"version": version}]
     assert isinstance(reports[-1], ProcessStopped)
     peers = {each.kind: each.peer for each in reversed(reports) if isinstance(each, Symptom)}
-    assert peers["peer-refused"].startswith("127.0.77.1:")
+    assert str(peers["peer-refused"]).startswith("127.0.77.1:")
     assert "leader-timeout" in peers
 
 
