@@ -141,7 +141,7 @@ class _States(log.ZooKeeperReader):
         elif message in _IMPLIED_ROLES and message != self._role:
             self._peer_state(log.ROLES[message.lower()], None)
         elif self._role == "FOLLOWING" and (current := _CURRENT_EPOCH.match(message)):
-            self._epoch = int(current[1])
+            self._epoch = self._current = int(current[1])
         return super()._apply(str(rule.lastgroup), record)
 
     def _class_fastleaderelection(self, message: str, context: str) -> None:
@@ -177,7 +177,7 @@ class _States(log.ZooKeeperReader):
             self._epoch,
             None if leads and self._led_before and not self._established else self._established,
             None if self._phase is None else self._phase == "broadcast",
-            {"phase": self._phase},
+            {"phase": self._phase, "current_epoch": self._current},
         )
         if not self._has_role or state == self._last_state:
             return None

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import Op, read
+from tests.harness.importer import truth
 
 PLAN = """
 name = "etcd"
@@ -61,3 +62,12 @@ def test_its_status_was_polled_and_names_servers_of_the_run(ops: list[Op]) -> No
 
 def test_all_servers_have_what_was_acknowledged(ops: list[Op]) -> None:
     assert {op.server for op in ops if (op.f, op.type) == ("read-all", "ok")} == {"n1", "n2", "n3"}
+
+
+@pytest.mark.parametrize("shift_s", truth.SHIFTS_S)
+def test_its_logs_alone_give_the_same_leaders(judged: dict[str, Any], shift_s: float, tmp_path: Path) -> None:
+    truth.assert_same_leaders(Path(judged["run"]), shift_s, tmp_path)
+
+
+def test_a_second_leader_that_is_forged_in_its_logs_is_found(judged: dict[str, Any], tmp_path: Path) -> None:
+    truth.assert_forgery_is_found(Path(judged["run"]), tmp_path)

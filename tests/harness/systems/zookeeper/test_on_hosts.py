@@ -24,6 +24,7 @@ from onethrone.harness.systems.zookeeper.txn_log import transactions
 from tests.checker.referee.case import INVALID
 from tests.checker.referee.trial import judge
 from tests.support.injectors import STALL
+from tests.harness.importer import truth
 
 COMMAND = [
     sys.executable,
@@ -135,3 +136,12 @@ def test_a_host_that_stood_still_is_in_the_history_when_it_did_and_in_the_verdic
         assert abs((end.time - begin.time) - lasted) <= off
     notes = json.loads((Path(judged["run"]) / "results.json").read_text())["notes"]
     assert any(note.startswith(f"n2 was starved of {PROCESSOR} for ") for note in notes)
+
+
+@pytest.mark.parametrize("shift_s", truth.SHIFTS_S)
+def test_its_logs_alone_give_the_same_leaders(judged: dict[str, Any], shift_s: float, tmp_path: Path) -> None:
+    truth.assert_same_leaders(Path(judged["run"]), shift_s, tmp_path)
+
+
+def test_a_second_leader_that_is_forged_in_its_logs_is_found(judged: dict[str, Any], tmp_path: Path) -> None:
+    truth.assert_forgery_is_found(Path(judged["run"]), tmp_path)
