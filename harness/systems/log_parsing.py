@@ -139,7 +139,10 @@ def go_duration_s(text: str) -> float | None:
 
 
 class SymptomLimiter:
-    """Drops a symptom that repeats the last one about its peer within a second, as a server's retries do."""
+    """Drops a symptom that repeats the last one about its peer within a second, as a server's retries do.
+
+    It also drops `peer-lost` for a minute after any other failure of that peer, which says more.
+    """
 
     def __init__(self) -> None:
         self._last: dict[tuple[str | None, str | None], tuple[SymptomKind, int]] = {}
@@ -151,6 +154,8 @@ class SymptomLimiter:
         subject, now_ns = (symptom.peer, symptom.group), symptom.at.wall_ns or symptom.at.host_ns or 0
         kind, then_ns = self._last.get(subject, (None, 0))
         if kind == symptom.kind and symptom.duration_s is None and 0 <= now_ns - then_ns < 10**9:
+            return []
+        if symptom.kind == "peer-lost" and kind in _FAILURES and 0 <= now_ns - then_ns < 60 * 10**9:
             return []
         if len(self._last) >= SUBJECTS_MAX:
             self._last.clear()

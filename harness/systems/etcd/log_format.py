@@ -29,12 +29,20 @@ from onethrone.harness.systems.interface import (
     HostTime,
     ProcessStarted,
     ProcessStopped,
+    ReportedError,
     ServerReport,
     StateReport,
     UnreadableLine,
 )
 from onethrone.harness.systems.log_formats import Record, ServerNames, Symptom, SymptomKind
-from onethrone.harness.systems.log_parsing import LINE_MAX, SUBJECTS_MAX, SymptomLimiter, failure_kind, go_duration_s
+from onethrone.harness.systems.log_parsing import (
+    LINE_MAX,
+    SUBJECTS_MAX,
+    SymptomLimiter,
+    failure_kind,
+    go_duration_s,
+    signature_of,
+)
 
 SHUTDOWN_NS = 30 * 10**9
 """Maximum time that a shutdown takes.  Later lines are from a process whose start is missing in the log."""
@@ -68,7 +76,10 @@ _PEER_FAILED = re.compile(
 )
 _PEER_BACK = re.compile(rf"peer (?:({ID}) )?became active")
 _PEER_FIELDS = ("remote-peer-id", "peer-id", "remote-member-id")
-_CLOSED_BY_ITSELF = re.compile(r"(?:context|request) canceled(?! while waiting)|use of closed network connection")
+_ROUTINE = re.compile(r"(?:context|request) canceled(?! while waiting)|use of closed network conn|failed to find local")
+"""It closed the connection itself, or the peer is up and has not yet read its list of members."""
+_CONNECTION_ERROR = re.compile(rf"failed to (?:dial|read|write|find member) {ID} ")
+"""Up to 3.4 these are logged as errors.  Every fault causes them, so they are symptoms at most."""
 _TRANSFER = re.compile(rf"{ID} \[term \d+\] (?:starts to transfer leadership to|received MsgTimeoutNow from) ({ID})")
 _LOST_QUORUM = re.compile(rf"{ID} stepped down to follower since quorum is not active")
 _DELAYS: dict[SymptomKind, tuple[re.Pattern[str], str]] = {
@@ -135,12 +146,17 @@ class _Reader:
         if symptom is not None:
             yield from self._names.member(symptom.peer)
             yield from self._symptoms.report(symptom)
+        if not _CONNECTION_ERROR.match(record.message):
+            yield from self._reports(record, at, stopping)
+
+    def _reports(self, record: Record, at: HostTime, stopping: bool) -> Iterator[ServerReport]:
         for report in self._states.read(record, at):
             if isinstance(report, ProcessStarted):
                 self._signal_ns = None
-            if not isinstance(report, StateReport):
                 yield report
-            elif report.role == "LEADING":
+            elif isinstance(report, ReportedError):
+                yield replace(report, signature=signature_of(report.signature))  # without the ids of members
+            elif isinstance(report, StateReport) and report.role == "LEADING":
                 yield replace(report, leader=self._identity)
             elif not stopping:
                 yield report
@@ -177,7 +193,7 @@ def _symptom(record: Record, at: HostTime) -> Symptom | None:
     if failed := _PEER_FAILED.match(message):
         error = text_field(record, "error")
         line = f"{message}: {error}" if error else message
-        return None if _CLOSED_BY_ITSELF.search(line) else Symptom(at, failure_kind(line), line, _peer(record, failed))
+        return None if _ROUTINE.search(line) else Symptom(at, failure_kind(line), line, _peer(record, failed))
     if back := _PEER_BACK.match(message):
         return Symptom(at, "peer-back", message, _peer(record, back))
     if _LOST_QUORUM.match(message):

@@ -32,7 +32,7 @@ def assert_same_leaders(run: Path, shift_s: float, folder: Path) -> None:
     synchronized, true, last_epoch = _leaders(run, ("broadcast", None)), _leaders(run), max(_leaders(run))[0]
     assert synchronized
     assert synchronized <= {leader for leader in _leaders(imported) if leader[0] <= last_epoch} <= true
-    assert sorted(next(iter(read(imported))).value["hosts"]) == list(HOSTS)
+    assert sorted(next(iter(read(imported))).value["ensemble"]) == list(HOSTS)
 
 
 def assert_forgery_is_found(run: Path, folder: Path) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.etcd.log import EtcdLog
-from onethrone.harness.systems.interface import ProcessStarted, ProcessStopped, UnreadableLine
+from onethrone.harness.systems.interface import ProcessStarted, ProcessStopped, ReportedError, UnreadableLine
 from onethrone.harness.systems.log_envelopes import parse_record
 from onethrone.harness.systems.log_formats import ServerNames
 from tests.harness.systems.messages import names, read, states, symptoms
@@ -126,6 +126,19 @@ def test_a_server_that_shuts_down_blames_nobody_until_it_runs_again(start: str) 
     stopped = [plain(FOLLOWS), plain("received terminated signal, shutting down..."), *trouble]
     assert isinstance(read("etcd", *stopped)[-1], ProcessStopped)
     assert symptoms(read("etcd", *stopped, start, *trouble)) == [("peer-lost", "c3")]
+
+
+def test_a_failed_connection_is_one_symptom_and_no_error() -> None:
+    messages = [
+        "failed to read c3 on stream Message (unexpected EOF)",
+        "peer c3 became inactive",
+        "bad entry of 6ebada0",
+    ]
+    items = read(
+        "etcd", *(plain(message).replace(" I | ", " E | ") for message in messages[::2]), plain(messages[1], 9)
+    )
+    assert symptoms(items) == [("peer-closed", "c3")]
+    assert [item.signature for item in items if isinstance(item, ReportedError)] == ["bad entry of N"]
 
 
 def test_a_restart_ends_following_even_if_its_first_lines_are_missing() -> None:
