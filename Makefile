@@ -28,7 +28,7 @@ run: $(RUNTIME) host-packages ## A minute of chaos on five real hosts
 
 # A test is in the first tier unless it has one of these markers; pyproject.toml says what each one means.
 EXTRA := browser or compiler or containers or pypi or pypy or shells or slow or sudo or system
-ON_REQUEST := attach or benchmark or catalog or leases or long_journey or vms
+ON_REQUEST := attach or benchmark or catalog or incidents or leases or long_journey or vms
 
 test: $(TOOLS) host-packages ## Style, types, unit tests, journeys and a real run; needs only what `make run` needs
 	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest SPARE_TESTERS=1 MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
@@ -104,6 +104,9 @@ attach: $(TOOLS) host-packages test-packages ## Faults on clusters that somebody
 
 test-catalog: $(TOOLS) host-packages test-packages ## Each system of the catalog, and settings that must fail (1 hour)
 	$(PYTEST) -m catalog
+
+test-incidents: $(TOOLS) host-packages test-packages ## Imports of real runs' logs, and guessed schedules (30 minutes)
+	$(PYTEST) -m incidents
 
 test-leases: $(TOOLS) host-packages test-packages ## Each store, and each example of an election through a lease (1 hour)
 	@tools/require etcdctl:etcd-client keepalived:keepalived

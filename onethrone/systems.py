@@ -81,6 +81,7 @@ Example:
     ```
 """
 
+from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer, SupportsAttach, SupportsPolling
 from onethrone.harness.systems.interface import (
     CandidateReport,
@@ -125,6 +126,15 @@ from onethrone.harness.systems.interface import (
     Versioned,
     run_length_s,
 )
+from onethrone.harness.systems.log_formats import (
+    LogFormat,
+    MessageReader,
+    Record,
+    ServerNames,
+    SupportsImport,
+    Symptom,
+    Timestamp,
+)
 from onethrone.harness.systems.log_parsing import ErrorLimiter, unix_ns, without_numbers
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.pypi import PyPIArchive, fetch_release, list_releases
@@ -154,7 +164,9 @@ __all__ = [
     "GroupCreated",
     "HostTime",
     "Lifecycle",
+    "LogFormat",
     "LogParser",
+    "MessageReader",
     "Node",
     "OperationFailed",
     "OutcomeUnknown",
@@ -165,10 +177,12 @@ __all__ = [
     "Program",
     "PromiseClaim",
     "PyPIArchive",
+    "Record",
     "RegisterClient",
     "ReportedError",
     "Role",
     "RunningServer",
+    "ServerNames",
     "ServerPort",
     "ServerReport",
     "SocketLike",
@@ -176,6 +190,7 @@ __all__ = [
     "StoredState",
     "SupportsAttach",
     "SupportsDataDir",
+    "SupportsImport",
     "SupportsInit",
     "SupportsInspection",
     "SupportsLiveStoredState",
@@ -191,9 +206,12 @@ __all__ = [
     "SupportsTriggers",
     "SupportsUnwrap",
     "SupportsValidation",
+    "Symptom",
     "System",
+    "Timestamp",
     "UnreadableLine",
     "Versioned",
+    "Vocabulary",
     "fetch_release",
     "list_releases",
     "releases_of",

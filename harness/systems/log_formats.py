@@ -132,7 +132,15 @@ class MessageReader(Protocol):
     """Reads one server's messages in order, across its restarts.  The first may be from the middle of its life."""
 
     def read(self, record: Record, at: HostTime) -> Iterable[ServerReport | Symptom | ServerNames]:
-        """The reports that this record completes.  `at` is its time, which the reports carry."""
+        """Read the server's next line.
+
+        Args:
+            record: One line of a log.  The lines of a stack trace come one by one.
+            at: Its time, which the reports carry.
+
+        Returns:
+            The reports that this record completes.  Most records have none.
+        """
 
 
 class LogFormat(Protocol):
@@ -157,13 +165,34 @@ class LogFormat(Protocol):
     run_as: str
 
     def recognizes(self, record: Record) -> bool:
-        """Whether this is a message of this system, and of no other."""
+        """Help to find out which system wrote a log.
+
+        Args:
+            record: One line of a log.
+
+        Returns:
+            Whether it is a message of this system, and of no other.
+        """
 
     def writer(self, record: Record) -> str | None:
-        """The name of the server that wrote this record, if the record itself says so."""
+        """Tell apart the servers whose lines are in one file.
+
+        Args:
+            record: One line of a log.
+
+        Returns:
+            The name of the server that wrote it, or None if the record itself does not say so.
+        """
 
     def reader(self, identity: str) -> MessageReader:
-        """A reader for one server.  Its reports call that server `identity`: a result of `writer`, or any name."""
+        """Create the reader for one server.
+
+        Args:
+            identity: What its reports call that server: a result of `writer`, or any name.
+
+        Returns:
+            A reader that has seen no line.
+        """
 
 
 @runtime_checkable
@@ -172,4 +201,8 @@ class SupportsImport(Protocol):
 
     @staticmethod
     def log_format() -> LogFormat:
-        """The messages of this system.  It is called on the class, because an import has no settings or ensemble."""
+        """Describe this system's messages.  It is static, because an import has no settings and no ensemble.
+
+        Returns:
+            The format.
+        """

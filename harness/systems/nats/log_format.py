@@ -145,6 +145,8 @@ class _Reader:
     ) -> Iterator[ServerReport]:
         """A leader is reported again and again, because others may have led in between."""
         if group not in self._states:
+            if len(self._states) >= SUBJECTS_MAX:
+                self._states.clear()
             yield GroupCreated(group, (self._identity,), label)
         leads = state[0] == "LEADING"
         if leads or self._states.get(group) != state:
