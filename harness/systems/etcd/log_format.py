@@ -155,7 +155,8 @@ class _Reader:
                 self._signal_ns = None
                 yield report
             elif isinstance(report, ReportedError):
-                yield replace(report, signature=signature_of(report.signature))  # without the ids of members
+                text = ": ".join(filter(None, (record.message, text_field(record, "error"))))
+                yield replace(report, signature=signature_of(text))  # without the ids of members
             elif isinstance(report, StateReport) and report.role == "LEADING":
                 yield replace(report, leader=self._identity)
             elif not stopping:

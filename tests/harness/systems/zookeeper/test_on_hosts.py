@@ -23,8 +23,8 @@ from onethrone.harness.systems.zookeeper.release import DEBIAN
 from onethrone.harness.systems.zookeeper.txn_log import transactions
 from tests.checker.referee.case import INVALID
 from tests.checker.referee.trial import judge
-from tests.support.injectors import STALL
 from tests.harness.importer import truth
+from tests.support.injectors import STALL
 
 COMMAND = [
     sys.executable,
