@@ -46,11 +46,25 @@ class Vocabulary(msgspec.Struct, frozen=True):
         return f"{self.leader[:-1]}ies" if self.leader.endswith("ry") else f"{self.leader}s"
 
     def durable_epoch(self, kind: str) -> str:
-        """The words for the "accepted" or the "current" epoch.  Raft has only one, its term."""
+        """Name an epoch that a server keeps on its disk.
+
+        Args:
+            kind: "accepted" or "current".
+
+        Returns:
+            The words for it.  Raft has only one such epoch, its term.
+        """
         return f"{kind} {self.epoch}" if self.zab else self.epoch
 
     def role(self, name: str | None) -> str:
-        """The words for a role of the history, such as "LEADING".  They follow "is"; other names stay as they are."""
+        """Name a role.
+
+        Args:
+            name: A role of the history, such as "LEADING".
+
+        Returns:
+            Words that follow "is".  Any other name stays as it is.
+        """
         if self.zab:
             return str(name)
         return {

@@ -23,7 +23,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import replace
 
-from onethrone.checker.vocabulary import Vocabulary
+from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.systems.etcd.log import BECAME, ID, LOST, EtcdReader, text_field
 from onethrone.harness.systems.interface import (
     HostTime,
@@ -96,7 +96,7 @@ class EtcdFormat:
     """Implements `LogFormat`."""
 
     name = title = run_as = "etcd"
-    words = Vocabulary(epoch="term", looking="looking for a leader")
+    words = RAFT
     has_epochs = standing_leader = True
 
     def recognizes(self, record: Record) -> bool:

@@ -20,7 +20,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from onethrone.checker.vocabulary import Vocabulary
+from onethrone.checker.vocabulary import RAFT as RAFT_WORDS
 from onethrone.harness.systems.interface import (
     GroupCreated,
     HostTime,
@@ -61,7 +61,7 @@ class NatsFormat:
 
     name = run_as = "nats"
     title = "NATS"
-    words = Vocabulary(epoch="term", looking="looking for a leader")
+    words = RAFT_WORDS
     has_epochs = False
     standing_leader = True
 

@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from onethrone.checker.quorums import Quorum
-from onethrone.checker.vocabulary import Vocabulary
+from onethrone.checker.vocabulary import ZAB
 from onethrone.harness.systems.interface import (
     HostTime,
     ProcessStarted,
@@ -86,7 +86,7 @@ class ZooKeeperFormat:
 
     name = run_as = "zookeeper"
     title = "ZooKeeper"
-    words = Vocabulary()
+    words = ZAB
     has_epochs = standing_leader = True
 
     def recognizes(self, record: Record) -> bool:
