@@ -150,14 +150,13 @@ def _of_incident(view: Row, incident: IncidentView, run: _Run, verdict: Verdict)
     timeline, hosts, data = run.timeline, list(run.hosts), view["data"]
     assert timeline.run is not None
     assert timeline.run.imported is not None
+    is_cut = run.ops < verdict.run["ops"]
     first, *others = (
         incident_page.group_data(incident.incident, name, hosts) for name in view["on_timeline"] or [None]
     )
     groups = [own | other for own, other in zip(data["groups"], others, strict=True)]
-    data = (
-        data | first | {"groups": groups} | incident_page.run_data(incident, timeline.run.imported, hosts, timeline.now)
-    )
-    if run.ops < verdict.run["ops"]:
+    data = data | first | {"groups": groups} | incident_page.run_data(incident, timeline.run.imported, timeline, is_cut)
+    if is_cut:
         view["notes"].append("The history is too long for this page. The servers' lanes cover only a part of it.")
     return {"incident": incident, "comparison": None, "data": data, "run": view["run"] | {"ops": verdict.run["ops"]}}
 

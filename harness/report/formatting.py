@@ -88,7 +88,7 @@ def timestamp(ns: int | None) -> str:
 
 
 def duration(ns: int | None) -> str:
-    """A length of time: `412 ms`, `3.21 s`, `2 min 5 s`, `1 h 2 min`."""
+    """A length of time: `412 ms`, `3.21 s`, `2 min 5 s`, `1 h 2 min`, `5 days 3 h`."""
     if ns is None:
         return "–"
     if ns < _S:
@@ -98,4 +98,6 @@ def duration(ns: int | None) -> str:
     seconds = (ns + _S // 2) // _S
     if seconds < 3600:
         return f"{seconds // 60} min {seconds % 60} s"
+    if seconds >= 2 * 86_400:
+        return f"{seconds // 86_400} days {seconds % 86_400 // 3600} h"
     return f"{seconds // 3600} h {seconds % 3600 // 60} min"

@@ -125,8 +125,10 @@ class _Group:
             gap = self._open.gap
             gap.until = max(gap.since, *(min(self._log_end(host), self._timeline.now) for host in gap.seen_by))
             gap.is_partial = gap.old_leader not in gap.seen_by and not self._rules_out_a_quorum(gap.seen_by)
+        earliest = 0
         for loss in self._losses:
-            self._signs.explain(loss)
+            self._signs.explain(loss, earliest)
+            earliest = loss.gap.until
 
     # ---- claims --------------------------------------------------------------------------------------------------
 

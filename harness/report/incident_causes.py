@@ -114,13 +114,13 @@ class Signs:
         """The symptoms, by their first occurrence."""
         return list(self._counts.values())
 
-    def explain(self, loss: Loss) -> None:
-        """Fills in the gap's cause and its uncertainty.  A closed connection may date its beginning back."""
+    def explain(self, loss: Loss, earliest: int) -> None:
+        """Fills in the gap's cause and its uncertainty.  A closed connection may date it back, up to `earliest`."""
         gap, signs = loss.gap, self._around(loss.gap)
         causes = _of_old_leader(loss, signs) if loss.old else _without_old_leader(gap, signs)
         gap.cause, clues = next(((cause, clues) for cause, clues in causes if clues), ("unknown", []))
         began = _beginning(loss, signs)
-        gap.since = min(max(began.time, loss.old.since if loss.old else 0), gap.until)
+        gap.since = min(max(began.time, earliest, loss.old.since if loss.old else 0), gap.until)
         if loss.old and not gap.is_same_leadership:
             loss.old.until = gap.since
         if loss.old is None:

@@ -7,6 +7,7 @@ from typing import Any
 
 from onethrone.checker.history import Op
 from onethrone.checker.imported import Imported
+from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.formatting import US
 from onethrone.harness.report.incident_file import Incident
 from onethrone.harness.report.incident_view import IncidentView
@@ -27,11 +28,18 @@ def within(ops: Iterable[Op], indexes: range, proofs: set[int]) -> Iterator[Op]:
     return (op for op in ops if op.index in indexes or op.index in proofs or op.process == "controller")
 
 
-def run_data(view: IncidentView, imported: Imported, hosts: Sequence[str], end: int) -> dict[str, Any]:
-    """What `static/incident.js` reads.  No time is the harness's own."""
+def run_data(view: IncidentView, imported: Imported, timeline: Timeline, is_cut: bool) -> dict[str, Any]:
+    """What `static/incident.js` reads.  No time is the harness's own.  `is_cut`: the timeline lacks ops."""
+    hosts, end = timeline.transitions, timeline.now
+    times = [state.time // US for lane in hosts.values() for state in lane[:1] + lane[-1:]]
     ends = [server.until if (server := imported.servers.get(host)) else None for host in hosts]
     log_ends = [None if until is None else until // US for until in ends]
-    incident = {"origin": view.clock.origin_ns // US, "hasDays": view.clock.has_days, "logEnds": log_ends}
+    incident: dict[str, Any] = {
+        "origin": view.clock.origin_ns // US,
+        "hasDays": view.clock.has_days,
+        "logEnds": log_ends,
+    }
+    incident["shown"] = [min(times), max(times)] if is_cut and times else [0, end // US]
     return {"incident": incident, "observed": [0, end // US]}
 
 

@@ -99,7 +99,8 @@ def incident_view(
     if run is None or (imported := run.imported) is None:
         return None
     incident = incident or of_history(path)
-    clock = WallClock.of(imported, incident.length_ns)
+    end = max(incident.length_ns, round(verdict.run["length_s"] * 1e9))
+    clock = WallClock.of(imported, end)
     wording, gap = Wording(incident, run.words, clock), notable_gap(incident)
     every, headline = reigns(incident), wording.headline()
     ranked = sorted(
@@ -109,12 +110,12 @@ def incident_view(
     shown = sorted(ranked[:rows_max], key=lambda reign: reign.since)
     first = clock.second(0) if clock.has_days else f"{clock.date} {clock.second(0)}"
     year = f" {clock.date[:4]}" if clock.has_days else ""
-    cut = f"The logs have too many elections, so this summary ends at {clock.second(incident.length_ns)}."
+    cut = f"There are too many elections, so this summary takes the logs to end at {clock.second(incident.length_ns)}."
     return IncidentView(
         incident,
         clock,
         visible(f"{imported.title or imported.system} {imported.version}".strip()),
-        f"{first} to {clock.second(incident.length_ns)}{year} ({clock.zone})",
+        f"{first} to {clock.second(end)}{year} ({clock.zone})",
         headline,
         " ".join(filter(None, [wording.details(), "" if incident.is_complete else f"{cut} Use --since to see more."])),
         [text for flapping in incident.flapping[:rows_max] if (text := wording.flapping(flapping)) != headline],
@@ -123,7 +124,7 @@ def incident_view(
         gap if gap and not gap.is_routine and (gap.length_ns >= INSTANT_NS or not gap.began_earlier) else None,
         [_row(reign, incident, wording, run, imported) for reign in shown],
         len(every),
-        _symptom_rows(incident, wording, rows_max),
+        _symptom_rows(incident, wording, gap.since if gap else 0, rows_max),
         [_file_row(file) for file in imported.files],
         [(visible(host), _server_text(host, imported, clock)) for host in run.ensemble],
         [visible(assumption) for assumption in imported.assumptions],
@@ -157,11 +158,19 @@ def _row(reign: Reign, incident: Incident, wording: Wording, run: RunOp, importe
         gap_length(gap) if gap else "",
         _uncertainty(gap, imported) if gap else "",
         wording.cause(gap) if gap else "",
-        [_printable(clue) for clue in gap.clues if clue.line and gap.cause != "start"] if gap else [],
+        _quotes(gap) if gap and gap.cause != "start" else [],
         name,
         tenure,
         leader.op if leader else None,
     )
+
+
+def _quotes(gap: Gap) -> list[Clue]:
+    """The most telling line of each server."""
+    by_host: dict[str, Clue] = {}
+    for clue in (clue for clue in gap.clues if clue.line):
+        by_host.setdefault(clue.host, _printable(clue))
+    return list(by_host.values())
 
 
 def _tenure(leader: Leader, run: RunOp) -> str:
@@ -201,10 +210,13 @@ def _story(gap: Gap, every: list[Reign], incident: Incident, wording: Wording) -
     return Story(wording.cause(gap), lines, [], gap.seen_by, focus)
 
 
-def _symptom_rows(incident: Incident, wording: Wording, rows_max: int) -> list[SymptomRow]:
+def _symptom_rows(incident: Incident, wording: Wording, near: int, rows_max: int) -> list[SymptomRow]:
+    """If there are too many, those that were logged nearest to this time."""
     first_led = min((leader.since for leader in incident.leaders), default=0)
     totals = [t for t in incident.symptoms if t.first.kind != "peer-back"]
-    totals = [t for t in totals if t.first.kind != "no-data" or t.last_time > first_led][:rows_max]
+    totals = [t for t in totals if t.first.kind != "no-data" or t.last_time > first_led]
+    totals = sorted(totals, key=lambda t: max(0, t.first.time - near, near - t.last_time))[:rows_max]
+    totals.sort(key=lambda t: t.first.time)
     return [SymptomRow(wording.clue(t.first), t.count, _printable(t.first), t.last_time) for t in totals]
 
 

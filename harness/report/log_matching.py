@@ -77,11 +77,10 @@ class ServerOp(NamedTuple):
 def server_op(op: Op) -> ServerOp | None:
     """None if ops of this kind do not come from a log."""
     value = as_dict(op.value)
-    if (
-        op.f not in ("state", "started", "complaint", "act", "lead", "want") or "count" in value
-    ):  # errors found on the disk are counted
+    is_from_disk = "count" in value and op.f != "symptom"  # errors found on the disk are counted
+    if op.f not in ("state", "started", "complaint", "symptom", "act", "lead", "want") or is_from_disk:
         return None
-    quote = _QUOTE.search(str(value.get("line" if op.f == "complaint" else "reason") or "")[:500])
+    quote = _QUOTE.search(str(value.get("line" if op.f in ("complaint", "symptom") else "reason") or "")[:500])
     role = _OP_WORDS.get(op.f) or _ROLE_WORDS.get(str(value.get("role")))
     words = (role, value.get("phase"), value.get("epoch") and f" {value['epoch']}")
     text, keywords = _lower(quote[0].strip() if quote else ""), tuple(_lower(word) for word in words if word)

@@ -1,7 +1,8 @@
 /* What differs if the history was made from logs: times are wall times, and nothing is known where a log is silent.
 
    `run.incident` has `origin`, the logs' local time of time 0 in microseconds since 1970, `hasDays`, and for each lane
-   in `logEnds` the time of its last line, or null if it has no log. */
+   in `logEnds` the time of its last line, or null if it has no log.  Of a long history, the lanes have only the span
+   `shown`. */
 import { BAR, ctx, drawLabel, size } from './canvas.js';
 import { colors } from './colors.js';
 import { lastAtMost } from './columns.js';
@@ -14,6 +15,7 @@ export const whyUnknown = (lane, t) => {
   if (!run.incident) return '';
   const end = run.incident.logEnds[lane.index];
   if (end === null) return 'no log';
+  if (t < run.incident.shown[0] || t > run.incident.shown[1] + 1) return 'not in this page';
   return t > end ? 'its log has ended' : lastAtMost(lane.t, t) < 0 ? 'its log does not say' : '';
 };
 
@@ -45,5 +47,7 @@ export const drawUnknown = (lane) => {
     if (cover(lane, b, next < lane.n ? lane.t[next] : run.end, colors.stripes, '')) used.add('impaired');
   }
   const end = run.incident.logEnds[lane.index];
+  cover(lane, 0, run.incident.shown[0], colors.sheet, 'not in this page');
+  cover(lane, run.incident.shown[1], run.end, colors.sheet, 'not in this page');
   cover(lane, end ?? 0, run.end, colors.sheet, end === null ? 'no log' : 'its log has ended');
 };

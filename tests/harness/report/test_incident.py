@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import random
 import re
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -191,6 +193,26 @@ def test_every_output_tells_the_incident_and_presumes_no_fault(tmp_path: Path, f
     ]
 
 
+def random_script(seed: int) -> str:
+    draw, lines, time_s = random.Random(seed), [], 0.0
+    verbs = ["leads", "leads", "follows", "follows", "looks", "campaigns", "elected", "starts", "stops", "deposed"]
+    for _ in range(draw.randrange(1, 25)):
+        time_s += draw.choice([0, 0.1, 3, 100])
+        verb = draw.choice([*verbs, "peer-closed", "leader-timeout", "stall"])
+        lines.append(f"{time_s} {draw.choice('abc')} {verb} {draw.choice('abc')} {draw.choice(['', 1, 2, 3])}")
+    return ";".join(lines)
+
+
+def test_any_reports_give_gaps_in_order_and_a_text(tmp_path: Path) -> None:
+    for seed in range(100):
+        folder = imported(tmp_path, random_script(seed), unjudged=["unique-leader"])
+        summary = of_history(folder)
+        assert all(0 <= gap.since <= gap.until <= summary.length_ns for gap in summary.gaps), seed
+        assert all(gap.until <= later.since for gap, later in pairwise(summary.gaps)), seed
+        assert all(leader.until is None or leader.since <= leader.until for leader in summary.leaders), seed
+        assert "None" not in render(folder, check(folder), summary), seed
+
+
 def test_a_log_line_after_a_silence_of_days_has_its_own_day(tmp_path: Path) -> None:
     folder = imported(tmp_path, "0 a leads 7; 180000 a looks")
     stamps = ("04 10:00:00", "05 11:00:00", "06 11:59:00", "06 12:00:00")
@@ -209,7 +231,7 @@ def test_endless_elections_are_cut_and_it_says_so(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr(incident_page, "OPS_MAX", 10)
     folder = imported(tmp_path, "".join(f"{n} a looks; {n}.5 a leads {n + 1};" for n in range(50)))
     assert len(of_history(folder).leaders) == 10
-    assert "this summary ends at" in told(folder)
+    assert "this summary takes the logs to end at" in told(folder)
     assert any("too long for this page" in note for note in build(folder, check(folder))["notes"])
 
 
