@@ -42,7 +42,7 @@ def _nothing_understood(intake: Intake, formats: Sequence[LogFormat], tracks: Se
     if tracks:
         problem = f"this is a log of {tracks[0].log_format.title}, but no line says anything about an election"
         return UsageError(problem, where=where, remedy="Give the logs from around the incident, at level info.")
-    if any(name for name, _ in intake.undated) and not any(facts.resolution_ns for facts in intake.files):
+    if intake.undated.total() and not intake.tracks:
         remedy = "Get the log with its times, for example with `docker logs --timestamps`."
         return UsageError(f"no line has a timestamp{sample}", where=where, remedy=remedy)
     systems = formats[0].title if len(formats) == 1 else "a known system"

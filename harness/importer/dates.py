@@ -22,6 +22,8 @@ from onethrone.harness.systems.log_timestamps import with_year
 SECOND_NS = 10**9
 MINUTE_NS = 60 * SECOND_NS
 DAY_NS = 86_400 * SECOND_NS
+ZONE_STEP_NS = 15 * MINUTE_NS
+"""Time zones differ by multiples of this."""
 YEAR_MIN, YEAR_MAX = 1990, 2200
 """A time outside these years is from a clock that was never set, or from a damaged line."""
 DISORDER_NS = 2 * SECOND_NS

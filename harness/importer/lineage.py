@@ -20,7 +20,7 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from onethrone.harness.importer.dates import MINUTE_NS, SECOND_NS
+from onethrone.harness.importer.dates import MINUTE_NS, SECOND_NS, ZONE_STEP_NS
 from onethrone.harness.importer.servers import Ensemble, Server
 from onethrone.harness.importer.tracks import Event
 
@@ -28,7 +28,6 @@ REBUILD_NS = 10 * MINUTE_NS
 """Two logs that are less than this apart, and show no start, are taken to have no rebuild between them."""
 SKEW_NS = 10 * SECOND_NS
 """Clocks that are less than this apart, beyond whole time zones, are nothing unusual."""
-_ZONE_NS = 15 * MINUTE_NS
 
 
 class _Claim(NamedTuple):
@@ -127,7 +126,7 @@ class Lineage:
 
 def _beyond_zones(ns: int) -> int:
     """How far a time is from a whole number of time zones."""
-    return abs((ns + _ZONE_NS // 2) % _ZONE_NS - _ZONE_NS // 2)
+    return abs((ns + ZONE_STEP_NS // 2) % ZONE_STEP_NS - ZONE_STEP_NS // 2)
 
 
 def _is_identified(server: Server) -> bool:

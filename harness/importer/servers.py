@@ -9,7 +9,8 @@
     servers with one id, and so of two clusters.  That is an error.
 6.  If the servers state several cluster ids, each cluster is a group.
 
-A host is called what the user calls it, or else its envelope, or else its log, or else its file.
+A host is called what the user calls it, or else its envelope, or else its log, or else its file.  Among several files,
+a file's name beats an address or an opaque id.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ LOGGED_MAX, MENTIONED_MAX = 64, 32
 MAIN_GROUP = "main"
 
 _NUMBER = re.compile(r"[0-9]{1,9}")
+_OPAQUE = re.compile(r"[0-9a-f-]{12,}|[\d.]{7,15}(?::\d+)?|\[[0-9a-f:]+\](?::\d+)?")
 _RESERVED = re.compile(r".*\.(?:jsonl?|toml|html|log|md|xml)")
 _RANDOM_ID = re.compile(r"[0-9a-f-]{32,}")
 _Node = str | Track
@@ -271,7 +273,8 @@ def _disagree(track: Track, better: Track) -> bool:
 
 
 def _name_hosts(servers: Sequence[Server]) -> None:
-    labels = {server: _labels(server) for server in servers}
+    stems = [stem for server in servers for stem in {track.log.stem for track in server.tracks}]
+    labels = {server: _labels(server, has_own_file=1 < len(stems) == len(set(stems))) for server in servers}
     uses = Counter(label for choices in labels.values() for label in set(choices))
     taken = set(RESERVED_NAMES)
     for server, choices in labels.items():
@@ -286,14 +289,15 @@ def _name_hosts(servers: Sequence[Server]) -> None:
         server.sid = next(free) if sid is None or ids.index(sid) != position else sid
 
 
-def _labels(server: Server) -> list[str]:
+def _labels(server: Server, has_own_file: bool) -> list[str]:
     """What its host may be called, best first."""
     tracks = server.tracks[::-1]
     labels = [*(track.log.name for track in tracks), *(track.source for track in tracks)]
     names = sorted(server.names, key=lambda name: not _NUMBER.fullmatch(name))
     for name in names:
         labels += [f"server-{name}"] if _NUMBER.fullmatch(name) else [_stem(name), name] if ":" in name else [name]
-    labels += [track.log.stem for track in tracks]
+    opaque = [label for label in labels if has_own_file and _OPAQUE.fullmatch(label)]
+    labels = [*(label for label in labels if label not in opaque), *(track.log.stem for track in tracks), *opaque]
     labels.sort(key=lambda label: bool(_RANDOM_ID.fullmatch(label)))
     safe = (re.sub(r"[^A-Za-z0-9._-]+", "-", label).strip(".-")[:60] for label in labels)
     return [*filter(None, safe), "server"]

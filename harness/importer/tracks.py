@@ -32,7 +32,7 @@ import msgspec
 
 from onethrone.checker.schema import LABEL_MAX, State
 from onethrone.harness import UsageError
-from onethrone.harness.importer.dates import DISORDER_NS, SECOND_NS, Calendar, to_datetime
+from onethrone.harness.importer.dates import DISORDER_NS, SECOND_NS, ZONE_STEP_NS, Calendar, to_datetime
 from onethrone.harness.importer.sources import Log, SourceFile
 from onethrone.harness.systems.interface import (
     GroupCreated,
@@ -44,7 +44,7 @@ from onethrone.harness.systems.interface import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.log_formats import LogFormat, Record, ServerNames, Symptom
+from onethrone.harness.systems.log_formats import LogFormat, Record, ServerNames, Symptom, Timestamp
 
 SELF = "this server"
 """What a reader calls a server whose lines do not name it."""
@@ -61,6 +61,8 @@ BUFFER_MAX = 200
 """Maximum number of lines that a track holds in memory."""
 BURST_NS = 5 * SECOND_NS
 """A symptom or an error that repeats within this time is counted, not recorded again."""
+STRAYS_MAX = 5
+"""Up to this many lines without a zone, after one that has a zone, are taken to be in the same zone."""
 STEPS_MAX = 8
 """Maximum number of times that a track's clock gets a new offset."""
 
@@ -96,6 +98,12 @@ class FileFacts:
     resolution_ns: int = 0
     lacks_zone: bool = False
     lacks_year: bool = False
+
+    def note(self, stamp: Timestamp) -> None:
+        """Takes the timestamp of a line that gave a report.  Other lines may be a library's, in another layout."""
+        self.lacks_zone |= not stamp.has_zone
+        self.lacks_year |= not stamp.has_year
+        self.resolution_ns = max(self.resolution_ns, stamp.resolution_ns)
 
 
 @dataclass(eq=False)
@@ -154,7 +162,7 @@ class Track:
     def feed(self, record: Record, facts: FileFacts, at: HostTime, is_guess: bool) -> None:
         """Reads the next line.  `is_guess` says that it may be another server's."""
         assert at.wall_ns is not None
-        self.last = at.wall_ns
+        self.last, events = at.wall_ns, len(self._events)
         try:
             reports = list(self._reader.read(record, at))
             outcome = UNDERSTOOD if reports or self.log_format.recognizes(record) else UNRELATED
@@ -165,6 +173,8 @@ class Track:
                     self._take(report, at, is_guess or (record.maybe_cut and self._may_lack_digits(report, record)))
         except Exception:  # noqa: BLE001 - a plug-in's reader: whatever it raises, it did not understand
             outcome = UNREADABLE
+        if record.time is not None and len(self._events) > events:
+            facts.note(record.time)
         self.counts[facts][outcome] += 1
         self._keep(record, at.wall_ns)
 
@@ -300,6 +310,8 @@ class _Splitter:
         """Whether the present lines may be another server's than those before them."""
         self._is_interleaved = False
         self._at: HostTime | None = None
+        self._strays = STRAYS_MAX
+        """The number of times without a zone since the last that had one."""
 
     def feed(self, record: Record, facts: FileFacts) -> None:
         if record.time is None and (self._banner or record.line.startswith("==> ")) and len(self._banner) < WAITING_MAX:
@@ -330,6 +342,9 @@ class _Splitter:
         ns = None if record.time is None else self._intake.calendar.time_of(record.time, previous_ns)
         if ns is None or record.time is None:
             return
+        self._strays = 0 if record.time.has_zone else self._strays + 1
+        if previous_ns is not None and 0 < self._strays <= STRAYS_MAX:
+            ns -= round((ns - previous_ns) / ZONE_STEP_NS) * ZONE_STEP_NS
         if previous_ns is not None and ns < previous_ns - DISORDER_NS:
             self.settle()
             self._is_unsure = True
@@ -416,7 +431,8 @@ class Intake:
         for file in log.files:
             self.files.append(facts := FileFacts(file))
             for record in file.records():
-                _note(record, facts)
+                facts.records += 1
+                facts.sample = facts.sample or record.line.strip()[:200]
                 channel = channels.get((record.source, record.program))
                 if channel is None or channel.lines < PROBED_LINES or not channel.lines % PROBE_EVERY:
                     channel = self._probe(record, log, channels, recent)
@@ -449,12 +465,3 @@ class Intake:
                     if (earlier.source, earlier.program) == key:
                         splitter.feed(earlier, facts)
         return channels.get(key)
-
-
-def _note(record: Record, facts: FileFacts) -> None:
-    facts.records += 1
-    facts.sample = facts.sample or record.line.strip()[:200]
-    if (stamp := record.time) is not None:
-        facts.lacks_zone |= not stamp.has_zone
-        facts.lacks_year |= not stamp.has_year
-        facts.resolution_ns = max(facts.resolution_ns, stamp.resolution_ns)
