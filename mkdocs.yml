@@ -59,6 +59,7 @@ nav:
       - report.md
       - browsing.md
       - exporting.md
+      - incidents.md
       - reproducing.md
       - bisecting.md
       - triggers.md

@@ -66,6 +66,7 @@ class _Sets:
 
     def join(self, nodes: Iterable[_Node]) -> None:
         first, *others = nodes
+        self.find(first)
         for other in others:
             one, two = self.find(first), self.find(other)
             if one != two and not (one in self.writers and two in self.writers):

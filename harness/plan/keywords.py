@@ -32,6 +32,7 @@ _SWITCHES = ("trust", "keep", "allow-host-clock", "yes-i-own-these-hosts")
 _OTHERS = (
     "system", "hosts", "seed", "kinds", "schedule", "repeat", "plan", "workload", "max-down", "never", "bug", "store",
     "candidate", "stores", "pypi", "upload", "probe", "results", "name", "ssh-config", "ssh", "servers", "observers",
+    "zone", "year", "since", "until",
 )  # fmt: skip
 _FLAG = re.compile(
     r"`[^`\n]*`|(?<!\w)'[^'\n]*'"  # a command, or what the user wrote

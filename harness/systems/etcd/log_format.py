@@ -26,6 +26,7 @@ from dataclasses import replace
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.systems.etcd.log import BECAME, ID, LOST, EtcdReader, text_field
 from onethrone.harness.systems.interface import (
+    GrantedEpoch,
     HostTime,
     ProcessStarted,
     ProcessStopped,
@@ -56,6 +57,7 @@ _OWN_MESSAGE = re.compile(
     r"starting an etcd server|etcd Version: |.{0,40}TCP streaming connection with |peer .{0,17}became "
 )
 _OWN_CONTEXT = re.compile(r"\b(?:etcdserver|etcdmain|rafthttp|mvcc)\b")
+_VOTE = re.compile(rf"{ID} \[logterm: .{{0,80}}\] cast MsgVote for ({ID}) .{{0,80}} at term (\d{{1,18}})$")
 _AT_TERM = re.compile(r" at term (\d{1,20})$")
 _SIGNAL = re.compile(r"received (?:signal; shutting down|\w+ signal, shutting down)")
 _MEMBER_STARTS = re.compile(rf"(?:re)?starting (?:local member$|member {ID} in cluster (?P<cluster>{ID}))")
@@ -128,6 +130,7 @@ class _Reader:
         self._symptoms = SymptomLimiter()
         self._term: str | None = None
         """The term of its last change of role."""
+        self._state: StateReport | None = None
         self._timed_out = False
         """Whether it campaigns because its leader was silent."""
         self._asked_to_lead = False
@@ -150,7 +153,11 @@ class _Reader:
             yield from self._reports(record, at, stopping)
 
     def _reports(self, record: Record, at: HostTime, stopping: bool) -> Iterator[ServerReport]:
+        if not stopping and (vote := _VOTE.match(record.message)) and self._state and self._state.leader is None:
+            granted = GrantedEpoch(int(vote[2]), vote[1])  # it bounds the two clocks
+            yield StateReport(at, self._state.role, epoch=self._state.epoch, granted=granted)
         for report in self._states.read(record, at):
+            self._state = report if isinstance(report, StateReport) else self._state
             if isinstance(report, ProcessStarted):
                 self._signal_ns = None
                 yield report

@@ -34,12 +34,12 @@ def test_a_copy_of_a_sample_under_another_name_is_a_second_leader(
 
 
 def test_a_leader_that_restarted_and_remembers_the_epoch_is_accused(tmp_path: Path) -> None:
-    texts = {"a": etcd("a", "0 starts 1; 1 leads 2"), "b": etcd("b", "9000 starts 2; 9001 leads 2")}
+    texts = {"a": etcd("a", "0 starts 1; 1 leads 2"), "b": etcd("b", "9000 starts 2; 9001 follows c 2; 9002 leads 2")}
     assert import_texts(tmp_path, texts).verdict.valid is False
 
 
 def test_a_leader_that_restarted_while_another_server_ran_is_accused(tmp_path: Path) -> None:
-    texts = {"a": etcd("a", "0 starts 1; 1 leads 2; 9999 idles"), "b": etcd("b", "9000 starts 1; 9001 leads 2")}
+    texts = {"a": etcd("a", "0 starts 5; 1 leads 6; 9999 idles"), "b": etcd("b", "9000 starts 5; 9001 leads 6")}
     assert import_texts(tmp_path, texts).verdict.valid is False
 
 

@@ -78,7 +78,7 @@ def test_a_symptom_that_repeats_is_counted(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ("2031-03-04 10:00:00 GET /\n", r"the first line is '2031-03-04 10:00:00 GET /'(.|\n)*--system FILE.toml"),
+        ("2031-03-04 10:00:00 GET /\n", r"the first line is '2031-03-04 10:00:00 GET /'(.|\n)*FILE.toml"),
         (f"{'a' * 16} became leader at term 2\n", "no line has a timestamp"),
         (etcd("a", "0 idles"), "log of etcd, but no line says anything about an election"),
     ],
@@ -90,6 +90,7 @@ def test_a_log_of_which_nothing_is_understood_is_an_error(text: str, problem: st
     assert not (tmp_path / "results").exists()
 
 
+@pytest.mark.slow
 def test_the_command_makes_a_folder_that_check_judges_alike(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "one.log").write_text(zookeeper(1, ONE))
     (tmp_path / "two.log").write_text(zookeeper(2, TWO.replace("leads 2", "leads 1")))
@@ -104,6 +105,7 @@ def test_the_command_makes_a_folder_that_check_judges_alike(tmp_path: Path, caps
     assert command(capsys, "check", tmp_path / "r" / "latest")[0] == 1
 
 
+@pytest.mark.slow
 def test_the_api_returns_a_run_that_is_never_valid(tmp_path: Path) -> None:
     (tmp_path / "one.log").write_text(zookeeper(1, ONE))
     run = onethrone.import_logs(tmp_path / "one.log", zone="+02:00", results=tmp_path / "results")

@@ -120,9 +120,12 @@ def test_a_log_without_years_takes_that_of_another_log(tmp_path: Path) -> None:
 
 def test_the_hour_that_summer_time_repeats_stays_in_order(tmp_path: Path) -> None:
     result = import_texts(
-        tmp_path, {"a": journal("Oct 26 02:50:00", "Oct 26 02:10:00")}, year=2031, zone="Europe/Berlin"
+        tmp_path,
+        {"a": journal(*(f"Oct 26 02:{minute}:00" for minute in (40, 50, 10, 20, 55)))},
+        year=2031,
+        zone="Europe/Berlin",
     )
-    assert times_of(result) == ["2031-10-26 00:50", "2031-10-26 01:10"]
+    assert [time[11:] for time in times_of(result)] == ["00:40", "00:50", "01:10", "01:20", "01:55"]
     assert (result.imported.zone, result.imported.assumptions) == ("Europe/Berlin", [])
 
 
@@ -142,7 +145,7 @@ def test_a_wrong_zone_or_year_is_refused(zone: str | None, year: int | None) -> 
 def test_a_window_opens_with_the_state_at_its_start(since: str, until: str, tmp_path: Path) -> None:
     log = etcd("a", "0 leads 1; 60 leads 2; 600 follows b 3; 1200 leads 4")
     result = import_texts(tmp_path, {"a": log}, since=since, until=until)
-    assert (result.leaders, result.ops[1].time, result.ops[-1].time) == ([("a", 2)], 0, 600 * SECOND_NS)
+    assert (result.leaders, result.ops[1].time, result.ops[-1].time) == ([("a" * 16, 2)], 0, 600 * SECOND_NS)
     kept = next(result.folder.glob("*/server.log")).read_text()
     assert ("term 1" in kept, "term 3" in kept, "term 4" in kept) == (False, True, False)
 
