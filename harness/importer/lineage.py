@@ -4,7 +4,8 @@ Logs come without a guarantee that they belong together.  So the later leader is
 checker from accusing it, if any of these holds:
 
 1.  One of the two lines may be another server's, or may have lost digits.
-2.  Both lines have the same time, and one of the two logs does not say who wrote it.  It may be a copy of the other.
+2.  One of the two logs does not say who wrote it, and may be a part of the other: both lines have the same time, or the
+    later one is the first state of its log.
 3.  Both logs mention other servers, but never the same ones.  They may be of two clusters.
 4.  The cluster may have been rebuilt in between, and count its epochs again.  That takes a start of the later leader
     after the earlier election.  It is ruled out if that server then remembered the epoch; or if another server ran all
@@ -97,10 +98,11 @@ class Lineage:
         if earlier.is_doubtful or later.is_doubtful or self._are_strangers(earlier.server, later.server):
             return False
         servers = (earlier.server, later.server)
-        if _beyond_zones(later.at - earlier.at) < SECOND_NS and not all(map(_is_identified, servers)):
+        life = self._lives[later.server]
+        may_be_a_copy = _beyond_zones(later.at - earlier.at) < SECOND_NS or group not in life.leads
+        if may_be_a_copy and not all(map(_is_identified, servers)):
             return False
         moved_ns = (later.at - later.time) - (earlier.at - earlier.time)
-        life = self._lives[later.server]
         if _beyond_zones(moved_ns) > SKEW_NS and not life.since <= earlier.time - moved_ns <= life.until:
             return False
         return not self._may_be_rebuilt(earlier, life, group, epoch)
@@ -130,4 +132,4 @@ def _beyond_zones(ns: int) -> int:
 
 
 def _is_identified(server: Server) -> bool:
-    return any(track.writer is not None or track.log.name or any(track.aliases.values()) for track in server.tracks)
+    return any(track.writer is not None or any(track.aliases.values()) for track in server.tracks)

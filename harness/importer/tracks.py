@@ -33,7 +33,8 @@ import msgspec
 from onethrone.checker.schema import LABEL_MAX, State
 from onethrone.harness import UsageError
 from onethrone.harness.importer.dates import DISORDER_NS, SECOND_NS, ZONE_STEP_NS, Calendar, to_datetime
-from onethrone.harness.importer.sources import Log, SourceFile
+from onethrone.harness.importer.source_file import SourceFile
+from onethrone.harness.importer.sources import Log
 from onethrone.harness.systems.interface import (
     GroupCreated,
     HostTime,

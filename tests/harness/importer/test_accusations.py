@@ -66,6 +66,10 @@ INNOCENT = {
         "b": "2031-03-04 10:00:00.000000 I | raft: bbbbbbbbbbbbbbbb became candidate at term 12\n"
         "2031-03-04 10:00:01.000000 I | raft: bbbbbbbbbbbbbbbb became leader at term 1",
     },
+    "a later part that names no writer": {
+        "a": zookeeper(1, "1 leads 2; 99 leads 3"),
+        "part": zookeeper(1, "50 leads 2", names_writer=False).splitlines(keepends=True)[-1],
+    },
     "a copy that names no writer": {
         "a": zookeeper(1, "1 leads 2"),
         "copy": zookeeper(1, "1 leads 2", names_writer=False),
