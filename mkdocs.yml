@@ -69,6 +69,7 @@ nav:
       - commands.md
       - plans.md
       - schedules.md
+      - log-formats.md
       - faults.md
       - data-faults.md
       - systems.md

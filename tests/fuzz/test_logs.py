@@ -1,0 +1,26 @@
+"""Mutated logs give a verdict or one clear error: no traceback, no hang, no flood of memory."""
+
+from __future__ import annotations
+
+import multiprocessing
+from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from tests.fuzz.commands import cases
+
+
+def outcomes(count: int, folder: Path) -> dict[int, tuple[int | None, str]]:
+    return {number: (case.code, case.problem()) for number, case in cases(1, range(count), ["import"], folder)}
+
+
+@pytest.mark.parametrize(
+    "count", [pytest.param(100, marks=pytest.mark.slow), pytest.param(2000, marks=pytest.mark.incidents)]
+)
+def test_mutated_logs(count: int, tmp_path: Path) -> None:
+    # The limits on memory are for a whole process, and other tests have made this one large.
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as fresh_process:
+        results = fresh_process.submit(outcomes, count, tmp_path).result()
+    assert {number: problem for number, (_, problem) in results.items() if problem} == {}
+    assert sum(code == 2 for code, _ in results.values()) > count // 4, "most cases should get past the first checks"
