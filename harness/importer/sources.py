@@ -20,7 +20,7 @@ import select
 import stat
 import sys
 import tempfile
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Container, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import count, islice, pairwise
@@ -302,16 +302,19 @@ def _in_sequence(group: list[Log]) -> list[Log]:
 
 
 def _choose_stems(logs: list[Log]) -> None:
-    """Name each log after its file.  Where that is not enough, after the nearest folder that tells them apart."""
+    """Name each log after its file.  If that is not enough, after a folder that tells them apart, or both."""
     groups = defaultdict(list)
     for log in sorted(logs, key=lambda log: not log.files[-1].first):  # files without times are hardly logs
         parts = PurePath(os.path.abspath(_unrotated(log.files[-1]))).parts
         stem = "stdin" if log.files[-1].path == STANDARD_INPUT else _EXTENSION.sub("", parts[-1]) or parts[-1]
         groups[stem].append((log, [stem, *parts[-2:0:-1], os.path.basename(log.files[-1].path)]))
+    choices: list[tuple[Log, str, str]] = []
+    for stem, members in groups.items():
+        best = max(zip(*(names for _, names in members), strict=False), key=lambda names: len(set(names)))
+        choices += [(log, name, stem) for (log, _), name in zip(members, best, strict=True)]
+    uses = Counter(name for log, name, _ in choices if log.files[-1].first)
     taken: set[str] = set()
-    for members in groups.values():
-        columns = zip(*(names for _, names in members), strict=False)
-        choice = max(columns, key=lambda names: len(set(names)))
-        for (log, _), name in zip(members, choice, strict=True):
-            log.stem = next(each for n in count(1) if (each := name if n == 1 else f"{name}-{n}") not in taken)
-            taken.add(log.stem)
+    for log, name, stem in choices:
+        base = f"{name}-{stem}" if uses[name] > 1 and name != stem else name
+        log.stem = next(each for n in count(1) if (each := base if n == 1 else f"{base}-{n}") not in taken)
+        taken.add(log.stem)

@@ -204,6 +204,11 @@ def test_servers_are_not_taken_for_rotations() -> None:
     assert set(read(".")[0]) == {"x.log.1", "x.log.2", "n1", "n2", "s.1", "s.2"}
 
 
+def test_files_of_one_name_in_several_folders_are_called_after_both() -> None:
+    write({f"{folder}/{name}.log": log(server=folder + name) for folder in "xy" for name in "ab"})
+    assert list(read(".")[0]) == ["x-a", "x-b", "y-a", "y-b"]
+
+
 def test_copies_are_joined_whatever_their_names() -> None:
     write(
         {
