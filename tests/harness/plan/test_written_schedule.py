@@ -162,3 +162,11 @@ def test_what_cannot_prove_anything_is_said_before_the_run(schedule: Any, warnin
     with ExitStack() as resources:
         _, notices = plan_of({"schedule": schedule}, resources, dry_run=True)
     assert [bool(re.search(warning, notice)) for notice in notices] == [True] * bool(warning), notices
+
+
+def test_each_example_is_valid_and_has_at_most_ten_lines() -> None:
+    examples = sorted((ROOT / "examples/schedules").glob("*.toml"))
+    assert len(examples) >= 7
+    for example in examples:
+        assert load(example).faults
+        assert len(example.read_text().splitlines()) <= 10, example

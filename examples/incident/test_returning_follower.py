@@ -1,0 +1,15 @@
+"""A follower that comes back from a partition must not depose the leader.  docs/incidents.md tells the story.
+
+Without `pre_vote`, this fails on etcd 3.4.
+"""
+
+import onethrone
+
+SETTINGS = {"pre_vote": True}
+FAULTS = [{"kind": "partition", "targets": "follower", "for": "5s"}]
+
+
+def test_a_returning_follower_leaves_the_leader_alone() -> None:
+    run = onethrone.run("etcd", settings=SETTINGS, schedule=FAULTS)
+    assert run.valid, run.summary
+    assert [election.cause for election in run.elections[1:]] == [], run.report
