@@ -40,7 +40,7 @@ markdown_extensions:
 
 nav:
   - Home: index.md
-  - Tutorials: [tutorial.md, lease-tutorial.md]
+  - Tutorials: [tutorial.md, lease-tutorial.md, incident-tutorial.md]
   - How-to guides:
       - running.md
       - live-clusters.md
