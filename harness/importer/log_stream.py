@@ -24,7 +24,7 @@ from dataclasses import dataclass, field, replace
 import msgspec
 
 from onethrone.harness.importer.log_text import LINE_CHARS_MAX, Line
-from onethrone.harness.systems.log_envelopes import Envelope, unwrap
+from onethrone.harness.systems.log_envelopes import Envelope, source_of_path, unwrap
 from onethrone.harness.systems.log_formats import Record, Timestamp
 from onethrone.harness.systems.log_layout import is_continuation, text_field
 from onethrone.harness.systems.log_timestamps import DAY_NS, combined, read_time
@@ -149,7 +149,7 @@ class RecordStream:
 
     def _skips(self, text: str) -> bool:
         if header := _HEADER.match(text):
-            self._header = header[1]
+            self._header = source_of_path(header[1])
             self._previous = Record("", "")
         elif not text.isspace() and not _REMARK.match(text):
             return False

@@ -132,8 +132,13 @@ def _named(line: str) -> Envelope | None:
     if match := _COMPOSE.match(line):
         return Envelope("Compose", line[match.end() :], None, match[1] or match[2])
     if match := _GREP.match(line):
-        return Envelope("grep", line[match.end() :], None, match[1])
+        return Envelope("grep", line[match.end() :], None, source_of_path(match[1]))
     return None
+
+
+def source_of_path(path: str) -> str:
+    """The name of the server whose lines `grep` or `tail` took from this file."""
+    return path.removeprefix("./").removesuffix(".log")
 
 
 def _syslog(line: str) -> Envelope | None:

@@ -159,10 +159,10 @@ def test_newest_first_keeps_a_stack_trace_after_its_line() -> None:
 def test_servers_one_after_another_are_not_newest_first() -> None:
     records, file = records_of(f"==> b.log <==\n{log(50, 52, 'b')}\n==> a.log <==\n-- No entries --\n{log(0, 2)}")
     assert [(r.source, r.message) for r in records] == [
-        ("b.log", "b50"),
-        ("b.log", "b51"),
-        ("a.log", "a0"),
-        ("a.log", "a1"),
+        ("b", "b50"),
+        ("b", "b51"),
+        ("a", "a0"),
+        ("a", "a1"),
     ]
     assert (file.account.lines, file.account.skipped) == (8, {"blank": 1, "added by the collector": 3})
     assert (file.account.envelope, file.account.layout) == ("", "log4j")

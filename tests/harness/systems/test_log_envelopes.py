@@ -109,7 +109,7 @@ ENVELOPES: list[tuple[str, str, Callable[[str], str]]] = [
     ("stern", "db-1", lambda line: f"prod db-1 db {line}"),
     ("stern + timestamps", "db-1", lambda line: f"db-1 db 2031-03-04T10:00:01.000000001Z {line}"),
     ("host prefix", "n1", lambda line: f"n1: {line}"),
-    ("grep", "n1/server.log", lambda line: f"n1/server.log:{line}"),
+    ("grep", "n1/server", lambda line: f"n1/server.log:{line}"),
     ("grep", "n1.log.1", lambda line: f"n1.log.1:17:{line}"),
     ("journal + Compose", "db-1", lambda line: f"Mar 04 10:00:01 n1 docker[7]: db-1  | {line}"),
 ]
