@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Literal
 
-from onethrone.checker.imported import ImportedFile
-from onethrone.checker.plural import join_with_and
+from onethrone.checker.imported import Imported, ImportedFile
+from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness import UsageError
-from onethrone.harness.importer.dates import Calendar
+from onethrone.harness.importer.dates import ZONE_STEP_NS, Calendar
 from onethrone.harness.importer.servers import Ensemble
 from onethrone.harness.importer.sources import SkippedFile
 from onethrone.harness.importer.tracks import UNDATED, UNDERSTOOD, FileFacts, Intake, Track
 from onethrone.harness.systems.log_formats import LogFormat
 
 UNRECOGNIZED = "of no known system"
+_ADDRESS = re.compile(r"\d{1,3}(?:\.\d{1,3}){3}")
 
 
 def _understood(track: Track) -> int:
@@ -77,6 +79,11 @@ def _file(facts: FileFacts, intake: Intake, ensemble: Ensemble) -> ImportedFile:
     counts[rest] = facts.records - counts.total()
     for path in dict.fromkeys(better.log.files[0].path for track in hosts for better in ensemble.covered[track]):
         notes.append(f"where {path} covers the same time of the same server, that file was used")
+    if doubtful := sum(track.doubtful for track in hosts if len(hosts) > 1):
+        notes.append(
+            f"its servers are interleaved, and {plural(doubtful, 'state')} may be the wrong server's; "
+            "give a file for each server, or lines that begin with its name"
+        )
     account = facts.file.account
     counts.update(account.skipped)
     return ImportedFile(
@@ -127,6 +134,21 @@ def assumptions(
         hosts = [server.host for server in ensemble.logged if any(track.log.name == name for track in server.tracks)]
         if name and len(hosts) > 1:
             yield f"The log that you called {_printable(name)} is of several servers: {join_with_and(hosts)}."
+
+
+def doubts(imported: Imported, ensemble: Ensemble) -> Iterator[str]:
+    """Sentences on logs that may not be what they were taken for."""
+    spans = {host: (server.since or 0, server.until or 0) for host, server in imported.servers.items()}
+    for server in ensemble.logged:
+        since, until = spans[server.host]
+        others = [spans[other.host] for other in ensemble.logged if other is not server]
+        apart_ns = min((max(first - until, since - last) for first, last in others), default=0)
+        if apart_ns > ZONE_STEP_NS and not imported.clocks[server.host].is_bounded:
+            yield f"The log of {server.host} is taken to be from another time than the rest. Or is it in another zone?"
+        own = (name for track in server.tracks for names, is_self in track.aliases.items() if is_self for name in names)
+        addresses = list(dict.fromkeys(match[0] for match in map(_ADDRESS.match, own) if match))
+        if len(addresses) > 1:
+            yield f"{server.host} is taken for one server that had several addresses: {join_with_and(addresses[:5])}."
 
 
 def _subject(paths: Sequence[str], used: Sequence[ImportedFile]) -> str:

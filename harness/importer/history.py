@@ -163,6 +163,11 @@ def _remember(before: dict[tuple[Server, str | None], _Entry], entry: _Entry) ->
     if event.f in ("started", "stopped"):
         for key in [key for key in before if key[0] is placed.server]:
             del before[key]
+    if event.value.get("recounted"):  # the window has only what came after
+        for key in [key for key, (_, old, _) in before.items() if old.value.get("established")]:
+            if key[1] == event.value.get("group"):
+                del before[key]
+        event.value.pop("recounted")
     if event.f in ("state", "stopped"):
         before[placed.server, event.value.get("group")] = entry
 

@@ -10,6 +10,7 @@ The rules:
 3.  At the start of a channel, and where it goes back in time, lines wait for the next one that names its writer.  If
     none does, they begin a new track if they are about as old as the last track's first lines.  Else its clock stepped.
 4.  Where servers are interleaved, rule 2 is a guess.  A leader that rests on such a line is never accused.
+5.  Lines that a track repeats in order, as after `kubectl logs >> file`, are read once.
 5.  A writer that is named by its address may have another one after a start, as a pod does.  It is the same server.
 
 Example: in `cat zk1.log zk2.log`, the time goes back where the second file begins.  Its first lines name nobody, so
@@ -50,6 +51,7 @@ from onethrone.harness.systems.log_formats import LogFormat, Record, ServerNames
 SELF = "this server"
 """What a reader calls a server whose lines do not name it."""
 UNDERSTOOD, UNRELATED, UNREADABLE, UNDATED = "understood", "not about elections", "unreadable", "without a time"
+REPEATED = "repeated"
 
 TRACKS_MAX = 500
 NAMES_MAX = 1_000
@@ -64,6 +66,8 @@ BURST_NS = 5 * SECOND_NS
 """A symptom or an error that repeats within this time is counted, not recorded again."""
 STRAYS_MAX = 5
 """Up to this many lines without a zone, after one that has a zone, are taken to be in the same zone."""
+SEARCHES_MAX = 50
+"""Maximum number of times that a track looks for a line among all its earlier ones."""
 STEPS_MAX = 8
 """Maximum number of times that a track's clock gets a new offset."""
 
@@ -130,6 +134,8 @@ class Track:
     last: int
     """The times of its first and its last line."""
     size: int = 0
+    doubtful: int = 0
+    """The number of its states that rest on a line which may be another server's, or may have lost digits."""
     version: str = ""
     versions: dict[int, str] = field(default_factory=dict)
     """By the offset of a start, the release that was logged after it."""
@@ -156,6 +162,9 @@ class Track:
         self._epoch: int | None = None
         self._start = -1
         """The offset of its last start."""
+        self._digests = array("q")
+        self._repeated = self._searches = 0
+        """Which of the digests the next line has if it goes on repeating, and how often they were searched."""
         self._lines: list[bytes] = []
         self._events: list[Event] = []
         self._bursts: dict[tuple[Any, ...], Event] = {}
@@ -163,6 +172,9 @@ class Track:
     def feed(self, record: Record, facts: FileFacts, at: HostTime, is_guess: bool) -> None:
         """Reads the next line.  `is_guess` says that it may be another server's."""
         assert at.wall_ns is not None
+        if self._is_repeated(record, at.wall_ns):
+            self.counts[facts][REPEATED] += 1
+            return
         self.last, events = at.wall_ns, len(self._events)
         try:
             reports = list(self._reader.read(record, at))
@@ -178,6 +190,21 @@ class Track:
             facts.note(record.time)
         self.counts[facts][outcome] += 1
         self._keep(record, at.wall_ns)
+
+    def _is_repeated(self, record: Record, at_ns: int) -> bool:
+        """Whether the log has gone back to a line that it had before, and not yet passed the last one."""
+        digest, digests = hash((at_ns, record.line)), self._digests
+        if self._repeated < len(digests) and digests[self._repeated] == digest:
+            self._repeated += 1
+            return True
+        if at_ns < self.last - DISORDER_NS and self._searches < SEARCHES_MAX:
+            self._searches += 1
+            if digest in digests:
+                self._repeated = digests.index(digest) + 1
+                return True
+        digests.append(digest)
+        self._repeated = len(digests)
+        return False
 
     def _may_lack_digits(self, report: object, record: Record) -> bool:
         """A number that was cut is smaller than the true one, and so as a rule smaller than the last."""
@@ -244,6 +271,7 @@ class Track:
         self._epoch = report.epoch or value.get("candidate_epoch") or value.get("current_epoch") or self._epoch
         event = self._add(report.at, at, "state", value)
         event.is_doubtful, self.is_starting = is_doubtful, False
+        self.doubtful += is_doubtful
         self.state_times.append(event.at)
         self._bursts.clear()
 

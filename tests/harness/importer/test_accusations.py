@@ -89,6 +89,12 @@ def test_a_rebuild_is_named_and_a_second_leader_after_it_is_found(tmp_path: Path
     assert [violation.numbers for violation in import_texts(tmp_path, forged).verdict.violations] == [{"epoch": 3}]
 
 
+def test_a_window_that_begins_after_a_rebuild_accuses_nobody(tmp_path: Path) -> None:
+    texts = {"a": etcd("a", "0 starts 1; 1 leads 2"), "b": etcd("b", "9000 starts 1; 9001 leads 2; 9999 idles")}
+    result = import_texts(tmp_path, texts, since="2031-03-04 12:40")
+    assert (result.leaders, result.codes) == ([("b", 2)], ["faults-unknown"])
+
+
 def test_clusters_with_ids_are_judged_apart(tmp_path: Path) -> None:
     texts = {name: etcd(name, "0 starts 1; 1 leads 2", cluster=name * 16) for name in "ab"}
     result = import_texts(tmp_path, texts)

@@ -55,6 +55,21 @@ def test_two_parts_and_two_layouts_of_one_log_are_one_server(tmp_path: Path) -> 
     assert sum("covers the same time" in note for file in result.imported.files for note in file.notes) == 1
 
 
+def test_lines_that_a_file_repeats_are_read_once(tmp_path: Path) -> None:
+    text = zookeeper(1, ONE)
+    result = import_texts(tmp_path, {"one": text + text + zookeeper(1, "99 leads 3")})
+    assert result.imported.files[0].skipped == {"repeated": text.count("\n")}
+    assert ([epoch for _, epoch in result.leaders], result.imported.clocks["server-1"].steps) == ([1, 3], 0)
+
+
+def test_interleaved_lines_that_name_no_writer_never_accuse(tmp_path: Path) -> None:
+    starts = [zookeeper(sid, f"{at} starts", names_writer=False) for at, sid in enumerate((1, 2, 1))]
+    leads = zookeeper(1, "3 leads 5", names_writer=False), zookeeper(2, "4 starts; 5 leads 5", names_writer=False)
+    result = import_texts(tmp_path, {"all": "".join([*starts, *leads])})
+    assert (len(result.leaders), result.verdict.valid) == (2, "unknown")
+    assert "may be the wrong server's" in result.imported.files[0].notes[0]
+
+
 def test_every_line_and_every_file_is_accounted_for(tmp_path: Path) -> None:
     stranger = "".join(f"web  | 2031-03-04 10:00:0{second} GET /\n" for second in range(3))
     ours = "".join(f"zk  | {line}\n" for line in zookeeper(1, ONE).splitlines())

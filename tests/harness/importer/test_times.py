@@ -98,6 +98,12 @@ def test_a_clock_that_steps_back_gets_a_new_offset(tmp_path: Path) -> None:
     assert abs(result.ops[-1].time - 700 * SECOND_NS) < SECOND_NS
 
 
+@pytest.mark.parametrize(("ahead_s", "is_said"), [(60, False), (8 * 3600, True)])
+def test_a_log_that_is_far_from_the_others_is_pointed_out(ahead_s: int, is_said: bool, tmp_path: Path) -> None:
+    result = import_texts(tmp_path, {"a": etcd("a", "0 leads 2"), "b": etcd("b", "0 leads 3", ahead_s)})
+    assert ("another zone" in " ".join(result.imported.assumptions)) is is_said
+
+
 def journal(*times: str) -> str:
     lines = (f"{time} host-a etcd[7]: {'a' * 16} became leader at term {term}\n" for term, time in enumerate(times, 2))
     return "".join(lines)
