@@ -72,7 +72,8 @@ class FaultDamage:
             causes = judge.causes_of_miss(stale.ok.server, self._written_at(stale.value), stale.ok.time, True)
             stale.causes = faults_of(causes)
         cluster = self._dispatcher.by_group[self._dispatcher.written_group].cluster
-        durability.absent = cluster.effects.hosts_in(cluster.absent)
+        if "convergence" not in cluster.run.unjudged:  # otherwise it may have rejoined without a report
+            durability.absent = cluster.effects.hosts_in(cluster.absent)
 
     def _split(
         self, durability: Durability, read: IncompleteRead, lacking: dict[int, set[str]]
@@ -142,10 +143,11 @@ class FaultDamage:
                 exits.setdefault(self._last_change(str(op.process), op.latest), op)
         for forgetting in self._record.forgettings:
             host, repair = forgetting.host, forgetting.repair
-            if (op := repair or exits.get(forgetting)) is not None:
+            if (report := repair or exits.get(forgetting)) is not None:
                 what = "did not rejoin with" if repair is not None and repair.value.why == "absent" else "exited on"
                 after = ", so its good data was put back" if repair else ""
-                yield _damage(REFUSED_DATA, f"{host} {what} its changed data{after} (op {op.index})", forgetting, op)
+                message = f"{host} {what} its changed data{after} (op {report.index})"
+                yield _damage(REFUSED_DATA, message, forgetting, report)
 
     def _absences(self) -> Iterator[Violation]:
         clusters = [c for c in self._dispatcher.clusters if "convergence" not in c.run.unjudged]

@@ -204,3 +204,16 @@ def test_an_op_that_the_checker_cannot_read_ends_no_wait_early() -> None:
     story = leader_cut_off()
     story.add("n1", "info", "state", {"role": 7}, at=2.1)
     assert ending(story, 2.0) == (BOUND, about(2.02 + 4 / 3 * CONVERGENCE_S))
+
+
+@pytest.mark.parametrize(("rejoins_s", "outcome", "ends_s"), [(4.0, CONVERGED, 4.2), (None, BOUND, 3.02 + 4)])
+def test_a_wiped_server_has_its_time_to_boot_in_which_to_rejoin(
+    rejoins_s: float | None, outcome: str, ends_s: float
+) -> None:
+    story = led(bounds={"boot_s": 3})
+    story.fault("f1", "wipe", [{"down": ["n1"]}, {"data": ["n1"]}], begin=2.0, end=3.0)
+    story.started("n1", at=3.01)
+    story.state("n1", at=3.05)
+    if rejoins_s is not None:
+        story.follow("n1", "n3", 1, at=rejoins_s)
+    assert ending(story, 3.1) == (outcome, about(ends_s))

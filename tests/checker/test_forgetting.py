@@ -16,6 +16,7 @@ from tests.checker.forgetful import (
     random_history_with_data_faults,
     wiped_follower,
 )
+from tests.checker.lease_story import LeaseStory
 
 WITHOUT_2 = [[1, 1], [3, 3]]
 
@@ -392,7 +393,7 @@ def test_your_own_promise_is_excused_only_after_an_unsafe_election(
     tmp_path: Path, story: Forgetful, valid: Any
 ) -> None:
     path = story.finish(6).write(tmp_path / "history.jsonl")
-    assert check(path, promises={"mine": lambda _: own.Violation("it broke")}).valid == valid
+    assert check(path, promises={"mine": lambda _: [own.Violation("it broke")]}).valid == valid
 
 
 def test_the_referee_agrees_on_random_histories_with_data_faults(tmp_path: Path) -> None:
@@ -408,3 +409,22 @@ def test_a_reported_vote_shows_who_cannot_have_elected_the_second_leader(
     for host in ("n5", voter):
         story.follow(host, "n1", 2, at=1.7).value["granted"] = {"epoch": 2, "to": 1}
     assert outcome(story.finish(6).check(tmp_path)) == expected
+
+
+@pytest.mark.parametrize(("stores", "excuses"), [(1, ["store-lost-data"]), (3, [])])
+def test_a_wiped_store_excuses_an_overlap_only_if_it_may_have_lost_the_lease(
+    tmp_path: Path, stores: int, excuses: list[str]
+) -> None:
+    story = LeaseStory(stores)
+    wiped, (old, new, _) = story.stores[-1], story.candidates
+    story.acts(old, 1, 25)
+    story.effect("wipe", [{"down": [wiped]}, {"data": [wiped]}], 15, 16)
+    story.restart(wiped, 16.1)
+    if stores == 1:
+        story.elect("n1", 1, at=17, voters="n1")
+    else:
+        story.follow(wiped, "n1", 1, at=17)
+    story.acts(new, 20, 90)
+    verdict = check(story.finish(90).write(tmp_path / "history.jsonl"))
+    assert [limit.excuse for limit in verdict.limits] == excuses
+    assert bool(verdict.violations) is not bool(excuses)

@@ -63,6 +63,8 @@ def durability(case: Case) -> str:
     invoked_creates = [op for op in case.ops if is_client(op) and (op["f"], op["type"]) == ("create", "invoke")]
     may_refuse = len(read_at_the_end) == 1 and fields_of(case.ops[0]).get("leader_reads")
     refusing = {server for server, outcome in last_errors.items() if may_refuse and outcome == "fail"}
-    everybody = set(case.ensemble.voters) <= read_at_the_end | refusing | case.snapshots[-1].absent
+    everybody = set(case.ensemble.voters) <= read_at_the_end | refusing | (
+        case.snapshots[-1].absent if case.ensemble.followers_report else set()
+    )
     enough = acknowledged and 10 * len(acknowledged) >= len(invoked_creates)
     return case.of_proofs([[op] for op in showing], unknown=untried or not (enough and everybody))
