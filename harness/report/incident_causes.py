@@ -29,6 +29,7 @@ from onethrone.checker.history import Op
 from onethrone.harness.common.timeline import Transition
 from onethrone.harness.report.formatting import as_dict, truncate
 from onethrone.harness.report.incident_file import Cause, Clue, Gap, Leader, SymptomCount
+from onethrone.harness.systems.log_envelopes import parse_record
 
 NEAR_NS = 10_000_000_000
 """A sign this close to a gap may explain it."""
@@ -65,6 +66,8 @@ class Loss:
     """The transition with which it ended."""
     departures: dict[str, Transition] = field(default_factory=dict)
     """By server, its first transition without a leader."""
+    campaigned: dict[str, int] = field(default_factory=dict)
+    """By server, the highest epoch in which it has asked for votes."""
     attempts: Counter[str] = field(default_factory=Counter)
 
     def note(self, before: Transition | None, state: Transition) -> None:
@@ -73,7 +76,9 @@ class Loss:
             self.departures[state.host] = state
             self.gap.seen_by.append(state.host)
         won = state.role == "LEADING" and state.phase is not None and (before is None or before.role != "LEADING")
-        campaigns = state.candidate_epoch not in (None, before and before.candidate_epoch)
+        known = max(self.campaigned.get(state.host, 0), (self.old and self.old.epoch) or 0)
+        campaigns = (state.candidate_epoch or 0) > known
+        self.campaigned[state.host] = max(known, state.candidate_epoch or 0)
         self.attempts[state.host] += won or campaigns
 
 
@@ -225,4 +230,8 @@ def _clue(state: Transition) -> Clue:
 
 
 def _line(text: object) -> str:
-    return truncate(text, LINE_MAX) if isinstance(text, str) else ""
+    """A quoted line, without its time and its level."""
+    if not isinstance(text, str):
+        return ""
+    record = parse_record(text)
+    return truncate(record.message if record.time and record.message else text, LINE_MAX)

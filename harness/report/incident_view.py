@@ -103,10 +103,7 @@ def incident_view(
     clock = WallClock.of(imported, end)
     wording, gap = Wording(incident, run.words, clock), notable_gap(incident)
     every, headline = reigns(incident), wording.headline()
-    ranked = sorted(
-        every,
-        key=lambda reign: (reign.gap is not gap, -reign.gap.length_ns if reign.gap and not reign.gap.is_routine else 0),
-    )
+    ranked = sorted(every, key=lambda reign: (reign.gap is gap, _weight(reign.gap)), reverse=True)
     shown = sorted(ranked[:rows_max], key=lambda reign: reign.since)
     first = clock.second(0) if clock.has_days else f"{clock.date} {clock.second(0)}"
     year = f" {clock.date[:4]}" if clock.has_days else ""
@@ -141,6 +138,10 @@ def incident_view(
 
 
 # ---- leaders and gaps ----------------------------------------------------------------------------------------------
+
+
+def _weight(gap: Gap | None) -> int:
+    return -1 if gap is None or gap.is_routine else gap.length_ns
 
 
 def _row(reign: Reign, incident: Incident, wording: Wording, run: RunOp, imported: Imported) -> ReignRow:

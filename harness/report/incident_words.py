@@ -122,12 +122,13 @@ class Wording:
         last = incident.leaders[-1]
         if len(incident.leaders) > 1 and len({leader.group for leader in incident.leaders}) == len(incident.leaders):
             return f"Each of {plural(len(incident.leaders), self._words.group)} kept its {leader}."
-        when = f"from {self._clock.second(last.since)}"
+        at = self._clock.second(last.since)
         if len(incident.leaders) > 1:
             return self._about(
-                last.group, f"The last of {len(incident.leaders)} {self._words.leaders} is {self.leader(last)}, {when}."
+                last.group,
+                f"The logs show {len(incident.leaders)} elections; {self.leader(last)} won the last, at {at}.",
             )
-        return self._about(last.group, f"{self.leader(last)} is the only {leader} in the logs, {when}.")
+        return self._about(last.group, f"{self.leader(last)} is the only {leader} in the logs, from {at}.")
 
     def _gap_headline(self, gap: Gap) -> str:
         leader, at, length = self._words.leader, self._clock.second(gap.since), gap_length(gap)
@@ -153,12 +154,17 @@ class Wording:
         if len(gaps) < 2:
             return ""
         longest, leader = max(gaps, key=lambda gap: gap.length_ns), self._words.leader
+        is_measured = longest.length_ns >= INSTANT_NS or not (longest.began_earlier or longest.new_leader is None)
         total = duration(sum(gap.length_ns for gap in gaps))
         where = (
             f", in {plural(count, self._words.group)}"
             if (count := len({gap.group for gap in gaps})) > 1
             else f", of {total} in all"
         )
+        if not is_measured:
+            return (
+                f"A {leader} was lost {len(gaps)} times{where if count > 1 else ''}. The logs do not show for how long."
+            )
         return (
             f"The logs show {len(gaps)} gaps without a {leader}{where}. "
             f"The longest began at {self._clock.second(longest.since)}, and lasted {gap_length(longest)}."
@@ -192,6 +198,8 @@ class Wording:
         peer = clue.peer or "another server"
         if gap.cause == "unknown" and gap.old_leader is None:
             yield f"The logs do not show who led before, or why {clue.host} had no {words.leader}."
+        elif gap.cause == "silent" and not (gap.old_leader or clue.peer):
+            yield f"{clue.host} heard from no {words.leader} in time."
         elif gap.cause == "unknown" and clue.kind == "LEADING":
             yield f"The logs do not say what became of {gap.old_leader}."
         else:

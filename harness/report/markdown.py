@@ -130,7 +130,8 @@ def _story(story: Story) -> Iterator[str]:
 def _incident(path: Path, verdict: Verdict, view: IncidentView) -> Iterator[str]:
     """The whole report on imported logs."""
     damage = [damage.text for damage in verdict.damage[:1]]
-    headline, *details = [*damage, view.headline, view.details, *view.flapping, view.unlogged]
+    sentences = [*damage, view.headline, view.details, *view.flapping, view.unlogged]
+    headline, details = sentences[0], sentences[1:]
     yield f"## {text(f'{view.system}: {headline}')}"
     yield text(" ".join([*details, f"From logs of {view.span}."]))
     yield text(view.judgment)

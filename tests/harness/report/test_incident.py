@@ -141,7 +141,11 @@ def test_the_headline_states_the_incident(tmp_path: Path, script: str, headline:
 
 @pytest.mark.parametrize(
     ("attempts", "failed"),
-    [("61 b campaigns 8", 0), ("61 b campaigns 8; 62 b campaigns 9", 1), ("61 a elected; 62 a looks; 63 a elected", 2)],
+    [
+        ("61 b campaigns 7; 61 b campaigns 8; 61 b looks; 62 b campaigns 8", 0),
+        ("61 b campaigns 8; 62 b campaigns 9", 1),
+        ("61 a elected; 62 a looks; 63 a elected", 2),
+    ],
 )
 def test_elections_without_a_result_are_counted(tmp_path: Path, attempts: str, failed: int) -> None:
     (gap,) = of_history(imported(tmp_path, f"{LED} 60 a looks; {attempts}; 70 b leads 9")).gaps
