@@ -184,6 +184,11 @@ class ResolvedFault(msgspec.Struct, frozen=True):
         """What it takes from whom, as the module's docstring lists it."""
         return self.kind.effects(self.hosts, self.grudge, self.fault.params)
 
+    @property
+    def limited_effects(self) -> Effects:
+        """What counts against the limits (`nemesis.limits`)."""
+        return self.effects or ([{"down": list(self.hosts)}] if self.kind.hides_server else [])
+
     def value(self, step: str) -> dict[str, Any]:
         """The value of the history op for `step`: "start" or "stop"."""
         fault = self.fault
@@ -379,6 +384,7 @@ connection falls silent and a new one is reset. A server of a store also drops e
 The run's SSH connections are spared, and so are the commands of a [system file](system-files.md), such as its polls.
 They are recognized by their `user`, which must be neither root nor your SSH user. A built-in system's status and
 `step-down` use the port for clients, and get no answer. That never counts against the server.
+For `--max-down`, a server without clients counts as down.
 
 ## Upgrades
 

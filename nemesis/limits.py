@@ -144,7 +144,7 @@ def _resolve_part(part: Fault, schedule: Schedule, view: ClusterView) -> _Limite
     resolved = resolve(part, view, schedule.seed)
     reference = target_lists.reference_of(part.targets)
     origin = reference.fault if reference else part.id
-    return _LimitedPart(part.at_s, schedule.end_s(part), resolved.acting, resolved.effects, origin)
+    return _LimitedPart(part.at_s, schedule.end_s(part), resolved.acting, resolved.limited_effects, origin)
 
 
 def _refusal(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits, view: ClusterView) -> str:

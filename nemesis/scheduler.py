@@ -230,7 +230,8 @@ class NemesisScheduler:
         Empty while a fault is in force: waiting would prolong it, and they may be waiting for its end.
         """
         if any(
-            not (active.stop_due or active.stopping) and active.resolved.effects for active in self._active.values()
+            not (active.stop_due or active.stopping) and active.resolved.limited_effects
+            for active in self._active.values()
         ):
             return set()
         awaited = {failure.host for failure in self.undo_failures}
@@ -306,7 +307,9 @@ class NemesisScheduler:
     def _held(self, view: ClusterView) -> set[str]:
         """The servers that are broken by faults that have begun, and are not confirmed to be over."""
         return {
-            server for active in self._active.values() for server in broken(active.resolved.effects, view.candidates)
+            server
+            for active in self._active.values()
+            for server in broken(active.resolved.limited_effects, view.candidates)
         }
 
     def _admit(self, resolved: ResolvedFault, view: ClusterView) -> str:
@@ -318,9 +321,9 @@ class NemesisScheduler:
         held = self._held(view)
         electing = bool(held) and (view.leader is None or view.leader in held)
         self._down = held.union(self._down, view.down) if electing else held.union(view.absent)
-        refused = self._limits.refuse(resolved.acting, resolved.effects, self._down, view.candidates)
+        refused = self._limits.refuse(resolved.acting, resolved.limited_effects, self._down, view.candidates)
         if not refused:
-            self._down |= broken(resolved.effects, view.candidates)
+            self._down |= broken(resolved.limited_effects, view.candidates)
         return refused
 
     # ---- one fault -------------------------------------------------------------------------------------------------

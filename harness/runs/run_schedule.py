@@ -112,6 +112,7 @@ def weaknesses(plan: Plan) -> Iterator[str]:
         run = run_op_value(plan, system, ensemble_of(plan))
         yield from _short_phases(schedule, run)
         yield from _short_faults(schedule, system.profile())
+        yield from _unused_ports(schedule, system.profile())
         yield from _lost_majority(schedule, msgspec.convert(run, RunOp))
 
 
@@ -140,6 +141,16 @@ def _short_faults(schedule: Schedule, profile: Profile) -> Iterator[str]:
                 f"no fault lasts longer than {longest_s:g} s, but {profile.title or profile.name} needs "
                 f'{detection_s:g} s to notice one; make them longer, or hold them with until = "converged"'
             )
+
+
+def _unused_ports(schedule: Schedule, profile: Profile) -> Iterator[str]:
+    ports = [port.number for port in profile.ports if port.peers]
+    for fault in schedule.faults if ports else ():
+        if KINDS[fault.kind].shaped and (port := fault.params.get("port")) and port not in ports:
+            advice = (
+                "use the kind cut-clients" if port == profile.default_port else f"they use {', '.join(map(str, ports))}"
+            )
+            yield f"{fault.id} may hit nothing: the servers do not reach each other on port {port}; {advice}"
 
 
 def _lost_majority(schedule: Schedule, run: RunOp) -> Iterator[str]:

@@ -11,7 +11,7 @@ class CutClients(OnServers):
     """The run adds to each request which ports clients use, and who is spared (`harness.runs.deployment`)."""
 
     name = "cut-clients"
-    noun = "loss of clients"
+    noun = "client cut-off"
     doc = (
         "Packets between the server and its clients are dropped, also on loopback. Its peers still reach it, so no "
         "promise about the election is suspended. The clients of a store are the candidates."
@@ -19,6 +19,7 @@ class CutClients(OnServers):
     needs = "nft"
     params = {"port": PORT._replace(doc="the port to cut in place of the system's port for clients")}
     effect = "-"
+    hides_server = True
     usual_targets = "leader"
     others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "all", high=0.6))
     by_default = False

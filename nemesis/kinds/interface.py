@@ -204,6 +204,9 @@ class Kind:
     conflicts: ClassVar[Mapping[str, str]] = {}
     """The kinds that cannot be in one run on hosts with this one, each with the reason."""
 
+    hides_server: ClassVar[bool] = False
+    """Whether clients lose the server although it has no effect.  The limits then count the server as down."""
+
     whole_host: ClassVar[bool] = False
     """Whether the power command applies it, from outside the host, instead of the host's injector."""
 

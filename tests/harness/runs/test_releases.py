@@ -1,4 +1,4 @@
-"""Upgrades and cuts of clients, as a test sees them on a system from a file; and what storms draw for a system."""
+"""Upgrades and cuts of clients, as a test sees them on a system from a file; and what a run makes of ports."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from onethrone.errors import UsageError
 from onethrone.harness.plan.schema import HostsPlan, NemesisPlan, Plan, ensemble_of, system_of
 from onethrone.harness.runs import releases, run_schedule
 from onethrone.nemesis.faults import KINDS, Fault
+from onethrone.nemesis.schedule import Schedule
 
 pytestmark = pytest.mark.filterwarnings("ignore:The verdict is unknown")  # the system claims nothing
 
@@ -135,3 +136,17 @@ def test_the_weakest_claim_of_all_releases_holds(tmp_path: Path) -> None:
     releases.check_claims(new, releases.Release(old, {}, "1"))
     with pytest.raises(UsageError, match="release 2 claims less"):
         releases.check_claims(old, releases.Release(new, {}, "2"))
+
+
+@pytest.mark.parametrize(("port", "advice"), [(2380, ""), (2379, "cut-clients"), (2888, "they use 2380")])
+def test_a_port_that_no_peer_uses_gets_a_warning(tmp_path: Path, port: int, advice: str) -> None:
+    path = tmp_path / "port.toml"
+    path.write_text(f'[[fault]]\nkind = "partition"\ntargets = "leader"\nport = {port}\nfor = "9s"')
+    warnings = list(run_schedule.weaknesses(Plan(system="etcd", hosts=LAB, nemesis=NemesisPlan(schedule=str(path)))))
+    assert [advice in warning for warning in warnings] == [True] * bool(advice)
+
+
+@pytest.mark.parametrize(("targets", "refused"), [("leader", False), ("all", True)])
+def test_a_server_without_clients_counts_against_the_limit(targets: str, refused: bool) -> None:
+    schedule = Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (Fault("f1", "cut-clients", 1.0, 2.0, targets),))
+    assert bool(run_schedule.over_limits(Plan(hosts=LAB, nemesis=NemesisPlan(max_down=1)), schedule)) is refused
