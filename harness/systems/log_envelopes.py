@@ -84,7 +84,8 @@ def unwrap(line: str) -> tuple[Record, list[Envelope]]:
         line = record.text
     record.message = record.message.rstrip(" \t")
     for envelope in reversed(envelopes):
-        record.time = combined(record.time, envelope.time)
+        if envelope.name != "JSON" or record.time is None or not record.time.has_year:  # a shipper may be hours behind
+            record.time = combined(record.time, envelope.time)
         record.source, record.program = record.source or envelope.source, record.program or envelope.program
         record.envelope = f"{envelope.name} + {record.envelope}" if record.envelope else envelope.name
     return record, envelopes

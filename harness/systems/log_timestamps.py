@@ -22,8 +22,9 @@ NO_YEAR = 1972
 YEARS = range(1970, 2200)
 """The years that we accept.  Their nanoseconds fit into 64 bits."""
 
-_ZONE_STEP_NS = 15 * 60 * SECOND_NS
-_ZONE_MAX_NS = 15 * 3600 * SECOND_NS
+_HOUR_NS = 3600 * SECOND_NS
+_ZONE_MAX_NS = 15 * _HOUR_NS
+_PROMPT_NS = 15 * SECOND_NS
 _EPOCH = date(1970, 1, 1)
 _UNITS_NS = tuple(10 ** (9 - digits) for digits in range(10))
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
@@ -136,5 +137,10 @@ def combined(inner: Timestamp | None, outer: Timestamp | None) -> Timestamp | No
         inner = min(choices, key=lambda choice: abs(choice.ns - outer.ns))
     if inner.has_zone or not outer.has_zone or abs(outer.ns - inner.ns) > _ZONE_MAX_NS:
         return inner
-    steps = (outer.ns - inner.ns + _ZONE_STEP_NS // 2) // _ZONE_STEP_NS
-    return Timestamp(inner.ns + steps * _ZONE_STEP_NS, inner.resolution_ns, True, inner.has_year)
+    return Timestamp(inner.ns + _zone_ns(outer.ns - inner.ns), inner.resolution_ns, True, inner.has_year)
+
+
+def _zone_ns(lag_ns: int) -> int:
+    """The zone in a lag.  A few zones have quarters of an hour, but a line that sat in a buffer is more likely."""
+    quarters_ns = (lag_ns + _HOUR_NS // 8) // (_HOUR_NS // 4) * (_HOUR_NS // 4)
+    return quarters_ns if abs(lag_ns - quarters_ns) < _PROMPT_NS else (lag_ns + _HOUR_NS // 4) // _HOUR_NS * _HOUR_NS

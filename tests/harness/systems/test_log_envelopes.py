@@ -140,6 +140,9 @@ def test_every_layout_in_every_envelope(layout: str, template: str) -> None:
         ("2031-03-04T10:00:09Z stdout F I0304 10:00:00.250 7 a.go:1] x", Timestamp(TEN + 250 * MS, MS, True)),
         ("2031-03-04T10:00:09Z stdout F 12:00:00.250 [main] INFO x", Timestamp(TEN + 250 * MS, MS, True)),
         ("2031-03-04T10:00:00.000000001Z stdout F [7] [INF] x", Timestamp(TEN + 1, 1, True)),
+        # A line that was collected late is in no other zone.
+        (f"2031-03-04T10:20:00Z stdout F {T} INFO x", Timestamp(TEN + 250 * MS, MS, True)),
+        (wrapped(message=f"{T} INFO x", time="2031-03-04T13:00:00Z"), Timestamp(TEN + 250 * MS, MS, False)),
         # An old log that a container prints has nothing to do with the container's time.
         (f"2031-04-04T10:00:00Z stdout F {T} INFO x", Timestamp(TEN + 250 * MS, MS, False)),
         ("  * 04.03.2031 10:00:00 INFO x  ", Timestamp(TEN, 1000 * MS, False)),
