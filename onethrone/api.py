@@ -337,7 +337,7 @@ def import_logs(
     """Make a run from the logs of an incident, as `onethrone import` does.
 
     Args:
-        *logs: Files or folders.  Write "NAME=PATH" to name the server that wrote one.
+        logs: Files or folders.  Write "NAME=PATH" to name the server that wrote one.
         system: The name of their system, or its TOML file.  Default: recognize it.
         zone: The zone of times that state none, such as "Asia/Tokyo" or "+09:00".  Default: UTC.
         year: The year in which the logs begin, if they state none.  Default: the latest possible.

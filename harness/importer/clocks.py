@@ -199,6 +199,16 @@ def _whole_zones(ns: int) -> int | None:
     return zones_ns if abs(ns - zones_ns) < 2 * PROMPT_NS else None
 
 
+def _fits_as_it_is(following: _Following) -> bool:
+    """Whether the follower names the leader only during its reigns, or before its log begins, if their clocks agree."""
+    reigns = following.reigns[:MATCHED_MAX]
+    return all(
+        follow.since < reigns[0].since - MINUTE_NS
+        or any(reign.since - PROMPT_NS <= follow.since <= reign.until + PROMPT_NS for reign in reigns)
+        for follow in following.follows[:MATCHED_MAX]
+    )
+
+
 def _likeliest_offset(of_pair: Sequence[_Following]) -> int | None:
     """Roughly how far the first server of a pair is ahead of the other.  None if no offset stands out."""
     of_pair = of_pair[:MATCHED_MAX]
@@ -220,6 +230,8 @@ def _likeliest_offset(of_pair: Sequence[_Following]) -> int | None:
     if best is None or abs(best) < PROMPT_NS:
         return best
     explained, is_zone = ranks[best]
+    if explained == 1 and not is_zone and all(map(_fits_as_it_is, of_pair)):
+        return 0
     has_rival = any(other == ranks[best] and abs(ns - best) > PROMPT_NS for ns, other in ranks.items())
     possible = sum(min(len(follows), len(reigns), MATCHED_MAX // len(of_pair)) for _, _, follows, reigns in of_pair)
     is_likely = explained > 1 or is_zone or abs(best) < MINUTE_NS

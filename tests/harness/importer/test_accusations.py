@@ -58,8 +58,8 @@ INNOCENT = {
         "d": etcd("d", "0 follows e 1; 1 leads 2"),
     },
     "two clusters whose lives look alike": {
-        "a": etcd("a", "0 starts 1; 1 follows b 2; 50 leads 3"),
-        "b": etcd("b", "0 starts 1; 1 leads 2; 60 leads 3", ahead_s=-1000),
+        "a": etcd("a", "0 starts 5; 1 follows b 6; 50 leads 7"),
+        "b": etcd("b", "0 starts 5; 1 leads 6; 60 leads 7", ahead_s=1000),
     },
     "a line that may have lost a digit": {
         "a": "2031-03-04 10:00:00.000000 I | raft: aaaaaaaaaaaaaaaa became leader at term 1\n",

@@ -63,9 +63,10 @@ def test_lines_that_a_file_repeats_are_read_once(tmp_path: Path) -> None:
 
 
 def test_interleaved_lines_that_name_no_writer_never_accuse(tmp_path: Path) -> None:
-    starts = [zookeeper(sid, f"{at} starts", names_writer=False) for at, sid in enumerate((1, 2, 1))]
-    leads = zookeeper(1, "3 leads 5", names_writer=False), zookeeper(2, "4 starts; 5 leads 5", names_writer=False)
-    result = import_texts(tmp_path, {"all": "".join([*starts, *leads])})
+    lines = [zookeeper(1, "0 starts"), zookeeper(2, "1 starts")]
+    for sid in (1, 2):
+        lines += [zookeeper(sid, f"{2 * sid} follows 3"), zookeeper(sid, f"{2 * sid + 1} leads 5", names_writer=False)]
+    result = import_texts(tmp_path, {"all": "".join(lines)})
     assert (len(result.leaders), result.verdict.valid) == (2, "unknown")
     assert "may be the wrong server's" in result.imported.files[0].notes[0]
 

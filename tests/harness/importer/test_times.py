@@ -45,6 +45,11 @@ def test_followers_without_epochs_are_matched_with_elections(ahead_s: float, tmp
     assert_corrected(import_texts(tmp_path, texts), "server-2", ahead_s, within_s=0.05)
 
 
+def test_a_follower_that_joins_late_in_a_reign_moves_no_clock(tmp_path: Path) -> None:
+    texts = {"a": zookeeper(1, "0 starts; 1 leads 1; 500 follows 3; 510 leads 3"), "b": zookeeper(2, "490 follows 1")}
+    assert [clock.offset_ns for clock in import_texts(tmp_path, texts).imported.clocks.values()] == [0, 0]
+
+
 def test_a_vote_that_was_needed_bounds_a_follower_from_below(tmp_path: Path) -> None:
     texts = {
         "a": etcd("a", "0 starts 1; 9 leads 2"),
