@@ -36,7 +36,7 @@ CUT_MAX_BYTES = 4096
 """By default a truncation cuts at most this much: a few records of a log."""
 NAMED_MAX = 5
 """Maximum number of files that an error or the evidence names."""
-SCRATCH = ("*.tmp", "*.lock", "*.pid", "lock", "*.interim")
+SCRATCH = ("*.tmp", "*.lock", "*.pid", "lock", "*.out", "metrics*")
 """The names of files that no server needs after a crash, in lower case."""
 
 Listing = Dict[str, os.stat_result]
