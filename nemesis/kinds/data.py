@@ -69,7 +69,6 @@ class Wipe(DataFault):
 
 class Restore(DataFault):
     name = "restore"
-    noun = "restore from a copy"
     doc = "The server is killed and its data is replaced with an earlier copy. At the end it starts on that."
     needs = "data-copy"
     params = {

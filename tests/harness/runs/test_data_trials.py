@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -36,7 +37,7 @@ def test_a_server_that_serves_keeps_its_data_and_an_absent_one_is_repaired_after
         leads = {"sid": 1, "role": "LEADING", "leader": 1, "epoch": 1, "established": True}
         monitor.report("n1", "state", leads, controller_ns=recorder.origin_ns)
         monitor.faults_in_force = True
-        trials = DataTrials(Profile("toy", (), 1.0, boot_bound_s=0.01), monitor, send_all, pytest.fail)
+        trials = DataTrials(Profile("toy", (), 1.0, boot_bound_s=0.01), monitor, send_all, decisions.__setitem__)
         for host in ("n2", "n1"):
             trials.begin(host, "f1")
         assert wait_for(decisions.copy, "a decision") == {"n1": "keep-data"}
@@ -49,7 +50,7 @@ def test_a_server_that_serves_keeps_its_data_and_an_absent_one_is_repaired_after
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_a_live_cluster_recovers_from_each_kind(tmp_path: Path) -> None:
-    kinds = {"restore": {}, "bitflip": {"file": "txnlog", "offset": 0}, "truncate": {"file": "txnlog", "bytes": 1}}
+    kinds: dict[str, dict[str, Any]] = {"restore": {}, "bitflip": {"file": "txnlog", "offset": 0}, "truncate": {"file": "txnlog", "bytes": 1}}
     with onethrone.Cluster(results=tmp_path, kinds=["restore"]) as cluster:
         with pytest.raises(UsageError, match="one copy"):
             cluster.fault("restore", "n1", copy_at_s=1)
@@ -61,5 +62,5 @@ def test_a_live_cluster_recovers_from_each_kind(tmp_path: Path) -> None:
     run = cluster.result
     assert not run.violations
     assert "f2" in [op.value["fault"] for op in run.ops() if op.f == "repaired"]
-    assert "of byte 0 in version-2/txnlog flipped" in run.report.read_text()
+    assert "of byte 0 in version-2/txnlog flipped" in (cluster.folder / "report.html").read_text()
     assert replay_run(cluster.folder).same
