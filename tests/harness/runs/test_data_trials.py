@@ -17,8 +17,11 @@ from onethrone.harness.replay.run import replay_run
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.data_trials import DataTrials
-from onethrone.harness.systems.interface import Profile
-from onethrone.nemesis.faults import Request
+from onethrone.harness.runs.run_schedule import usable_capabilities
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.attached import AttachedSystem, RunningServer
+from onethrone.harness.systems.interface import Ensemble, Node, Profile
+from onethrone.nemesis.faults import KINDS, Request
 from tests.support.injectors import wait_for
 
 DEADLINE_S = 240
@@ -46,11 +49,24 @@ def test_a_server_that_serves_keeps_its_data_and_an_absent_one_is_repaired_after
         trials.stop()
 
 
+def test_the_data_of_attached_servers_is_out_of_reach() -> None:
+    nodes = Ensemble({"n1": Node("n1", 1, "10.42.0.1", "/run/onethrone")})
+    theirs = RunningServer("n1", "theirs", 2, ("java",), frozenset(), str.encode, lambda *_: "", ["cat"], list, {})
+    ours = registry.create("zookeeper", None, nodes)
+    for system, is_refused in ((ours, False), (AttachedSystem(ours, nodes, {"n1": theirs}, {}), True)):
+        reasons = usable_capabilities({"n1": {}}, system)["n1"]
+        assert {bool(reasons[kind.needs]) for kind in KINDS.values() if kind.alone} == {is_refused}
+
+
 @pytest.mark.lab
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_a_live_cluster_recovers_from_each_kind(tmp_path: Path) -> None:
-    kinds: dict[str, dict[str, Any]] = {"restore": {}, "bitflip": {"file": "txnlog", "offset": 0}, "truncate": {"file": "txnlog", "bytes": 1}}
+    kinds: dict[str, dict[str, Any]] = {
+        "restore": {},
+        "bitflip": {"file": "txnlog", "offset": 0},
+        "truncate": {"file": "txnlog", "bytes": 1},
+    }
     with onethrone.Cluster(results=tmp_path, kinds=["restore"]) as cluster:
         with pytest.raises(UsageError, match="one copy"):
             cluster.fault("restore", "n1", copy_at_s=1)
