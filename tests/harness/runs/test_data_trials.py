@@ -66,11 +66,12 @@ def test_a_live_cluster_recovers_from_each_kind(tmp_path: Path) -> None:
         "restore": {},
         "bitflip": {"file": "txnlog", "offset": 0},
         "truncate": {"file": "txnlog", "bytes": 1},
+        "wipe": {},
     }
     with onethrone.Cluster(results=tmp_path, kinds=["restore"]) as cluster:
         with pytest.raises(UsageError, match="one copy"):
             cluster.fault("restore", "n1", copy_at_s=1)
-        for kind, params in (kinds | {"wipe": {}}).items():
+        for kind, params in kinds.items():
             with cluster.fault(kind, "n1", **params):
                 assert cluster.status()["n1"].role == "down"
             cluster.wait_until(lambda: cluster.status()["n1"].role in ("leader", "follower"), timeout_s=DEADLINE_S)
