@@ -425,7 +425,7 @@ def assert_taken(ensemble: Ensemble, kind: str, effect_name: str, whom: Any, sin
             assert all(at <= since + 5 * MS for at in early)
             assert through
         else:
-            assert kind in HARMLESS_TO_TCP
+            assert kind in (*HARMLESS_TO_TCP, "cut-port")  # a port has tests of its own
 
 
 def test_two_faults_that_hold_one_server_give_it_back_when_the_last_is_over() -> None:
