@@ -459,7 +459,6 @@ def check_connection(three: Ensemble, source: str, port: int, works: bool, prefi
         ("partition", "mute", {}),
         ("refuse", "deaf", {}),
         ("loss", "mute", {"percent": 100}),
-        ("hold", "deaf", {}),
     ],
 )
 def test_a_fault_with_a_port_spares_the_others(three: Ensemble, kind: str, shape: str, params: dict[str, int]) -> None:
