@@ -46,7 +46,8 @@ def test_followers_without_epochs_are_matched_with_elections(ahead_s: float, tmp
 
 
 def test_a_follower_that_joins_late_in_a_reign_moves_no_clock(tmp_path: Path) -> None:
-    texts = {"a": zookeeper(1, "0 starts; 1 leads 1; 500 follows 3; 510 leads 3"), "b": zookeeper(2, "490 follows 1")}
+    mid_reign = zookeeper(1, "1 leads 1; 500 follows 3; 510 leads 3").partition("\n")[2]
+    texts = {"a": mid_reign, "b": zookeeper(2, "490 follows 1")}
     assert [clock.offset_ns for clock in import_texts(tmp_path, texts).imported.clocks.values()] == [0, 0]
 
 
