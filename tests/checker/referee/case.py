@@ -194,7 +194,7 @@ class Case:
         """Each change of a server's data: its host, and the first and the last op between which it happened."""
         changes: list[tuple[str, Value, Value]] = []
         steps = [op for op in self.ops if op["process"] == "nemesis" and op["value"]["step"] != "arm"]
-        never = {"index": len(self.ops), "time": 2**62}
+        never: Value = {"index": len(self.ops), "time": 2**62}
         for n, first in enumerate(steps):
             if (first["type"], first["value"]["step"]) != ("invoke", "start"):
                 continue
