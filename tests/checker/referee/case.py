@@ -199,7 +199,7 @@ class Case:
             if (first["type"], first["value"]["step"]) != ("invoke", "start"):
                 continue
             rest = [op for op in steps[n + 1 :] if op["value"]["fault"] == first["value"]["fault"]]
-            answer = rest[0] if rest else never | {"type": "info"}
+            answer: Value = rest[0] if rest else never | {"type": "info"}
             stop = next((op for op in rest if (op["type"], op["value"]["step"]) == ("ok", "stop")), never)
             for kind, *of in effects_of(first["value"]) or ():
                 if kind == "data" and answer["type"] != "fail":
