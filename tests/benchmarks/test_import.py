@@ -70,7 +70,7 @@ def measure(lines: Lines, megabytes: int, folder: Path) -> tuple[float, float]:
             for line in lines(server):
                 if (size := size + file.write(line)) >= megabytes * MB / 3:
                     break
-    command = [Path(sys.executable).with_name("onethrone"), "import", "logs"]
+    command = [str(Path(sys.executable).with_name("onethrone")), "import", "logs"]
     with subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL) as process:
         _, status, usage = os.wait4(process.pid, 0)
     assert os.waitstatus_to_exitcode(status) == 2
