@@ -299,7 +299,8 @@ def decode(text: bytes | str, where: str) -> dict[str, Any]:
     schema = document.pop("schema", 1)
     if schema not in (1, SCHEMA, SCHEMA_WITH_CONDITIONS):
         raise ScheduleError(f"{where}: schema: {schema!r} is not known; this program reads schemas 1 to 3")
-    return {_NAMES_OF_SCHEMA_1.get(name, name): value for name, value in document.items()} if schema == 1 else document
+    renamed = _NAMES_OF_SCHEMA_1 if schema == 1 else {}
+    return {renamed.get(name) or name: value for name, value in document.items()}
 
 
 def parse(text: bytes | str, where: str = "schedule") -> Schedule:

@@ -70,7 +70,12 @@ class Event(NamedTuple):
     at_s: float
     kind: str
     detail: Any = None
-    """The release of a start, or the length of a stall in seconds."""
+    """The release of a start, the length of a stall in seconds, or the leader that a state names."""
+
+    @property
+    def is_leaderless(self) -> bool:
+        """Whether it is a state that names no leader.  Some systems' followers never name one."""
+        return self.kind in ("looking", "following") and self.detail is None
 
 
 @dataclass
@@ -155,9 +160,8 @@ class _Logs:
         elif f in ("started", "stopped"):
             self._own[host].append(Event(at_s, f, value.get("version")))
         elif f == "state" and self._group in (None, value.get("group")):
-            has_leader = value.get("leader") is not None and value["role"] != "LOOKING"
-            kind = "leading" if value["role"] == "LEADING" else "following" if has_leader else "looking"
-            self._own[host].append(Event(at_s, kind))
+            kind = {"LEADING": "leading", "LOOKING": "looking"}.get(value["role"], "following")
+            self._own[host].append(Event(at_s, kind, value.get("leader")))
 
     def absences(self) -> list[Absence]:
         """All absences in the order of their starts, without those that others explain."""
@@ -167,7 +171,7 @@ class _Logs:
             *islice((self._as_leader(gap) for gap in self._gaps if gap.old_leader), ABSENCES_MAX),
             *(absence for host in self._own for absence in islice(self._as_peer(host), ABSENCES_MAX)),
         ]
-        for absence in sorted(candidates, key=lambda absence: absence.is_doubtful):
+        for absence in sorted(candidates, key=lambda absence: (absence.is_doubtful, absence.since_s)):
             if not self._is_explained(absence, kept):
                 kept.append(absence)
         kept.sort(key=lambda absence: absence.since_s)
@@ -260,8 +264,8 @@ class _Logs:
 
     def _return_s(self, host: str, events: list[Event]) -> float | None:
         """When a server that had lost its peers had a leader again, or they could reach it."""
-        lost_s = next((event.at_s for event in events if event.kind == "looking"), events[0].at_s)
-        later = _between(self._own[host], lost_s)
+        lost_s = next((event.at_s for event in events if event.is_leaderless), events[0].at_s)
+        later = (event for event in _between(self._own[host], lost_s) if not event.is_leaderless)
         joined = (event.at_s for event in later if event.kind in ("following", "leading", "started"))
         reached = (event.at_s for event in _between(self._about[host], lost_s + NEAR_S) if event.kind == "peer-back")
         return min((at_s for at_s in (next(joined, None), next(reached, None)) if at_s is not None), default=None)

@@ -119,7 +119,7 @@ def _build(document: Document, where: Path | str, hosts: Collection[str], server
     hints = {key: hint for key, hint in toml.hints_of(Schedule).items() if key not in ("faults", "schema")}
     head = toml.decode_fields(document, hints, reader.problems, "", {})
     in_order = tuple(sorted(reader.faults, key=lambda fault: fault.at_s))
-    defaults = {"seed": seed, "servers": max(servers or _highest_host(in_order), schedules.SERVERS_MIN)}
+    defaults: Document = {"seed": seed, "servers": max(servers or _highest_host(in_order), schedules.SERVERS_MIN)}
     schedule = Schedule(faults=in_order, **defaults | _default_phases(in_order, head) | head)
     problems = [*reader.problems, *map(reader.locate, schedules.mistakes(schedule))]
     if problems and hosts:  # without other mistakes, these are reported with a remedy (`run_schedule.check_roles`)
@@ -172,7 +172,7 @@ class _FaultReader:
             record = {}
         elif "kind" not in record:
             problems.append(Problem(table, "kind", f"it is missing; there are: {', '.join(KINDS)}"))
-        fields = {"id": f"f{position}", "kind": ""} | _fields(record, table, problems)
+        fields: Document = {"id": f"f{position}", "kind": ""} | _fields(record, table, problems)
         problems += (Problem(table, key, message) for key, message in self._set_times(fields))
         fault = _with_usual_targets(Fault(**fields))
         self._places[fault.id] = table, record

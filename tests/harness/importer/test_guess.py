@@ -5,6 +5,7 @@ from __future__ import annotations
 import doctest
 import json
 import tomllib
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -25,9 +26,10 @@ def _op(event: str) -> dict[str, Any]:
     """An event is a time in seconds, a sid, and a verb or the kind of a symptom, with its peer's sid."""
     at_s, sid, verb, *rest = event.split()
     state: dict[str, Any] = {"sid": int(sid), "established": verb == "leads"}
-    values = {
+    values: dict[str, Callable[[], tuple[str, dict[str, Any]]]] = {
         "leads": lambda: ("state", state | {"role": "LEADING", "leader": int(sid), "epoch": int(rest[0])}),
         "follows": lambda: ("state", state | {"role": "FOLLOWING", "leader": int(rest[0]), "epoch": int(rest[1])}),
+        "waits": lambda: ("state", state | {"role": "FOLLOWING"}),
         "looks": lambda: ("state", state | {"role": "LOOKING"}),
         "started": lambda: ("started", {"version": rest[0]} if rest else {}),
         "stopped": lambda: ("stopped", {}),
@@ -41,7 +43,7 @@ def guessed(folder: Path, events: str, run_as: str = "etcd", version: str = "") 
     imported = {"system": "etcd", "title": "etcd", "started_at_ns": 0, "run_as": run_as, "version": version}
     ensemble = {f"n{sid}": {"sid": sid, "role": "participant"} for sid in (1, 2, 3)}
     run = {"system": "etcd", "ensemble": ensemble, "settings": {}, "faults_known": False, "imported": imported}
-    ops = [{"time": 0, "process": "controller", "type": "info", "f": "run", "value": run}]
+    ops: list[dict[str, Any]] = [{"time": 0, "process": "controller", "type": "info", "f": "run", "value": run}]
     ops += sorted(map(_op, events.split(";")), key=lambda op: op["time"])
     (folder / "history.jsonl").write_text("".join(json.dumps({"index": i} | op) + "\n" for i, op in enumerate(ops)))
     guess.write(folder, incident.of_history(folder))
@@ -61,6 +63,7 @@ def guessed(folder: Path, events: str, run_as: str = "etcd", version: str = "") 
         ("110 1 stall 10; 110 1 follows 2 2", "pause", ""),
         ("110 1 looks; 110.1 1 follows 2 2", "pause", ""),
         ("101 1 lost-quorum; 101 1 looks; 110 1 follows 2 2", "partition", ""),
+        ("101 1 lost-quorum; 101 1 waits; 105 1 looks; 110 1 follows 2 2", "partition", ""),
         ("102.5 1 looks; 104.5 1 follows 2 2", "partition", "pause"),
         ("100.9 1 transfer; 101 1 looks; 102 1 follows 2 2", "step-down", ""),
         ("101 2 peer-closed 1; 101 3 peer-refused 1", "kill", "stop"),
@@ -81,6 +84,7 @@ def test_a_lost_leader_becomes_one_fault_on_the_leader(
     ("events", "kind"),
     [
         ("100 3 looks; 110 3 follows 1 1", "partition"),
+        ("50 3 waits; 100 3 looks; 110 3 waits", "partition"),
         ("100 1 peer-timeout 3; 110 1 peer-back 3", "pause"),
         ("100 1 peer-closed 3; 110 3 started", "kill"),
     ],
