@@ -10,11 +10,12 @@ from typing import Literal
 from onethrone.checker.imported import Imported, ImportedFile
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness import UsageError
-from onethrone.harness.importer.dates import ZONE_STEP_NS, Calendar
+from onethrone.harness.importer.dates import Calendar
 from onethrone.harness.importer.servers import Ensemble
 from onethrone.harness.importer.sources import SkippedFile
 from onethrone.harness.importer.tracks import UNDATED, UNDERSTOOD, FileFacts, Intake, Track
 from onethrone.harness.systems.log_formats import LogFormat
+from onethrone.harness.systems.log_timestamps import ZONE_STEP_NS
 
 UNRECOGNIZED = "of no known system"
 _ADDRESS = re.compile(r"\d{1,3}(?:\.\d{1,3}){3}")

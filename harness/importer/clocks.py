@@ -30,9 +30,9 @@ from itertools import islice, pairwise, product
 from typing import NamedTuple
 
 from onethrone.checker.imported import ImportedClock
-from onethrone.harness.importer.dates import MINUTE_NS, SECOND_NS
 from onethrone.harness.importer.servers import Ensemble, Server
 from onethrone.harness.importer.tracks import Event, Track
+from onethrone.harness.systems.log_timestamps import MINUTE_NS, SECOND_NS
 
 EVENTS_MAX = 50_000
 """Maximum number of a track's events that are searched for causes and effects."""

@@ -17,26 +17,15 @@ from zoneinfo import ZoneInfo
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems.log_formats import Timestamp
-from onethrone.harness.systems.log_timestamps import with_year
+from onethrone.harness.systems.log_timestamps import DAY_NS, MINUTE_NS, SECOND_NS, to_datetime, with_year
 
-SECOND_NS = 10**9
-MINUTE_NS = 60 * SECOND_NS
-DAY_NS = 86_400 * SECOND_NS
-ZONE_STEP_NS = 15 * MINUTE_NS
-"""Time zones differ by multiples of this."""
 YEAR_MIN, YEAR_MAX = 1990, 2200
 """A time outside these years is from a clock that was never set, or from a damaged line."""
 DISORDER_NS = 2 * SECOND_NS
 """How far a log may go back in time because its threads write out of order, or because some round to seconds."""
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MIN_NS, _MAX_NS = (int(datetime(year, 1, 1, tzinfo=UTC).timestamp()) * SECOND_NS for year in (YEAR_MIN, YEAR_MAX + 1))
 _OFFSET = re.compile(r"(?:UTC|GMT)?([+-])(\d{1,2})(?::?([0-5]\d))?", re.ASCII)
-
-
-def to_datetime(ns: int) -> datetime:
-    """A time in nanoseconds since 1970, in UTC."""
-    return _EPOCH + timedelta(microseconds=ns // 1000)
 
 
 def parse_zone(text: str) -> tuple[str, tzinfo]:
@@ -105,7 +94,7 @@ class Calendar:
         has_day = re.match(r"\d\d:", text) is None
         try:
             moment = datetime.fromisoformat(text if has_day else f"{to_datetime(day_ns).date()} {text}")
-            since_1970 = (moment if moment.tzinfo else moment.replace(tzinfo=self._zone)) - _EPOCH
+            since_1970 = (moment if moment.tzinfo else moment.replace(tzinfo=self._zone)) - to_datetime(0)
         except (ValueError, OverflowError):
             remedy = 'Write it as "2031-03-04 10:20", or as 10:20:30.'
             raise UsageError(f"{text!r} is not a time", where=option, remedy=remedy) from None

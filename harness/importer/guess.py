@@ -44,6 +44,7 @@ from onethrone.harness.plan.schema import HostsPlan, NemesisPlan, Plan, system_o
 from onethrone.harness.plan.written_schedule import GUESS_NAME
 from onethrone.harness.report.incident_file import Gap, Incident
 from onethrone.harness.systems import registry
+from onethrone.harness.systems.log_formats import CLOSED_KINDS
 from onethrone.harness.systems.log_parsing import printable
 
 FAULTS_MAX = 12
@@ -59,8 +60,7 @@ NEAR_S = 2.0
 NOTICE_S = 15.0
 """A server that runs notices within this time of the others that it is cut off."""
 
-_CLOSED = ("peer-closed", "peer-refused")
-_LOST = (*_CLOSED, "peer-timeout", "peer-unresolved", "peer-lost")
+_LOST = (*CLOSED_KINDS, "peer-timeout", "peer-unresolved", "peer-lost")
 _CUT_OFF = "kept running, but lost its peers"
 
 
@@ -284,9 +284,9 @@ class _Logs:
         own, leaders = self._own[host], self._incident.leaders
         next_s = leaders[0].since / 1e9 + NEAR_S if leaders else 0.0
         for lost in self._about[host]:
-            if lost.kind not in _LOST or lost.at_s < next_s or (own and lost.kind in _CLOSED):
+            if lost.kind not in _LOST or lost.at_s < next_s or (own and lost.kind in CLOSED_KINDS):
                 continue
-            absence = self._unseen(host, lost.at_s, lost.kind in _CLOSED)
+            absence = self._unseen(host, lost.at_s, lost.kind in CLOSED_KINDS)
             absence.is_doubtful = bool(own)
             if own:
                 absence.until_s = absence.until_s or self._return_s(host, [lost])

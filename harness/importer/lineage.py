@@ -21,9 +21,9 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from onethrone.harness.importer.dates import MINUTE_NS, SECOND_NS, ZONE_STEP_NS
 from onethrone.harness.importer.servers import Ensemble, Server
 from onethrone.harness.importer.tracks import Event
+from onethrone.harness.systems.log_timestamps import MINUTE_NS, SECOND_NS, ZONE_STEP_NS
 
 REBUILD_NS = 10 * MINUTE_NS
 """Two logs that are less than this apart, and show no start, are taken to have no rebuild between them."""

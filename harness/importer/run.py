@@ -19,7 +19,7 @@ from onethrone.harness.common import signals
 from onethrone.harness.common.progress import working
 from onethrone.harness.importer import account, guess, history
 from onethrone.harness.importer.clocks import Clocks
-from onethrone.harness.importer.dates import DAY_NS, Calendar
+from onethrone.harness.importer.dates import Calendar
 from onethrone.harness.importer.history import PlacedTrack, Span
 from onethrone.harness.importer.servers import Ensemble
 from onethrone.harness.importer.sources import Log, Sources, open_sources
@@ -30,6 +30,7 @@ from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.log_formats import LogFormat
+from onethrone.harness.systems.log_timestamps import DAY_NS
 
 LENGTH_MAX_NS = 10 * 365 * DAY_NS
 PEEKED_LINES = 100

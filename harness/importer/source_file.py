@@ -19,6 +19,7 @@ from onethrone.harness.importer.log_stream import Account, RecordStream, entries
 from onethrone.harness.importer.log_text import Line, NotALog, add_note, lines_of
 from onethrone.harness.systems.log_envelopes import parse_record
 from onethrone.harness.systems.log_formats import Record, Timestamp
+from onethrone.harness.systems.log_timestamps import DAY_NS
 
 SAMPLE_LINES = 2000
 """Number of lines at the start of a file from which we learn its direction."""
@@ -167,7 +168,7 @@ def _is_newest_first(records: Iterable[Record]) -> bool:
         if record.time is not None:
             step_ns = record.time.ns - last_ns.get(record.source, record.time.ns)
             last_ns[record.source] = record.time.ns
-            is_new_year = not record.time.has_year and abs(step_ns) > 300 * 86_400 * 10**9
+            is_new_year = not record.time.has_year and abs(step_ns) > 300 * DAY_NS
             forward += step_ns > 0 and not is_new_year
             backward += step_ns < 0 and not is_new_year
     return backward > 3 * forward

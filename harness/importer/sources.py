@@ -37,7 +37,7 @@ FILES_MAX = 5000
 PIPE_BYTES_MAX = 4 << 30
 PIPE_SILENCE_S = 60.0
 """Seconds without data after which a pipe counts as ended."""
-DISORDER_NS = 10_000_000
+ROTATION_OVERLAP_NS = 10_000_000
 """How far the threads of a server may log out of order, across a rotation."""
 STANDARD_INPUT = "standard input"
 
@@ -296,7 +296,7 @@ def _in_sequence(group: list[Log]) -> list[Log]:
         return *(times if first and first.has_date else (0, 0)), -int(number[1]) if number else 0
 
     ordered = sorted(group, key=span)
-    if any(span(earlier)[1] > span(later)[0] + DISORDER_NS for earlier, later in pairwise(ordered)):
+    if any(span(earlier)[1] > span(later)[0] + ROTATION_OVERLAP_NS for earlier, later in pairwise(ordered)):
         return group
     return [Log([file for log in ordered for file in log.files], group[0].name)]
 

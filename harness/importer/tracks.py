@@ -33,7 +33,7 @@ import msgspec
 
 from onethrone.checker.schema import LABEL_MAX, State
 from onethrone.harness import UsageError
-from onethrone.harness.importer.dates import DISORDER_NS, SECOND_NS, ZONE_STEP_NS, Calendar, to_datetime
+from onethrone.harness.importer.dates import DISORDER_NS, Calendar
 from onethrone.harness.importer.source_file import SourceFile
 from onethrone.harness.importer.sources import Log
 from onethrone.harness.systems.interface import (
@@ -47,6 +47,7 @@ from onethrone.harness.systems.interface import (
     UnreadableLine,
 )
 from onethrone.harness.systems.log_formats import LogFormat, Record, ServerNames, Symptom, Timestamp
+from onethrone.harness.systems.log_timestamps import SECOND_NS, ZONE_STEP_NS, to_datetime
 
 SELF = "this server"
 """What a reader calls a server whose lines do not name it."""

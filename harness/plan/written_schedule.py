@@ -259,7 +259,7 @@ def _explain(fault: Fault, error: faults.FaultError) -> str:
     """For a misspelled kind or target, the closest one says more than the list of all."""
     if error.field == "kind":
         return f"there is no kind {fault.kind!r:.50}{toml.did_you_mean(fault.kind[:50], KINDS)}"
-    if error.field == "targets" and fault.targets.isidentifier() and str(error).startswith("there is no target"):
+    if error.field == "targets" and fault.targets.isidentifier() and targets.problem(fault.targets):
         closest = toml.did_you_mean(fault.targets[:50], targets.TARGETS)
         return f"there is no target {fault.targets!r:.50}{closest}; a host is host:NAME, and an earlier fault is @ID"
     return str(error)

@@ -33,8 +33,8 @@ from onethrone.checker.history import Op, ordered, read
 from onethrone.harness.common.timeline import Timeline, Transition
 from onethrone.harness.report.incident_causes import Loss, Signs
 from onethrone.harness.report.incident_file import Flapping, Gap, Incident, Leader
+from onethrone.harness.systems.log_timestamps import SECOND_NS
 
-SECOND_NS = 1_000_000_000
 LEADERS_MAX = 5_000
 """Maximum number of leaders and gaps of a summary, together."""
 VOTERS_MIN = 3

@@ -30,6 +30,7 @@ from onethrone.harness.common.timeline import Transition
 from onethrone.harness.report.formatting import as_dict, truncate
 from onethrone.harness.report.incident_file import Cause, Clue, Gap, Leader, SymptomCount
 from onethrone.harness.systems.log_envelopes import parse_record
+from onethrone.harness.systems.log_formats import CLOSED_KINDS
 
 NEAR_NS = 10_000_000_000
 """A sign this close to a gap may explain it."""
@@ -47,8 +48,6 @@ SCANNED_MAX = 500
 COUNTS_MAX = 1_000
 CLUES_MAX = 3
 LINE_MAX = 300
-
-_CLOSED = ("peer-closed", "peer-refused")
 
 
 @dataclass
@@ -169,7 +168,7 @@ def _without_old_leader(gap: Gap, signs: list[Clue]) -> Iterator[tuple[Cause, li
     starts = [clue for clue in during if clue.kind == "starting" and clue.time <= gap.since]
     yield "start", starts if gap.new_leader else []
     yield "unresolved", [clue for clue in during if clue.kind == "peer-unresolved"]
-    yield "disconnected", [clue for clue in during if clue.kind in _CLOSED]
+    yield "disconnected", [clue for clue in during if clue.kind in CLOSED_KINDS]
     yield "silent", [clue for clue in during if clue.kind == "leader-timeout"]
     yield "silent", [clue for clue in during if clue.kind == "peer-timeout"]
     yield "start", starts
@@ -211,7 +210,7 @@ def _closed(loss: Loss, signs: list[Clue]) -> list[Clue]:
     for clue in signs:
         if clue.time > loss.gap.since + SAME_TIME_NS or (loss.old and clue.time < loss.old.since):
             continue
-        if clue.peer == loss.gap.old_leader and clue.kind in _CLOSED:
+        if clue.peer == loss.gap.old_leader and clue.kind in CLOSED_KINDS:
             clues.append(clue)
         elif clue.peer == loss.gap.old_leader and clue.kind == "peer-back" and clue.time < loss.gap.since:
             clues = [other for other in clues if other.host != clue.host]

@@ -13,11 +13,10 @@ from onethrone.harness.common import files
 from onethrone.harness.systems import log_layout
 from onethrone.harness.systems.log_envelopes import parse_record
 from onethrone.harness.systems.log_layout import LEVELS
-from onethrone.harness.systems.log_timestamps import DAY_NS, SECOND_NS
+from onethrone.harness.systems.log_timestamps import DAY_NS, MINUTE_NS, SECOND_NS
 
 LINE_BYTES_MAX = 4_000
 """Maximum number of bytes of a line that are looked at."""
-MINUTE_NS = 60 * SECOND_NS
 NO_STAMP = -(1 << 62)
 ERROR, WARN, INFO = range(3)
 """Indexes into `LEVELS`."""

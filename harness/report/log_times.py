@@ -24,12 +24,10 @@ from typing import NamedTuple
 
 from onethrone.checker.history.op import TIME_MAX
 from onethrone.harness.report.log_file import NO_STAMP, LogFile, nearest_day
-from onethrone.harness.systems.log_timestamps import DAY_NS, SECOND_NS
+from onethrone.harness.systems.log_timestamps import DAY_NS, SECOND_NS, ZONE_STEP_NS
 
 SLACK_NS = 25_000_000
 """How far a timestamp may miss its bounds.  Threads log out of order, and an op's time has an error."""
-ZONE_STEP_NS = 900 * SECOND_NS
-"""Time zones differ by multiples of this."""
 
 Span = tuple[int, int]
 

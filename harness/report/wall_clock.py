@@ -8,14 +8,12 @@
 from __future__ import annotations
 
 import re
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
 from onethrone.checker.imported import Imported
-
-DAY_NS = 86_400 * 10**9
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+from onethrone.harness.systems.log_timestamps import DAY_NS, to_datetime
 
 
 class WallClock(NamedTuple):
@@ -53,7 +51,7 @@ class WallClock(NamedTuple):
         return f"{at:%b} {at.day} {at:%H:%M:%S}" if self.has_days else f"{at:%H:%M:%S}"
 
     def _at(self, ns: int) -> datetime:
-        return _EPOCH + timedelta(microseconds=(self.origin_ns + ns) // 1000)
+        return to_datetime(self.origin_ns + ns)
 
 
 def _offset_s(zone: str, at_ns: int) -> int:

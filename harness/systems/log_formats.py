@@ -90,6 +90,10 @@ SymptomKind = Literal[
 ]
 
 
+CLOSED_KINDS = ("peer-closed", "peer-refused")
+"""The symptoms of a peer whose process is gone while its host still answers."""
+
+
 @dataclass(frozen=True, slots=True)
 class Symptom:
     """A server noticed something that may explain an election.  It becomes a `symptom` op, which no checker reads.

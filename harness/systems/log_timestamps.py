@@ -10,13 +10,16 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
-from datetime import date, timedelta
+from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache
 
 from onethrone.harness.systems.log_formats import Timestamp
 
 SECOND_NS = 10**9
+MINUTE_NS = 60 * SECOND_NS
 DAY_NS = 86_400 * SECOND_NS
+ZONE_STEP_NS = 15 * MINUTE_NS
+"""Time zones differ by multiples of this."""
 NO_YEAR = 1972
 """The year of a time that has none.  It is a leap year, so every date exists."""
 YEARS = range(1970, 2200)
@@ -90,7 +93,7 @@ def _minute(text: str, zone: str) -> tuple[int, bool, bool] | None:
     if when.year not in YEARS or hours > 23 or minutes > 59:
         return None
     minutes += hours * 60 - _offset_minutes(zone)
-    return (when - _EPOCH).days * DAY_NS + minutes * 60 * SECOND_NS, bool(year), bool(parts)
+    return (when - _EPOCH).days * DAY_NS + minutes * MINUTE_NS, bool(year), bool(parts)
 
 
 def _offset_minutes(zone: str) -> int:
@@ -111,6 +114,11 @@ def time_of_value(value: object) -> Timestamp | None:
         value = f"{value:.6f}"
     result = read_time(str(value)) if isinstance(value, str | int) else None
     return result[0] if result else None
+
+
+def to_datetime(ns: int) -> datetime:
+    """A time in nanoseconds since 1970, in UTC."""
+    return datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=ns // 1000)
 
 
 def with_year(stamp: Timestamp, year: int) -> Timestamp:
@@ -142,5 +150,5 @@ def combined(inner: Timestamp | None, outer: Timestamp | None) -> Timestamp | No
 
 def _zone_ns(lag_ns: int) -> int:
     """The zone in a lag.  A few zones have quarters of an hour, but a line that sat in a buffer is more likely."""
-    quarters_ns = (lag_ns + _HOUR_NS // 8) // (_HOUR_NS // 4) * (_HOUR_NS // 4)
+    quarters_ns = (lag_ns + ZONE_STEP_NS // 2) // ZONE_STEP_NS * ZONE_STEP_NS
     return quarters_ns if abs(lag_ns - quarters_ns) < _PROMPT_NS else (lag_ns + _HOUR_NS // 4) // _HOUR_NS * _HOUR_NS
