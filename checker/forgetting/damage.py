@@ -111,7 +111,7 @@ class FaultDamage:
         if len(standing) == len(result.violations):
             return
         if result.more_violations:
-            doubts.append(Reason("too-many", f"only the first {len(result.violations)} violations were examined"))
+            doubts.append(Reason("too-many", "there are too many violations to examine them all"))
         result.violations, result.more_violations = standing[:VIOLATIONS_MAX], len(standing[VIOLATIONS_MAX:])
         result.unknown = [*doubts[:VIOLATIONS_MAX], *result.unknown]
         if not standing:

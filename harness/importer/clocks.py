@@ -2,7 +2,7 @@
 
 The model.  A clock is ahead of the true time by an unknown, fixed offset.  An effect never precedes its cause.  So if
 n2 logs that it follows n1 at 10:00:05, and n1 logged its election at 10:00:00, then n2's clock is at most 5 s ahead of
-n1's.  These are difference constraints (Cormen et al., section 24.4), and shortest paths give the tightest bounds.
+n1's.  These are difference constraints (Cormen et al., chapter 24), and shortest paths give the tightest bounds.
 
 The causes and their effects:
 

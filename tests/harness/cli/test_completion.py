@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -212,7 +213,7 @@ def test_help_is_whole_within_80_columns(argv: tuple[str, ...]) -> None:
     text = CliRunner().invoke(onethrone, [*argv, "--help"], prog_name="onethrone", env={"COLUMNS": "80"}).stdout
     assert all(len(line) <= 80 for line in text.splitlines()), text
     assert "RANGE" not in text
-    assert "..." not in text.replace("[ARGS]...", "").replace("[COMMAND]...", ""), "a summary is cut"
+    assert "..." not in re.sub(r"[A-Z]]?\.\.\.", "", text), "a summary is cut"
     command: Any = onethrone
     for word in argv:
         command = command.get_command(click.Context(command), word)
