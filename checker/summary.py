@@ -178,11 +178,8 @@ def summarize(
     unclaimed = _broken_unclaimed(results)
     if valid is False:
         head = _summarize_invalid(list(results.values()), words)
-    elif reasons and reasons[0] == FAULTS_UNKNOWN:
-        head = _one_part(_describe_import(results["unique-leader"], words))
     elif valid == "unknown":
-        more = f" (and {plural(len(reasons) - 1, 'more reason')})" if len(reasons) > 1 else ""
-        head = _one_part(f"Unknown: {reasons[0].message}{more}.")
+        head = _one_part(_describe_unknown(reasons, results, words))
     else:
         held = _describe_lease_held(results) if has_lease else _describe_held(results, words)
         opening = "The claimed promises held" if unclaimed else "Valid"
@@ -219,16 +216,23 @@ def _one_part(sentence: str) -> Summary:
     return Summary(sentence, sentence, "")
 
 
+def _describe_unknown(reasons: Sequence[Reason], results: Mapping[str, Result], words: Vocabulary) -> str:
+    if reasons[0] == FAULTS_UNKNOWN:
+        return _describe_import(results["unique-leader"], words)
+    more = f" (and {plural(len(reasons) - 1, 'more reason')})" if len(reasons) > 1 else ""
+    return f"Unknown: {reasons[0].message}{more}."
+
+
 def _describe_import(result: Result, words: Vocabulary) -> str:
     """The unknown verdict of a history without known faults.  `result` is that of `unique-leader`."""
     epochs = result.stats.get("epochs", 0)
     if not (result.judged and epochs):
-        seen = f"no {words.leader} in the logs names its own {words.epoch}, so nothing was judged"
+        finding = f"no {words.leader} in the logs names its own {words.epoch}, so nothing was judged"
     elif result.valid is True:
-        seen = f"no {words.epoch} has two {words.leaders} in these logs ({epochs} checked)"
+        finding = f"no {words.epoch} has two {words.leaders} in these logs ({epochs} checked)"
     else:
-        seen = f"it is unclear whether each {words.epoch} had one {words.leader}"
-    return f"Unknown: {seen}. Logs do not say which faults were active, so they never prove a cluster valid."
+        finding = f"it is unclear whether each {words.epoch} had one {words.leader}"
+    return f"Unknown: {finding}. Logs do not say which faults were active, so they never prove a cluster valid."
 
 
 def _summarize_valid(label: str, held: Sequence[str], unjudged: Sequence[str], facts: RunFacts) -> Summary:

@@ -247,6 +247,18 @@ def _workload_reasons(dispatcher: Dispatcher, run: RunOp) -> list[Reason]:
     return [Reason("workload-failed", f"no operation of your workload succeeded{why}")]
 
 
+def _about_run(run: RunOp, systems: dict[str, str], history: History, ops: int, length_ns: int) -> dict[str, Any]:
+    return {
+        "name": run.name,
+        "seed": run.seed,
+        "system": run.system,
+        **({"systems": systems} if systems else {}),
+        "history": str(history.path),
+        "ops": ops,
+        "length_s": seconds(length_ns),
+    }
+
+
 def build_verdict(
     dispatcher: Dispatcher, history: History, second_pass: Iterable[Op], promises: own.OwnPromises | None = None
 ) -> Verdict:
@@ -306,15 +318,7 @@ def build_verdict(
             *summary.notes(history, cluster, dispatcher.unknown_f, damage.exits if damage else ()),
             *dispatcher.backoff_notes.notes,
         ],
-        {
-            "name": run.name,
-            "seed": run.seed,
-            "system": run.system,
-            **({"systems": systems} if systems else {}),
-            "history": str(history.path),
-            "ops": dispatcher.ops,
-            "length_s": seconds(cluster.now),
-        },
+        _about_run(run, systems, history, dispatcher.ops, cluster.now),
         {
             "faults": dict(facts.faults),
             "faults_verified": dict(facts.verified),

@@ -140,11 +140,7 @@ def draw(
     least_s = max(storm.MIN_DURATION_S, math.ceil(SHORTEST * lease_s))
     if duration_s < least_s:
         raise TooShort(f"{duration_s:g} s is too short for faults that outlast the lease; use {least_s:g} s or more")
-    if roles.stores < 3 and (damaging := [kind for kind in roles.store_kinds if roles.stores and KINDS[kind].alone]):
-        raise ScheduleError(
-            f"a storm draws {damaging[0]} only for a store of 3 or more servers, which keeps its data; "
-            "use more servers, or write a schedule"
-        )
+    _refuse_data_faults_on_small_store(roles)
     drawer = _Drawer(random.Random(f"lease {seed}"), roles, lease_s, limits)
     last = drawer.fault_of(_Step(CUT + REFUSE + PAUSE + KILL + STOP, ACTING))
     recovery_s = storm.PERMANENT_APART_S + (MAJORITY + EVERYONE) * lease_s
@@ -165,6 +161,14 @@ def draw(
         limit_s=duration_s,
         lease_time_s=lease_s,
     )
+
+
+def _refuse_data_faults_on_small_store(roles: Roles) -> None:
+    if 0 < roles.stores < 3 and (damaging := [kind for kind in roles.store_kinds if KINDS[kind].alone]):
+        raise ScheduleError(
+            f"a storm draws {damaging[0]} only for a store of 3 or more servers, which keeps its data; "
+            "use more servers, or write a schedule"
+        )
 
 
 def untried(planned: Schedule, ran: Schedule) -> list[str]:
@@ -214,7 +218,7 @@ def _other_templates(roles: Roles) -> list[FaultTemplate]:
             templates.append(template._replace(targets=STORE_LEADER))
         if template.targets == "leader" and template.shape == "isolate" and roles.stores:
             templates.append(template._replace(targets=ACTING, shape=FROM_STORE))
-    if roles.stores >= 3:  # a smaller store would lose its data for good
+    if roles.stores >= 3:  # a smaller store would lose its data permanently
         templates += [template._replace(targets=STORE_LEADER) for template in storm.alone()]
     return [template for template in templates if roles.allow(template.kind, template.targets)]
 

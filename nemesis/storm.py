@@ -32,7 +32,7 @@ The rules:
 10. The leader is isolated throughout majority recovery, if partitions are allowed.  A leader that is dead or paused
     cannot step down, so this cut makes sure that every run tests `stepping-down`.
 11. A fault that changes data (`Kind.alone`) has a round of its own after a burst.  All of them hit one server, since
-    nothing shows when a server has got back what it lost.  So the others always have a quorum with all their data.
+    nothing shows when a server has recovered what it lost.  So the others always have a quorum with all their data.
 
 Example: `draw(7, 5)` is a minute for five servers.  Our own server gets through about six bursts and 13 held faults.
 """
@@ -100,12 +100,15 @@ def permanent() -> list[FaultTemplate]:
 
 
 def alone() -> list[FaultTemplate]:
-    """The templates of all kinds that damage a server for good."""
+    """The templates of all kinds that damage a server permanently."""
     return _in_order(template for kind in KINDS.values() for template in kind.alone)
 
 
 def numbered(faults: Iterable[Fault], prefix: str = "f", damaged: str = "") -> tuple[Fault, ...]:
-    """The faults with the ids f1, f2 and so on, and by rule 11.  `damaged` is the id of an earlier fault of data."""
+    """The faults with the ids f1, f2 and so on.  All that change data are aimed at the same server (rule 11).
+
+    `damaged` is the id of an earlier fault that changed data, if there is one.
+    """
     renamed = []
     for index, fault in enumerate(faults, 1):
         damages = bool(KINDS[fault.kind].alone)

@@ -92,7 +92,7 @@ def failure_of(verdict: Verdict, target: Target, bug: str, seed: int) -> Failure
 
 
 class Limited(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Runs with overlaps that no lease can prevent (`Verdict.limits`).  They are shown, and are no failures."""
+    """Runs with overlaps that no lease can prevent (`Verdict.limits`).  They are shown, but are not failures."""
 
     runs: RunsOfJob = 0
     longest_s: Measure = 0.0
@@ -120,7 +120,7 @@ class Limited(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Damaged(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Runs in which a data fault did damage (`Verdict.fault_damage`).  They are shown, and are no failures."""
+    """Runs in which a data fault did damage (`Verdict.fault_damage`).  They are shown, but are not failures."""
 
     runs: RunsOfJob = 0
     unknown: RunsOfJob = 0
@@ -128,6 +128,7 @@ class Damaged(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @classmethod
     def of(cls, verdict: Verdict) -> Damaged:
+        """The counts for a single run."""
         return cls(int(bool(verdict.fault_damage)), int(any(reason.code == DATA_FAULT for reason in verdict.unknown)))
 
     def __add__(self, other: Damaged) -> Damaged:
@@ -143,7 +144,7 @@ class Damaged(msgspec.Struct, frozen=True, omit_defaults=True):
             if self.unknown
             else "It affected only the servers whose data was changed."
         )
-        return f"In {plural(self.runs, 'run')}, a data fault did damage, which is no failure. {reach}"
+        return f"In {plural(self.runs, 'run')}, a data fault did damage, which does not count as a failure. {reach}"
 
 
 class JobProblem(msgspec.Struct, omit_defaults=True):

@@ -43,13 +43,13 @@ def _nothing_understood(intake: Intake, formats: Sequence[LogFormat], tracks: Se
     where = facts.file.path + (" and the other logs" if len(intake.files) > 1 else "")
     sample = f"; the first line is {facts.sample!r}" if facts.sample else ""
     if tracks:
-        problem = f"this is a log of {tracks[0].log_format.title}, but no line says anything about an election"
+        problem = f"this is a log of {tracks[0].log_format.title}, but no line is about an election"
         return UsageError(problem, where=where, remedy="Give the logs from around the incident, at level info.")
     if intake.undated.total() and not intake.tracks:
         remedy = "Get the log with its times, for example with `docker logs --timestamps`."
         return UsageError(f"no line has a timestamp{sample}", where=where, remedy=remedy)
     systems = formats[0].title if len(formats) == 1 else "a known system"
-    known = "" if len(formats) == 1 else f"Known are {join_with_and([known.name for known in formats])}. "
+    known = "" if len(formats) == 1 else f"The known systems are {join_with_and([known.name for known in formats])}. "
     remedy = f"{known}For another system, write its patterns into a file, and give --system FILE.toml."
     return UsageError(f"no line is about an election of {systems}{sample}", where=where, remedy=remedy)
 
@@ -60,11 +60,12 @@ def _origin(is_lacking: bool, is_given: bool) -> Literal["stated", "given", "ass
 
 def files(intake: Intake, ensemble: Ensemble, skipped: Iterable[SkippedFile]) -> list[ImportedFile]:
     """The account of every file, read or not."""
-    unread = [ImportedFile(_printable(file.path), notes=[f"not read: {file.reason}"]) for file in skipped]
+    unread = [ImportedFile(_encodable(file.path), notes=[f"not read: {file.reason}"]) for file in skipped]
     return [_file(facts, intake, ensemble) for facts in intake.files] + unread
 
 
-def _printable(path: str) -> str:
+def _encodable(path: str) -> str:
+    """A file's name may have bytes that are not UTF-8, which JSON cannot hold."""
     return path.encode(errors="replace").decode()
 
 
@@ -88,7 +89,7 @@ def _file(facts: FileFacts, intake: Intake, ensemble: Ensemble) -> ImportedFile:
     account = facts.file.account
     counts.update(account.skipped)
     return ImportedFile(
-        _printable(facts.file.path),
+        _encodable(facts.file.path),
         system.name if hosts else "",
         account.envelope,
         account.layout,
@@ -99,7 +100,7 @@ def _file(facts: FileFacts, intake: Intake, ensemble: Ensemble) -> ImportedFile:
         _origin(facts.lacks_zone, bool(intake.calendar.zone_name)),
         _origin(facts.lacks_year, intake.calendar.year is not None),
         facts.resolution_ns,
-        [_printable(note) for note in notes],
+        [_encodable(note) for note in notes],
     )
 
 
@@ -128,13 +129,13 @@ def assumptions(
         year = calendar.format(start_ns)[:4]
         yield f"{_subject(paths, used)} no year, so it is taken as {year}. Give --year if it is not."
     if len(ensemble.clusters) > 1:
-        yield f"The logs are of {len(ensemble.clusters)} clusters, by their ids. Each is judged as a group of its own."
+        yield f"The logs are from {len(ensemble.clusters)} clusters, by their ids. Each is judged as its own group."
     elif len(ensemble.logged) > 1 and not all(any(t.cluster for t in server.tracks) for server in ensemble.logged):
-        yield "All logs are taken to be of one cluster."
+        yield "All logs are taken to be from one cluster."
     for name in dict.fromkeys(track.log.name for server in ensemble.logged for track in server.tracks):
         hosts = [server.host for server in ensemble.logged if any(track.log.name == name for track in server.tracks)]
         if name and len(hosts) > 1:
-            yield f"The log that you called {_printable(name)} is of several servers: {join_with_and(hosts)}."
+            yield f"The log that you called {_encodable(name)} has lines of several servers: {join_with_and(hosts)}."
 
 
 def doubts(imported: Imported, ensemble: Ensemble) -> Iterator[str]:
@@ -149,7 +150,7 @@ def doubts(imported: Imported, ensemble: Ensemble) -> Iterator[str]:
         own = (name for track in server.tracks for names, is_self in track.aliases.items() if is_self for name in names)
         addresses = list(dict.fromkeys(match[0] for match in map(_ADDRESS.match, own) if match))
         if len(addresses) > 1:
-            yield f"{server.host} is taken for one server that had several addresses: {join_with_and(addresses[:5])}."
+            yield f"{server.host} is taken to be one server that had several addresses: {join_with_and(addresses[:5])}."
 
 
 def _subject(paths: Sequence[str], used: Sequence[ImportedFile]) -> str:

@@ -39,14 +39,15 @@ EVENTS_MAX = 50_000
 MATCHED_MAX = 100
 """Maximum number of a pair's elections, and of its follower's lines, that are matched in every combination."""
 CLOCKS_MAX = 100
+"""Maximum number of clocks that get an offset.  The work is cubic in it."""
 NEVER = 1 << 63
 OFFSET_MAX_NS = 27 * 60 * MINUTE_NS
 """Time zones are less than this apart.  A longer lag says nothing, or compares the wrong lines."""
 ZONE_NS = 30 * MINUTE_NS
 PROMPT_NS = 2 * SECOND_NS
-"""How soon after an election a follower that is there names the leader, as a rule."""
+"""How soon after an election a running follower usually names the leader."""
 UNNAMED_SLACK_NS = SECOND_NS
-"""How long before a leader's own line a follower may name it, if that one shows neither an epoch nor that it serves."""
+"""How long before a leader's own line a follower may name it, if it logs neither an epoch nor `broadcast`."""
 
 
 class Clock(NamedTuple):
@@ -69,7 +70,7 @@ class Lag(NamedTuple):
 
     @property
     def ns(self) -> int:
-        """The bound."""
+        """How far the effect's clock can be ahead of the cause's."""
         return self.effect_at + self.slack_ns - self.cause_at
 
 
@@ -340,7 +341,7 @@ def _solve(reference: Clock, distances: _Distances, lags: Sequence[Lag]) -> dict
     """Fixes one clock after the other, the most tightly bound first.  Each stays within the bounds of those before."""
     usual = _usual_delays(lags)
     offsets: dict[Clock, Offset] = {}
-    for clock in sorted(distances, key=lambda c: (c != reference, sum(_both(distances, reference, c)))):
+    for clock in sorted(distances, key=lambda c: (c != reference, sum(_both_ways(distances, reference, c)))):
         low = max((known.ns - distances[clock][other] for other, known in offsets.items()), default=0)
         high = min((known.ns + distances[other][clock] for other, known in offsets.items()), default=0)
         ns = _estimate(low, high, (known.ns + usual[o, clock] for o, known in offsets.items() if (o, clock) in usual))
@@ -372,9 +373,11 @@ class Clocks:
         clocks = sorted(self._sizes, key=lambda clock: -self._sizes[clock])[:CLOCKS_MAX]
         lags = [lag for lag in find_lags(ensemble) if lag.cause in clocks and lag.effect in clocks]
         distances = _distances(clocks, lags)
-        self.reference = max(clocks, key=lambda a: sum(ns != math.inf for b in clocks for ns in _both(distances, a, b)))
+        self.reference = max(
+            clocks, key=lambda a: sum(ns != math.inf for b in clocks for ns in _both_ways(distances, a, b))
+        )
         offsets = _solve(self.reference, distances, lags)
-        related = [clock for clock in offsets if min(_both(distances, self.reference, clock)) != math.inf]
+        related = [clock for clock in offsets if min(_both_ways(distances, self.reference, clock)) != math.inf]
         middle = sorted(related, key=lambda clock: offsets[clock].ns)[len(related) // 2]
         if len(related) > 2 and offsets[middle].ns:
             self.reference, offsets = middle, _solve(middle, distances, lags)
@@ -405,5 +408,5 @@ class Clocks:
         return [(*shift, min(limits[steps + 1 :], default=NEVER)) for steps, shift in enumerate(shifts)]
 
 
-def _both(distances: _Distances, one: Clock, other: Clock) -> tuple[float, float]:
+def _both_ways(distances: _Distances, one: Clock, other: Clock) -> tuple[float, float]:
     return distances[one][other], distances[other][one]

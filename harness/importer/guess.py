@@ -1,6 +1,6 @@
 """A first schedule for an incident, guessed from what its logs show, and a plan to run it.
 
-The model.  Logs know no faults.  But they show that a server was *absent*: it restarted, lost the lead, or lost its
+The model.  Logs do not name faults.  But they show that a server was *absent*: it restarted, lost the lead, or lost its
 leader while the others kept theirs.  Each absence becomes one fault on a server of the same role.
 
     its own log shows                                    fault
@@ -165,19 +165,19 @@ class _Logs:
 
     def absences(self) -> list[Absence]:
         """All absences in the order of their starts, without those that others explain."""
-        kept = [absence for host in self._own for absence in islice(self._restarts(host), ABSENCES_MAX)]
+        absences = [absence for host in self._own for absence in islice(self._restarts(host), ABSENCES_MAX)]
         candidates = [
             *(absence for host in self._own for absence in islice(self._as_follower(host), ABSENCES_MAX)),
             *islice((self._as_leader(gap) for gap in self._gaps if gap.old_leader), ABSENCES_MAX),
             *(absence for host in self._own for absence in islice(self._as_peer(host), ABSENCES_MAX)),
         ]
         for absence in sorted(candidates, key=lambda absence: (absence.is_doubtful, absence.since_s)):
-            if not self._is_explained(absence, kept):
-                kept.append(absence)
-        kept.sort(key=lambda absence: absence.since_s)
-        for absence in kept:
+            if not self._is_explained(absence, absences):
+                absences.append(absence)
+        absences.sort(key=lambda absence: absence.since_s)
+        for absence in absences:
             self._set_role(absence)
-        return self._without_final_shutdown(kept)
+        return self._without_final_shutdown(absences)
 
     def _is_explained(self, absence: Absence, others: list[Absence]) -> bool:
         """Whether it is a part of another absence, or a result: a leader without a quorum looks cut off."""
@@ -198,7 +198,7 @@ class _Logs:
             absence.led |= bool(earlier) and earlier[-1].host == absence.host and earlier[-1].until is None
 
     def _without_final_shutdown(self, absences: list[Absence]) -> list[Absence]:
-        """Somebody turned the whole cluster off after the incident.  Repeating that would show nothing."""
+        """Leaves out a shutdown of the whole cluster after the incident.  Repeating it would show nothing."""
         final = [absence for absence in absences if absence.kind == "stop" and absence.until_s is None]
         if 2 * len(final) <= sum(map(bool, self._own.values())) or len(final) < 2:
             return absences
@@ -322,12 +322,12 @@ def _paused_or_cut_off(
     is_unclear = abs(alone_s - silent_s) < NEAR_S
     if silent_s <= max(alone_s, NEAR_S / 2):
         return Absence(host, since_s, back_s, "partition", _CUT_OFF, ("pause",) if is_unclear else ())
-    evidence = f"logged nothing for {durations.text(silent_s)} after the others had lost it, and then went on"
+    evidence = f"logged nothing for {durations.text(silent_s)} after the others had lost it, and then resumed"
     return Absence(host, since_s, awake_s, "pause", evidence, ("partition",) if is_unclear else ())
 
 
 def _between(events: list[Event], since_s: float, until_s: float = math.inf) -> list[Event]:
-    """At most the first thousand."""
+    """The events in this span of time, at most the first 1,000."""
     first = bisect_left(events, since_s, key=lambda event: event.at_s)
     return [event for event in events[first : first + 1000] if event.at_s <= until_s]
 
@@ -336,7 +336,7 @@ def _between(events: list[Event], since_s: float, until_s: float = math.inf) -> 
 
 
 def _schedule(absences: list[Absence], worst_s: float, remark: str) -> str:
-    """The text of the file.  Of too many absences it has those around the time `worst_s`."""
+    """The text of the file.  If there are too many absences, it keeps those around the time `worst_s`."""
     nearest = sorted(absences, key=lambda absence: abs(absence.since_s - worst_s))[:FAULTS_MAX]
     head = "A GUESS, made by `onethrone import`. Logs show symptoms, not faults: correct it from what you know."
     if left_out := len(absences) - len(nearest):
@@ -419,4 +419,4 @@ def _plan(run: RunOp) -> tuple[Plan | None, str]:
     try:
         return checks.check(plan.replace(system_settings=registry.with_version(None, system, version)), ""), remark
     except UsageError:
-        return plan, f"The logs are of {title} {version}, which cannot be fetched, so the default runs. {remark}"
+        return plan, f"{title} {version} cannot be fetched, so the plan has the default release. {remark}"

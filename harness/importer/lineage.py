@@ -7,10 +7,10 @@ checker from accusing it, if any of these holds:
 2.  One of the two logs does not say who wrote it, and may be a part of the other: both lines have the same time, or the
     later one is the first state of its log.
 3.  Both logs mention other servers, but never the same ones.  They may be of two clusters.
-4.  The cluster may have been rebuilt in between, and count its epochs again.  That takes a start of the later leader
-    after the earlier election.  It is ruled out if that server then remembered the epoch; or if another server ran all
-    the time, and none forgot anything.
-5.  The two logs only meet because we moved one by an offset that is no time zone.  Two clusters' lives may look alike.
+4.  The cluster may have been rebuilt in between, and count its epochs again.  That is possible only if the later
+    leader started after the earlier election.  It is ruled out if that server then remembered the epoch; or if
+    another server ran all the time, and none forgot anything.
+5.  The two logs overlap only because we moved one by an offset that is no time zone.  Two clusters may look alike.
 
 Example: n1 leads term 2.  A day later all servers start at term 0, and n2 leads term 2.  That is no violation.
 """
@@ -63,7 +63,10 @@ class Lineage:
         self._forgot_at: int | None = None
 
     def feed(self, server: Server, event: Event, time: int, track_span: tuple[int, int]) -> None:
-        """Takes an event at a time of the history, and marks its value if need be."""
+        """Records an event, and sets `recounted` in its value if it is a second leader that must not be accused.
+
+        `time` and `track_span` are nanoseconds since 1970, on the reference's clock.
+        """
         life = self._lives.get(server)
         if life is None or event.f == "started" or life.until != track_span[1]:
             self._epochs_before[server] = self._epochs_before.get(server, {}) | (life.last_epochs if life else {})

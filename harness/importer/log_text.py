@@ -28,7 +28,7 @@ CHUNK_BYTES = 1 << 16
 LINE_CHARS_MAX = 1 << 18
 """Maximum number of characters of a line.  The rest is dropped."""
 EXPANSION_MAX = 500
-"""A file that expands by more than this factor is a bomb, and no log.  Real logs reach about 100."""
+"""A file that expands by more than this factor is a decompression bomb, not a log.  Real logs reach about 100."""
 EXPANSION_FREE_BYTES = 16 << 20
 """Any file may expand to this size."""
 
@@ -128,7 +128,7 @@ def _decompressed(file: io.BufferedIOBase, bytes_max: int, notes: list[str]) -> 
         except (EOFError, OSError, zlib.error, lzma.LZMAError):
             if not size:
                 raise NotALog("compressed, and damaged from its start") from None
-            add_note(notes, f"its compression is cut off or damaged after {size:,} bytes of text")
+            add_note(notes, f"the compressed data is cut off or damaged after {size:,} bytes of text")
 
 
 def _encoding(head: bytes) -> str:
@@ -147,7 +147,6 @@ def _refuse_if_binary(head: bytes, encoding: str) -> None:
             raise NotALog(reason)
     text = head.decode(encoding, "replace")
     # A log may begin with garbage, so a single time of day is enough to read on.
-    if len(_NOT_TEXT.findall(text)) > max(1, len(text.replace("\0", "")) // 10) and not re.search(
-        r"\d:\d\d:\d\d", text
-    ):
+    has_time = re.search(r"\d:\d\d:\d\d", text)
+    if not has_time and len(_NOT_TEXT.findall(text)) > max(1, len(text.replace("\0", "")) // 10):
         raise NotALog("not text")

@@ -9,8 +9,8 @@
     servers with one id, and so of two clusters.  That is an error.
 6.  If the servers state several cluster ids, each cluster is a group.
 
-A host is called what the user calls it, or else its envelope, or else its log, or else its file.  Among several files,
-a file's name beats an address or an opaque id.
+A host gets its name from the user, or else from its envelope, its lines or its file, in that order.  Among several
+files, a file's name beats an address or an opaque id.
 """
 
 from __future__ import annotations
@@ -238,7 +238,7 @@ def _servers(tracks: Sequence[Track], sets: _Sets) -> list[Server]:
         by_root[sets.find(track)].tracks.append(track)
     logged = len(by_root)
     if logged > LOGGED_MAX:
-        raise UsageError(f"the logs are of {logged} servers", remedy=f"Import one cluster, of at most {LOGGED_MAX}.")
+        raise UsageError(f"the logs have {logged} servers", remedy=f"Import one cluster, of at most {LOGGED_MAX}.")
     ranks = {name: 0 for name in sets.parents if isinstance(name, str)}
     for names in (names for track in tracks for names in track.aliases):
         ranks |= {name: max(rank, ranks[name]) for rank, name in enumerate(names) if name in ranks}
@@ -260,7 +260,7 @@ def _overlaps(server: Server) -> dict[Track, list[Track]]:
                 name = [*server.names, track.log.name][0]
                 raise UsageError(
                     f"{paths} are both of server {name} at the same time, but they differ",
-                    remedy="They seem to be of two clusters. Import the logs of one cluster at a time.",
+                    remedy="They seem to come from two clusters. Import the logs of one cluster at a time.",
                 )
     return covered
 

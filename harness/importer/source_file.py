@@ -30,7 +30,7 @@ BLOCK_CHARS = 1 << 20
 
 
 class Spool:
-    """A temporary file without a name, so that it is gone however we die."""
+    """A temporary file without a name, so that it is deleted even if the process is killed."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
@@ -83,7 +83,7 @@ class SourceFile:
         path: The path as the user gave it, or "standard input".
         name: The server's name from `NAME=FILE`, or "".
         notes: What is unusual about the file, as phrases.
-        account: What the last call of `records` has met so far.
+        account: What the last call of `records` has read so far.
         first: The time of its oldest entry, if it has one.
         last: The time of its newest entry, once it is surveyed.
         anchor: The index and the text of the first entry that has a time.  Copies are recognized by it.

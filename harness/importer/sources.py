@@ -95,7 +95,7 @@ def open_sources(arguments: Sequence[str]) -> Iterator[Sources]:
         for argument in arguments:
             finder.add_argument(argument)
         skipped = finder.skipped
-        files = _that_pass(SourceFile.inspect, list(finder.files.values()), skipped)
+        files = _filter_readable(SourceFile.inspect, list(finder.files.values()), skipped)
         logs = _join_rotations(_join_copies(files, skipped))
         if not logs:
             problems = "".join(f"\n{file.path}: {file.reason}" for file in skipped[:10])
@@ -188,7 +188,7 @@ def _drained(pipe: IO[bytes], notes: list[str]) -> Iterator[bytes]:
     notes.append(f"it did not end, so only its first {size:,} bytes were read")
 
 
-def _that_pass(
+def _filter_readable(
     step: Callable[[SourceFile], None], files: list[SourceFile], skipped: list[SkippedFile]
 ) -> list[SourceFile]:
     passed = []
@@ -228,7 +228,7 @@ def _join_copies(files: list[SourceFile], skipped: list[SkippedFile]) -> list[Lo
         log.files.append(file)
         log_of[file] = log
 
-    _that_pass(join, sorted(_that_pass(survey, files, skipped), key=order), skipped)
+    _filter_readable(join, sorted(_filter_readable(survey, files, skipped), key=order), skipped)
     return logs
 
 

@@ -11,7 +11,7 @@ The rules:
     none does, they begin a new track if they are about as old as the last track's first lines.  Else its clock stepped.
 4.  Where servers are interleaved, rule 2 is a guess.  A leader that rests on such a line is never accused.
 5.  Lines that a track repeats in order, as after `kubectl logs >> file`, are read once.
-5.  A writer that is named by its address may have another one after a start, as a pod does.  It is the same server.
+6.  A writer that is named by its address may have another one after a start, as a pod does.  It is the same server.
 
 Example: in `cat zk1.log zk2.log`, the time goes back where the second file begins.  Its first lines name nobody, so
 they wait until "Starting quorum peer, myid=2".
@@ -56,7 +56,7 @@ REPEATED = "repeated"
 
 TRACKS_MAX = 500
 NAMES_MAX = 1_000
-"""Maximum number of tracks, and of the names and the groups that one of them keeps."""
+"""Maximum number of names, and of groups, that a track keeps."""
 WAITING_MAX = 1_000
 """Maximum number of lines that wait for a system to recognize one, or for one that names its writer."""
 PROBED_LINES, PROBE_EVERY = 2_000, 61
@@ -76,7 +76,7 @@ _TIME_OF_DAY = re.compile(r"\d\d:\d\d:\d\d")
 
 
 class Event(msgspec.Struct, array_like=True, gc=False):
-    """An op in the making.  Its value has the numbers of `Track.numbers` where the op will have sids."""
+    """A future op.  Its value has the numbers of `Track.numbers` where the op will have sids."""
 
     at: int
     """Nanoseconds since 1970, by its server's clock."""
@@ -106,7 +106,7 @@ class FileFacts:
     lacks_year: bool = False
 
     def note(self, stamp: Timestamp) -> None:
-        """Takes the timestamp of a line that gave a report.  Other lines may be a library's, in another layout."""
+        """Records the timestamp of a line that gave a report.  Other lines may be a library's, in another layout."""
         self.lacks_zone |= not stamp.has_zone
         self.lacks_year |= not stamp.has_year
         self.resolution_ns = max(self.resolution_ns, stamp.resolution_ns)
@@ -208,7 +208,7 @@ class Track:
         return False
 
     def _may_lack_digits(self, report: object, record: Record) -> bool:
-        """A number that was cut is smaller than the true one, and so as a rule smaller than the last."""
+        """A number that was cut is smaller than the true one, and so usually smaller than the last."""
         if not isinstance(report, StateReport) or report.epoch is None or not record.message[-1:].isalnum():
             return False
         return self._epoch is None or report.epoch < self._epoch

@@ -27,7 +27,7 @@ def available(plan: Plan, plan_file: Path | None) -> tuple[Plan, list[str]]:
         return plan, []
     version = nearest(wanted, list(releases)) or getattr(registry.load(plan.system).Settings(), "version", "")
     notice = (
-        f"warning: the logs are of {plan.system} {wanted}, which cannot be fetched, so this run uses "
+        f"warning: the logs are from {plan.system} {wanted}, which cannot be fetched, so this run uses "
         f"{version or 'the default release'}; --system {plan.system}@VERSION chooses another"
     )
     return plan.replace(system_settings=registry.with_version(plan.system_settings, plan.system, version)), [notice]

@@ -7,11 +7,11 @@
 
 The keys are those of a saved schedule (`nemesis.schedule`), with these shortcuts and defaults:
 
-1.  `at` and `for` stand for `at_s` and `for_s`.  Times take units, as in a plan.  Parameters may stand beside the other
-    keys.  A fault's `id` is its position (f1, f2, ...), and a fault of links isolates its targets.
+1.  `at` and `for` stand for `at_s` and `for_s`.  Times take units, as in a plan.  Parameters may be written beside the
+    other keys.  A fault's `id` is its position (f1, f2, ...), and a network fault isolates its targets.
 2.  `after = "f1"` counts `at` from the end of that fault, and `with = "f1"` from its start.
 3.  Any other fault without `at` starts a second after all before it have ended, once the cluster has converged.
-    Of a permanent fault, only the start counts.
+    For a permanent fault, only the start counts.
 4.  A fault with `until` and without `for` is held for at least a second.  With neither it is permanent.
 5.  The storm ends a second after its last fault.  Each recovery phase lasts a second, and then until the cluster has
     converged, unless all phases are given.
@@ -95,7 +95,7 @@ def complete(data: ScheduleData, servers: int, seed: int) -> Schedule:
     except ScheduleError as error:
         raise UsageError(str(error)) from None
     except (TypeError, ValueError):
-        raise UsageError("it can hold only dicts, lists, texts and numbers", where="schedule") from None
+        raise UsageError("it can hold only dicts, lists, strings and numbers", where="schedule") from None
     return _build(document, "schedule", (), servers, seed)
 
 
@@ -198,12 +198,12 @@ class _FaultReader:
             fields.setdefault("for_s", STEP_S)
         relations = {key: fields.pop(key) for key in ("with", "after") if fields.get(key) not in (None, "", CONVERGED)}
         if fields.pop("with", "") or len(relations) > 1:
-            yield "with", "needs the id of an earlier fault, and cannot stand beside `after` with another"
+            yield "with", "needs the id of an earlier fault, and cannot be combined with an `after` that names a fault"
         for key, name in list(relations.items())[:1]:
             other = self._earlier.get(name.removeprefix("@"))
             choices = [*self._earlier, CONVERGED] if key == "after" else list(self._earlier)
             if other is None:
-                yield key, f"no fault {name!r} stands above this one{toml.did_you_mean(name, choices[-100:])}"
+                yield key, f"there is no fault {name!r} above this one{toml.did_you_mean(name, choices[-100:])}"
             elif key == "after" and other.for_s is None:
                 yield key, f'{other.id} is permanent; give it a length with `for`, or write with = "{other.id}"'
             else:

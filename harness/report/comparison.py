@@ -65,7 +65,7 @@ class Comparison(NamedTuple):
 
 
 def of_run(folder: Path, words: Vocabulary) -> Comparison | None:
-    """None unless the run in this folder repeats an incident.  Raises HistoryError."""
+    """Compares the run in this folder with the incident that it repeats; None if it has none.  Raises HistoryError."""
     incident = incident_file.read(folder)
     return None if incident is None else compare(incident, leader_changes(read(folder)), words)
 

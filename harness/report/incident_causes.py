@@ -1,4 +1,4 @@
-"""Why there was no leader, as imported logs give it.  The logs know no faults, so this names what the servers saw.
+"""Why there was no leader, as imported logs give it.  Logs do not name faults, so a cause is what the servers saw.
 
 The cause of a gap is the first of these that fits:
 
@@ -70,7 +70,7 @@ class Loss:
     attempts: Counter[str] = field(default_factory=Counter)
 
     def note(self, before: Transition | None, state: Transition) -> None:
-        """Takes a server's transition during the gap."""
+        """Records a server's transition during the gap."""
         if state.host not in self.departures:
             self.departures[state.host] = state
             self.gap.seen_by.append(state.host)
@@ -89,7 +89,7 @@ class Signs:
         self._counts: dict[tuple[str, str, str | None], SymptomCount] = {}
 
     def feed(self, op: Op) -> None:
-        """Takes any op, and keeps it if it is a symptom."""
+        """Keeps the op if it is a symptom."""
         if op.f != "symptom":
             return
         value = as_dict(op.value)
@@ -106,7 +106,7 @@ class Signs:
             total.count += count if type(count) is int and count > 0 else 1
 
     def enter(self, state: Transition) -> None:
-        """Takes any transition, and keeps it if it is a start or a stop."""
+        """Keeps the transition if it is a start or a stop."""
         if not state.is_report:
             self._keep(_clue(state))
 

@@ -66,7 +66,7 @@ def leader_lines(view: IncidentView) -> Iterator[str]:
     if any(gap.old_leader and gap.began_earlier and not gap.is_routine for gap in view.incident.gaps):
         yield "  A gap counts from the first line that shows it. A leader may fail a timeout before anybody notices."
     if view.all_rows > len(view.rows):
-        yield f"  These are the {len(view.rows)} longest gaps of {thousands(view.all_rows)}; incident.json has all."
+        yield f"  These are the {len(view.rows)} longest gaps of {thousands(view.all_rows)}; see incident.json."
 
 
 def symptom_lines(view: IncidentView, verdict: Verdict) -> Iterator[str]:

@@ -35,7 +35,7 @@ class ReignRow(NamedTuple):
     uncertainty: str
     cause: str
     clues: list[Clue]
-    """Those that quote a line."""
+    """The clues that quote a line."""
     leader: str
     tenure: str
     """How long it led, and who says so."""
@@ -62,7 +62,7 @@ class FileRow(NamedTuple):
 
 
 class IncidentView(NamedTuple):
-    """All its texts are safe to print."""
+    """Everything that a report shows about an incident.  All its texts are safe to print."""
 
     incident: Incident
     clock: WallClock
@@ -72,11 +72,11 @@ class IncidentView(NamedTuple):
     headline: str
     details: str
     flapping: list[str]
-    """Except what the headline says."""
+    """A sentence on each period of flapping, except the one in the headline."""
     story: Story
-    """Of the gap that the report opens on."""
+    """The story of the gap that the report opens on."""
     group: str | None
-    """That gap's."""
+    """The group of that gap."""
     longest: Gap | None
     rows: list[ReignRow]
     """If there are too many, the longest gaps."""
@@ -107,7 +107,7 @@ def incident_view(
     shown = sorted(ranked[:rows_max], key=lambda reign: reign.since)
     first = clock.second(0) if clock.has_days else f"{clock.date} {clock.second(0)}"
     year = f" {clock.date[:4]}" if clock.has_days else ""
-    cut = f"There are too many elections, so this summary takes the logs to end at {clock.second(incident.length_ns)}."
+    cut = f"There are too many elections, so this summary ends at {clock.second(incident.length_ns)}."
     return IncidentView(
         incident,
         clock,
@@ -126,15 +126,13 @@ def incident_view(
         [(visible(host), _server_text(host, imported, clock)) for host in run.ensemble],
         [visible(assumption) for assumption in imported.assumptions],
         _unlogged(run),
-        visible(
-            " ".join(
-                [
-                    verdict.headline or verdict.summary,
-                    *(f"{v.message[0].upper()}{v.message[1:]}." for v in verdict.worst_first[:1]),
-                ]
-            )
-        ),
+        _judgment(verdict),
     )
+
+
+def _judgment(verdict: Verdict) -> str:
+    worst = (f"{violation.message[0].upper()}{violation.message[1:]}." for violation in verdict.worst_first[:1])
+    return visible(" ".join([verdict.headline or verdict.summary, *worst]))
 
 
 # ---- leaders and gaps ----------------------------------------------------------------------------------------------
@@ -148,10 +146,10 @@ def _row(reign: Reign, incident: Incident, wording: Wording, run: RunOp, importe
     gap, leader = reign
     if leader:
         name, tenure = wording.leader(leader), _tenure(leader, run)
+    elif gap and gap.new_leader:
+        name, tenure = visible(gap.new_leader), "continues to lead"
     else:
-        name, tenure = (
-            (visible(gap.new_leader), "leads on") if gap and gap.new_leader else ("nobody", "until the logs end")
-        )
+        name, tenure = "nobody", "until the logs end"
     return ReignRow(
         reign.since,
         gap.until if gap else reign.since,
@@ -257,9 +255,7 @@ def _server_text(host: str, imported: Imported, clock: WallClock) -> str:
         parts.append(f"log from {clock.second(server.since)} to {clock.second(server.until)}")
     if host in imported.clocks and len(imported.clocks) > 1:
         is_reference = host == imported.reference
-        parts.append(
-            "all times are by its clock" if is_reference else _offset(imported.clocks[host], imported.reference)
-        )
+        parts.append("all times use its clock" if is_reference else _offset(imported.clocks[host], imported.reference))
     return visible("; ".join(parts))
 
 
@@ -277,7 +273,7 @@ def _offset(clock: ImportedClock, reference: str) -> str:
         bounds = f"at most {low}, and may be far ahead" if (clock.min_ns or 0) <= 0 else f"at least {low}"
     else:
         bounds = f"at most {high}, and may be far behind" if (clock.max_ns or 0) >= 0 else f"at least {high}"
-    return f"against {reference}'s, its clock is {bounds}{corrected}"
+    return f"compared with {reference}'s, its clock is {bounds}{corrected}"
 
 
 def _apart(ns: int | None, side_of_zero: str) -> str:
@@ -287,8 +283,5 @@ def _apart(ns: int | None, side_of_zero: str) -> str:
 def _unlogged(run: RunOp) -> str:
     hosts = [host for host, server in run.ensemble.items() if not server.logged]
     names = join_with_and(hosts if len(hosts) <= 5 else [*hosts[:4], plural(len(hosts) - 4, "other")])
-    return (
-        visible(f"There is no log of {names}: only the other servers mention {'them' if hosts[1:] else 'it'}.")
-        if hosts
-        else ""
-    )
+    sentence = f"There is no log of {names}: only the other servers mention {'them' if hosts[1:] else 'it'}."
+    return visible(sentence) if hosts else ""

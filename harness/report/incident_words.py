@@ -20,7 +20,7 @@ _CAUSES: dict[Cause, str] = {
     "start": "The servers were starting.",
     "stopped": "{old} was shut down.",
     "transferred": "{old} handed the lead over.",
-    "restarted": "{old} crashed or was killed: its log goes on with a start.",
+    "restarted": "{old} crashed or was killed: its log continues with a start.",
     "stalled": "{old} stalled{stall}.",
     "store-lost": "{old} lost contact with its store.",
     "lost-quorum": "{old} lost its quorum.",
@@ -138,7 +138,7 @@ class Wording:
                 return f"{gap.old_leader} stopped leading at {at}, and the logs show no successor."
             return f"{who} from {at} until the logs end."
         if gap.is_same_leadership:
-            return f"{who} for {length} at {at}; then {gap.new_leader} led on."
+            return f"{who} for {length} at {at}; then {gap.new_leader} continued to lead."
         if gap.old_leader is None:
             return (
                 f"{gap.new_leader} became the {leader} at {self._clock.second(gap.until)}, after {length} without one."
@@ -156,17 +156,12 @@ class Wording:
         longest, leader = max(gaps, key=lambda gap: gap.length_ns), self._words.leader
         is_measured = longest.length_ns >= INSTANT_NS or not (longest.began_earlier or longest.new_leader is None)
         total = duration(sum(gap.length_ns for gap in gaps))
-        where = (
-            f", in {plural(count, self._words.group)}"
-            if (count := len({gap.group for gap in gaps})) > 1
-            else f", of {total} in all"
-        )
+        groups = len({gap.group for gap in gaps})
+        where = f", in {plural(groups, self._words.group)}" if groups > 1 else ""
         if not is_measured:
-            return (
-                f"A {leader} was lost {len(gaps)} times{where if count > 1 else ''}. The logs do not show for how long."
-            )
+            return f"A {leader} was lost {len(gaps)} times{where}. The logs do not show for how long."
         return (
-            f"The logs show {len(gaps)} gaps without a {leader}{where}. "
+            f"The logs show {len(gaps)} gaps without a {leader}{where or f', {total} in total'}. "
             f"The longest began at {self._clock.second(longest.since)}, and lasted {gap_length(longest)}."
         )
 

@@ -16,7 +16,7 @@ from onethrone.checker.history import HistoryError, read
 from onethrone.checker.schema import RunOp
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness import UsageError
-from onethrone.harness.systems.interface import Ensemble, Profile, System
+from onethrone.harness.systems.interface import Ensemble, Profile, PromiseClaim, System
 
 SCHEMA = 1
 
@@ -37,19 +37,12 @@ def run_value(
     simulated: bool = False,
     profile: Profile | None = None,
 ) -> dict[str, Any]:
-    """`bounds`: by their names, those that the run sets itself, in seconds, in place of the system's.  `profile`
-    takes the place of the system's, too.
+    """The value of the op `run`.  `bounds` (seconds, by name) and `profile` replace those of the system.
 
     Raises UsageError for a plug-in that states no bound.
     """
     profile, overrides = profile or system.profile(), dict(bounds or {})
-    bounded = {BOUNDS[claim.promise]: claim for claim in profile.claims if claim.promise in BOUNDS and claim.bound_s}
-    for promise, bound in BOUNDS.items():
-        if bound not in bounded:
-            raise UsageError(
-                f"{profile.name} states no bound for {promise}",
-                remedy="A plug-in states one with a Claim, also where the promise is only reported.",
-            )
+    bounded = _claims_by_bound(profile)
     reported = {claim.promise: claim.why for claim in profile.claims if claim.kind == "reported"}
     if system.clients() is None:
         for promise in CLIENT_PROMISES:
@@ -63,15 +56,7 @@ def run_value(
         "system": profile.name,
         **({"simulated": True} if simulated else {}),
         "bug": ensemble.bug or None,
-        "ensemble": {
-            host: {
-                "sid": node.sid,
-                **_role(host, ensemble, profile),
-                "address": node.address or None,
-                **({"system": profile.systems[host]} if host in profile.systems else {}),
-            }
-            for host, node in ensemble.nodes.items()
-        },
+        "ensemble": {host: _server_entry(host, ensemble, profile) for host in ensemble.nodes},
         "quorum": _quorum(ensemble),
         **({"groups": {}} if profile.many_leaders else {}),
         "settings": dict(profile.settings),
@@ -88,6 +73,23 @@ def run_value(
         **({"claimed": claimed} if claimed else {}),
         "why": {claim.promise: claim.formula for bound, claim in bounded.items() if bound not in overrides} | reported,
     }
+
+
+def _claims_by_bound(profile: Profile) -> dict[str, PromiseClaim]:
+    bounded = {BOUNDS[claim.promise]: claim for claim in profile.claims if claim.promise in BOUNDS and claim.bound_s}
+    for promise, bound in BOUNDS.items():
+        if bound not in bounded:
+            raise UsageError(
+                f"{profile.name} states no bound for {promise}",
+                remedy="A plug-in states one with a Claim, also where the promise is only reported.",
+            )
+    return bounded
+
+
+def _server_entry(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, Any]:
+    node = ensemble.nodes[host]
+    system = {"system": profile.systems[host]} if host in profile.systems else {}
+    return {"sid": node.sid, **_role(host, ensemble, profile), "address": node.address or None, **system}
 
 
 def _role(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, Any]:

@@ -22,7 +22,7 @@ from onethrone.nemesis.faults import Request
 POLL_S = 0.05
 ANSWER_S = 20.0
 SERVE_S = 0.5
-"""Seconds.  A server may follow the leader, and exit at its next message."""
+"""Seconds that a server must serve.  It may follow the leader, and then exit at its next message."""
 
 
 class DataTrials:
@@ -52,7 +52,7 @@ class DataTrials:
         thread.start()
 
     def with_outcome(self, host: str, request: Request) -> Request:
-        """The request.  One that changes data says whether the server `serves`, which ends an open trial."""
+        """Adds `serves` to a request that changes data.  If it is true, the host ends the open trial first."""
         return request | {"serves": host not in self._monitor.absent()} if request["do"] == "data" else request
 
     def stop(self) -> None:

@@ -101,7 +101,7 @@ def check_claims(system: System, release: Release) -> None:
     own = system.profile()
     if mixed.weakest_of([own, release.system.profile()]) != mixed.weakest_of([own]):
         raise UsageError(
-            f"release {release.version} claims less than the one that this cluster began with",
+            f"release {release.version} claims less than the one that this cluster started with",
             remedy="Start the cluster in that release, or put the upgrade into a schedule.",
         )
 

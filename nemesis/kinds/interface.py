@@ -188,7 +188,7 @@ class Kind:
     """Templates during which the ensemble restarts, elects and writes.  A storm draws one of them, with no other fault
     beside it, against systems that declare how long that takes."""
     alone: ClassVar[tuple[FaultTemplate, ...]] = ()
-    """Templates that damage a server for good.  A storm gives each a round of its own, and aims all at one server."""
+    """Templates that damage a server permanently.  A storm gives each its own round, and aims all at one server."""
     outlasts: ClassVar[bool] = False
     """Whether it may stay in force on one server for several bursts."""
 

@@ -49,4 +49,4 @@ def test_a_campaign_counts_the_runs_with_damage() -> None:
         batch.add(outcome)
     assert not counts.remarks
     counts.add(RunCounts(damaged=batch.damaged))
-    assert counts.remarks.startswith("In 2 runs, a data fault did damage, which is no failure. In 1 of them,")
+    assert counts.remarks.startswith("In 2 runs, a data fault did damage, which does not count as a failure. In 1 of")

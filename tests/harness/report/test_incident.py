@@ -235,7 +235,7 @@ def test_endless_elections_are_cut_and_it_says_so(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr(incident_page, "OPS_MAX", 10)
     folder = imported(tmp_path, "".join(f"{n} a looks; {n}.5 a leads {n + 1};" for n in range(50)))
     assert len(of_history(folder).leaders) == 10
-    assert "this summary takes the logs to end at" in told(folder)
+    assert "this summary ends at" in told(folder)
     assert any("too long for this page" in note for note in build(folder, check(folder))["notes"])
 
 
