@@ -279,6 +279,61 @@ def test_a_leader_with_corrupt_data_may_spread_it(tmp_path: Path, kind: str) -> 
     assert outcome(verdict) == (("unknown", set(), codes) if kind == "bitflip" else (False, codes, set()))
 
 
+def test_a_repair_ends_the_excuse_for_corrupt_data(tmp_path: Path) -> None:
+    story = Forgetful()
+    story.bitflip("n2")
+    story.exit("n2", at=3.3)
+    story.repair("n2", at=3.4)
+    story.follow("n2", "n1", 1, at=3.6)
+    story.fail_over("n1", "n2", 2, at=8, voters="n2 n3")
+    assert outcome(story.finish(10, [[1, 3], [66, 66]]).check(tmp_path))[:2] == (False, {"garbage-read"})
+
+
+def test_corrupt_data_excuses_no_outage_if_the_others_are_a_quorum_without_a_leader(tmp_path: Path) -> None:
+    story = Forgetful()
+    story.bitflip("n2")
+    story.follow("n2", "n1", 1, at=3.2)
+    for host in story.hosts:
+        story.state(host, at=20)
+    assert outcome(story.finish(30).check(tmp_path))[:2] == (False, {"no-leader"})
+
+
+def test_after_a_loss_one_final_read_cannot_prove_the_loss_of_a_later_write(tmp_path: Path) -> None:
+    story = elected_by_a_wiped_server()
+    story.create(4, at=9)
+    assert outcome(story.finish(10, WITHOUT_2, n1=None, n2=None).check(tmp_path)) == is_damage("lost-write")
+
+
+@pytest.mark.parametrize(("epoch", "expected"), [(2, counts("lost-write")), (3, is_damage("lost-write"))])
+def test_incomplete_reports_may_hide_another_leader_in_a_skipped_epoch(
+    tmp_path: Path, epoch: int, expected: Any
+) -> None:
+    story = Forgetful(raft=True, complete_reports=False)
+    story.wipe("n2")
+    story.elect("n1", epoch, at=3.2)
+    assert outcome(story.finish(5, WITHOUT_2, n2=[[1, 3]]).check(tmp_path)) == expected
+
+
+@pytest.mark.parametrize(("accepted", "expected"), [(1, counts("lost-write")), (5, is_damage("lost-write"))])
+def test_an_election_below_a_forgotten_epoch_endangers_later_writes(
+    tmp_path: Path, accepted: int, expected: Any
+) -> None:
+    story = Forgetful()
+    story.state("n2", at=1.7, accepted_epoch=accepted)
+    story.wipe("n2")
+    story.fail_over("n1", "n3", 2, at=3.1, voters="n2 n3")
+    story.create(4, at=4.5)
+    assert outcome(story.finish(6).check(tmp_path)) == expected
+
+
+def test_a_voter_that_was_ahead_of_the_leader_does_not_make_its_election_safe(tmp_path: Path) -> None:
+    story = Forgetful(5)
+    story.wipe("n2")
+    story.zxid["n5"] += 1
+    story.fail_over("n1", "n3", 2, at=3.1, voters="n2 n3 n4 n5")
+    assert outcome(story.finish(6, WITHOUT_2).check(tmp_path)) == is_damage("lost-write")
+
+
 def test_missing_events_may_hide_an_election(tmp_path: Path) -> None:
     story = wiped_follower().finish(5, WITHOUT_2)
     story.ops[-1].value["streams"]["n3"]["received"] = 9

@@ -43,6 +43,10 @@ def test_a_leader_that_restarted_while_another_server_ran_is_accused(tmp_path: P
     assert import_texts(tmp_path, texts).verdict.valid is False
 
 
+def test_excerpts_that_are_minutes_apart_leave_no_time_for_a_rebuild(tmp_path: Path) -> None:
+    assert import_texts(tmp_path, {"a": etcd("a", "1 leads 2"), "b": etcd("b", "120 leads 2")}).verdict.valid is False
+
+
 INNOCENT = {
     "rebuilt": {
         "a": etcd("a", "0 starts 1; 1 leads 2; 50 follows b 3; 9000 starts 1; 9001 follows b 2; 9050 leads 3"),

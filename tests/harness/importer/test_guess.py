@@ -112,6 +112,12 @@ def test_a_leader_without_a_quorum_is_not_taken_for_cut_off_and_overlaps_are_kep
     )
 
 
+def test_a_fault_on_the_next_leader_waits_until_there_is_one(tmp_path: Path) -> None:
+    stops = "100.5 1 stopped; 105 2 stopped; 106 3 looks; 110 1 started; 111 3 leads 3; 112 2 started"
+    _, second = guessed(tmp_path, f"{LED_BY_1}; {ELECTS_2}; {stops}")
+    assert (second["targets"], second["with"], second["after"]) == ("leader", "f1", "converged")
+
+
 def test_the_same_follower_is_hit_again_and_a_long_incident_is_cut(tmp_path: Path) -> None:
     restarts = "; ".join(f"{at_s} 3 stopped; {at_s + 5} 3 started" for at_s in range(100, 2000, 100))
     faults = guessed(tmp_path, f"{LED_BY_1}; {restarts}")

@@ -45,6 +45,12 @@ def test_followers_without_epochs_are_matched_with_elections(ahead_s: float, tmp
     assert_corrected(import_texts(tmp_path, texts), "server-2", ahead_s, within_s=0.05)
 
 
+def test_a_bound_allows_for_the_resolution_of_the_timestamps(tmp_path: Path) -> None:
+    texts = {"a": zookeeper(1, "0 starts; 1 leads 1 2"), "b": zookeeper(2, "0 starts; 1 follows 1")}
+    bounds = {(clock.min_ns, clock.max_ns) for clock in import_texts(tmp_path, texts).imported.clocks.values()}
+    assert bounds == {(0, 0), (-1_000_000, 1_000_000)}
+
+
 def test_a_follower_that_joins_late_in_a_reign_moves_no_clock(tmp_path: Path) -> None:
     mid_reign = zookeeper(1, "1 leads 1; 500 follows 3; 510 leads 3").partition("\n")[2]
     texts = {"a": mid_reign, "b": zookeeper(2, "490 follows 1")}

@@ -35,6 +35,11 @@ def test_a_fault_without_a_time_follows_the_one_before(first: dict[str, Any], at
     assert (second.id, second.at_s, second.after, second.for_s) == ("f2", at_s, "converged", None)
 
 
+def test_a_fault_without_a_time_follows_the_longest_of_those_before() -> None:
+    faults = [KILL | {"for": 9}, KILL | {"with": "f1", "for": 1}, KILL]
+    assert complete(faults, 3, 0).faults[2].at_s == 11
+
+
 def test_a_fault_with_a_time_does_not_wait_and_keeps_the_id_of_its_position() -> None:
     schedule = complete([KILL | {"at_s": 5, "for_s": 9}, KILL | {"at_s": 0, "for_s": 1}], 3, 0)
     assert [(fault.id, fault.after) for fault in schedule.faults] == [("f2", ""), ("f1", "")]
