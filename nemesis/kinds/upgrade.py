@@ -10,6 +10,9 @@ from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.interface import Fault, FaultError, FaultTemplate, OnServers, Param, Params
 from onethrone.nemesis.kinds.rolling_restart import RollingRestart
 
+VERSION = r"(?!.*\.toml)[0-9A-Za-z][0-9A-Za-z._+-]{0,39}"
+"""A schedule may be a stranger's, and `etcd@1.toml` would name a system file with commands of its own."""
+
 
 class Upgrade(OnServers):
     """The run adds the release's files and command to each request (`harness.runs.releases`)."""
@@ -20,7 +23,7 @@ class Upgrade(OnServers):
         "data. It stays in that release."
     )
     needs = "releases"
-    params = {"version": Param('a release in quotes, such as "2.12.4"', text=r"[0-9A-Za-z][0-9A-Za-z._+-]{0,39}")}
+    params = {"version": Param('a release in quotes, such as "2.12.4"', text=VERSION)}
     effect = "down"
     usual_targets = "oldest"
     others: ClassVar[tuple[FaultTemplate, ...]] = (FaultTemplate(name, "leader"), FaultTemplate(name, "oldest"))

@@ -116,6 +116,7 @@ def test_undo_goes_to_the_hosts_that_acted() -> None:
         ({"kind": "cut-port", "shape": "halves"}, "params", "needs port"),
         ({"kind": "kill", "targets": "all", "params": {"port": 2888}}, "params", "no parameter 'port'"),
         ({"kind": "upgrade", "targets": "all", "params": {"version": "1; reboot"}}, "params.version", "a release"),
+        ({"kind": "upgrade", "targets": "all", "params": {"version": "1.toml"}}, "params.version", "a release"),
         ({"kind": "upgrade", "targets": "all", "params": {"version": 2.1}}, "params.version", "in quotes"),
         ({"kind": "upgrade", "targets": "all", "params": {"version": "2.1"}}, "for_s", "has to end"),
         ({"kind": "kill", "targets": "all", "at_s": -1}, "at_s", "not a time"),
