@@ -23,6 +23,7 @@ simulated world, and both write the same history.  The rules:
 6.  A stop that a host did not confirm is sent again, up to `UNDO_TRIES` times in all.  Otherwise its servers would be
     in doubt for the rest of the run.
 7.  Servers under a permanent fault count as broken (`ClusterView.broken`) until it stops, and are not hit again.
+    A server that has only lost its clients may still lead, so it is not broken.
 8.  A fault that would exceed the limits (`nemesis.limits`) is not sent.  Its servers were not known any earlier.
 9.  While a stop has failed (`undo_failures`), no fault starts.  After the last try, that holds for the rest of the run.
 
@@ -372,7 +373,7 @@ class NemesisScheduler:
     def _activate(self, resolved: ResolvedFault, event: tuple[str, int] | None) -> _ActiveFault:
         fault = resolved.fault
         self._aimed[fault.id] = resolved.targets
-        if fault.for_s is None:
+        if fault.for_s is None and (resolved.effects or not resolved.kind.hides_server):
             self._broken[fault.id] = resolved.targets or resolved.hosts
         active = self._active[fault.id] = _ActiveFault(resolved, event)
         active.stop_due = fault.id in self._stop_due

@@ -176,6 +176,12 @@ def test_what_a_permanent_fault_holds_is_broken_from_its_start_to_the_end_of_its
     assert scheduler.broken == []
 
 
+def test_a_leader_that_has_lost_its_clients_for_good_can_still_be_hit() -> None:
+    scheduler = scheduler_of(Fault(id="f1", kind="cut-clients", at_s=1.0, targets="leader"))
+    due(scheduler, "start", "f1")
+    assert scheduler.broken == []
+
+
 def test_a_passing_fault_breaks_nobody() -> None:
     scheduler = scheduler_of(KILL)
     due(scheduler, "start", "f1")
