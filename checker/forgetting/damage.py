@@ -152,7 +152,8 @@ class FaultDamage:
     def _absences(self) -> Iterator[Violation]:
         clusters = [c for c in self._dispatcher.clusters if "convergence" not in c.run.unjudged]
         for host in sorted({host for cluster in clusters for host in cluster.effects.hosts_in(cluster.absent)}):
-            if (change := self._last_change(host, FOREVER)) is not None:
+            change = self._last_change(host, FOREVER)
+            if change is not None and change.back < FOREVER:  # a run that was cut off may never have let it try
                 message = f"{host} never rejoined after its data was changed (op {change.op.index})"
                 yield _damage(NOT_REJOINED, message, change, change.op)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -115,6 +116,14 @@ def test_a_server_that_never_rejoins_is_damage_and_the_others_recover_without_it
     verdict = story.finish(30, n2=None).check(tmp_path)
     assert outcome(verdict) == (True, set(), {"not-rejoined", *(["refused-data"] if how == "exits" else [])})
     assert not verdict.notes
+
+
+def test_a_server_that_was_never_started_again_did_not_fail_to_rejoin(tmp_path: Path) -> None:
+    wiped_follower().finish(30, n2=None).check(tmp_path)
+    (history,) = tmp_path.glob("*.jsonl")
+    lines = history.read_text().splitlines(keepends=True)
+    history.write_text("".join(takewhile(lambda line: '"stop"' not in line, lines)))
+    assert outcome(check(history)) == ("unknown", set(), set())
 
 
 def test_a_server_that_drops_out_long_after_it_rejoined_is_accused(tmp_path: Path) -> None:
