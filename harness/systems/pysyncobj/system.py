@@ -180,6 +180,10 @@ class PySyncObj:
         directory = self._nodes[host].directory
         return Command(("python3", SERVER, CONFIG), directory, f"{directory}/{OUTPUT}")
 
+    def data_dir(self, host: str) -> str:
+        """Implements `SupportsDataDir`."""
+        return "data"
+
     def state_files(self, host: str) -> tuple[str, ...]:
         return (journal_meta.PATH,)
 
