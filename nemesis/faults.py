@@ -388,8 +388,9 @@ For `--max-down`, a server without clients counts as down.
 
 ## Upgrades
 
-`upgrade` needs a system with the setting `version`: etcd, NATS, pysyncobj, or a system file that has one. It is not
-available for attached servers, for candidates and their store, or in the simulator.
+`upgrade` needs a system with the setting `version`: etcd, NATS, pysyncobj, a system file that has one, or
+[ZooKeeper with unpacked releases](systems.md#zookeeper). It is not available for attached servers, for candidates and
+their store, or in the simulator.
 
 - The run fetches every release before it starts a server. A live cluster does so when you ask for the fault.
 - The server is down while the fault lasts. When it ends, the new release starts, and the host verifies that a process

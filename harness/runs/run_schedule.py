@@ -20,6 +20,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.plan import generator, own, written_schedule
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of, time_limit_s
 from onethrone.harness.results.run_op import CLIENT_PROMISES, run_value
+from onethrone.harness.runs import releases
 from onethrone.harness.systems import mixed
 from onethrone.harness.systems.interface import (
     Ensemble,
@@ -43,6 +44,8 @@ OVERHEAD_S = 12.0
 
 Capabilities = Mapping[str, Mapping[str, str]]
 """By host and capability: "", or why it is not there."""
+_CLEAN_CUTS = ("isolate", "split", "halves", "shatter")
+"""The shapes that cut each pair of servers in both directions or not at all, and leave no server in between."""
 
 
 class FilteredSchedule(NamedTuple):
@@ -114,6 +117,7 @@ def weaknesses(plan: Plan) -> Iterator[str]:
         yield from _short_faults(schedule, system.profile())
         yield from _unused_ports(schedule, system.profile())
         yield from _lost_majority(schedule, msgspec.convert(run, RunOp))
+        yield from _partial_cuts(schedule)
 
 
 def _short_phases(schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
@@ -168,6 +172,18 @@ def _lost_majority(schedule: Schedule, run: RunOp) -> Iterator[str]:
         )
 
 
+def _partial_cuts(schedule: Schedule) -> Iterator[str]:
+    """A majority is healthy only if each other voter is offline, or cut from it in both directions."""
+    for fault in schedule.faults:
+        kind = KINDS[fault.kind]
+        is_clean = kind.effect == "drops" and "port" not in fault.params and fault.shape in _CLEAN_CUTS
+        if fault.for_s is None and kind.shaped and not is_clean and fault.targets != "observer":
+            yield (
+                f"{fault.id} is permanent and lets some packets through, so no majority may count as healthy, and the "
+                "run may end unknown; give it a length with `for`"
+            )
+
+
 def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dict[str, str]]:
     """The hosts' capabilities, without those that no fault can use on this system.
 
@@ -184,9 +200,8 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
         refused = {needs: why for needs, why in reasons.items() if needs and needs not in needed}
         own = dict.fromkeys((storm.DATA_DIR, storm.DATA_COPY), "")
         if not (isinstance(lifecycle, SupportsDataDir) and lifecycle.data_dir(name)):
-            own = dict.fromkeys(
-                (*own, storm.MOUNT, storm.DEVICE_MAPPER), f"{system_name} does not say where its data is"
-            )
+            why = f"{system_name} does not say where its data is (`data_dir` in a system file or a plug-in)"
+            own = dict.fromkeys((*own, storm.MOUNT, storm.DEVICE_MAPPER), why)
         can_step_down = isinstance(lifecycle, SupportsStepDown) and lifecycle.step_down(name)
         own[storm.STEP_DOWN] = "" if can_step_down else f"{system_name} has no way to ask its leader to step down"
         own[storm.RELEASES] = mixed.why_no_upgrade(system, name)
@@ -222,6 +237,8 @@ def choose(
             f"Leave these kinds out: --kinds {','.join(remaining)}" if remaining else "These hosts can do none of it."
         )
         raise UsageError("\n".join(f"schedule: {refusal}" for refusal in refusals), remedy=remedy)
+    for version in releases.versions_in(schedule.faults):
+        releases.system_at(plan, ensemble, version)
     return FilteredSchedule(schedule, left_out)
 
 
@@ -309,9 +326,9 @@ def _next_release(system: System, host: str, kind: str) -> str:
         raise UsageError(f"{kind}: {why}", remedy="Leave this kind out of --kinds.")
     profile = system.profile()
     version = profile.settings.get("version", "")
-    releases = list(system.releases() if version and isinstance(system, Versioned) else ())
-    if version in releases[:-1]:
-        return releases[releases.index(version) + 1]
+    versions = list(system.releases() if version and isinstance(system, Versioned) else ())
+    if version in versions[:-1]:
+        return versions[versions.index(version) + 1]
     raise UsageError(
         f"{kind}: no release after {profile.title or profile.name} is known",
         remedy="Start with an earlier one (--system NAME@VERSION), or give a --schedule that names the version.",

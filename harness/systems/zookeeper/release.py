@@ -3,6 +3,9 @@
 `jars` in the settings is a folder on the controller: a release as Apache's archive unpacks it (`lib/*.jar`, and up to
 3.4 `*.jar` beside it), or any folder that holds such jars.  Each run copies them, so every host runs the same ones, and
 a host needs only Java.  Releases up to 3.7 log with log4j, later ones with logback; servers are configured for both.
+
+If `jars` contains `{version}`, the setting `version` fills it in.  So `zookeeper@3.9.4` and the fault `upgrade` choose
+among the releases that the user has unpacked side by side.
 """
 
 from __future__ import annotations
@@ -50,6 +53,11 @@ DEBIAN_VERSION = "3.8.0"
 
 MAX_BYTES = 200 << 20
 JARS_MAX = 500
+_PLACEHOLDER = "{version}"
+_NOT_FETCHED = (
+    "version: ZooKeeper's releases are not fetched; unpack each, and say where they are, as in "
+    "--system zookeeper@3.9.4 --set 'jars=/opt/apache-zookeeper-{version}-bin'"
+)
 _SERVER = "org/apache/zookeeper/server/quorum/QuorumPeerMain.class"
 _LOGGERS = ("logback-classic", "slf4j-log4j12", "slf4j-reload4j")
 _VERSION_IN_NAME = re.compile(r"-(\d[\w.-]*)\.jar$")
@@ -87,10 +95,17 @@ class ReleaseSettings(ZooKeeperSettings, frozen=True, forbid_unknown_fields=True
     max_notification_interval_ms: Annotated[int, Meta(gt=0, le=3_600_000)] = NOTIFICATION_INTERVAL_MS
     jars: str = ""
     """A folder with the jars of a release; empty is Debian's package on the hosts."""
+    version: str = ""
+    """The release that stands for `{version}` in `jars`."""
     flags: str = ""
     """More flags for the JVM."""
     config: str = ""
     """More lines for `zoo.cfg`."""
+
+    @property
+    def folder(self) -> str:
+        """`jars`, with the version filled in."""
+        return self.jars.replace(_PLACEHOLDER, self.version)
 
     def problems(self) -> Sequence[str]:
         """Implements `SupportsValidation`."""
@@ -101,8 +116,12 @@ class ReleaseSettings(ZooKeeperSettings, frozen=True, forbid_unknown_fields=True
         except properties.ConfigError as error:
             problems.append(str(error))
         try:
-            if self.jars:
-                release(self.jars)
+            if self.version and _PLACEHOLDER not in self.jars:
+                problems.append(_NOT_FETCHED)
+            elif _PLACEHOLDER in self.jars and not self.version:
+                problems.append("jars: it contains {version}, so name the release, as in --system zookeeper@3.9.4")
+            elif self.jars:
+                release(self.folder)
         except InvalidRelease as error:
             problems.append(f"jars: {error}")
         return problems

@@ -83,7 +83,7 @@ class ZooKeeper:
 
     def __init__(self, settings: ZooKeeperSettings, ensemble: Ensemble) -> None:
         self._settings = settings
-        self._jars = settings.jars if isinstance(settings, ReleaseSettings) else ""
+        self._jars = settings.folder if isinstance(settings, ReleaseSettings) else ""
         self._options = extra_options.recorded(settings)
         self._ensemble = ensemble
         if _WITHOUT_PHASES.match(self._version.get("version", "")):

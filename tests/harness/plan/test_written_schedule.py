@@ -161,6 +161,10 @@ SHORT_PAUSE = {"kind": "pause", "targets": "leader", "for": "10ms"}
         ([KILL, KILL | {"targets": "follower"}], r"\(f1, f2\) leave no majority"),
         ([KILL, KILL | {"targets": "@f1"}], ""),
         ([KILL | {"targets": "all", "for": 1}], ""),
+        ([KILL | {"kind": "partition"}], ""),
+        ([KILL | {"kind": "partition", "port": 2888}], "f1 is permanent and lets some packets through"),
+        ([KILL | {"kind": "partition", "shape": "deaf"}], "f1 is permanent and lets some packets through"),
+        ([KILL | {"kind": "partition", "shape": "deaf", "for": 60}], ""),
     ],
 )
 def test_what_cannot_prove_anything_is_said_before_the_run(schedule: Any, warning: str) -> None:

@@ -116,10 +116,18 @@ def test_a_storm_cuts_the_ports_of_its_own_system() -> None:
     assert {fault.params["port"] for fault in drawn("etcd", "cut-port")} == {2380}
 
 
-@pytest.mark.parametrize(("system", "why"), [("zookeeper", "no setting `version`"), ("etcd", "no release after etcd")])
+@pytest.mark.parametrize(("system", "why"), [("onethrone", "no setting `version`"), ("etcd", "no release after etcd")])
 def test_a_storm_refuses_upgrades_without_a_next_release(system: str, why: str) -> None:
     with pytest.raises(UsageError, match=why):
         drawn(system, "upgrade")
+
+
+def test_a_release_that_cannot_exist_is_refused_before_any_host_is_made() -> None:
+    plan, upgrade = Plan(system="zookeeper", hosts=LAB), Fault("f1", "upgrade", 1, 1, "all", params={"version": "3.9"})
+    schedule = Schedule(1, 3, 9, 1, 5, 7, (upgrade,))
+    capabilities = {host: {"releases": ""} for host in ensemble_of(plan).nodes}
+    with pytest.raises(UsageError, match="not fetched; unpack each"):
+        run_schedule.choose(plan, system_of(plan), ensemble_of(plan), capabilities, schedule)
 
 
 def test_the_weakest_claim_of_all_releases_holds(tmp_path: Path) -> None:

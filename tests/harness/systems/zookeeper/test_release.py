@@ -56,6 +56,18 @@ def test_a_fault_can_wait_for_a_phase_only_if_the_release_logs_phases(version: s
     assert {"looking", "elected"} <= set(events)
 
 
+def test_a_version_chooses_among_unpacked_releases(tmp_path: Path) -> None:
+    server(tmp_path / "zk-3.5.6" / "zookeeper.jar", "3.5.6")
+    jar(tmp_path / "zk-3.5.6" / "slf4j-log4j12-1.7.25.jar")
+    pattern = f"{tmp_path}/zk-{{version}}"
+    settings = ReleaseSettings(jars=pattern, version="3.5.6")
+    assert not settings.problems()
+    assert ZooKeeper(settings, ENSEMBLE).profile().title == "ZooKeeper 3.5.6"
+    assert "no jar in" in ReleaseSettings(jars=pattern, version="3.5.7").problems()[0]
+    assert "name the release" in ReleaseSettings(jars=pattern).problems()[0]
+    assert "not fetched" in ReleaseSettings(jars=settings.folder, version="3.5.7").problems()[0]
+
+
 def test_without_jars_it_is_debians_on_the_hosts() -> None:
     system = ZooKeeper(ReleaseSettings(), ENSEMBLE)
     assert not any(name.startswith("jars/") for name in system.files("n1"))
