@@ -8,6 +8,7 @@ import gzip
 import http.client
 import json
 import os
+import re
 import shutil
 import struct
 import sys
@@ -130,8 +131,7 @@ def schedule(box: Box) -> str:
     if box.rng.randrange(2):
         return run_folder(box, "schedule.json", "simulated.json", "results.json", "plan.toml")
     if box.rng.randrange(2):
-        written = box.rng.choice(sorted((TESTS.parent / "examples/schedules").glob("*.toml")))
-        return box.write("schedule.toml", box.changed(written.read_bytes(), "toml"))
+        return _written_schedule(box)
     files = [
         *sorted((TESTS / "bugs").glob("*.json")),
         box.corpus.run / "schedule.json",
@@ -141,6 +141,17 @@ def schedule(box: Box) -> str:
     return box.write(
         "schedule.json", box.changed(json.dumps(document.get("schedule", document), indent=1).encode(), "json")
     )
+
+
+def _written_schedule(box: Box) -> str:
+    texts = [file.read_text() for file in sorted((TESTS.parent / "examples/schedules").glob("*.toml"))]
+    texts += re.findall(r"```toml\n(.*?)```", (TESTS.parent / "docs/schedules.md").read_text(), re.DOTALL) * 3
+    return box.write("schedule.toml", box.changed(box.rng.choice(texts).encode(), "toml"))
+
+
+def _run_written_schedule(box: Box) -> list[str]:
+    system = box.rng.choice(["onethrone", "etcd", "nats"])
+    return ["run", "--dry-run", "--hosts", "lab:3", "--system", system, "--schedule", _written_schedule(box)]
 
 
 _SIMULATE: dict[str, list[str] | None] = {
@@ -493,6 +504,7 @@ TARGETS = {
     "simulate": Target(12, _simulate, onethrone),
     "shrink": Target(8, _shrink, onethrone),
     "run": Target(14, _run_command, onethrone),
+    "schedule": Target(4, _run_written_schedule, onethrone),
     "campaign": Target(10, _campaign, _campaign_command),
     "serve": Target(4, _serve, _served),
     "node": Target(14, _node, _node_command),
