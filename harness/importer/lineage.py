@@ -8,9 +8,10 @@ checker from accusing it, if any of these holds:
     later one is the first state of its log.
 3.  Both logs mention other servers, but never the same ones.  They may be of two clusters.
 4.  The cluster may have been rebuilt in between, and count its epochs again.  That is possible only if the later
-    leader started after the earlier election.  It is ruled out if that server then remembered the epoch; or if
-    another server ran all the time, and none forgot anything.
-5.  The two logs overlap only because we moved one by an offset that is no time zone.  Two clusters may look alike.
+    leader started after the earlier election.  It is ruled out if that server then remembered the epoch, or all that it
+    knew before; or if some server ran at every moment, and none forgot anything.
+5.  The logs may lack such a start: the later leader was silent for long, and some server has forgotten its epochs.
+6.  The two logs overlap only because we moved one by an offset that is no time zone.  Two clusters may look alike.
 
 Example: n1 leads term 2.  A day later all servers start at term 0, and n2 leads term 2.  That is no violation.
 """
@@ -19,7 +20,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from onethrone.harness.importer.servers import Ensemble, Server
 from onethrone.harness.importer.tracks import Event
@@ -35,6 +36,7 @@ class _Claim(NamedTuple):
     server: Server
     time: int
     at: int
+    offset_ns: int
     is_doubtful: bool
 
 
@@ -43,12 +45,30 @@ class _Life:
     """A server's process, or the part of it that a track shows."""
 
     since: int
-    until: int
-    """The end of its track."""
+    track_end: int
     has_start: bool
+    offset_ns: int
+    """By how much its first event was moved."""
+    last: int
+    """The time of its latest event."""
+    earliest: int
+    """How early it may have begun.  The first life of a log may seem late by its clock alone."""
+    remembers_since: int
+    """Since then its server's log has every start, and no sign that it forgot anything."""
+    unbroken_since: int
+    """From then until this life began, some server ran at every moment."""
+    earlier_epochs: dict[str | None, int] = field(default_factory=dict)
+    """The last epochs of its server's earlier lives."""
     first_epochs: dict[str | None, int] = field(default_factory=dict)
     last_epochs: dict[str | None, int] = field(default_factory=dict)
     leads: dict[str | None, int | None] = field(default_factory=dict)
+    stopped: int | None = None
+    resumed: int = 0
+    """The end of its last long silence."""
+    has_hole: bool = False
+    """Whether there was such a silence since it last named an epoch."""
+    has_other_states: bool = False
+    """Whether its log has more than its claims to lead."""
 
 
 class Lineage:
@@ -57,10 +77,8 @@ class Lineage:
     def __init__(self, ensemble: Ensemble) -> None:
         self._ensemble = ensemble
         self._lives: dict[Server, _Life] = {}
-        self._epochs_before: dict[Server, dict[str | None, int]] = {}
-        """The last epochs of each server's earlier lives."""
         self._claims: defaultdict[str | None, dict[int, _Claim]] = defaultdict(dict)
-        self._forgot_at: int | None = None
+        self._forgot_at = 0
 
     def feed(self, server: Server, event: Event, time: int, track_span: tuple[int, int]) -> None:
         """Records an event, and sets `recounted` in its value if it is a second leader that must not be accused.
@@ -68,34 +86,56 @@ class Lineage:
         `time` and `track_span` are nanoseconds since 1970, on the reference's clock.
         """
         life = self._lives.get(server)
-        if life is None or event.f == "started" or life.until != track_span[1]:
-            self._epochs_before[server] = self._epochs_before.get(server, {}) | (life.last_epochs if life else {})
-            has_start = event.f == "started"
-            life = self._lives[server] = _Life(time if has_start else track_span[0], track_span[1], has_start)
+        # A hole in a log would not end with the very claim, unless the log has nothing but claims.
+        is_bare_claim = life is not None and life.has_other_states and event.value.get("established")
+        is_late = life is not None and time - life.last > REBUILD_NS and not is_bare_claim
+        if life is None or life.track_end != track_span[1]:
+            life = self._begin(server, event, time, time if event.f == "started" else track_span[0], track_span[1])
+        elif event.f == "started" or (is_late and life.stopped is not None):
+            life = self._begin(server, event, time, time, track_span[1])
+        elif is_late:
+            life.resumed, life.has_hole = time, True
+        life.last = time
         if event.f == "state":
             self._enter(server, life, event, time)
         elif event.f == "stopped":
             life.leads.clear()
+            life.stopped = time
         elif event.f == "symptom" and event.value["kind"] == "no-data":
-            self._forgot_at = time
+            self._forgot_at, life.remembers_since = time, life.earliest
+
+    def _begin(self, server: Server, event: Event, time: int, since: int, track_end: int) -> _Life:
+        earliest = since if server in self._lives else since - SKEW_NS
+        life = _Life(since, track_end, event.f == "started", event.at - time, time, earliest, earliest, since)
+        old, self._lives[server] = self._lives.get(server), life
+        if old is not None:
+            life.earlier_epochs = old.earlier_epochs | old.last_epochs
+            if life.has_start and old.track_end == track_end:
+                life.remembers_since, life.resumed = old.remembers_since, old.resumed
+            for other in self._lives.values():
+                if max(old.since, old.resumed) <= other.since < old.last - SECOND_NS:
+                    other.unbroken_since = min(other.unbroken_since, old.unbroken_since)
+        return life
 
     def _enter(self, server: Server, life: _Life, event: Event, time: int) -> None:
         value = event.value
-        group, epoch = value.get("group"), None if value.get("epoch_inferred") else value["epoch"]
-        leads = epoch if value["established"] else None
+        group, epoch = value.get("group"), _epoch_of(value)
+        if epoch is not None and group not in life.first_epochs and epoch < life.earlier_epochs.get(group, 0):
+            self._forgot_at, life.remembers_since = time, life.earliest
+        elif epoch is not None and life.has_hole and epoch < life.last_epochs.get(group, 0):
+            self._forgot_at = time
+        leads = value["epoch"] if value["established"] and not value.get("epoch_inferred") else None
         if leads is not None and life.leads.get(group) != leads:
-            claim, claims = _Claim(server, time, event.at, event.is_doubtful), self._claims[group]
+            claim, claims = _Claim(server, time, event.at, life.offset_ns, event.is_doubtful), self._claims[group]
             earlier = claims.setdefault(leads, claim)
             if earlier.server is not server and not self._is_proof(earlier, claim, group, leads):
                 value["recounted"] = True
                 self._claims[group] = {leads: claim}
         life.leads[group] = leads
-        known = (epoch, value.get("current_epoch"), (value.get("candidate_epoch") or 0) - 1)
-        if epochs := [number for number in known if type(number) is int and number >= 0]:
-            if group not in life.first_epochs and max(epochs) < self._epochs_before[server].get(group, 0):
-                self._forgot_at = time
-            life.first_epochs.setdefault(group, max(epochs))
-            life.last_epochs[group] = max(epochs)
+        life.has_other_states |= not value["established"]
+        if epoch is not None:
+            life.first_epochs.setdefault(group, epoch)
+            life.last_epochs[group], life.has_hole = epoch, False
 
     def _is_proof(self, earlier: _Claim, later: _Claim, group: str | None, epoch: int) -> bool:
         if earlier.is_doubtful or later.is_doubtful or self._are_strangers(earlier.server, later.server):
@@ -105,8 +145,8 @@ class Lineage:
         may_be_a_copy = _beyond_zones(later.at - earlier.at) < SECOND_NS or group not in life.leads
         if may_be_a_copy and not all(map(_is_identified, servers)):
             return False
-        moved_ns = (later.at - later.time) - (earlier.at - earlier.time)
-        if _beyond_zones(moved_ns) > SKEW_NS and not life.since <= earlier.time - moved_ns <= life.until:
+        moved_ns = later.offset_ns - earlier.offset_ns
+        if _beyond_zones(moved_ns) > SKEW_NS and not life.since <= earlier.time - moved_ns <= life.track_end:
             return False
         return not self._may_be_rebuilt(earlier, life, group, epoch)
 
@@ -119,14 +159,25 @@ class Lineage:
         return all(known) and (known[0] | {one}).isdisjoint(known[1] | {other})
 
     def _may_be_rebuilt(self, earlier: _Claim, life: _Life, group: str | None, epoch: int) -> bool:
-        if life.since <= earlier.time:
+        if min(self._forgot_at, life.resumed) > earlier.time:
+            return True
+        first = life.first_epochs.get(group, 0)
+        if (life.remembers_since if 0 < first < epoch else life.earliest) <= earlier.time:
             return False
-        if life.last_epochs.get(group, 0) > epoch or (life.has_start and life.first_epochs.get(group, -1) >= epoch):
+        if life.last_epochs.get(group, 0) > epoch or (life.has_start and first >= max(epoch, 1)):
             return False
-        if self._forgot_at is not None and self._forgot_at > earlier.time:
+        if self._forgot_at > earlier.time:
             return True
         latest = life.since if life.has_start else life.since - REBUILD_NS
-        return not any(other.since <= earlier.time and other.until >= latest for other in self._lives.values())
+        running = (other for other in self._lives.values() if (other.stopped or other.track_end) >= latest)
+        return all(other.unbroken_since > earlier.time for other in running)
+
+
+def _epoch_of(value: dict[str, Any]) -> int | None:
+    """The highest epoch that a state shows its server to have known."""
+    named = None if value.get("epoch_inferred") else value["epoch"]
+    known = (named, value.get("current_epoch"), (value.get("candidate_epoch") or 0) - 1)
+    return max((number for number in known if type(number) is int and number >= 0), default=None)
 
 
 def _beyond_zones(ns: int) -> int:

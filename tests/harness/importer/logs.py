@@ -51,6 +51,7 @@ def etcd(name: str, script: str, ahead_s: float = 0, cluster: str = "") -> str:
                 f"{own} became follower at term {term}",
                 f"{own} [logterm: 1, index: 1, vote: 0] cast MsgVote for {peer} [logterm: 1, index: 1] at term {term}",
             ],
+            "stops": ["received signal; shutting down"],
             "idles": ["finished scheduled compaction"],
         }
         head = {"level": "info", "ts": f"{at:%Y-%m-%dT%H:%M:%S.%f}Z", "caller": "etcdserver/server.go:1"}

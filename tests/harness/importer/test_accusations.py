@@ -47,7 +47,56 @@ def test_excerpts_that_are_minutes_apart_leave_no_time_for_a_rebuild(tmp_path: P
     assert import_texts(tmp_path, {"a": etcd("a", "1 leads 2"), "b": etcd("b", "120 leads 2")}).verdict.valid is False
 
 
+GUILTY = {
+    "it remembers all that it knew, though the first leader does not": {
+        "a": etcd("a", "0 starts 1; 1 leads 5; 100 starts 2"),
+        "b": etcd("b", "0 starts 1; 1 follows c 2; 100 starts 2; 200 leads 5"),
+    },
+    "the servers restarted one after another": {
+        "a": zookeeper(1, "0 starts; 1 leads 5; 70 follows 3; 100 starts; 300 follows 3"),
+        "b": zookeeper(2, "0 starts; 50 starts; 200 leads 5"),
+    },
+    "its first start is late by its clock": {
+        "a": etcd("a", "0 starts 0; 1 leads 2; 2 idles"),
+        "b": etcd("b", "0 starts 0; 30 leads 2", ahead_s=5),
+    },
+    "a bare claim long after": {
+        "a": etcd("a", "0 starts 1; 1 leads 2; 50 leads 3"),
+        "b": etcd("b", "0 starts 1; 50 follows a 3") + etcd("b", "9000 leads 2").splitlines(keepends=True)[-1],
+    },
+    "an old claim at the end of a log": {
+        "a": etcd("a", "0 starts 1; 1 leads 2; 300 leads 3; 400 idles"),
+        "b": etcd("b", "0 starts 1; 1 follows a 2; 300 follows a 3; 400 votes a 4; 300 leads 3", ahead_s=50),
+    },
+}
+
+
+@pytest.mark.parametrize("case", GUILTY)
+def test_a_second_leader_is_accused_where_no_rebuild_fits(case: str, tmp_path: Path) -> None:
+    assert import_texts(tmp_path, GUILTY[case]).verdict.valid is False
+
+
 INNOCENT = {
+    "rebuilt in a hole of the logs": {
+        "a": etcd("a", "0 starts 1; 1 leads 2; 50 follows b 3; 9001 follows b 2"),
+        "b": etcd("b", "0 starts 1; 1 follows a 2; 50 leads 3; 9001 leads 2"),
+    },
+    "rebuilt after a shutdown, with no start in the logs": {
+        "a": etcd("a", "0 starts 1; 1 leads 2; 50 stops; 9002 follows b 2"),
+        "b": etcd("b", "0 starts 1; 50 stops; 9001 leads 2"),
+    },
+    "rebuilt at once": {
+        "a": etcd("a", "0 starts 0; 1 leads 2; 4 starts 0"),
+        "b": etcd("b", "0 starts 0; 1 follows a 2; 4 starts 0; 5 leads 2"),
+    },
+    "rebuilt, and only the claims were kept": {
+        name: "".join(etcd(name, script).splitlines(keepends=True)[1::2])
+        for name, script in (("a", "1 leads 2; 9050 leads 3"), ("b", "50 leads 3; 9001 leads 2"))
+    },
+    "all restarted at once, and say nothing of their epochs": {
+        "a": zookeeper(1, "0 starts; 1 leads 5; 70 follows 3; 100 starts"),
+        "b": zookeeper(2, "0 starts; 100 starts; 200 leads 5"),
+    },
     "rebuilt": {
         "a": etcd("a", "0 starts 1; 1 leads 2; 50 follows b 3; 9000 starts 1; 9001 follows b 2; 9050 leads 3"),
         "b": etcd("b", "0 starts 1; 1 follows a 2; 50 leads 3; 9000 starts 1; 9001 leads 2; 9050 follows a 3"),
