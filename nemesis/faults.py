@@ -373,7 +373,7 @@ the report still shows it. The fault's `packets` in the report are 0 if nobody u
 
 With `shape = "deaf"` and `port = 2888`, ZooKeeper's leader loses its followers but still wins their votes
 (`examples/schedules/one-port.toml`). `--kinds cut-port` draws such partitions. The simulator models a single port
-for these two kinds only.
+for `partition` and `cut-port` only.
 
 ## Clients
 
@@ -395,7 +395,7 @@ their store, or in the simulator.
 - The run fetches every release before it starts a server. A live cluster does so when you ask for the fault.
 - The server is down while the fault lasts. When it ends, the new release starts, and the host verifies that a process
   runs it: the evidence names the file.
-- **The end of the fault is no rollback**, because a release may have converted the data. To roll back, add another
+- **The end of the fault does not roll back**, because a release may have converted the data. To roll back, add another
   `upgrade` with the old `version`. A release that refuses the data exits, and the run is not valid.
 - For each promise, the weakest claim of all releases holds for the whole run.
 - A system file's `[files]` are written at the first start only. Its commands and patterns follow the release.

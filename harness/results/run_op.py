@@ -81,7 +81,7 @@ def _claims_by_bound(profile: Profile) -> dict[str, PromiseClaim]:
         if bound not in bounded:
             raise UsageError(
                 f"{profile.name} states no bound for {promise}",
-                remedy="A plug-in states one with a Claim, also where the promise is only reported.",
+                remedy="A plug-in states one with a PromiseClaim, even if the promise is only reported.",
             )
     return bounded
 

@@ -330,7 +330,9 @@ def test_an_election_below_a_forgotten_epoch_endangers_later_writes(
     story = Forgetful()
     story.state("n2", at=1.7, accepted_epoch=accepted)
     story.wipe("n2")
-    story.fail_over("n1", "n3", 2, at=3.1, voters="n2 n3")
+    story.kill("n1", 2.5, 4)
+    story.elect("n3", 2, at=3.4, voters="n2 n3")
+    story.follow("n1", "n3", 2, at=4.2)
     story.create(4, at=4.5)
     assert outcome(story.finish(6).check(tmp_path)) == expected
 

@@ -36,7 +36,7 @@ def test_a_fault_without_a_time_follows_the_one_before(first: dict[str, Any], at
 
 
 def test_a_fault_without_a_time_follows_the_longest_of_those_before() -> None:
-    faults = [KILL | {"for": 9}, KILL | {"with": "f1", "for": 1}, KILL]
+    faults: list[dict[str, Any]] = [KILL | {"for": 9}, KILL | {"with": "f1", "for": 1}, KILL]
     assert complete(faults, 3, 0).faults[2].at_s == 11
 
 
