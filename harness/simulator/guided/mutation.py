@@ -29,7 +29,7 @@ from onethrone.harness.simulator.clock import MS, SECOND
 from onethrone.harness.simulator.guided.trace import EVENTS, Feature, Instant, Trace
 from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters
 from onethrone.nemesis.faults import KINDS, Fault, When, default_kinds
-from onethrone.nemesis.kinds.interface import log_uniform
+from onethrone.nemesis.kinds.interface import FaultTemplate, log_uniform
 from onethrone.nemesis.schedule import SEED_MAX, Schedule
 from onethrone.nemesis.targets import REPORTER
 
@@ -40,6 +40,8 @@ RECOVERY_S = 0.1
 """The ensemble has nearly always converged by then.  If not, the search runs it again with longer recovery phases."""
 
 TARGETS = ("leader", "leader", "elected", "follower", "follower", "followers", "all", "random", "majority-with-leader")
+DAMAGED = "n1"
+"""All faults that change data hit one server, as in a storm: the loss of a majority's data would prove nothing."""
 SHAPES = ("isolate", "isolate", "split", "mute", "deaf", "link")
 LENGTHS_MS = {(1, 20): 4, (300, 2_500): 5, (10_000, 14_000): 1}
 """How long faults last, with weights: a moment, about an election, or longer than the bound of `convergence`."""
@@ -160,10 +162,11 @@ def _add(
         return
     kinds = [KINDS[name] for name in parameters.kinds or default_kinds()]
     [kind] = rng.choices(kinds, [(1 + kind.simplicity) ** -2 for kind in kinds])
-    template = rng.choice(kind.deposing + kind.others)
+    template = rng.choice(kind.deposing + kind.others or (FaultTemplate(kind.name, ""),))
     # Which follower a fault hits depends on its id, so ids leave gaps.
     number = max([0, *(int(fault.id[1:]) for fault in faults)]) + rng.randint(1, 3)
     targets = REPORTER if when is not None and rng.random() < 0.5 else rng.choice(TARGETS)
+    targets = DAMAGED if kind.alone else targets
     shape = rng.choice(SHAPES) if kind.shaped else ""
     fault = Fault(f"f{number}", kind.name, at_s, _length_s(rng), targets, shape, kind.draw(rng, template.variant), when)
     if len(kind.parts(fault, 3)) == 1:  # the search puts faults in a row by itself

@@ -25,6 +25,7 @@ from onethrone.harness.simulator.guided.trace import Instant, Trace
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.sweep import Batch, Sweep, SweepSpec, SweepTally, run_batch
 from onethrone.nemesis import schedule as schedules
+from onethrone.nemesis.faults import KINDS
 from tests.support.simulations import simulate
 
 THREE = RunRecipe(0, servers=3)
@@ -257,3 +258,12 @@ def test_a_rare_bug_is_found_and_its_folder_repeats_it_byte_for_byte(
 def test_what_describes_one_run_is_refused(argv: list[str], reason: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert simulate("--search", "guided", *argv) == 254
     assert reason in capsys.readouterr().err
+
+
+def test_every_kind_can_be_drawn_and_those_that_change_data_hit_one_server() -> None:
+    damaged = set()
+    for name, kind in KINDS.items():
+        schedule = mutation.fresh_recipe(THREE, random.Random(name), (name,)).schedule
+        assert schedule is not None
+        damaged |= {fault.targets for fault in schedule.faults if kind.alone}
+    assert damaged == {"n1"}
