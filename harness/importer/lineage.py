@@ -23,7 +23,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from onethrone.harness.importer.servers import Ensemble, Server
-from onethrone.harness.importer.tracks import Event
+from onethrone.harness.importer.tracks import SELF, Event
 from onethrone.harness.systems.log_timestamps import MINUTE_NS, SECOND_NS, ZONE_STEP_NS
 
 REBUILD_NS = 10 * MINUTE_NS
@@ -186,4 +186,5 @@ def _beyond_zones(ns: int) -> int:
 
 
 def _is_identified(server: Server) -> bool:
-    return any(track.writer is not None or any(track.aliases.values()) for track in server.tracks)
+    own = (names for track in server.tracks for names, is_self in track.aliases.items() if is_self)
+    return any({*names} - {SELF} for names in own) or any(track.writer is not None for track in server.tracks)

@@ -123,6 +123,16 @@ INNOCENT = {
         "a": zookeeper(1, "1 leads 2; 99 leads 3"),
         "part": zookeeper(1, "50 leads 2", names_writer=False).splitlines(keepends=True)[-1],
     },
+    "two excerpts of a log that names only its release": {
+        name: "".join(
+            f'{{"t":{{"$date":"2031-03-04T10:00:0{second}.000+00:00"}},"s":"I","c":"ELECTION",{rest}}}\n'
+            for second, rest in (
+                (first, '"id":23403,"ctx":"main","msg":"Build Info","attr":{"buildInfo":{"version":"8.0.1"}}'),
+                (5, '"id":21450,"ctx":"R","msg":"Election succeeded, assuming primary role","attr":{"term":3}'),
+            )
+        )
+        for name, first in (("a", 1), ("b", 2))
+    },
     "a copy that names no writer": {
         "a": zookeeper(1, "1 leads 2"),
         "copy": zookeeper(1, "1 leads 2", names_writer=False),
