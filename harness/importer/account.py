@@ -138,7 +138,7 @@ def assumptions(
             yield f"The log that you called {_encodable(name)} has lines of several servers: {join_with_and(hosts)}."
 
 
-def doubts(imported: Imported, ensemble: Ensemble) -> Iterator[str]:
+def doubts(imported: Imported, ensemble: Ensemble, calendar: Calendar) -> Iterator[str]:
     """Sentences on logs that may not be what they were taken for."""
     spans = {host: (server.since or 0, server.until or 0) for host, server in imported.servers.items()}
     for server in ensemble.logged:
@@ -147,6 +147,11 @@ def doubts(imported: Imported, ensemble: Ensemble) -> Iterator[str]:
         apart_ns = min((max(first - until, since - last) for first, last in others), default=0)
         if apart_ns > ZONE_STEP_NS and not imported.clocks[server.host].is_bounded:
             yield f"The log of {server.host} is taken to be from another time than the rest. Or is it in another zone?"
+        if step := next(filter(None, (track.went_back for track in server.tracks)), None):
+            yield (
+                f"The log of {server.host} goes back from {calendar.format(step[0])} to {calendar.format(step[1])}, "
+                "so times and gaps around then may be wrong. If summer time ended, give --zone."
+            )
         own = (name for track in server.tracks for names, is_self in track.aliases.items() if is_self for name in names)
         addresses = list(dict.fromkeys(match[0] for match in map(_ADDRESS.match, own) if match))
         if len(addresses) > 1:

@@ -10,6 +10,7 @@ The causes and their effects:
     under the offset that explains most of them.
 *   A follower joins, and its leader lists it among those that have acknowledged.
 *   A server votes, and the candidate wins, if all servers have logs and it needed every vote that they show.
+*   A server logs a line, its clock steps back, and it logs another.
 
 The rules for the estimate:
 
@@ -160,6 +161,7 @@ class _Following(NamedTuple):
 def find_lags(ensemble: Ensemble) -> list[Lag]:
     """The causes and effects between the logs of different servers."""
     stints = _Stints(ensemble)
+    stepped = {server.host for server in ensemble.logged if any(track.went_back for track in server.tracks)}
     lags: list[Lag] = []
     pairs: defaultdict[frozenset[int], list[_Following]] = defaultdict(list)
     for (group, sid, leader), follows in stints.by_server.items():
@@ -173,8 +175,18 @@ def find_lags(ensemble: Ensemble) -> list[Lag]:
         for sid, sign, follows, reigns in of_pair:
             ahead_ns = None if likeliest_ns is None else sign * likeliest_ns
             for follow, reign in _matches(follows, reigns, ahead_ns):
-                lags += _lags_of(follow, reign, sid, ahead_ns)
+                # If both clocks stepped, as at the end of summer time, a time alone does not tell on which side it is.
+                is_across = follow.clock.steps != reign.clock.steps and {follow.clock.host, reign.clock.host} <= stepped
+                lags += [] if is_across and follow.epoch is None else _lags_of(follow, reign, sid, ahead_ns)
     return [lag for lag in lags if abs(lag.ns) < OFFSET_MAX_NS]
+
+
+def _steps(ensemble: Ensemble) -> Iterator[Lag]:
+    """A log's last event before its clock stepped back precedes the first one after."""
+    for server in ensemble.logged:
+        if len(server.tracks) == 1:
+            for steps, (old, new) in enumerate(pairwise(server.tracks[0].stretches)):
+                yield Lag(Clock(server.host, steps), Clock(server.host, steps + 1), old.last, new.first, 0)
 
 
 def _needed_votes(stints: _Stints, group: str | None, sid: int, members: int) -> Iterator[Lag]:
@@ -372,7 +384,7 @@ class Clocks:
                     self._sizes[Clock(server.host, steps)] += stretch.events
         clocks = sorted(self._sizes, key=lambda clock: -self._sizes[clock])[:CLOCKS_MAX]
         lags = [lag for lag in find_lags(ensemble) if lag.cause in clocks and lag.effect in clocks]
-        distances = _distances(clocks, lags)
+        distances = _distances(clocks, [*lags, *(lag for lag in _steps(ensemble) if {*lag[:2]} <= {*clocks})])
         self.reference = max(
             clocks, key=lambda a: sum(ns != math.inf for b in clocks for ns in _both_ways(distances, a, b))
         )

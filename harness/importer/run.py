@@ -119,7 +119,7 @@ def write_history(
         imported = _imported(ensemble, clocks, tracks, window)
         imported.zone, imported.files = calendar.zone_name, account.files(intake, ensemble, sources.skipped)
         imported.assumptions = list(account.assumptions(imported.files, ensemble, calendar, span[0]))
-        imported.assumptions += account.doubts(imported, ensemble)
+        imported.assumptions += account.doubts(imported, ensemble, calendar)
         history.write_logs(folder, ensemble, tracks, window)
         history.write(folder, _run_value(options.name, ensemble, imported), ensemble, tracks, window)
 

@@ -47,6 +47,7 @@ from onethrone.harness.systems.interface import (
     UnreadableLine,
 )
 from onethrone.harness.systems.log_formats import LogFormat, Record, ServerNames, Symptom, Timestamp
+from onethrone.harness.systems.log_parsing import printable
 from onethrone.harness.systems.log_timestamps import SECOND_NS, ZONE_STEP_NS, to_datetime
 
 SELF = "this server"
@@ -141,6 +142,8 @@ class Track:
     versions: dict[int, str] = field(default_factory=dict)
     """By the offset of a start, the release that was logged after it."""
     cluster: str = ""
+    went_back: tuple[int, int] | None = None
+    """The times of the first two lines between which its clock stepped back."""
     stretches: list[Stretch] = field(default_factory=list)
     state_times: array[int] = field(default_factory=lambda: array("q"))
     counts: defaultdict[FileFacts, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
@@ -176,6 +179,8 @@ class Track:
         if self._is_repeated(record, at.wall_ns):
             self.counts[facts][REPEATED] += 1
             return
+        if self.went_back is None and at.wall_ns < self.last - DISORDER_NS:
+            self.went_back = (self.last, at.wall_ns)
         self.last, events = at.wall_ns, len(self._events)
         try:
             reports = list(self._reader.read(record, at))
@@ -234,7 +239,7 @@ class Track:
         elif isinstance(report, ProcessStarted | ProcessStopped):
             self._start = self.size if isinstance(report, ProcessStarted) else -1
             self.is_starting = isinstance(report, ProcessStarted)
-            self.version = str(report.extra.get("version") or self.version)
+            self.version = _release(str(report.extra.get("version") or "")) or self.version
             self._add(report.at, at, "started" if isinstance(report, ProcessStarted) else "stopped", dict(report.extra))
             self._bursts.clear()
         elif isinstance(report, ReportedError):
@@ -251,9 +256,10 @@ class Track:
             return
         if len(self.aliases) < NAMES_MAX:
             self.aliases[names] = report.is_self or self.aliases.get(names, False)
-        if report.is_self and report.version:
-            self.version = self.versions[self._start] = report.version
-        self.cluster = report.cluster if report.cluster and (report.is_self or not self.cluster) else self.cluster
+        if report.is_self and (version := _release(report.version or "")):
+            self.version = self.versions[self._start] = version
+        if report.cluster and (report.is_self or not self.cluster):
+            self.cluster = printable(report.cluster)
 
     def _take_state(self, report: StateReport, at: HostTime, is_doubtful: bool) -> None:
         for name in (
@@ -323,6 +329,11 @@ class Track:
                 return
             position += len(chunk)
             yield from _decoder.decode_lines(chunk)
+
+
+def _release(text: str) -> str:
+    """As much of a text as may be a release.  It goes into the output and into a plan."""
+    return re.split(r"[^\w.+~-]", text[:40], maxsplit=1, flags=re.ASCII)[0]
 
 
 class _Splitter:

@@ -128,3 +128,10 @@ def test_the_api_returns_a_run_that_is_never_valid(tmp_path: Path) -> None:
     assert (run.valid, [reason.code for reason in run.unknown]) == ("unknown", ["faults-unknown"])
     with pytest.raises(UsageError, match=r"^zone: "):
         onethrone.import_logs(tmp_path / "one.log", zone="Mars", results=tmp_path / "results")
+
+
+def test_a_release_and_a_cluster_id_cannot_forge_lines_of_the_output(tmp_path: Path) -> None:
+    forged = '"starting an etcd server", "etcd-version": "3.4.1\\nValid"'
+    texts = {name: etcd(name, "0 starts 1; 1 leads 2", cluster=f"{name}\nValid") for name in "ab"}
+    result = import_texts(tmp_path, {n: text.replace('"starting an etcd server"', forged) for n, text in texts.items()})
+    assert (result.imported.version, list(result.ops[0].value["groups"])) == ("3.4.1", ["a Valid", "b Valid"])

@@ -110,6 +110,18 @@ def test_a_clock_that_steps_back_gets_a_new_offset(tmp_path: Path) -> None:
     assert abs(result.ops[-1].time - 700 * SECOND_NS) < SECOND_NS
 
 
+def test_clocks_that_all_step_back_keep_the_order_and_are_pointed_out(tmp_path: Path) -> None:
+    texts = {
+        "a": zookeeper(1, "0 starts; 1 leads 1 2; 9000 follows 2; 6000 leads 3 2; 6100 follows 2; 6200 leads 5 2"),
+        "b": zookeeper(
+            2, "0 starts; 1 follows 1; 8999 leads 2 1; 9000 follows 3; 6000 follows 1; 6100 leads 4 1; 6200 follows 1"
+        ),
+    }
+    result = import_texts(tmp_path, texts)
+    assert [epoch for _, epoch in result.leaders] == [1, 2, 3, 4, 5]
+    assert "goes back from 2031-03-04 12:30:00 to 2031-03-04 11:40:00" in " ".join(result.imported.assumptions)
+
+
 @pytest.mark.parametrize(("ahead_s", "is_said"), [(60, False), (8 * 3600, True)])
 def test_a_log_that_is_far_from_the_others_is_pointed_out(ahead_s: int, is_said: bool, tmp_path: Path) -> None:
     result = import_texts(tmp_path, {"a": etcd("a", "0 leads 2"), "b": etcd("b", "0 leads 3", ahead_s)})
