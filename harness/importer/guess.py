@@ -154,7 +154,7 @@ class _Logs:
                 self._add(op.process, op.f, op.time / 1e9, op.value or {})
 
     def _add(self, host: str, f: str, at_s: float, value: dict[str, Any]) -> None:
-        if f == "symptom":
+        if f == "symptom" and value["kind"] != "led-before":
             self._own[host].append(Event(at_s, value["kind"], value.get("duration_s")))
             self._about.get(value.get("peer") or "", []).append(Event(at_s, value["kind"]))
         elif f in ("started", "stopped"):
@@ -168,7 +168,7 @@ class _Logs:
         absences = [absence for host in self._own for absence in islice(self._restarts(host), ABSENCES_MAX)]
         candidates = [
             *(absence for host in self._own for absence in islice(self._as_follower(host), ABSENCES_MAX)),
-            *islice((self._as_leader(gap) for gap in self._gaps if gap.old_leader), ABSENCES_MAX),
+            *islice((self._as_leader(gap) for gap in self._gaps if self._is_leaders_doing(gap)), ABSENCES_MAX),
             *(absence for host in self._own for absence in islice(self._as_peer(host), ABSENCES_MAX)),
         ]
         for absence in sorted(candidates, key=lambda absence: (absence.is_doubtful, absence.since_s)):
@@ -190,7 +190,8 @@ class _Logs:
     def _set_role(self, absence: Absence) -> None:
         for gap in self._incident.gaps:
             before_s = NEAR_S if self._group in (None, gap.group) else NOTICE_S
-            if gap.old_leader == absence.host and -before_s <= gap.since / 1e9 - absence.since_s <= NOTICE_S:
+            may_have_led = gap.old_leader == absence.host or (gap.old_leader is None and gap.cause == "disconnected")
+            if may_have_led and -before_s <= gap.since / 1e9 - absence.since_s <= NOTICE_S:
                 absence.led = True
                 absence.moved_the_lead |= gap.new_leader not in (None, absence.host)
         if not self._incident.labels:  # with many groups, every server leads some
@@ -212,11 +213,19 @@ class _Logs:
             if event.kind == "stopped":
                 stop = stop or event
             elif event.kind == "started":
-                if index:
-                    yield self._restart(host, stop, events[index - 1], events[index : index + 20], version)
+                if index or self._was_missed(host, event.at_s):
+                    last = events[index - 1] if index else Event(0.0, "unlogged")
+                    yield self._restart(host, stop, last, events[index : index + 20], version)
                 stop, version = None, event.detail or version
         if stop:
             yield Absence(host, stop.at_s, None, "stop", "shut down, and did not start again")
+
+    def _was_missed(self, host: str, start_s: float) -> bool:
+        """Whether a server ran before the start with which its log begins: it led, or its connections broke."""
+        led = any(gap.old_leader == host and gap.since / 1e9 < start_s for gap in self._gaps)
+        is_boot = any(gap.cause == "start" for gap in self._gaps[:1])
+        broke = any(event.kind in CLOSED_KINDS for event in _between(self._about[host], 0, start_s - NEAR_S))
+        return led or (broke and not is_boot and bool(self._gaps))
 
     def _restart(self, host: str, stop: Event | None, last: Event, new_life: list[Event], version: str) -> Absence:
         start = new_life[0]
@@ -239,6 +248,11 @@ class _Logs:
                 missed_s.append(event.at_s)
                 break
         return min((at_s for at_s in missed_s if last_s - NEAR_S <= at_s <= start_s), default=max(last_s, start_s - 1))
+
+    def _is_leaders_doing(self, gap: Gap) -> bool:
+        """If only a few servers missed a leader whose log goes on, they were the absent ones."""
+        events = _between(self._own.get(gap.old_leader or "", []), gap.since / 1e9)
+        return gap.old_leader is not None and not (gap.is_partial and events and events[0].kind != "started")
 
     def _as_leader(self, gap: Gap) -> Absence:
         """The absence of the leader whose loss began a gap."""
@@ -302,6 +316,8 @@ class _Logs:
         """A follower that lost a leader which the others kept."""
         events = self._own[host]
         states = [event for event in events if event.kind in ("looking", "following", "leading", "started", "stopped")]
+        if any(event.kind == "leader-timeout" for event in events[:20]):
+            states.insert(0, Event(0.0, "following"))  # its log may begin after it joined that leader
         changes = [event for index, event in enumerate(states) if not index or event.kind != states[index - 1].kind]
         for before, event, after in zip(changes, changes[1:], [*changes[2:], None], strict=False):
             is_long = after is None or after.at_s - event.at_s > NEAR_S / 2

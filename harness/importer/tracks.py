@@ -164,6 +164,8 @@ class Track:
         self.identity = SELF if self.writer is None else self.writer
         self._reader = self.log_format.reader(self.identity)
         self._epoch: int | None = None
+        self._may_have_led = True
+        """Whether a leadership from before its first line may still come to light."""
         self._start = -1
         """The offset of its last start."""
         self._digests = array("q")
@@ -240,12 +242,14 @@ class Track:
             self._start = self.size if isinstance(report, ProcessStarted) else -1
             self.is_starting = isinstance(report, ProcessStarted)
             self.version = _release(str(report.extra.get("version") or "")) or self.version
+            self._may_have_led &= not self.is_starting
             self._add(report.at, at, "started" if isinstance(report, ProcessStarted) else "stopped", dict(report.extra))
             self._bursts.clear()
         elif isinstance(report, ReportedError):
             value = {"signature": report.signature, "line": report.line}
             self._add_or_count((report.signature,), report.at or at, at, "complaint", value)
-        elif isinstance(report, Symptom):
+        elif isinstance(report, Symptom) and (report.kind != "led-before" or self._may_have_led):
+            self._may_have_led &= report.kind != "led-before"
             fields = {"kind": report.kind, "peer": report.peer, "duration_s": report.duration_s, "group": report.group}
             known = {name: item for name, item in fields.items() if item is not None}
             self._add_or_count(tuple(fields.values()), report.at, at, "symptom", known | {"line": report.line})
@@ -275,6 +279,7 @@ class Track:
         if msgspec.convert(value, State, str_keys=True).established and report.role != "LEADING":
             raise ValueError("only a leader is established")
         self._members(report.group)
+        self._may_have_led &= report.role != "LEADING" or report.established is None
         self._epoch = report.epoch or value.get("candidate_epoch") or value.get("current_epoch") or self._epoch
         event = self._add(report.at, at, "state", value)
         event.is_doubtful, self.is_starting = is_doubtful, False

@@ -19,6 +19,7 @@ The rules:
 4.  The gap ends with the next claim.  If a follower makes it, the leader was elected earlier.
 5.  A system that elects only when it has a job for a leader has no gaps.
 6.  Some followers never name their leader.  They follow the one that leads by its own log.
+7.  Logs usually begin long after the last election.  `incident_causes` then finds out whom the first gap has lost.
 
 `incident_causes` finds the cause of each gap.  All times are nanoseconds of the history.
 """
@@ -124,11 +125,22 @@ class _Group:
         if self._open is not None:
             gap = self._open.gap
             gap.until = max(gap.since, *(min(self._log_end(host), self._timeline.now) for host in gap.seen_by))
-            gap.is_partial = gap.old_leader not in gap.seen_by and not self._rules_out_a_quorum(gap.seen_by)
+            if joined := [state.time for state in self._states.values() if self._has_joined(state, gap)]:
+                gap.until, gap.has_unnamed_successor = min(joined), True
         earliest = 0
         for loss in self._losses:
+            if loss.old is None:
+                self._signs.find_old_leader(loss, self._incident.leaders, self._rules_out_a_quorum)
+            if loss is self._open:
+                is_confirmed = loss.gap.old_leader in loss.gap.seen_by
+                loss.gap.is_partial = not is_confirmed and not self._rules_out_a_quorum(loss.gap.seen_by)
             self._signs.explain(loss, earliest)
             earliest = loss.gap.until
+
+    def _has_joined(self, state: Transition, gap: Gap) -> bool:
+        """Whether an election has given a server a leader during this gap.  Only Zab's followers are sure of that."""
+        follows = state.role == "FOLLOWING" and state.leader is None and state.phase in (None, "broadcast")
+        return follows and self._timeline.words.zab and state.time > gap.since
 
     # ---- claims --------------------------------------------------------------------------------------------------
 

@@ -15,15 +15,19 @@ The cause of a gap is the first of these that fits:
     silent         they heard nothing from it in time
     unreachable    they lost contact with it, and do not say how
 
-A gap with no leader before it has the cause `start` if a server had just started.
+If the logs begin after the last election, the first gap has lost the server that logged what only a leader logs, or
+else the one on which the others timed out.  A gap with no leader before it has the cause `start` if a server had just
+started.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+
+from msgspec.structs import replace
 
 from onethrone.checker.history import Op
 from onethrone.harness.common.timeline import Transition
@@ -87,6 +91,8 @@ class Signs:
     def __init__(self) -> None:
         self._signs: list[Clue] = []
         self._counts: dict[tuple[str, str, str | None], SymptomCount] = {}
+        self._first: dict[str, Transition] = {}
+        """By server, its first transition in which it did not lead."""
 
     def feed(self, op: Op) -> None:
         """Keeps the op if it is a symptom."""
@@ -103,10 +109,14 @@ class Signs:
         if key in self._counts or len(self._counts) < COUNTS_MAX:
             total = self._counts.setdefault(key, SymptomCount(clue, op.time, 0))
             total.last_time = op.time
+            if (clue.duration_s or 0) > (total.first.duration_s or 0):
+                total.first = replace(total.first, duration_s=clue.duration_s)
             total.count += count if type(count) is int and count > 0 else 1
 
     def enter(self, state: Transition) -> None:
         """Keeps the transition if it is a start or a stop."""
+        if state.role != "LEADING":
+            self._first.setdefault(state.host, state)
         if not state.is_report:
             self._keep(_clue(state))
 
@@ -118,6 +128,28 @@ class Signs:
         """The symptoms, by their first occurrence."""
         return list(self._counts.values())
 
+    def find_old_leader(self, loss: Loss, leaders: list[Leader], are_many: Callable[[list[str]], bool]) -> None:
+        """Fills in whom a gap has lost, if that server was elected before the logs begin and a sign names it.
+
+        `are_many` says whether a leader has no quorum without these servers.
+        """
+        gap, signs = loss.gap, self._around(loss.gap)
+        elected = {leader.host: leader.since for leader in reversed(leaders) if leader.group == gap.group}
+        hosts = [c.host for c in signs if c.kind == "led-before" and c.time <= elected.get(c.host, c.time)]
+        hosts += [c.peer for c in signs if c.kind == "leader-timeout" and c.peer and c.time <= gap.until]
+        if not hosts:
+            return
+        gap.old_leader, after = hosts[0], self._first.get(hosts[0])
+        loss.old, loss.leaders_next = Leader(hosts[0], None, 0, None, loss.first.op, hosts[0], gap.group), after
+        if after and after.role != "starting" and gap.since - NEAR_NS <= after.time <= gap.until:
+            if not are_many([host for host, left in loss.departures.items() if left.time < after.time]):
+                loss.first, gap.since, gap.began_earlier = after, after.time, False
+        elif after and after.time < gap.since:
+            loss.leaders_next = None
+        elif gap.new_leader == gap.old_leader and gap.ended_earlier and not are_many(gap.seen_by):
+            gap.is_same_leadership = gap.is_partial = True
+            gap.ended_earlier = False
+
     def explain(self, loss: Loss, earliest: int) -> None:
         """Fills in the gap's cause and its uncertainty.  A closed connection may date it back, up to `earliest`."""
         gap, signs = loss.gap, self._around(loss.gap)
@@ -127,8 +159,6 @@ class Signs:
         gap.since = min(max(began.time, earliest, loss.old.since if loss.old else 0), gap.until)
         if loss.old and not gap.is_same_leadership:
             loss.old.until = gap.since
-        if loss.old is None:
-            gap.old_leader = next((clue.peer for clue in clues if clue.kind == "leader-timeout"), None)
         stops = [clue for clue in signs if clue.kind == "down" and gap.since - SAME_TIME_NS <= clue.time <= gap.until]
         is_ordinary = gap.cause == "start" if gap.new_leader else bool(stops)
         gap.is_routine = is_ordinary and gap.length_ns < ROUTINE_NS

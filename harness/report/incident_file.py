@@ -81,6 +81,8 @@ class Gap(msgspec.Struct):
     """The followers that were down when it began."""
     is_partial: bool = False
     """Whether the other servers may have had a leader all the time."""
+    has_unnamed_successor: bool = False
+    """Whether it ended when a server followed a leader that no log names."""
     is_same_leadership: bool = False
     """Whether the servers went back to the old leader, and no log shows a new election."""
     is_routine: bool = False

@@ -148,6 +148,8 @@ def _row(reign: Reign, incident: Incident, wording: Wording, run: RunOp, importe
         name, tenure = wording.leader(leader), _tenure(leader, run)
     elif gap and gap.new_leader:
         name, tenure = visible(gap.new_leader), "continues to lead"
+    elif gap and gap.has_unnamed_successor:
+        name, tenure = "a server that the logs do not name", ""
     else:
         name, tenure = "nobody", "until the logs end"
     return ReignRow(
@@ -216,7 +218,7 @@ def _symptom_rows(incident: Incident, wording: Wording, near: int, rows_max: int
     totals = [t for t in totals if t.first.kind != "no-data" or t.last_time > first_led]
     totals = sorted(totals, key=lambda t: max(0, t.first.time - near, near - t.last_time))[:rows_max]
     totals.sort(key=lambda t: t.first.time)
-    return [SymptomRow(wording.clue(t.first), t.count, _printable(t.first), t.last_time) for t in totals]
+    return [SymptomRow(wording.clue(t.first, t.count), t.count, _printable(t.first), t.last_time) for t in totals]
 
 
 def _printable(clue: Clue) -> Clue:

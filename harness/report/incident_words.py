@@ -47,6 +47,7 @@ _CLUES = {
     "transfer": "{host} takes part in a handover",
     "store-lost": "{host} cannot reach its store",
     "no-data": "{host} starts without data",
+    "led-before": "{host} has led since before its log begins",
     "starting": "{host} starts",
     "down": "{host} shuts down",
     "LOOKING": "{host} has no {leader}",
@@ -91,8 +92,8 @@ def notable_gap(incident: Incident) -> Gap | None:
 
 def gap_length(gap: Gap) -> str:
     """Such as "at least 290 ms"."""
-    is_open = gap.new_leader is None
-    if (gap.began_earlier or is_open) and gap.length_ns < 500_000:
+    is_open = gap.new_leader is None and not gap.has_unnamed_successor
+    if (gap.began_earlier or gap.ended_earlier or is_open) and gap.length_ns < 500_000:
         return "an unknown time"
     is_longer, is_shorter = gap.began_earlier or is_open, gap.ended_earlier
     bound = "about " if is_longer and is_shorter else "at least " if is_longer else "at most " if is_shorter else ""
@@ -118,7 +119,7 @@ class Wording:
         if gap and not (gap.is_routine and gap.new_leader):
             return self._about(gap.group, self._gap_headline(gap))
         if not incident.leaders:
-            return f"The logs show no {leader} and no election."
+            return f"The logs show no established {leader}."
         last = incident.leaders[-1]
         if len(incident.leaders) > 1 and len({leader.group for leader in incident.leaders}) == len(incident.leaders):
             return f"Each of {plural(len(incident.leaders), self._words.group)} kept its {leader}."
@@ -133,18 +134,19 @@ class Wording:
     def _gap_headline(self, gap: Gap) -> str:
         leader, at, length = self._words.leader, self._clock.second(gap.since), gap_length(gap)
         who = f"{join_with_and(gap.seen_by[:3])} had no {leader}" if gap.is_partial else f"There was no {leader}"
+        if gap.has_unnamed_successor:
+            return f"{who} for {length} at {at}; the logs do not name the next one."
         if gap.new_leader is None:
-            if gap.old_leader and (gap.cause == "stopped" or not gap.length_ns):
+            if gap.old_leader and (gap.cause == "stopped" or not gap.length_ns or gap.seen_by == [gap.old_leader]):
                 return f"{gap.old_leader} stopped leading at {at}, and the logs show no successor."
             return f"{who} from {at} until the logs end."
         if gap.is_same_leadership:
             return f"{who} for {length} at {at}; then {gap.new_leader} continued to lead."
         if gap.old_leader is None:
-            return (
-                f"{gap.new_leader} became the {leader} at {self._clock.second(gap.until)}, after {length} without one."
-            )
+            wait = f", after {length} without one" if gap.length_ns >= INSTANT_NS else ""
+            return f"{gap.new_leader} became the {leader} at {self._clock.second(gap.until)}{wait}."
         successor = "it was elected again" if gap.new_leader == gap.old_leader else f"{gap.new_leader} took over"
-        if gap.began_earlier and gap.length_ns < INSTANT_NS:
+        if (gap.began_earlier or gap.ended_earlier) and gap.length_ns < INSTANT_NS:
             return f"{gap.old_leader} lost the lead at {at}, and {successor}."
         return f"{gap.old_leader} lost the lead at {at}; {successor} after {length}."
 
@@ -209,12 +211,12 @@ class Wording:
         if gap.is_partial:
             yield f"Only {join_with_and(gap.seen_by)} saw this; the others may have had a {words.leader}."
 
-    def clue(self, clue: Clue) -> str:
-        """A clause such as "n3 stalls for 4.20 s"."""
+    def clue(self, clue: Clue, times: int = 1) -> str:
+        """A clause such as "n3 stalls for 4.20 s".  A clue that stands for several has the longest duration."""
         template = _CLUES.get(clue.kind, "{host} logs a symptom")
         text = template.format(host=clue.host, peer=clue.peer or "another server", leader=self._words.leader)
-        return visible(text + _lasting(clue))
+        return visible(text + _lasting(clue, "up to " if times > 1 else ""))
 
 
-def _lasting(clue: Clue) -> str:
-    return f" for {duration(round(clue.duration_s * 1e9))}" if clue.duration_s else ""
+def _lasting(clue: Clue, bound: str = "") -> str:
+    return f" for {bound}{duration(round(clue.duration_s * 1e9))}" if clue.duration_s else ""

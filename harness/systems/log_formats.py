@@ -87,6 +87,7 @@ SymptomKind = Literal[
     "transfer",
     "store-lost",
     "no-data",
+    "led-before",
 ]
 
 

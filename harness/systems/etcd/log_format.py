@@ -84,6 +84,10 @@ _CONNECTION_ERROR = re.compile(rf"failed to (?:dial|read|write|find member) {ID}
 """Up to 3.4 these are logged as errors.  Every fault causes them, so they are symptoms at most."""
 _TRANSFER = re.compile(rf"{ID} \[term \d+\] (?:starts to transfer leadership to|received MsgTimeoutNow from) ({ID})")
 _LOST_QUORUM = re.compile(rf"{ID} stepped down to follower since quorum is not active")
+_ONLY_A_LEADER = re.compile(
+    rf"raft\.node: (?P<own>{ID}) (?:lost leader|changed leader from) (?P=own) |(?:leader )?failed to send out heartbeat"
+    rf"|{ID} (?:stepped down to follower since|\[term \d+\] starts to transfer leadership)"
+)
 _DELAYS: dict[SymptomKind, tuple[re.Pattern[str], str]] = {
     "stall": (
         re.compile(r"(?:leader )?failed to send out heartbeat on time(?:.* timeout for ([\w.]+))?"),
@@ -141,6 +145,8 @@ class _Reader:
             yield UnreadableLine(record.line[:LINE_MAX], "its end may be missing")
             return
         yield from self._names.read(record)
+        if _ONLY_A_LEADER.match(record.message):
+            yield Symptom(at, "led-before", record.message[:LINE_MAX])
         if _SIGNAL.match(record.message):
             self._signal_ns = at.wall_ns or 0
             yield ProcessStopped(at)

@@ -227,8 +227,10 @@ class PatternReader:
                 yield UnreadableLine(line, f"the log has more than {GROUPS_MAX} groups")
                 return
             yield self._add_group(group)
-        if kind := next((kind for kind in patterns.SYMPTOM_FIELDS if kind in notes), None):
+        kinds = [kind for kind in patterns.SYMPTOM_FIELDS if kind in notes]
+        for kind in (kind for kind in kinds if kind in (kinds[0], "led-before")):
             peer = _captured(notes, kind, "peer") or None
+            yield from self._if_new(log_formats.ServerNames((peer,))) if peer and kind == "leader-timeout" else ()
             yield Symptom(at, cast(SymptomKind, kind), line, peer, _duration_s(notes[kind]), group)
         if "error" in notes:
             yield from self._errors.report(at, signature_of(notes["error"]["message"]), line)

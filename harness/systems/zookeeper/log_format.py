@@ -75,6 +75,7 @@ _LOST_QUORUM = re.compile(
     r"(?:Not sufficient followers|Only \d+ followers|Waiting for a quorum)"
     r"|java\.lang\.InterruptedException: Timeout while waiting for (?:epoch|NEWLEADER)"
 )
+_ONLY_A_LEADER = re.compile(r"Shutdown called\. For the reason |java\.lang\.Exception: shutdown Leader!")
 _DELAYS: dict[SymptomKind, re.Pattern[str]] = {
     "slow-disk": re.compile(r"fsync-ing the write ahead log in \S+ took (\d{1,12}) ?ms"),
     "stall": re.compile(r"Detected pause in JVM or host machine .*?approximately (\d{1,12}) ?ms"),
@@ -111,6 +112,7 @@ class _States(log.ZooKeeperReader):
         super().__init__(int(identity) if re.fullmatch("[0-9]{1,10}", identity) else _UNKNOWN_SID, Quorum(()), {})
         self._identity = identity
         self._last_state: StateReport | None = None
+        self._reason = ""  # an excerpt need not begin with a start
 
     @property
     def leader(self) -> str | None:
@@ -135,7 +137,7 @@ class _States(log.ZooKeeperReader):
             if self._role != "LEADING" or self._epoch not in (None, int(quorum["zxid"], 16) >> 32):
                 self._looking()  # lines are missing
                 self._peer_state("LEADING", None)
-        elif not self._has_role and (role := _implied_role(message)):
+        elif role := self._new_role(message):
             self._peer_state(role, None)
             self._reason, self._led_before = "", role == "LEADING" and "ELECTION" not in message
         elif message in _IMPLIED_ROLES and message != self._role:
@@ -143,6 +145,11 @@ class _States(log.ZooKeeperReader):
         elif self._role == "FOLLOWING" and (current := _CURRENT_EPOCH.match(message)):
             self._epoch = self._current = int(current[1])
         return super()._apply(str(rule.lastgroup), record)
+
+    def _new_role(self, message: str) -> Role | None:
+        """The role that a message implies, if the line that states it is missing."""
+        is_news = not self._has_role or (self._role == "LOOKING" and "ELECTION TOOK" in message)
+        return _implied_role(message) if is_news else None
 
     def _class_fastleaderelection(self, message: str, context: str) -> None:
         if len(self._votes) < SERVERS_MAX:
@@ -215,6 +222,8 @@ class _Reader:
         if self._states.may_be_cut(record):
             yield UnreadableLine(record.line[:LINE_MAX], "its end may be missing")
             return
+        if _ONLY_A_LEADER.match(record.message):
+            yield Symptom(at, "led-before", record.message[:LINE_MAX])
         if log.is_entry(record) and not log.is_damaged(record):
             yield from self._explain_failure("")
             yield from self._names(record)

@@ -95,6 +95,26 @@ def test_a_lost_follower_becomes_a_fault_on_a_follower(events: str, kind: str, t
     assert 10 < float(fault["for"][:-1]) < 15 if kind != "kill" else fault["for"] == "10s"
 
 
+@pytest.mark.parametrize(
+    ("events", "kinds"),
+    [
+        ("100 2 peer-closed 1; 110 1 started", ["kill"]),
+        ("101 2 leader-timeout 1; 110 1 started", ["kill"]),
+        ("110 1 led-before; 110 1 looks; 110.1 1 follows 2 2", ["pause"]),
+        ("101 1 led-before; 101 1 looks; 110 1 follows 2 2", ["partition"]),
+        ("100 2 started; 100 3 started; 100.5 2 peer-refused 1; 110 1 started", []),
+    ],
+)
+def test_logs_may_begin_after_the_lost_leader_was_elected(events: str, kinds: list[str], tmp_path: Path) -> None:
+    faults = guessed(tmp_path, f"{events}; {ELECTS_2}")
+    assert [(fault["kind"], fault["targets"]) for fault in faults] == [(kind, "leader") for kind in kinds]
+
+
+def test_logs_may_begin_after_a_lost_follower_joined(tmp_path: Path) -> None:
+    faults = guessed(tmp_path, "1 3 leader-timeout 1; 1 3 looks; 5 1 peer-timeout 3; 9 3 follows 1 1")
+    assert [(fault["kind"], fault["targets"]) for fault in faults] == [("partition", "follower")]
+
+
 def test_a_quiet_cluster_and_its_final_shutdown_give_no_schedule(tmp_path: Path) -> None:
     assert guessed(tmp_path, f"{LED_BY_1}; 100 1 stopped; 100.1 2 stopped; 100.2 3 stopped") == []
     assert not (tmp_path / "plan.toml").exists()

@@ -102,6 +102,8 @@ def test_leaders_and_gaps(tmp_path: Path, script: str, expected: str) -> None:
         (LED + "59 b peer-lost a;" + B_WINS, "unreachable"),
         ("0 a leads @x; 9 a lost-quorum @y; 9 a looks @x", "resigned"),
         ("0 b starts; 1 b looks; 2 b leads 1", "start"),
+        ("0 a led-before; 0 a lost-quorum; 0 a looks; 2 b leads 8", "lost-quorum"),
+        ("0 b peer-closed c; 1 b leader-timeout a; 1 b looks; 2 b leads 8", "silent"),
         ("0 b starts; 1 b looks; 2 b peer-unresolved c", "unresolved"),
     ],
 )
@@ -123,7 +125,7 @@ FLAPS = "".join(f"{n * 10} a looks; {n * 10 + 1} a leads {7 + n};" for n in rang
         (LED + "60 b looks; 60 c looks; 99 b looks", "There was no leader from 10:01:00 until the logs end."),
         ("0 b looks; 9 b looks", "b had no leader from 10:00:00 until the logs end."),
         (LED, "a (term 7) is the only leader in the logs, from 10:00:00."),
-        ("0 a starts", "The logs show no leader and no election."),
+        ("0 a starts", "The logs show no established leader."),
         (LED + "180000 a looks; 180001 b leads 8", "a lost the lead at Mar 6 12:00:00; b took over after 1.00 s."),
         # The beginning of an excerpt, a start and a shutdown do not hide a short loss, unless they are long.
         ("0 b looks; 1 b follows a 7; 60 b looks; 60.1 b leads 8", "a lost the lead at 10:01:00; b took"),
@@ -132,6 +134,11 @@ FLAPS = "".join(f"{n * 10} a looks; {n * 10 + 1} a leads {7 + n};" for n in rang
         ("0 b starts; 0 b looks; 9 b leads 8", "b (term 8) is the only leader"),
         ("0 b starts; 0 b looks; 90 b leads 8", "b became the leader at 10:01:30, after at least 1 min 30 s"),
         ("0 b leader-timeout a; 0 b looks; 3 b leads 8", "a lost the lead at 10:00:00; b took"),
+        ("0 b looks; 3 b leads 8; 9 a led-before; 9 a looks", "a lost the lead at 10:00:00; b took"),
+        ("0 c leader-timeout a; 0 c looks; 8 a deposed; 9 b leads 8", "a lost the lead at 10:00:08; b took"),
+        ("0 c leader-timeout a; 0 c looks; 8 c follows a 7", "c had no leader for at least 8.00 s at 10:00:00; then"),
+        ("0 a leads 7; 5 a looks; 9 a looks", "a stopped leading at 10:00:05, and the logs show no successor."),
+        ("0 b looks; 30 b follows a 8; 39 a led-before", "a became the leader at 10:00:30"),
         (LED + "5 b leads 7", "Invalid: "),
     ],
 )
