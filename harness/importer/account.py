@@ -46,8 +46,8 @@ def _nothing_understood(intake: Intake, formats: Sequence[LogFormat], tracks: Se
         problem = f"this is a log of {tracks[0].log_format.title}, but no line is about an election"
         return UsageError(problem, where=where, remedy="Give the logs from around the incident, at level info.")
     if intake.undated.total() and not intake.tracks:
-        remedy = "Get the log with its times, for example with `docker logs --timestamps`."
-        return UsageError(f"no line has a timestamp{sample}", where=where, remedy=remedy)
+        remedy = "Remove what stands before the times, or get the log with them, as with `docker logs --timestamps`."
+        return UsageError(f"no line has a timestamp at its start{sample}", where=where, remedy=remedy)
     systems = formats[0].title if len(formats) == 1 else "a known system"
     known = "" if len(formats) == 1 else f"The known systems are {join_with_and([known.name for known in formats])}. "
     remedy = f"{known}For another system, write its patterns into a file, and give --system FILE.toml."

@@ -59,6 +59,9 @@ _WORDS = re.compile(
     rf"{_NOT_A_LEVEL}(?:[a-z0-9][a-z0-9.-]{{0,252}}+ ){{1,2}}[a-z0-9][a-z0-9-]{{0,62}}+ |"
     rf"({_NAME}): |\[([a-z][a-z\d.]*+(?:-[a-z\d.]++)*+(?<=\d)|[a-z\d]++(?:-[a-z\d]++){{2,9}})\] "
 )
+_LINE_NUMBER = re.compile(r"Line +\d{1,9}: |\d{1,9}[:\t -]")
+_HOST = re.compile(rf"(?=[A-Za-z][\w.-]{{0,252}}?\d)({_NAME})[ \t]++")
+"""A name with a digit, which a sentence rarely begins with."""
 _TIME_AHEAD = re.compile(r'\{"|\d\.\d{9}|.{0,40}?:\d\d:\d\d')
 """A quick test that saves parsing most lines twice."""
 _TEXT_FIELDS = ("log", "MESSAGE", "textPayload", "line", "_raw", "message")
@@ -99,10 +102,12 @@ def _outermost(line: str) -> Envelope | Record:
         return _after_time(line, *time) or parse_layout(line, time)
     if line.startswith("\tat "):  # a frame of a stack trace: this only saves time
         return Record(line, line)
-    if result := _named(line) or _syslog(line) or (line.startswith((" ", "\t", ">", "*")) and _quoted(line)):
+    if result := _named(line) or _syslog(line) or (line.startswith((" ", "\t", ">", "*", "`")) and _quoted(line)):
         return result
     record = parse_layout(line)
-    return record if record.time else _bare_names(line) or _before_json(line) or record
+    if record.time:
+        return record
+    return _numbered(line) or _bare_names(line) or _before_json(line) or _host(line) or record
 
 
 def _after_time(line: str, time: Timestamp, end: int) -> Envelope | None:
@@ -116,7 +121,8 @@ def _after_time(line: str, time: Timestamp, end: int) -> Envelope | None:
         return None
     text = line[end + 1 :]
     is_dockers = time.resolution_ns == 1 and time.has_zone and line[end] == " "
-    return Envelope("timestamps", text, time) if is_dockers or (_TIME_AHEAD.match(text) and _has_time(text)) else None
+    is_envelope = is_dockers or (_TIME_AHEAD.match(text) and _has_time(text.lstrip()))
+    return Envelope("timestamps", text, time) if is_envelope else None
 
 
 def _has_time(text: str) -> bool:
@@ -157,11 +163,23 @@ def _syslog(line: str) -> Envelope | None:
 
 def _quoted(line: str) -> Envelope | Record | None:
     """A line that was pasted into a ticket.  A layout's own indentation stays."""
-    text = line.lstrip(" \t>*")
+    text = line.lstrip(" \t>*`").removesuffix("`" if line.startswith("`") else "")
     result = _outermost(text)
-    if isinstance(result, Envelope) or (result.time and (result.fields or not line.lstrip().startswith(text))):
+    if isinstance(result, Envelope) or (result.time and (result.fields or parse_layout(line).time is None)):
         return result
     return None
+
+
+def _numbered(line: str) -> Envelope | None:
+    """What `grep -n`, `cat -n` and an editor's search put first."""
+    match = _LINE_NUMBER.match(line)
+    return Envelope("line numbers", line[match.end() :]) if match and _has_time(line[match.end() :]) else None
+
+
+def _host(line: str) -> Envelope | None:
+    match = _HOST.match(line)
+    text = line[match.end() :] if match else ""
+    return Envelope("host prefix", text, None, match[1]) if match and _has_time(text) else None
 
 
 def _bare_names(line: str) -> Envelope | None:

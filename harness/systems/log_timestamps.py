@@ -34,7 +34,7 @@ _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct",
 
 _MONTH = "(?P<month>[A-Z][a-z][a-z])"
 _DATES = (
-    r"(?P<year>\d{4})[-/.]?(?P<month>\d\d)[-/.]?(?P<day>\d\d)[T _-]",
+    r"(?P<year>\d{4})[-/.]?(?P<month>\d\d)[-/.]?(?P<day>\d\d)(?: @ |[T _-])",
     rf"{_MONTH} +(?P<day>\d\d?),? (?:(?P<year>\d{{4}}),? (?:@ )?)?",  # syslog, Kibana
     rf"(?P<day>\d\d?)[ /-]{_MONTH}(?:[ /-](?P<year>\d{{4}}))?[ :]",  # log4j's DATE, Redis
     r"(?P<year>\d\d)[/-](?P<month>\d\d)[/-](?P<day>\d\d) ",  # Hadoop's console

@@ -111,6 +111,10 @@ ENVELOPES: list[tuple[str, str, Callable[[str], str]]] = [
     ("host prefix", "n1", lambda line: f"n1: {line}"),
     ("grep", "n1/server", lambda line: f"n1/server.log:{line}"),
     ("grep", "n1.log.1", lambda line: f"n1.log.1:17:{line}"),
+    ("line numbers", "", lambda line: f"17:{line}"),
+    ("line numbers", "", lambda line: f"    17\t{line}"),
+    ("line numbers", "", lambda line: f"\tLine    17: {line}"),
+    ("timestamps", "", lambda line: f"2031-03-04 @ 10:00:01.000\t{line}"),
     ("journal + Compose", "db-1", lambda line: f"Mar 04 10:00:01 n1 docker[7]: db-1  | {line}"),
 ]
 
@@ -184,6 +188,13 @@ def test_a_time_without_a_year_gets_one() -> None:
 def test_other_lines_stay_as_they_are(line: str) -> None:
     record = parse_record(line)
     assert (record.message, record.time, record.source, record.envelope, record.layout) == (line, None, "", "", "")
+
+
+@pytest.mark.parametrize("paste", ["    %s", "\t%s", "`%s`", "> %s", f"{Z}\t %s", "DB-02 %s"])
+@pytest.mark.parametrize("line", ["[7] 2031/03/04 10:00:00.25 [INF] x", "9:X 04 Mar 2031 10:00:00.250 # x"])
+def test_a_pasted_line_is_read(paste: str, line: str) -> None:
+    record = parse_record(paste % line)
+    assert (record.message, record.source) == ("x", "DB-02" if "DB" in paste else "")
 
 
 def test_a_prefix_of_the_message_stays_in_it() -> None:
