@@ -144,6 +144,7 @@ class Signs:
         if after and after.role != "starting" and gap.since - NEAR_NS <= after.time <= gap.until:
             if not are_many([host for host, left in loss.departures.items() if left.time < after.time]):
                 loss.first, gap.since, gap.began_earlier = after, after.time, False
+                loss.attempts.clear()  # some of them were made while it still led
         elif after and after.time < gap.since:
             loss.leaders_next = None
         elif gap.new_leader == gap.old_leader and gap.ended_earlier and not are_many(gap.seen_by):

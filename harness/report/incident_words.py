@@ -134,14 +134,15 @@ class Wording:
     def _gap_headline(self, gap: Gap) -> str:
         leader, at, length = self._words.leader, self._clock.second(gap.since), gap_length(gap)
         who = f"{join_with_and(gap.seen_by[:3])} had no {leader}" if gap.is_partial else f"There was no {leader}"
-        if gap.has_unnamed_successor:
-            return f"{who} for {length} at {at}; the logs do not name the next one."
+        if gap.has_unnamed_successor or gap.is_same_leadership:
+            sequel = (
+                f"then {gap.new_leader} continued to lead" if gap.new_leader else "the logs do not name the next one"
+            )
+            return f"{who} for {length} at {at}; {sequel}."
         if gap.new_leader is None:
             if gap.old_leader and (gap.cause == "stopped" or not gap.length_ns or gap.seen_by == [gap.old_leader]):
                 return f"{gap.old_leader} stopped leading at {at}, and the logs show no successor."
             return f"{who} from {at} until the logs end."
-        if gap.is_same_leadership:
-            return f"{who} for {length} at {at}; then {gap.new_leader} continued to lead."
         if gap.old_leader is None:
             wait = f", after {length} without one" if gap.length_ns >= INSTANT_NS else ""
             return f"{gap.new_leader} became the {leader} at {self._clock.second(gap.until)}{wait}."

@@ -57,6 +57,7 @@ _LEADER_KNOWN = re.compile(
 )
 LOST = re.compile(rf"raft\.node: {ID} lost leader (?P<leader>{ID}) at term \d+$")
 _HIGHER_TERM = re.compile(rf"{ID} .* with higher term from (?P<sender>{ID}) \[term: {_TERM}\]$")
+_ANSWER_TO_A_LEADER = re.compile(rf"{ID} \[term: \d+\] received a Msg(?:App|Heartbeat)Resp ")
 _STARTED = re.compile(r"starting an etcd server|etcd Version: (?P<version>\d[\w.+-]{0,40})?")
 _DIED = re.compile(r"panic: |fatal error: ")
 _PLAIN = re.compile(r"raft\d{4}/|\d{4}-\d\d-\d\d [\d:.]{8,15} [A-Z] \| ")
@@ -119,7 +120,7 @@ class EtcdReader:
             yield ProcessStarted(at, {"version": version} if version else {})
             return
         role = self._last_state.role if self._last_state else None
-        if role == "LEADING":
+        if role == "LEADING" or (role is None and _ANSWER_TO_A_LEADER.match(message)):
             self._higher_term = _HIGHER_TERM.match(message) or self._higher_term
         state = _state_in(message, role == "FOLLOWING")
         if state is not None and state != self._last_state and not (state == _LOOKING and role == "LOOKING"):

@@ -44,3 +44,13 @@ def test_a_gap_ends_when_a_server_follows_a_leader_that_no_line_names(tmp_path: 
     (gap,) = of_history(import_texts(tmp_path, log(*(ZOOKEEPER + text for text in messages))).folder).gaps
     assert (gap.length_ns, gap.has_unnamed_successor) == (10**9, True)
     assert [clue.line for clue in gap.clues] == [""]
+
+
+def test_a_leader_from_before_the_excerpt_is_deposed(tmp_path: Path) -> None:
+    messages = [
+        "a1 [term: 2] received a MsgAppResp message with higher term from b2 [term: 8]",
+        "a1 became follower at term 8",
+        "raft.node: a1 lost leader a1 at term 8",
+    ]
+    excerpt = import_texts(tmp_path, log(*(f"I | raft: {text}" for text in messages)))
+    assert [gap.cause for gap in of_history(excerpt.folder).gaps] == ["deposed"]
