@@ -127,7 +127,8 @@ class EtcdReader:
             yield self._report(at, state, message)
 
     def _report(self, at: HostTime, state: _State, message: str) -> StateReport:
-        higher, leads = self._higher_term, state.role == "LEADING"
+        leads = state.role == "LEADING"
+        higher = None if leads else self._higher_term
         self._last_state, self._higher_term = state, None
         extra: dict[str, Any] = {"reason": higher[0] if higher else message}
         if leads:

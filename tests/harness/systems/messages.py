@@ -28,7 +28,8 @@ def states(items: list[Item]) -> list[tuple[str, str | None, int | None, bool | 
 
 def symptoms(items: list[Item]) -> list[tuple[str, str | float | None]]:
     """The kind of each symptom, with its peer or its duration."""
-    return [(item.kind, item.peer or item.duration_s) for item in items if isinstance(item, Symptom)]
+    signs = (item for item in items if isinstance(item, Symptom))
+    return [(sign.kind, sign.peer or sign.duration_s) for sign in signs if sign.kind != "led-before"]
 
 
 def names(items: list[Item]) -> list[ServerNames]:

@@ -61,7 +61,8 @@ def reigns(system: LogFormat | str, log: str, identity: str = "me") -> list[str]
 
 
 def symptoms(system: LogFormat | str, log: str) -> list[tuple[str, str | None]]:
-    return [(each.kind, each.peer) for each in read(system, log) if isinstance(each, Symptom)]
+    reports = (each for each in read(system, log) if isinstance(each, Symptom))
+    return [(each.kind, each.peer) for each in reports if each.kind != "led-before"]  # see importer/test_excerpts.py
 
 
 def recognized_by(log: str) -> set[str]:
