@@ -79,11 +79,20 @@ def read(path: Path, remedy: str = "", *, noun: str = "plan") -> Document:
         duplicate = str(error).startswith(("Cannot overwrite", "Cannot declare"))
         reason = "the same key or table appears twice" if duplicate else "it is not TOML"
         reason += f", {position[1]}" if position else ""
+        reason += "" if duplicate else _missing_quotes(text, str(error))
     except RecursionError:
         reason = "its brackets are nested too deep"
     except ValueError:  # a number with thousands of digits, or a date that no calendar has
         reason = "a number or a date in it is out of range"
     raise UsageError(f"{path}: cannot be read as a {noun}: {reason}")
+
+
+def _missing_quotes(text: str, error: str) -> str:
+    """The end of a sentence, if the line at which the parser stopped has a bare word for its value."""
+    number = re.search(r"at line (\d+)", error)
+    line = text.split("\n")[int(number[1]) - 1] if number else text.rpartition("\n")[2]
+    bare = re.fullmatch(r"\s*([\w.-]{1,50}) *= *([\w@.:-]{1,50})\s*", line)
+    return f'; a text needs quotes: {bare[1]} = "{bare[2]}"' if bare else ""
 
 
 def refuse(path: Path | str, problems: Sequence[Problem]) -> None:

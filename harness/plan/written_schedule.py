@@ -54,6 +54,8 @@ PROBLEMS_MAX = 50
 """Maximum number of mistakes that are listed."""
 _PHASES = ("majority_at_s", "everyone_at_s", "duration_s")
 _SHORT_KEYS = {"at": "at_s", "for": "for_s"}
+_OTHER_WORDS = {"restart": "stop", "crash": "kill", "reboot": "host-kill", "isolate": "partition", "latency": "delay"}
+"""What people call some kinds.  By its spelling, "restart" is closest to `restore`, which changes data."""
 _UNITS_S = {"_ms": 0.001, "_s": 1}
 
 
@@ -226,6 +228,8 @@ def _fields(record: Document, table: str, problems: list[Problem]) -> Document:
     document = {long: record[key] for long, key in long_keys.items()}
     if isinstance(when := document.get("when"), str | dict):
         document["when"] = {"event": when} if isinstance(when, str) else when | {"event": str(when.get("event", ""))}
+    if isinstance(items := document.get("targets"), list) and all(isinstance(item, str) for item in items):
+        document["targets"] = ", ".join(items)
     unreadable: list[Problem] = []
     fields = toml.decode_fields(document, hints, unreadable, table, {})
     problems += (problem._replace(key=long_keys.get(problem.key, problem.key)) for problem in unreadable)
@@ -258,7 +262,8 @@ def _with_usual_targets(fault: Fault) -> Fault:
 def _explain(fault: Fault, error: faults.FaultError) -> str:
     """For a misspelled kind or target, the closest one says more than the list of all."""
     if error.field == "kind":
-        return f"there is no kind {fault.kind!r:.50}{toml.did_you_mean(fault.kind[:50], KINDS)}"
+        closest = toml.did_you_mean(_OTHER_WORDS.get(fault.kind, fault.kind[:50]), KINDS)
+        return f"there is no kind {fault.kind!r:.50}{closest}"
     if error.field == "targets" and fault.targets.isidentifier() and targets.problem(fault.targets):
         closest = toml.did_you_mean(fault.targets[:50], targets.TARGETS)
         return f"there is no target {fault.targets!r:.50}{closest}; a host is host:NAME, and an earlier fault is @ID"

@@ -220,6 +220,7 @@ NAME_ONE = 'system: name one system, as in system = "onethrone" or [system.oneth
         ),
         ("ensemble = 7", ["ensemble: needs a table, not 7"]),
         ("[hosts]\nssh = 'telnet'", ["[hosts] ssh: needs 'paramiko' or 'openssh', not the string 'telnet'"]),
+        ("a = 5s\n", ['cannot be read as a plan: it is not TOML, at line 1, column 6; a text needs quotes: a = "5s"']),
         ("a = 1\nb = = 2", ["cannot be read as a plan: it is not TOML, at line 2, column 5"]),
         (
             "system = 'etcd'\n[system.etcd]",

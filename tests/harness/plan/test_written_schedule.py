@@ -72,6 +72,7 @@ def test_a_whole_schedule_stays_as_it_is() -> None:
         ([KILL, KILL | {"after": "f1"}], "f1 is permanent"),
         ([KILL | {"after": "f2"}, KILL], "no fault 'f2' above"),
         ([KILL | {"for": 1}, KILL | {"after": "f1", "with": "f1"}], "cannot be combined"),
+        ([KILL | {"kind": "restart"}], "did you mean stop"),
         ([{"targets": "leader"}], "kind: it is missing"),
         ([KILL | {"when": {"server": "leader"}}], "when.event: it is empty"),
         ([KILL | {"targets": {"n1"}}], "only dicts, lists"),
@@ -87,6 +88,10 @@ def test_wrong_data_is_refused_with_its_place(data: Any, problem: str) -> None:
 def written(folder: Path, text: str, name: str = "mine.toml") -> Path:
     (folder / name).write_text(text)
     return folder / name
+
+
+def test_targets_may_be_a_list() -> None:
+    assert complete([KILL | {"targets": ["n1", "leader"]}], 3, 0).faults[0].targets == "n1, leader"
 
 
 def test_times_count_from_the_fault_that_is_named() -> None:
