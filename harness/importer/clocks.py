@@ -92,6 +92,14 @@ class Stint:
     """The time and the error of its first state that must come after the election."""
     acks: dict[int, tuple[int, int]] = field(default_factory=dict)
     """For a leader, by sid: the time and the error of the first state that lists this follower."""
+    epoch_after: int | None = None
+    """For a follower that names no epoch: the first one that it had afterward."""
+
+    def may_join(self, reign: Stint) -> bool:
+        """Whether the epochs allow that this is a follower's stint in that reign."""
+        if self.epoch is not None or self.epoch_after is None:
+            return len({self.epoch, reign.epoch} - {None}) < 2
+        return reign.epoch is None or reign.epoch <= self.epoch_after
 
 
 class _Stints:
@@ -108,10 +116,15 @@ class _Stints:
 
     def _read(self, server: Server, events: Iterable[Event]) -> None:
         current: dict[str | None, tuple[int | None, Stint | None]] = {}
+        joined: dict[str | None, Stint] = {}
         for event in events:
             if event.f == "state":
-                group = event.value.get("group")
-                current[group] = self._enter(server, event, current.get(group))
+                group, epoch = event.value.get("group"), event.value.get("current_epoch")
+                _, stint = current[group] = self._enter(server, event, current.get(group))
+                if stint is not None and stint.sure:
+                    joined[group] = stint
+                elif stint is None and epoch is not None and group in joined:
+                    joined.pop(group).epoch_after = epoch
             elif event.f in ("started", "stopped"):
                 for _, stint in current.values():
                     if stint is not None:
@@ -177,7 +190,8 @@ def find_lags(ensemble: Ensemble) -> list[Lag]:
             for follow, reign in _matches(follows, reigns, ahead_ns):
                 # If both clocks stepped, as at the end of summer time, a time alone does not tell on which side it is.
                 is_across = follow.clock.steps != reign.clock.steps and {follow.clock.host, reign.clock.host} <= stepped
-                lags += [] if is_across and follow.epoch is None else _lags_of(follow, reign, sid, ahead_ns)
+                if follow.may_join(reign) and not (is_across and follow.epoch is None):
+                    lags += _lags_of(follow, reign, sid, ahead_ns)
     return [lag for lag in lags if abs(lag.ns) < OFFSET_MAX_NS]
 
 
@@ -229,7 +243,7 @@ def _likeliest_offset(of_pair: Sequence[_Following]) -> int | None:
         (sign * (follow.since - reign.since), id(follow))
         for _, sign, follows, reigns in of_pair
         for follow, reign in product(follows[: MATCHED_MAX // len(of_pair)], reigns[:MATCHED_MAX])
-        if reign.is_prompt and len({follow.epoch, reign.epoch} - {None}) < 2
+        if reign.is_prompt and follow.may_join(reign)
         if abs(follow.since - reign.since) < OFFSET_MAX_NS
     )
 

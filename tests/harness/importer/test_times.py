@@ -57,6 +57,14 @@ def test_a_follower_that_joins_late_in_a_reign_moves_no_clock(tmp_path: Path) ->
     assert [clock.offset_ns for clock in import_texts(tmp_path, texts).imported.clocks.values()] == [0, 0]
 
 
+@pytest.mark.parametrize(("epoch_after", "apart_s"), [(1, 0), (3, 30)])
+def test_a_follower_did_not_join_an_epoch_above_its_next_one(epoch_after: int, apart_s: int, tmp_path: Path) -> None:
+    looks = "".join(zookeeper(2, "15 follows 2").splitlines(keepends=True)[:2])
+    follower = zookeeper(2, "0 starts; 1 follows 1") + looks.replace("Epoch:0x0", f"Epoch:0x{epoch_after}")
+    clocks = import_texts(tmp_path, {"a": zookeeper(1, "20 starts; 31 leads 3 2"), "b": follower}).imported.clocks
+    assert round((clocks["server-1"].offset_ns - clocks["server-2"].offset_ns) / SECOND_NS) == apart_s
+
+
 def test_a_vote_that_was_needed_bounds_a_follower_from_below(tmp_path: Path) -> None:
     texts = {
         "a": etcd("a", "0 starts 1; 9 leads 2"),
