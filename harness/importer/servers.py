@@ -4,6 +4,7 @@
     may pass from one pod to another.
 2.  A track that names no writer joins the server that has its name from the command line or from its envelope.
 3.  A name such as "zk-1.zk.svc:2888" joins the one server that is called "zk-1" there.
+    A log that names no writer and has no envelope is called after its file.
 4.  A server that is only mentioned is in the ensemble too, without a log.
 5.  Where two tracks of a server cover the same time, the one with more states counts.  If they disagree, they are two
     servers with one id, and so of two clusters.  That is an error.
@@ -122,6 +123,8 @@ def _join_labels(sets: _Sets, tracks: Sequence[Track]) -> None:
     owners: defaultdict[str, set[_Node]] = defaultdict(set)
     for label, labeled in by_label.items():
         owners[_stem(label)].add(sets.find(labeled[0]))
+    for track in (track for track in tracks if not (track.writer or track.log.name or track.source)):
+        owners[_stem(track.log.stem)].add(sets.find(track))
     for name in [name for name in sets.parents if isinstance(name, str) and sets.find(name) not in logged]:
         if len(owner := owners.get(_stem(name), set())) == 1 and sets.find(name) not in logged:
             sets.join([*owner, name])

@@ -54,3 +54,13 @@ def test_a_leader_from_before_the_excerpt_is_deposed(tmp_path: Path) -> None:
     ]
     excerpt = import_texts(tmp_path, log(*(f"I | raft: {text}" for text in messages)))
     assert [gap.cause for gap in of_history(excerpt.folder).gaps] == ["deposed"]
+
+
+@pytest.mark.parametrize(("leader", "servers"), [("a", 2), ("c", 3)])
+def test_a_log_that_names_no_writer_is_of_the_server_in_its_file_name(
+    tmp_path: Path, leader: str, servers: int
+) -> None:
+    system = tmp_path / "thing.toml"
+    system.write_text("[patterns]\nleads = 'won'\nfollows = 'following (?P<leader>.+)'")
+    texts = {"a": log("INFO won")["n1"], "b": log(f"INFO following {leader}")["n1"]}
+    assert len(import_texts(tmp_path, texts, system=str(system)).ops[0].value["ensemble"]) == servers
