@@ -92,14 +92,17 @@ class Stint:
     """The time and the error of its first state that must come after the election."""
     acks: dict[int, tuple[int, int]] = field(default_factory=dict)
     """For a leader, by sid: the time and the error of the first state that lists this follower."""
-    epoch_after: int | None = None
-    """For a follower that names no epoch: the first one that it had afterward."""
+    epoch_before: int = 0
+    epoch_after: int = NEVER
+    """For a follower that names no epoch: the one that it had when it joined, and the first that it had afterward."""
+    is_restart: bool = False
+    """Whether it is the first since its server started again, and so has a reason to be late."""
 
     def may_join(self, reign: Stint) -> bool:
         """Whether the epochs allow that this is a follower's stint in that reign."""
-        if self.epoch is not None or self.epoch_after is None:
-            return len({self.epoch, reign.epoch} - {None}) < 2
-        return reign.epoch is None or reign.epoch <= self.epoch_after
+        if reign.epoch is None or self.epoch is not None:
+            return reign.epoch in (None, self.epoch)
+        return self.epoch_before <= reign.epoch <= self.epoch_after
 
 
 class _Stints:
@@ -117,10 +120,14 @@ class _Stints:
     def _read(self, server: Server, events: Iterable[Event]) -> None:
         current: dict[str | None, tuple[int | None, Stint | None]] = {}
         joined: dict[str | None, Stint] = {}
+        restarted: set[str | None] = set()
         for event in events:
             if event.f == "state":
                 group, epoch = event.value.get("group"), event.value.get("current_epoch")
                 _, stint = current[group] = self._enter(server, event, current.get(group))
+                if stint is not None and group in restarted:
+                    stint.is_restart = True
+                    restarted.remove(group)
                 if stint is not None and stint.sure:
                     joined[group] = stint
                 elif stint is None and epoch is not None and group in joined:
@@ -129,6 +136,7 @@ class _Stints:
                 for _, stint in current.values():
                     if stint is not None:
                         stint.until = event.at
+                restarted.update(current)
                 current.clear()
 
     def _enter(
@@ -146,6 +154,7 @@ class _Stints:
             return leader, stint
         if stint is None:
             stint = Stint(clock, event.at, event.error_ns, NEVER, epoch, before is not None, value["phase"] is None)
+            stint.epoch_before = value.get("current_epoch") or 0
             self.by_server[group, server.sid, leader].append(stint)
         if clock == stint.clock:
             _extend(stint, event, epoch)
@@ -214,7 +223,8 @@ def _lags_of(follow: Stint, reign: Stint, sid: int, ahead_ns: int | None) -> Ite
     delay_ns = follow.since - reign.since
     if reign.is_prompt or (reign.epoch is not None and reign.epoch == follow.epoch and reign.is_election):
         at, slack_ns = follow.sure or (follow.since, follow.error_ns + UNNAMED_SLACK_NS)
-        yield Lag(reign.clock, follow.clock, reign.since, at, slack_ns, delay_ns if follow.is_prompt else None)
+        is_prompt = follow.is_prompt and not follow.is_restart
+        yield Lag(reign.clock, follow.clock, reign.since, at, slack_ns, delay_ns if is_prompt else None)
     ack = reign.acks.pop(sid, None)  # it is about the follower's first stint in this reign
     if ack is not None and ahead_ns is not None and abs(delay_ns - ahead_ns) < PROMPT_NS:
         yield Lag(follow.clock, reign.clock, follow.since, *ack)

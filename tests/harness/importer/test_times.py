@@ -65,6 +65,14 @@ def test_a_follower_did_not_join_an_epoch_above_its_next_one(epoch_after: int, a
     assert round((clocks["server-1"].offset_ns - clocks["server-2"].offset_ns) / SECOND_NS) == apart_s
 
 
+@pytest.mark.parametrize(("epoch_before", "apart_s"), [(4, 0), (2, 30)])
+def test_a_follower_did_not_join_an_epoch_below_its_own(epoch_before: int, apart_s: int, tmp_path: Path) -> None:
+    looks = "".join(zookeeper(2, "1 follows 2").splitlines(keepends=True)[:2])
+    follower = looks.replace("Epoch:0x0", f"Epoch:0x{epoch_before}") + zookeeper(2, "1 follows 1").partition("\n")[2]
+    clocks = import_texts(tmp_path, {"a": zookeeper(1, "20 starts; 31 leads 3 2"), "b": follower}).imported.clocks
+    assert round((clocks["server-1"].offset_ns - clocks["server-2"].offset_ns) / SECOND_NS) == apart_s
+
+
 def test_a_vote_that_was_needed_bounds_a_follower_from_below(tmp_path: Path) -> None:
     texts = {
         "a": etcd("a", "0 starts 1; 9 leads 2"),
@@ -86,6 +94,7 @@ def test_a_vote_that_was_needed_bounds_a_follower_from_below(tmp_path: Path) -> 
         ("0 follows c 1; 28801.01 follows a 2", 28800),
         ("28801 starts 1; 28801.01 follows a 2", 28800),
         ("0 follows c 1; 6 follows a 2; 105 follows a 3", 5),
+        ("0 follows c 1; 6 follows a 2; 104 starts 2; 105 follows a 3", 0),
     ],
 )
 def test_a_late_follower_moves_only_by_a_zone_or_if_it_is_always_late(
