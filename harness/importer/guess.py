@@ -222,7 +222,7 @@ class _Logs:
 
     def _was_missed(self, host: str, start_s: float) -> bool:
         """Whether a server ran before the start with which its log begins: it led, or its connections broke."""
-        led = any(gap.old_leader == host and gap.since / 1e9 < start_s for gap in self._gaps)
+        led = any(gap.old_leader == host and gap.since / 1e9 < start_s for gap in self._incident.gaps)
         is_boot = any(gap.cause == "start" for gap in self._gaps[:1])
         broke = any(event.kind in CLOSED_KINDS for event in _between(self._about[host], 0, start_s - NEAR_S))
         return led or (broke and not is_boot and bool(self._gaps))
@@ -305,12 +305,20 @@ class _Logs:
             if own:
                 absence.until_s = absence.until_s or self._return_s(host, [lost])
                 meanwhile = _between(own, absence.since_s - NEAR_S, absence.end_s - NEAR_S)
-                if any(event.kind in _LOST for event in meanwhile):
+                alone_s = self._leaderless_since_s(host, lost.at_s)
+                if alone_s is not None or any(event.kind in _LOST for event in meanwhile):
+                    absence.since_s = alone_s or absence.since_s
                     absence.evidence, absence.alternatives = _CUT_OFF, ()
                 else:
                     absence.kind, absence.alternatives = "pause", ("partition",)
             yield absence
             next_s = math.inf if absence.until_s is None else absence.until_s + NEAR_S
+
+    def _leaderless_since_s(self, host: str, at_s: float) -> float | None:
+        """When a running server lost its leader, if that was shortly before this time and it has had none since."""
+        recent = _between(self._own[host], at_s - NOTICE_S, at_s)
+        states = [event for event in recent if event.kind in ("looking", "following", "leading", "started", "stopped")]
+        return states[0].at_s if {event.kind for event in states} == {"looking"} else None
 
     def _as_follower(self, host: str) -> Iterator[Absence]:
         """A follower that lost a leader which the others kept."""

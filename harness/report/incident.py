@@ -20,6 +20,7 @@ The rules:
 5.  A system that elects only when it has a job for a leader has no gaps.
 6.  Some followers never name their leader.  They follow the one that leads by its own log.
 7.  Logs usually begin long after the last election.  `incident_causes` then finds out whom the first gap has lost.
+8.  Logs may have been filtered.  A gap without an end does not last through a long time with no sign of it.
 
 `incident_causes` finds the cause of each gap.  All times are nanoseconds of the history.
 """
@@ -32,7 +33,7 @@ from pathlib import Path
 
 from onethrone.checker.history import Op, ordered, read
 from onethrone.harness.common.timeline import Timeline, Transition
-from onethrone.harness.report.incident_causes import Loss, Signs
+from onethrone.harness.report.incident_causes import SAME_TIME_NS, Loss, Signs
 from onethrone.harness.report.incident_file import Flapping, Gap, Incident, Leader
 from onethrone.harness.systems.log_timestamps import SECOND_NS
 
@@ -47,6 +48,8 @@ LOG_END_NS = 30 * SECOND_NS
 """A server's log speaks for it until this long after its last line."""
 NOTICE_NS = 10 * SECOND_NS
 """Servers that leave a silent leader within this time of each other have noticed the same failure."""
+FADE_NS = 3_600 * SECOND_NS
+"""The long time of rule 8."""
 
 
 def of_history(path: Path) -> Incident:
@@ -77,6 +80,9 @@ def of_ops(ops: Iterable[Op]) -> Incident:
     incident.gaps.sort(key=lambda gap: gap.since)
     incident.flapping = sorted(_flapping(incident.gaps), key=lambda flapping: flapping.since)
     incident.symptoms = signs.counts()
+    winners = {host for group in groups.values() for host in group.wins}
+    led = {leader.host for leader in incident.leaders} | {gap.old_leader for gap in incident.gaps}
+    incident.unestablished = sorted(winners - led)
     incident.labels = {name: timeline.group_name(name) for name in groups if name is not None}
     return incident
 
@@ -88,22 +94,30 @@ class _Group:
         self._name, self._timeline, self._incident = name, timeline, incident
         self._signs = signs
         self._states: dict[str, Transition] = {}
+        self._first: dict[str, Transition] = {}
         self._recent: list[Leader] = []
         """The last few leaders; the last is the current one, even during a gap."""
         self._own: dict[str, Leader] = {}
         """The leaderships that their own servers still claim."""
         self._backers: set[str] = set()
         self._leavers: dict[str, Transition] = {}
+        self._first_win: tuple[Transition, Leader] | None = None
+        """The first leader, if it claims the lead itself, and no gap was logged before."""
         self._open: Loss | None = None
         self._losses: list[Loss] = []
         self._unheard: dict[str, Loss] = {}
         """By old leader, the loss about which it has not reported yet."""
+        self.wins: dict[str, int] = {}
+        """By server, when it last won an election that it still had to establish."""
 
     def enter(self, state: Transition) -> None:
         """Takes the next transition of a server."""
         host, before = state.host, self._states.get(state.host)
         self._states[host] = state
+        self._first.setdefault(host, state)
         named = self._named_leader(state)
+        if state.role == "LEADING" and named is None and not (before and before.role == "LEADING"):
+            self.wins[host] = state.time
         if named != host:
             self._own.pop(host, None)
             if loss := self._unheard.pop(host, None):
@@ -125,8 +139,13 @@ class _Group:
         if self._open is not None:
             gap = self._open.gap
             gap.until = max(gap.since, *(min(self._log_end(host), self._timeline.now) for host in gap.seen_by))
+            times = [total.last_time for total in self._signs.counts()]
+            last_sign = max(gap.since, *times, *(state.time for state in self._states.values()))
+            if gap.until - last_sign > FADE_NS:
+                gap.until, gap.fades_out = last_sign, True
             if joined := [state.time for state in self._states.values() if self._has_joined(state, gap)]:
                 gap.until, gap.has_unnamed_successor = min(joined), True
+        self._add_unlogged_gap()
         earliest = 0
         for loss in self._losses:
             if loss.old is None:
@@ -136,6 +155,28 @@ class _Group:
                 loss.gap.is_partial = not is_confirmed and not self._rules_out_a_quorum(loss.gap.seen_by)
             self._signs.explain(loss, earliest)
             earliest = loss.gap.until
+
+    def _add_unlogged_gap(self) -> None:
+        """Some followers do not log that they have no leader.  The first win then ends a gap, if a sign shows one."""
+        if self._first_win is None:
+            return
+        state, leader = self._first_win
+        gap = Gap(
+            leader.since, leader.since, None, leader.host, leader.epoch, leader.op, self._name, began_earlier=True
+        )
+        loss = Loss(gap, state, None, None, [], state)
+        loss.note(None, state)
+        gap.old_leader = self._late_riser(leader)
+        if gap.old_leader or self._signs.vanished(gap):
+            self._incident.gaps.append(gap)
+            self._losses.insert(0, loss)
+
+    def _late_riser(self, leader: Leader) -> str | None:
+        """The one server that gave up its old role only well after this leader had a follower."""
+        joined = min(leader.followers.values(), default=self._timeline.now)
+        hosts = [host for host, first in self._first.items() if first.role == "LOOKING" and first.time > joined]
+        is_late = len(hosts) == 1 and self._first[hosts[0]].time > joined + 2 * SECOND_NS
+        return hosts[0] if is_late and hosts[0] != leader.host else None
 
     def _has_joined(self, state: Transition, gap: Gap) -> bool:
         """Whether an election has given a server a leader during this gap.  Only Zab's followers are sure of that."""
@@ -177,6 +218,11 @@ class _Group:
             for loss in self._losses[-1:]:
                 loss.gap.ended_earlier &= loss.gap.new_op != leader.op
             self._own[named], leader.seen_by = leader, named
+            if not self._losses and self._first_win is None and state.time - leader.since <= SAME_TIME_NS:
+                self._first_win = state, leader
+            leader.elected = self.wins.pop(named, leader.elected)
+        else:
+            leader.followers.setdefault(state.host, state.time)
         return leader
 
     def _has_log(self, host: str, time: int) -> bool:

@@ -16,8 +16,8 @@ The cause of a gap is the first of these that fits:
     unreachable    they lost contact with it, and do not say how
 
 If the logs begin after the last election, the first gap has lost the server that logged what only a leader logs, or
-else the one on which the others timed out.  A gap with no leader before it has the cause `start` if a server had just
-started.
+else the one on which the others timed out, or else the only one that they had just lost.  A gap with no leader before
+it has the cause `start` if a server had just started.
 """
 
 from __future__ import annotations
@@ -91,6 +91,8 @@ class Signs:
     def __init__(self) -> None:
         self._signs: list[Clue] = []
         self._counts: dict[tuple[str, str, str | None], SymptomCount] = {}
+        self._timeout_ns = 0
+        """How long servers wait for a silent leader, if a line says so."""
         self._first: dict[str, Transition] = {}
         """By server, its first transition in which it did not lead."""
 
@@ -105,7 +107,9 @@ class Signs:
         clue.duration_s = duration_s if isinstance(duration_s, int | float) and 0 <= duration_s < 1e9 else None
         clue.group = group if isinstance(group := value.get("group"), str) else None
         self._keep(clue)
-        key = (clue.host, clue.kind, clue.peer)
+        if clue.kind == "leader-timeout" and clue.duration_s:
+            self._timeout_ns = round(clue.duration_s * 1e9)
+        key = (clue.host, clue.kind, clue.line if clue.kind == "failover" else clue.peer)
         if key in self._counts or len(self._counts) < COUNTS_MAX:
             total = self._counts.setdefault(key, SymptomCount(clue, op.time, 0))
             total.last_time = op.time
@@ -137,6 +141,7 @@ class Signs:
         elected = {leader.host: leader.since for leader in reversed(leaders) if leader.group == gap.group}
         hosts = [c.host for c in signs if c.kind == "led-before" and c.time <= elected.get(c.host, c.time)]
         hosts += [c.peer for c in signs if c.kind == "leader-timeout" and c.peer and c.time <= gap.until]
+        hosts += [gap.old_leader] if gap.old_leader else self.vanished(gap)
         if not hosts:
             return
         gap.old_leader, after = hosts[0], self._first.get(hosts[0])
@@ -150,6 +155,15 @@ class Signs:
         elif gap.new_leader == gap.old_leader and gap.ended_earlier and not are_many(gap.seen_by):
             gap.is_same_leadership = gap.is_partial = True
             gap.ended_earlier = False
+
+    def vanished(self, gap: Gap) -> list[str]:
+        """The server that the others lost as the gap began, if there is only one, and it may have led until then."""
+        signs = [clue for clue in self._around(gap) if clue.time <= min(gap.until, gap.since + SAME_TIME_NS)]
+        lost = {c.peer for c in signs if c.peer and c.kind in ("peer-closed", "peer-lost") and c.host in gap.seen_by}
+        if len(lost) != 1 or any(clue.kind == "starting" and clue.time <= gap.since for clue in signs):
+            return []
+        first = self._first.get(host := lost.pop())
+        return [] if host == gap.new_leader or (first and first.is_report and first.time < gap.since) else [host]
 
     def explain(self, loss: Loss, earliest: int) -> None:
         """Fills in the gap's cause and its uncertainty.  A closed connection may date it back, up to `earliest`."""
@@ -174,7 +188,7 @@ class Signs:
 
     def _around(self, gap: Gap) -> list[Clue]:
         middle = bisect_left(self._signs, gap.since, key=lambda clue: clue.time)
-        first = bisect_left(self._signs, gap.since - NEAR_NS, key=lambda clue: clue.time)
+        first = bisect_left(self._signs, gap.since - NEAR_NS - self._timeout_ns, key=lambda clue: clue.time)
         end = bisect_right(self._signs, gap.until + STALL_MAX_NS, key=lambda clue: clue.time)
         signs = self._signs[max(first, middle - SCANNED_MAX) : min(end, middle + SCANNED_MAX)]
         return [clue for clue in signs if clue.group in (None, gap.group)]

@@ -35,6 +35,10 @@ class Leader(msgspec.Struct):
     seen_by: str
     """The server whose log shows it: the leader itself, or else a follower."""
     group: str | None = None
+    elected: Time | None = None
+    """When it won, if it was established only later."""
+    followers: dict[str, Time] = {}
+    """When each other server first named it as its leader."""
 
 
 class Clue(msgspec.Struct):
@@ -83,6 +87,8 @@ class Gap(msgspec.Struct):
     """Whether the other servers may have had a leader all the time."""
     has_unnamed_successor: bool = False
     """Whether it ended when a server followed a leader that no log names."""
+    fades_out: bool = False
+    """Whether it ends with its last sign, because the logs go on for long without any."""
     is_same_leadership: bool = False
     """Whether the servers went back to the old leader, and no log shows a new election."""
     is_routine: bool = False
@@ -121,6 +127,8 @@ class Incident(msgspec.Struct):
     gaps: list[Gap] = []
     flapping: list[Flapping] = []
     symptoms: list[SymptomCount] = []
+    unestablished: list[str] = []
+    """The servers that won an election, and were never established."""
     labels: dict[str, str] = {}
     """What a sentence calls each group."""
     length_ns: Time = 0

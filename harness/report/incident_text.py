@@ -63,6 +63,8 @@ def leader_lines(view: IncidentView) -> Iterator[str]:
             yield from (f"  {'':{len(at)}}    {_quote(clue.host, clue.line)}" for clue in row.clues[:1])
         if row.leader != "nobody":
             yield f"  {view.clock.time(row.until)}  {group}{', '.join(filter(None, [row.leader, row.tenure]))}"
+        if row.steps:
+            yield f"  {'':{len(at)}}    {'; '.join(f'{text} {view.clock.time(time)}' for time, text in row.steps)}"
     if any(gap.old_leader and gap.began_earlier and not gap.is_routine for gap in view.incident.gaps):
         yield "  A gap counts from the first line that shows it. A leader may fail a timeout before anybody notices."
     if view.all_rows > len(view.rows):

@@ -40,6 +40,8 @@ class ReignRow(NamedTuple):
     tenure: str
     """How long it led, and who says so."""
     op: int | None
+    steps: list[tuple[int, str]]
+    """When the leader was elected, and when each of the first few servers followed it."""
 
 
 class SymptomRow(NamedTuple):
@@ -151,7 +153,7 @@ def _row(reign: Reign, incident: Incident, wording: Wording, run: RunOp, importe
     elif gap and gap.has_unnamed_successor:
         name, tenure = "a server that the logs do not name", ""
     else:
-        name, tenure = "nobody", "until the logs end"
+        name, tenure = "nobody", "as far as the logs show" if gap and gap.fades_out else "until the logs end"
     return ReignRow(
         reign.since,
         gap.until if gap else reign.since,
@@ -163,7 +165,14 @@ def _row(reign: Reign, incident: Incident, wording: Wording, run: RunOp, importe
         name,
         tenure,
         leader.op if leader else None,
+        _steps(leader) if leader else [],
     )
+
+
+def _steps(leader: Leader) -> list[tuple[int, str]]:
+    steps = [] if leader.elected is None else [(leader.elected, "elected at")]
+    joins = [(time, f"{visible(host)} follows at") for host, time in leader.followers.items() if host != leader.seen_by]
+    return steps + joins[:4]
 
 
 def _quotes(gap: Gap) -> list[Clue]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -48,6 +49,9 @@ _CLUES = {
     "store-lost": "{host} cannot reach its store",
     "no-data": "{host} starts without data",
     "led-before": "{host} has led since before its log begins",
+    "primary-down": "{host} finds a primary down",
+    "failover": '{host} logs a failover: "{line}"',
+    "failover-failed": "{host} gives up a failover",
     "starting": "{host} starts",
     "down": "{host} shuts down",
     "LOOKING": "{host} has no {leader}",
@@ -107,7 +111,33 @@ class Wording:
         self._incident, self._words, self._clock = incident, words, clock
 
     def headline(self) -> str:
-        """The incident in one sentence."""
+        """The incident in one sentence.  Where servers watch a primary, a sentence on its failovers comes first."""
+        failovers = self._failovers()
+        return f"{failovers} {self._elections()}".strip() if self._incident.leaders or not failovers else failovers
+
+    def _failovers(self) -> str:
+        down, done, failed = (
+            [total for total in self._incident.symptoms if total.first.kind == kind]
+            for kind in ("primary-down", "failover", "failover-failed")
+        )
+        failures = f"{plural(sum(total.count for total in failed), 'failover')} failed"
+        if done:
+            counts: Counter[str] = Counter()  # every server logs each of them
+            for total in done:
+                counts[total.first.host] += total.count
+            count, at = max(counts.values()), self._clock.second(done[0].first.time)
+            when = f"at {at}" if count == 1 else f"{count} times, first at {at}"
+            return f"A primary was replaced {when}{f'; {failures}' if failed else ''}."
+        if failed:
+            at = self._clock.second(failed[0].first.time)
+            first = ", the first" if failed[1:] or failed[0].count > 1 else ""
+            return f"{failures}{first} at {at}; the logs show no new primary."
+        if down:
+            host, at = visible(down[0].first.host), self._clock.second(down[0].first.time)
+            return f"{host} found a primary down at {at}; the logs show no new one."
+        return ""
+
+    def _elections(self) -> str:
         incident, leader, gap = self._incident, self._words.leader, notable_gap(self._incident)
         flapping = max(incident.flapping, key=lambda flapping: flapping.losses, default=None)
         if (
@@ -142,7 +172,8 @@ class Wording:
         if gap.new_leader is None:
             if gap.old_leader and (gap.cause == "stopped" or not gap.length_ns or gap.seen_by == [gap.old_leader]):
                 return f"{gap.old_leader} stopped leading at {at}, and the logs show no successor."
-            return f"{who} from {at} until the logs end."
+            faded = f"{who} for {length} at {at}; the logs do not show how that ended."
+            return faded if gap.fades_out else f"{who} from {at} until the logs end."
         if gap.old_leader is None:
             wait = f", after {length} without one" if gap.length_ns >= INSTANT_NS else ""
             return f"{gap.new_leader} became the {leader} at {self._clock.second(gap.until)}{wait}."
@@ -152,7 +183,13 @@ class Wording:
         return f"{gap.old_leader} lost the lead at {at}; {successor} after {length}."
 
     def details(self) -> str:
-        """What the headline leaves out: how many losses there were, and the time without a leader in all."""
+        """What the headline leaves out: the number of losses, their time in all, and wins that came to nothing."""
+        hosts = self._incident.unestablished
+        verb = "were" if len(hosts) > 1 else "was"
+        wins = f"{join_with_and(hosts[:5])} won an election, but {verb} not established in these logs." if hosts else ""
+        return visible(f"{self._losses()} {wins}".strip())
+
+    def _losses(self) -> str:
         gaps = [gap for gap in self._incident.gaps if gap.old_leader and not (gap.is_routine or gap.is_partial)]
         if len(gaps) < 2:
             return ""
@@ -215,7 +252,8 @@ class Wording:
     def clue(self, clue: Clue, times: int = 1) -> str:
         """A clause such as "n3 stalls for 4.20 s".  A clue that stands for several has the longest duration."""
         template = _CLUES.get(clue.kind, "{host} logs a symptom")
-        text = template.format(host=clue.host, peer=clue.peer or "another server", leader=self._words.leader)
+        peer = clue.peer or "another server"
+        text = template.format(host=clue.host, peer=peer, leader=self._words.leader, line=clue.line)
         return visible(text + _lasting(clue, "up to " if times > 1 else ""))
 
 

@@ -88,6 +88,9 @@ SymptomKind = Literal[
     "store-lost",
     "no-data",
     "led-before",
+    "primary-down",
+    "failover",
+    "failover-failed",
 ]
 
 

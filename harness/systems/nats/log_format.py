@@ -119,6 +119,8 @@ class _Reader:
             self._route_port = listens[2]
             if not _UNSPECIFIC_HOST.fullmatch(listens[1]):
                 yield ServerNames((self._name, f"{listens[1]}:{listens[2]}"), is_self=True)
+        elif (route := _ROUTE.match(message)) and route["name"] and _ROUTE_CLOSED.match(route["text"]):
+            yield ServerNames((route["name"], node_id(route["name"])))
         elif (raft := RAFT.match(message)) and raft[1] != self._node:
             self._node = raft[1]
             yield ServerNames((self._name, self._node), is_self=True)

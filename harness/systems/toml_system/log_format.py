@@ -11,7 +11,8 @@ The rules:
 2.  A placeholder such as `{id}` stands for the name of the server that wrote the log, and never for any other server.
 3.  Lines may be missing.  If those of one pattern are more than GAP_MAX_S apart, the epoch is only inferred.
 4.  `hears` is hearsay, which may be late.  It never begins or ends a leadership, but a leader that steps down
-    right afterward follows the server that it has heard of.
+    right afterward follows the server that it has heard of.  But without epochs, a server whose first news is
+    that it leads is believed.
 5.  Each group has a state of its own.  A line that names no group is about all of them.
 6.  A server may log a vote before it has stored it.  So votes are reported only if the file claims `votes`.
 
@@ -308,9 +309,11 @@ class PatternReader:
         if group not in self._hearsay or (group in self._last and self._last[group].role == "LEADING"):
             return
         leader, heard_at = self._hearsay.pop(group)
-        is_other = self._names.resolve(leader, self._identity) not in (None, self._identity)
-        if is_other and _is_soon(at, heard_at, STEP_DOWN_S):
-            for report in self._parsers[group].apply(Update(("hears",), "follows", leader)):
+        named = self._names.resolve(leader, self._identity)
+        leads = named == self._identity and group not in self._last and not self._format.has_epochs
+        if leads or (named not in (None, self._identity) and _is_soon(at, heard_at, STEP_DOWN_S)):
+            update = Update(("hears",), "leads") if leads else Update(("hears",), "follows", leader)
+            for report in self._parsers[group].apply(update):
                 yield from self._changed(report, group, at) if isinstance(report, StateReport) else ()
 
     def _changed(self, report: StateReport, group: str | None, at: HostTime) -> Iterator[StateReport]:

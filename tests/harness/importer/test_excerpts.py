@@ -64,3 +64,22 @@ def test_a_log_that_names_no_writer_is_of_the_server_in_its_file_name(
     system.write_text("[patterns]\nleads = 'won'\nfollows = 'following (?P<leader>.+)'")
     texts = {"a": log("INFO won")["n1"], "b": log(f"INFO following {leader}")["n1"]}
     assert len(import_texts(tmp_path, texts, system=str(system)).ops[0].value["ensemble"]) == servers
+
+
+@pytest.mark.parametrize(("hour", "length_s"), [(10, 1800), (20, 0)])
+def test_a_gap_does_not_last_through_hours_without_a_sign_of_it(tmp_path: Path, hour: int, length_s: int) -> None:
+    text = "[1] 2031/03/04 10:00:00.000000 [INF] JetStream cluster no metadata leader\n"
+    text += f"[1] 2031/03/04 {hour}:30:00.000000 [WRN] RAFT [AbCdEfGh - _meta_] Resetting WAL state\n"
+    (gap,) = of_history(import_texts(tmp_path, {"n1": text}).folder).gaps
+    assert (round(gap.length_ns / 1e9), gap.fades_out) == (length_s, not length_s)
+
+
+def test_a_server_whose_first_news_is_that_it_has_the_lock_leads(tmp_path: Path) -> None:
+    assert import_texts(tmp_path, log("INFO: Lock owner: n1; I am n1")).leaders == [("n1", None)]
+
+
+def test_sentinel_reports_on_its_primary(tmp_path: Path) -> None:
+    events = ["+sdown master m", "-failover-abort-no-good-slave master m", "+switch-master m 192.0.2.2 6379"]
+    text = "".join(f"9:X 04 Mar 2031 10:00:00.000 # {event} 192.0.2.1 6379\n" for event in events)
+    symptoms = of_history(import_texts(tmp_path, {"n1": text}).folder).symptoms
+    assert [total.first.kind for total in symptoms] == ["primary-down", "failover-failed", "failover"]

@@ -115,6 +115,11 @@ def test_logs_may_begin_after_a_lost_follower_joined(tmp_path: Path) -> None:
     assert [(fault["kind"], fault["targets"]) for fault in faults] == [("partition", "follower")]
 
 
+def test_a_server_that_had_no_leader_when_the_others_lost_it_was_not_paused(tmp_path: Path) -> None:
+    (fault,) = guessed(tmp_path, "0 1 leads 1; 1 3 looks; 9 1 peer-timeout 3; 14 3 follows 1 1")
+    assert fault["kind"] == "partition"
+
+
 def test_a_quiet_cluster_and_its_final_shutdown_give_no_schedule(tmp_path: Path) -> None:
     assert guessed(tmp_path, f"{LED_BY_1}; 100 1 stopped; 100.1 2 stopped; 100.2 3 stopped") == []
     assert not (tmp_path / "plan.toml").exists()

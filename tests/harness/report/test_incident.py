@@ -139,11 +139,30 @@ FLAPS = "".join(f"{n * 10} a looks; {n * 10 + 1} a leads {7 + n};" for n in rang
         ("0 c leader-timeout a; 0 c looks; 8 c follows a 7", "c had no leader for at least 8.00 s at 10:00:00; then"),
         ("0 a leads 7; 5 a looks; 9 a looks", "a stopped leading at 10:00:05, and the logs show no successor."),
         ("0 b looks; 30 b follows a 8; 39 a led-before", "a became the leader at 10:00:30"),
+        # The leader from before the logs is the only server that the others had just lost.
+        ("0 b peer-closed a; 0 b looks; 3 b leads 8", "a lost the lead at 10:00:00; b took"),
+        ("0 b peer-closed a; 0 b peer-closed c; 0 b looks; 3 b leads 8", "b became the leader"),
+        ("0 b peer-refused a; 0 b looks; 3 b leads 8", "b became the leader"),
+        ("0 b peer-lost a; 12 b leader-timeout 10; 12 b looks; 13 b leads 8", "a lost the lead at 10:00:12; b took"),
+        ("0 b peer-closed a; 5 b leads 8", "a lost the lead at 10:00:00; b took over after at least 5.00 s."),
+        ("0 b peer-closed a; 50 b leads 8", "b (term 8) is the only leader"),
+        ("0 c follows b 8; 0 b leads 8; 9 a looks", "a lost the lead at 10:00:00, and b took over."),
+        ("0 b leads 8; 9 a looks", "b (term 8) is the only leader"),
+        ("0 a elected; 0 b elected", "The logs show no established leader.\na and b won an election, but were not"),
+        ("0 a primary-down", "a found a primary down at 10:00:00; the logs show no new one.\n"),
+        ("0 a primary-down; 1 a failover-failed; 9 b failover-failed", "2 failovers failed, the first at 10:00:01"),
+        ("0 b failover-failed; 1 a leads 7; 2 a failover; 3 b failover", "A primary was replaced at 10:00:02; 1 f"),
         (LED + "5 b leads 7", "Invalid: "),
     ],
 )
 def test_the_headline_states_the_incident(tmp_path: Path, script: str, headline: str) -> None:
     assert told(imported(tmp_path, script)).startswith(headline)
+
+
+def test_a_leader_is_shown_with_its_election_and_its_followers(tmp_path: Path) -> None:
+    text = told(imported(tmp_path, "0 a looks; 1 a elected; 2 a leads 7; 3 b follows a 7"))
+    assert "elected at 10:00:01.000; b follows at 10:00:03.000\n" in text
+    assert "not established" not in text
 
 
 @pytest.mark.parametrize(
