@@ -133,6 +133,8 @@ class _Group:
             self._begin(state, None)
         if self._open is not None:
             self._open.note(before, state)
+        elif len(self._own) == 1 and (state.role, state.leader, state.phase) == ("FOLLOWING", None, "synchronization"):
+            next(iter(self._own.values())).followers.setdefault(host, state.time)
 
     def close(self) -> None:
         """Ends the open gap with the logs, and explains all gaps."""

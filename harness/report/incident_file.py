@@ -38,7 +38,7 @@ class Leader(msgspec.Struct):
     elected: Time | None = None
     """When it won, if it was established only later."""
     followers: dict[str, Time] = {}
-    """When each other server first named it as its leader."""
+    """When each other server first followed it."""
 
 
 class Clue(msgspec.Struct):

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.report.incident import of_history
-from tests.harness.importer.logs import import_texts
+from tests.harness.importer.logs import import_texts, zookeeper
 
 ZOOKEEPER = "[myid:1] - INFO  [main:QuorumPeer@1] - "
 NODE = "[INFO] raft: Node at 10.0.0.1:8300"
@@ -83,3 +83,9 @@ def test_sentinel_reports_on_its_primary(tmp_path: Path) -> None:
     text = "".join(f"9:X 04 Mar 2031 10:00:00.000 # {event} 192.0.2.1 6379\n" for event in events)
     symptoms = of_history(import_texts(tmp_path, {"n1": text}).folder).symptoms
     assert [total.first.kind for total in symptoms] == ["primary-down", "failover-failed", "failover"]
+
+
+def test_a_follower_that_names_no_leader_synchronizes_with_the_only_one(tmp_path: Path) -> None:
+    follower = log("INFO", f"{ZOOKEEPER}Peer state changed: following - synchronization")
+    (leader,) = of_history(import_texts(tmp_path, follower | {"n2": zookeeper(2, "0 leads 6")}).folder).leaders
+    assert list(leader.followers.values()) == [leader.since + 10**9]
