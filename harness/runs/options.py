@@ -48,7 +48,7 @@ from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.plan.written_schedule import ScheduleData
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import run_op
-from onethrone.harness.runs import consent, run_schedule
+from onethrone.harness.runs import consent
 from onethrone.harness.systems.lease.file import default_hosts
 from onethrone.harness.systems.lease.from_options import CandidateOptions
 from onethrone.nemesis.schedule import SEED_MAX
@@ -343,6 +343,8 @@ def _nemesis(table: plans.NemesisPlan, schedule: Path | None, options: Options) 
 
 def _notices(plan: plans.Plan, time_limit: float | None) -> Iterator[str]:
     """What the user may not expect of this run."""
+    from onethrone.harness.runs import run_schedule  # it loads paramiko, which a shell's completion cannot wait for
+
     if plan.ensemble.bug:
         servers = "every server that can have it" if plan.hosts.systems else "every server"
         yield f"the bug {plan.ensemble.bug} is planted in {servers}; --bug none leaves it out"
