@@ -43,6 +43,7 @@ def test_what_a_disk_held_is_decoded_to_its_type_too() -> None:
     assert [type(decoding.decode_lines(line % (200 * b"x"))[0].value) for _ in range(2)] == [dict, Stored]
 
 
+@pytest.mark.slow
 def test_random_histories_get_the_same_verdict(tmp_path: Path) -> None:
     for seed in range(200):
         random_history(seed).write(tmp_path / "h.jsonl")

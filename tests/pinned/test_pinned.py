@@ -295,7 +295,8 @@ def differences(want: Digests, found: Digests) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    "section", [pytest.param(name, marks=[pytest.mark.slow] if name == "odd_verdicts" else []) for name in SECTIONS]
+    "section",
+    [pytest.param(name, marks=[pytest.mark.slow] * (name in ("odd_verdicts", "histories"))) for name in SECTIONS],
 )
 def test_what_the_program_computes_is_what_was_pinned(section: str) -> None:
     found = SECTIONS[section]()

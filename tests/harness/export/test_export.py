@@ -116,6 +116,7 @@ VALUES = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(VALUES)
 @settings(max_examples=60)
 def test_every_value_of_json_comes_back_from_its_edn(item: Any) -> None:

@@ -75,6 +75,21 @@ def test_a_returning_follower_deposes_the_leader(tmp_path: Path) -> None:
     assert (change.cause, change.fault) == ("deposed", "f1")
 
 
+def test_one_blocked_port_costs_more_than_a_full_cut(tmp_path: Path) -> None:
+    one_port = example("one-port", "zookeeper", tmp_path, tick_ms=250)
+    cut = [{"kind": "partition", "targets": "leader", "until": "converged"}]
+    full_cut = onethrone.run("zookeeper", schedule=cut, results=tmp_path, settings={"tick_ms": 250})
+    print(one_port.elections[1], full_cut.elections[1])
+    assert one_port.elections[1].duration_s > 2 * full_cut.elections[1].duration_s
+
+
+@pytest.mark.parametrize("system", ["etcd", "zookeeper"])
+def test_what_a_wiped_follower_forgot_is_not_held_against_it(system: str, tmp_path: Path) -> None:
+    run = example("wipe", system, tmp_path)
+    assert run.valid, run.summary
+    assert run.fault_damage
+
+
 @pytest.mark.parametrize("pre_vote", [True, False])
 def test_the_test_of_the_walk_through_passes_only_with_the_fix(pre_vote: bool, tmp_path: Path) -> None:
     text = (ROOT / "examples/incident/test_returning_follower.py").read_text()
