@@ -76,9 +76,10 @@ def test_a_returning_follower_deposes_the_leader(tmp_path: Path) -> None:
 
 
 def test_one_blocked_port_costs_more_than_a_full_cut(tmp_path: Path) -> None:
-    one_port = example("one-port", "zookeeper", tmp_path, tick_ms=250)
+    timing = {"tick_ms": 500, "init_limit": 4, "sync_limit": 2}
+    one_port = example("one-port", "zookeeper", tmp_path, **timing)
     cut = [{"kind": "partition", "targets": "leader", "until": "converged"}]
-    full_cut = onethrone.run("zookeeper", schedule=cut, results=tmp_path, settings={"tick_ms": 250})
+    full_cut = onethrone.run("zookeeper", schedule=cut, results=tmp_path, settings=timing)
     print(one_port.elections[1], full_cut.elections[1])
     assert one_port.elections[1].duration_s > 2 * full_cut.elections[1].duration_s
 
