@@ -72,7 +72,7 @@ def import_logs(logs: Sequence[str], options: ImportOptions) -> tuple[RunFolder,
         except OSError as error:
             folder.discard()
             raise _not_written(folder, error) from None
-        except BaseException:
+        except BaseException:  # Ctrl-C, too: half a history must not stay
             folder.discard()
             raise
     with folder.in_progress():
