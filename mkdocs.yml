@@ -44,7 +44,7 @@ nav:
   - How-to guides:
       - running.md
       - live-clusters.md
-      - own-checks.md
+      - custom-checks.md
       - writing-a-system.md
       - system-files.md
       - leases.md

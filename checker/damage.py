@@ -19,7 +19,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from onethrone.checker.catalog import CODES, NOT_REJOINED, REFUSED_DATA, rank
-from onethrone.checker.history.own import PREFIX
+from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Result, Violation, format_age
 from onethrone.checker.vocabulary import Vocabulary

@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterator, Sequence
 from onethrone.checker import inconclusive
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process, ReorderBuffer
-from onethrone.checker.history.own import is_own, note_text
+from onethrone.checker.history.custom import is_custom, note_text
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.leases.record import LeaseRecord
 from onethrone.checker.majority import VoterSet
@@ -137,7 +137,7 @@ class Dispatcher:
         self.error_index = 0
         """After `feed` has raised, the index of the malformed op."""
         self.unknown_f: Counter[str] = Counter()
-        self.has_own_ok = False
+        self.has_custom_ok = False
         self.own_error = ""
         """Whether an operation of the user's has succeeded, and the first error of one."""
         self.unreadable: Counter[str] = Counter()
@@ -225,8 +225,8 @@ class Dispatcher:
             self.order.push(op)
 
     def _count_untyped(self, op: Op) -> None:
-        if is_own(op) or note_text(op) is not None:
-            self.has_own_ok = self.has_own_ok or op.type == "ok"
+        if is_custom(op) or note_text(op) is not None:
+            self.has_custom_ok = self.has_custom_ok or op.type == "ok"
             self.own_error = self.own_error or op.error or ""
             return
         if type(op.process) is int:

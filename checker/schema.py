@@ -364,7 +364,7 @@ class Act(msgspec.Struct, gc=False):
 
 
 class Lead(msgspec.Struct, gc=False):
-    """The value of `lead`: a candidate begins a new tenure."""
+    """The value of `lead`: a candidate begins a new leadership."""
 
     token: int | None = None
 

@@ -12,7 +12,7 @@ from onethrone.checker.catalog import ALL_PROMISES, MEASURED_ONLY, OPT_IN
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.damage import damage_of, describe_overlap, fault_damage_of, missing_writes, worst_first
 from onethrone.checker.history import History
-from onethrone.checker.history.own import PREFIX
+from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.inconclusive import FAULTS_UNKNOWN, RunFacts
 from onethrone.checker.leases.excuses import EXCUSES
 from onethrone.checker.plural import join_with_and, plural
@@ -276,13 +276,13 @@ def _describe_lease_held(results: Mapping[str, Result]) -> list[str]:
     held = {name: result.stats for name, result in results.items() if result.status == "valid"}
     phrases = []
     if stats := held.get("mutual-exclusion"):
-        tenures = plural(stats["tenures"], "tenure")
+        leaderships = plural(stats["tenures"], "leadership")
         if "limits" in stats:
-            phrases.append(f"{tenures} overlapped only where no lease can prevent it")
+            phrases.append(f"{leaderships} overlapped only where no lease can prevent it")
         elif stats["overlaps"]:
-            phrases.append(f"{tenures} overlapped only within the tolerance")
+            phrases.append(f"{leaderships} overlapped only within the tolerance")
         else:
-            phrases.append(f"no two candidates acted at once in {tenures}")
+            phrases.append(f"no two candidates acted at once in {leaderships}")
     if stats := held.get("takeover"):
         phrases.append(f"no takeover took more than {stats['bound_s']} s once it was possible")
     if stats := held.get("fencing-tokens"):

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import group_results, inconclusive, own, summary
+from onethrone.checker import custom, group_results, inconclusive, summary
 from onethrone.checker.catalog import LIVENESS, PROMISE_NAMES
 from onethrone.checker.cross_check import SuspectedViolation, cross_check
 from onethrone.checker.damage import Damage, damage_of, worst_first
@@ -142,7 +142,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
 
 def check(
-    path: str | Path, on_progress: Callable[[float], None] | None = None, promises: own.OwnPromises | None = None
+    path: str | Path, on_progress: Callable[[float], None] | None = None, promises: custom.CustomPromises | None = None
 ) -> Verdict:
     """Checks a history against all promises.
 
@@ -241,7 +241,7 @@ def _reasons_of(results: list[Result]) -> list[Reason]:
 
 def _workload_reasons(dispatcher: Dispatcher, run: RunOp) -> list[Reason]:
     """A client that is simply broken must not make the promises about its operations hold."""
-    if not run.workload or dispatcher.has_own_ok:
+    if not run.workload or dispatcher.has_custom_ok:
         return []
     why = f"; the first error: {dispatcher.own_error[:200]!r}" if dispatcher.own_error else ""
     return [Reason("workload-failed", f"no operation of your workload succeeded{why}")]
@@ -260,7 +260,7 @@ def _about_run(run: RunOp, systems: dict[str, str], history: History, ops: int, 
 
 
 def build_verdict(
-    dispatcher: Dispatcher, history: History, second_pass: Iterable[Op], promises: own.OwnPromises | None = None
+    dispatcher: Dispatcher, history: History, second_pass: Iterable[Op], promises: custom.CustomPromises | None = None
 ) -> Verdict:
     """Finishes the promises and builds the verdict.  Use it instead of `check` for ops that are not in a file.
 
@@ -291,9 +291,9 @@ def build_verdict(
         results, limits, vacuity = leases.judge(dispatcher.lease_record, facts, gaps, hindered)
     if promises or run.promises:
         ops = History(history.path) if second_pass is history else second_pass  # without the typed decoder
-        own_results = own.judge(promises or {}, ops, run, facts, cluster.now, bool(history.missing))
-        results = results | own_results
-        for result in own_results.values():
+        custom_results = custom.judge(promises or {}, ops, run, facts, cluster.now, bool(history.missing))
+        results = results | custom_results
+        for result in custom_results.values():
             if damage is not None:
                 damage.set_aside(result, None)
     judged = [result for result in results.values() if result.decides]

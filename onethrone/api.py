@@ -23,16 +23,16 @@ from typing import Literal, TypedDict, Unpack, cast
 
 from onethrone.checker import history
 from onethrone.checker import verdict as checker
+from onethrone.checker.custom import NotTested, PromiseFunction, Violation, with_ops
 from onethrone.checker.history import HistoryError, Op
-from onethrone.checker.history.own import unprefixed
-from onethrone.checker.own import NotTested, PromiseFunction, Violation, with_ops
+from onethrone.checker.history.custom import unprefixed
 from onethrone.checker.results import Reason, Valid
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import embedding, exit_codes
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.rerun import report_path, rerun_command
-from onethrone.harness.plan import own, written_schedule
+from onethrone.harness.plan import custom, written_schedule
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.keywords import check_keywords, in_keywords, keywords_in_errors
 from onethrone.harness.plan.written_schedule import ScheduleData
@@ -40,8 +40,8 @@ from onethrone.harness.report.leader_changes import Election, leader_changes
 from onethrone.harness.results import verdict_file
 from onethrone.harness.runs.options import Options, RunOptions, StrPath, plan_of, results_of, run_path
 from onethrone.harness.runs.reservation import reserved
+from onethrone.harness.workloads.custom import Client, Operation
 from onethrone.harness.workloads.interface import OperationFailed
-from onethrone.harness.workloads.own import Client, Operation
 from onethrone.nemesis.schedule import SEED_MAX, ScheduleError
 
 __all__ = [
@@ -153,7 +153,7 @@ class Run:
     @cached_property
     def elections(self) -> list[Election]:
         """Every change of leader, by time.  The first is the election at the start."""
-        return leader_changes(op for op in self.ops() if not op.own)
+        return leader_changes(op for op in self.ops() if not op.custom)
 
     def ops(self) -> Iterator[Op]:
         """Read the history, without holding it in memory.
@@ -321,7 +321,7 @@ def check(path: StrPath, *, promises: Sequence[PromiseFunction | str] = (), trus
     check_keywords({"promises": promises, "trust": trust}, Options)
     with as_library():
         located = run_path(Path(path))
-        return Run(located, checker.check(located, promises=own.promises_of_run(located, promises, trusted=trust)))
+        return Run(located, checker.check(located, promises=custom.promises_of_run(located, promises, trusted=trust)))
 
 
 def import_logs(

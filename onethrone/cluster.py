@@ -30,11 +30,11 @@ import msgspec
 
 from onethrone import api
 from onethrone.checker import history
-from onethrone.checker.own import with_ops
+from onethrone.checker.custom import with_ops
 from onethrone.checker.results import Reason, Violation
 from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarning, UsageError, WaitTimeout
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.plan import own
+from onethrone.harness.plan import custom
 from onethrone.harness.plan.keywords import check_keywords
 from onethrone.harness.plan.schema import Plan, WorkloadPlan
 from onethrone.harness.results.folder import RunFolder
@@ -42,8 +42,8 @@ from onethrone.harness.runs.live.channel import decode_error
 from onethrone.harness.runs.live.proxy import Ended, Proxy
 from onethrone.harness.runs.live.reported import ReportedViolations
 from onethrone.harness.runs.options import Options, RunOptions, StrPath
+from onethrone.harness.workloads.custom import CustomOperations, CustomWorkload, Operation
 from onethrone.harness.workloads.endpoints import Endpoint
-from onethrone.harness.workloads.own import Operation, OwnOperations, OwnWorkload
 
 __all__ = ["Cluster", "Endpoint", "Fault", "Status"]
 
@@ -118,8 +118,8 @@ class Cluster:
     def __init__(self, system: StrPath | None = None, **options: Unpack[RunOptions]) -> None:
         self._options = cast(Options, {"system": system, **options})
         check_keywords(self._options, Options)
-        self._operations = OwnOperations(self._record)
-        self._workload: OwnWorkload | None = None
+        self._operations = CustomOperations(self._record)
+        self._workload: CustomWorkload | None = None
         self._proxy: Proxy | None = None
         self._facts: dict[str, Any] = {}
         self._numbers = itertools.count(1)
@@ -146,11 +146,11 @@ class Cluster:
         if self._proxy is not None:
             raise UsageError("a cluster can be started only once", remedy="Make a new Cluster.")
         with api.as_library():
-            options, own_code = _without_own_code(self._options)
+            options, custom_code = _without_custom_code(self._options)
         paths = [os.path.abspath(folder) for folder in sys.path if isinstance(folder, str)]
         self._proxy = proxy = Proxy()
         try:
-            self._facts = self._call_first(proxy, options=options, own_code=own_code, import_path=paths)
+            self._facts = self._call_first(proxy, options=options, custom_code=custom_code, import_path=paths)
             self._start_workload()
         except BaseException:
             self._is_closed = True
@@ -169,10 +169,10 @@ class Cluster:
 
     def _start_workload(self) -> None:
         plan = Plan(seed=self._facts["seed"], workload=msgspec.convert(self._facts["workload"], WorkloadPlan))
-        if plan.workload.own_client:
-            port = own.load(plan.workload.own_client, "workload").port
+        if plan.workload.custom_client:
+            port = custom.load(plan.workload.custom_client, "workload").port
             endpoints = dict(zip(self._facts["servers"], self.endpoints(port), strict=True))
-            self._workload = own.workload_of(plan, endpoints, self._operations)
+            self._workload = custom.workload_of(plan, endpoints, self._operations)
             try:
                 self._workload.start()
             except UsageError as error:  # the servers' logs often say why they refuse a client
@@ -589,13 +589,13 @@ class Cluster:
             raise self._violated
 
 
-def _without_own_code(options: Options) -> tuple[dict[str, Any], dict[str, Any]]:
+def _without_custom_code(options: Options) -> tuple[dict[str, Any], dict[str, Any]]:
     """The options as JSON, less the user's code, which stays in this process; and the references of that code."""
     others, references = dict(options), dict[str, Any]()
     if (promises := options.get("promises")) is not None:
-        others["promises"], references["promises"] = [], own.promise_references(promises)
+        others["promises"], references["promises"] = [], custom.promise_references(promises)
     if "workload" in options:
-        others["workload"], references["workload"] = None, own.workload_reference(options["workload"])
+        others["workload"], references["workload"] = None, custom.workload_reference(options["workload"])
     return _plain(others), references
 
 

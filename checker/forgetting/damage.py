@@ -12,7 +12,7 @@ from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.forgetting.judge import GroupJudge, faults_of
 from onethrone.checker.forgetting.record import Forgetting, ForgettingRecord
 from onethrone.checker.history import Op
-from onethrone.checker.history.own import PREFIX
+from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.promises.durability import UNTRIED, Durability, IncompleteRead
 from onethrone.checker.promises.epochs import Epochs

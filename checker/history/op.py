@@ -78,7 +78,7 @@ class Op(msgspec.Struct, gc=False, omit_defaults=True, forbid_unknown_fields=Tru
     server: str | None = None
     error: str | None = None
     more: dict[str, Any] | None = msgspec.field(default=None, name="*")
-    own: ClassVar[bool] = False
+    custom: ClassVar[bool] = False
     """Whether it belongs to one of your operations.  Only the ops that your code gets have this set."""
 
     @property

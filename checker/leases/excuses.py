@@ -21,9 +21,9 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from onethrone.checker.intervals import FOREVER
+from onethrone.checker.leases.leaderships import Leadership, earliest
 from onethrone.checker.leases.record import BACKOFF_MAX_NS, LeaseRecord
 from onethrone.checker.leases.spans import Span, Spans
-from onethrone.checker.leases.tenures import Tenure, earliest
 from onethrone.checker.results import Reason, seconds
 
 EXCUSES = {
@@ -66,11 +66,11 @@ def assumed_lease(record: LeaseRecord) -> Reason:
 
 
 class Excuses:
-    """Judges suspect times of the run in `record`, which has these tenures."""
+    """Judges suspect times of the run in `record`, which has these leaderships."""
 
-    def __init__(self, record: LeaseRecord, tenures: Sequence[Tenure]) -> None:
+    def __init__(self, record: LeaseRecord, leaderships: Sequence[Leadership]) -> None:
         self._record = record
-        self._tenures = tenures
+        self._leaderships = leaderships
         self._lease = lease = record.lease
         self._tail_ns = max(lease.duration_ns, lease.grace_ns)
         self._stalls = {host: self._stalls_of(host) for host in record.candidates}
@@ -162,7 +162,7 @@ class Excuses:
 
     def _downs_in_office(self, host: str) -> list[Span]:
         """The times in which a host was down and may have held the lease.  Nothing outlives a waiting candidate."""
-        own = (tenure.acts for tenure in self._tenures if tenure.host == host)
+        own = (leadership.acts for leadership in self._leaderships if leadership.host == host)
         held = Spans((earliest(acts[0]), acts[-1].latest + self._lease.duration_ns) for acts in own)
         return [span for span in self._record.spans("down", host) if held.touching(*span)]
 

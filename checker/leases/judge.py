@@ -10,8 +10,8 @@ from onethrone.checker.intervals import FOREVER
 from onethrone.checker.leases import fencing_tokens, lease_expiry, mutual_exclusion, takeover
 from onethrone.checker.leases.excuses import Excuses
 from onethrone.checker.leases.findings import NEVER_MOVED, Findings
+from onethrone.checker.leases.leaderships import leaderships_of
 from onethrone.checker.leases.record import LeaseRecord
-from onethrone.checker.leases.tenures import tenures_of
 from onethrone.checker.results import Reason, Result, Violation, seconds
 
 
@@ -36,18 +36,18 @@ def judge(
         gaps: The hosts whose events may be incomplete, from `inconclusive.missing_events`.
         hindered: From `inconclusive.hindered_hosts`.
     """
-    tenures = tenures_of(record.lease, record.ops)
-    excuses = Excuses(record, tenures)
+    leaderships = leaderships_of(record.lease, record.ops)
+    excuses = Excuses(record, leaderships)
     overlaps = Findings("mutual-exclusion", record, facts, gaps)
     results = [
-        mutual_exclusion.judge(record, tenures, excuses, overlaps),
-        fencing_tokens.judge(record, tenures, Findings("fencing-tokens", record, facts, gaps)),
+        mutual_exclusion.judge(record, leaderships, excuses, overlaps),
+        fencing_tokens.judge(record, leaderships, Findings("fencing-tokens", record, facts, gaps)),
         lease_expiry.judge(record, excuses, Findings("lease-expiry", record, facts, gaps)),
-        takeover.judge(record, tenures, Findings("takeover", record, facts, {**hindered, **gaps})),
+        takeover.judge(record, leaderships, Findings("takeover", record, facts, {**hindered, **gaps})),
     ]
     for result in results:
         result.judged = result.judged and result.name not in record.cluster.run.unjudged
-    reasons = _vacuity_reasons(record, facts, bool(tenures))
+    reasons = _vacuity_reasons(record, facts, bool(leaderships))
     if not any(result.judged for result in results):
         reasons.append(Reason("nothing-judged", "no promise is judged"))
     return LeaseOutcome({result.name: result for result in results}, overlaps.limits, reasons)

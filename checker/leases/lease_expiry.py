@@ -20,8 +20,8 @@ from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.leases.excuses import Excuses, assumed_lease
 from onethrone.checker.leases.findings import Findings
+from onethrone.checker.leases.leaderships import earliest
 from onethrone.checker.leases.record import LeaseRecord
-from onethrone.checker.leases.tenures import earliest
 from onethrone.checker.results import Result, format_age, seconds
 from onethrone.checker.schema import Act
 

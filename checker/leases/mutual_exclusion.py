@@ -1,6 +1,6 @@
 """`mutual-exclusion`: no two candidates act at once (docs/history.md, "mutual-exclusion").
 
-Two tenures overlap if each had surely begun before the other surely ended.  No error of dating can fake that:
+Two leaderships overlap if each had surely begun before the other surely ended.  No error of dating can fake that:
 
     A    begun |=========================| lasted
     B                begun |==========================| lasted
@@ -19,8 +19,8 @@ from dataclasses import dataclass
 from onethrone.checker.damage import describe_overlap
 from onethrone.checker.leases.excuses import EXCUSES, Excuses, Judgment
 from onethrone.checker.leases.findings import NEVER_MOVED, Findings
+from onethrone.checker.leases.leaderships import Leadership
 from onethrone.checker.leases.record import LeaseRecord
-from onethrone.checker.leases.tenures import Tenure
 from onethrone.checker.results import Reason, Result, Violation, format_age, seconds
 from onethrone.checker.schema import LeaseTerms
 
@@ -29,8 +29,8 @@ from onethrone.checker.schema import LeaseTerms
 class Overlap:
     """A time in which two candidates surely both acted, in nanoseconds of the run."""
 
-    older: Tenure
-    newer: Tenure
+    older: Leadership
+    newer: Leadership
     since: int
     until: int
 
@@ -40,19 +40,19 @@ class Overlap:
         return tuple(sorted((self.older.host, self.newer.host)))
 
 
-def overlaps_of(tenures: Sequence[Tenure], pace_ns: int) -> list[Overlap]:
+def overlaps_of(leaderships: Sequence[Leadership], pace_ns: int) -> list[Overlap]:
     """Returns the overlaps by time.  One that continues another is joined to it, as when a token changes every second.
 
     Args:
-        tenures: In the order in which they had begun.
+        leaderships: In the order in which they had begun.
         pace_ns: The longest break within an overlap.
     """
     joined: list[Overlap] = []
     last: dict[tuple[str, ...], tuple[Overlap, Overlap]] = {}
-    for part in sorted(_pairs(tenures), key=lambda overlap: (overlap.since, overlap.until)):
+    for part in sorted(_pairs(leaderships), key=lambda overlap: (overlap.since, overlap.until)):
         whole, previous = last.get(part.hosts, (None, part))
-        shares_tenure = {part.older, part.newer} & {previous.older, previous.newer}
-        if whole is not None and shares_tenure and part.since <= whole.until + pace_ns:
+        shares_leadership = {part.older, part.newer} & {previous.older, previous.newer}
+        if whole is not None and shares_leadership and part.since <= whole.until + pace_ns:
             whole.until = max(whole.until, part.until)
         else:
             whole = part
@@ -61,9 +61,9 @@ def overlaps_of(tenures: Sequence[Tenure], pace_ns: int) -> list[Overlap]:
     return joined
 
 
-def _pairs(tenures: Sequence[Tenure]) -> Iterator[Overlap]:
-    lasting: list[Tenure] = []
-    for newer in tenures:
+def _pairs(leaderships: Sequence[Leadership]) -> Iterator[Overlap]:
+    lasting: list[Leadership] = []
+    for newer in leaderships:
         lasting = [older for older in lasting if older.lasted > newer.begun]
         for older in lasting:
             if older.host != newer.host and older.begun < newer.lasted:
@@ -92,10 +92,10 @@ class _StalledOverlaps:
         return judgment.doubt
 
 
-def judge(record: LeaseRecord, tenures: Sequence[Tenure], excuses: Excuses, findings: Findings) -> Result:
+def judge(record: LeaseRecord, leaderships: Sequence[Leadership], excuses: Excuses, findings: Findings) -> Result:
     """Judges the promise.  The limits are left in `findings`."""
     lease = record.lease
-    overlaps = overlaps_of(tenures, lease.pace_ns)
+    overlaps = overlaps_of(leaderships, lease.pace_ns)
     limits_ns, stalls = [], _StalledOverlaps(lease)
     for overlap in overlaps:
         if overlap.until - overlap.since <= lease.tolerance_ns:
@@ -110,23 +110,23 @@ def judge(record: LeaseRecord, tenures: Sequence[Tenure], excuses: Excuses, find
             findings.accuse(violation, judgment.doubt)
         elif findings.excuse(violation, stalls.doubt(overlap, judgment)):
             limits_ns.append(overlap.until - overlap.since)
-    for reason in _doubts(tenures):
+    for reason in _doubts(leaderships):
         findings.doubt(reason)
     stats = {
-        "acts": sum(1 + act.value.folded for tenure in tenures for act in tenure.acts),
-        "tenures": len(tenures),
+        "acts": sum(1 + act.value.folded for leadership in leaderships for act in leadership.acts),
+        "tenures": len(leaderships),
         "overlaps": len(overlaps),
         "longest_overlap_s": seconds(max((overlap.until - overlap.since for overlap in overlaps), default=0)),
         **({"limits": len(limits_ns), "longest_limit_s": seconds(max(limits_ns))} if limits_ns else {}),
     }
-    if (pace_ns := _usual_window_ns(tenures)) > lease.pace_ns:
+    if (pace_ns := _usual_window_ns(leaderships)) > lease.pace_ns:
         stats["slow_pace_s"] = seconds(pace_ns)
     return findings.result(stats, "" if record.lead_moved else NEVER_MOVED)
 
 
-def _usual_window_ns(tenures: Sequence[Tenure]) -> int:
-    """How exactly acts are dated.  The first of a tenure does not count, since its window includes the wait."""
-    windows_ns: list[int] = [act.value.window_ns for tenure in tenures for act in tenure.acts[1:]]
+def _usual_window_ns(leaderships: Sequence[Leadership]) -> int:
+    """How exactly acts are dated.  The first of a leadership does not count, since its window includes the wait."""
+    windows_ns: list[int] = [act.value.window_ns for leadership in leaderships for act in leadership.acts[1:]]
     return statistics.median_low(windows_ns or [0])
 
 
@@ -148,17 +148,18 @@ def _describe(overlap: Overlap, judgment: Judgment, findings: Findings) -> Viola
     return violation
 
 
-def _doubts(tenures: Sequence[Tenure]) -> Iterator[Reason]:
-    for tenure in tenures:
-        if tenure.unclear is not None:
-            host, rival = tenure.host, tenure.unclear.host
+def _doubts(leaderships: Sequence[Leadership]) -> Iterator[Reason]:
+    for leadership in leaderships:
+        if leadership.unclear is not None:
+            host, rival = leadership.host, leadership.unclear.host
             message = (
-                f"{host} acted again at {seconds(tenure.acts[0].time)} s, soon after {rival} had led, and may never "
-                "have given up the lead; print LEAD or a token when a new tenure begins"
+                f"{host} acted again at {seconds(leadership.acts[0].time)} s, soon after {rival} had led, and may "
+                "never have given up the lead; print LEAD or a token when a new leadership begins"
             )
             yield Reason("tenure-unclear", message, (host, rival))
-    if tenures and not any(tenure.lasted > tenure.begun for tenure in tenures):
+    if leaderships and not any(leadership.lasted > leadership.begun for leadership in leaderships):
         yield Reason(
             "too-few-acts",
-            "no tenure had enough acts for an overlap to show; act several times a second, with one token per tenure",
+            "no leadership had enough acts for an overlap to show; "
+            "act several times a second, with one token per leadership",
         )

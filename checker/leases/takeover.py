@@ -27,9 +27,9 @@ from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.leases.excuses import assumed_lease
 from onethrone.checker.leases.findings import NEVER_MOVED, Findings
+from onethrone.checker.leases.leaderships import Leadership, earliest
 from onethrone.checker.leases.record import LeaseRecord, Period
 from onethrone.checker.leases.spans import Span, Spans
-from onethrone.checker.leases.tenures import Tenure, earliest
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.promises.convergence import bound_ns as convergence_bound_ns
 from onethrone.checker.results import Reason, Result, seconds
@@ -43,9 +43,9 @@ TIMES_MAX = 1000
 """Maximum number of takeovers whose times the statistics list."""
 
 
-def judge(record: LeaseRecord, tenures: Sequence[Tenure], findings: Findings) -> Result:
+def judge(record: LeaseRecord, leaderships: Sequence[Leadership], findings: Findings) -> Result:
     """Judges the promise."""
-    return _Takeover(record, findings).result(tenures)
+    return _Takeover(record, findings).result(leaderships)
 
 
 def _acting_times(acts: Sequence[Op], probed: bool) -> Iterator[Span]:
@@ -76,7 +76,7 @@ class _Takeover:
         self._idle = Spans(_acting_times(self._acts, record.lease.probed)).gaps(self._begin, self._end)
         self._longest_wait_ns = 0
 
-    def result(self, tenures: Sequence[Tenure]) -> Result:
+    def result(self, leaderships: Sequence[Leadership]) -> Result:
         for since, until in self._idle:
             if until - since > self._bound_ns:
                 self._explain(since, until)
@@ -87,7 +87,7 @@ class _Takeover:
             ]
             self._add_up(spans_ns, since, until)
         self._check_recovery()
-        return self._findings.result(self._stats(tenures), "" if self._record.lead_moved else NEVER_MOVED)
+        return self._findings.result(self._stats(leaderships), "" if self._record.lead_moved else NEVER_MOVED)
 
     def _periods(self, since: int, until: int) -> Iterator[tuple[Period, Period | None]]:
         """Yields each period that may touch this time, with the one that follows it."""
@@ -192,26 +192,26 @@ class _Takeover:
 
     # ---- statistics ----
 
-    def _stats(self, tenures: Sequence[Tenure]) -> dict[str, Any]:
+    def _stats(self, leaderships: Sequence[Leadership]) -> dict[str, Any]:
         account = dict.fromkeys((LED, WAITING, FAULTED, EXCUSED, UNOBSERVED), 0)
         for since, until in self._idle:
             if until - since > self._record.lease.pace_ns:
                 for period, start, end in self._parts(since, until):
                     account[period.state] += end - start
         account[LED] = self._end - self._begin - sum(account.values())
-        moves = [new for old, new in pairwise(tenures) if old.host != new.host and new.acts[0].time <= self._end]
+        moves = [new for old, new in pairwise(leaderships) if old.host != new.host and new.acts[0].time <= self._end]
         return {
             "bound_s": seconds(self._bound_ns),
             "takeovers": len(moves),
-            "takeover_times_s": [seconds(self._idle_before_ns(tenure)) for tenure in moves[:TIMES_MAX]],
+            "takeover_times_s": [seconds(self._idle_before_ns(leadership)) for leadership in moves[:TIMES_MAX]],
             "longest_wait_s": seconds(self._longest_wait_ns),
             "longest_leaderless_s": seconds(max((until - since for since, until in self._idle), default=0)),
             "account_s": {state: seconds(ns) for state, ns in account.items()},
         }
 
-    def _idle_before_ns(self, tenure: Tenure) -> int:
-        """The length of the idle time that the tenure's first act ended; 0 if somebody else still acted."""
-        act = tenure.acts[0]
+    def _idle_before_ns(self, leadership: Leadership) -> int:
+        """The length of the idle time that the leadership's first act ended; 0 if somebody else still acted."""
+        act = leadership.acts[0]
         began = earliest(act) if self._record.lease.probed else act.earliest
         position = bisect_left(self._idle, began, key=lambda span: span[1])
         since, until = self._idle[position] if position < len(self._idle) else (began, began)

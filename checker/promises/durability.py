@@ -45,7 +45,7 @@ import msgspec
 from onethrone.checker.catalog import DATA_FAULT
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.history.own import is_own
+from onethrone.checker.history.custom import is_custom
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.read_log import COMMITS_MAX, ReadLog
 from onethrone.checker.results import Reason, Result, Violations, seconds
@@ -317,7 +317,7 @@ class Durability:
 
     def _feed_client(self, op: Op, phase: str | None) -> bool:
         """Applies a client's op.  Returns False if its `f` is unknown.  Raises InvalidValue with the op's index."""
-        if is_own(op):
+        if is_custom(op):
             return False
         try:
             if op.server not in self.servers:

@@ -16,7 +16,7 @@ import msgspec
 
 from onethrone.checker.catalog import DATA_FAULT, legacy_name
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.checker.history.own import PREFIX
+from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.plural import plural
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import Valid
@@ -48,14 +48,14 @@ class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
     """Versions before 0.3 had no codes, and grouped failures by the shape of the message instead."""
 
     @property
-    def is_own(self) -> bool:
+    def is_custom(self) -> bool:
         """Whether the promise is one of the user's."""
         return self.code.startswith(PREFIX)
 
     @property
     def name(self) -> str:
         """For people: "durability (lost-write)"."""
-        return f"{self.promise} ({self.code})" if self.code and not self.is_own else self.promise
+        return f"{self.promise} ({self.code})" if self.code and not self.is_custom else self.promise
 
     @property
     def key(self) -> str:

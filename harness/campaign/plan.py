@@ -40,7 +40,7 @@ from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import checks, generator, own, toml_document, trust
+from onethrone.harness.plan import checks, custom, generator, toml_document, trust
 from onethrone.harness.plan.file import independent
 from onethrone.harness.plan.hosts import address_problems, on_hosts
 from onethrone.harness.plan.schema import (
@@ -158,7 +158,7 @@ class Target(msgspec.Struct, frozen=True):
     """The expected result of its runs: "valid", or "violation" if they are meant to fail."""
 
     @property
-    def has_own_code(self) -> bool:
+    def has_custom_code(self) -> bool:
         """Whether it has promises or a workload that the simulator cannot run."""
         return bool(self.promises) or not self.workload.is_default
 
@@ -481,7 +481,7 @@ def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
     targets = list(plan.targets)
     for index, (target, table) in enumerate(zip(plan.targets, tables, strict=False)):
         name = _default_name(target, targets) if "system" in table and "name" not in table else target.name
-        is_simulated = registry.is_simulated(target.system_name) and not target.has_own_code
+        is_simulated = registry.is_simulated(target.system_name) and not target.has_custom_code
         on = target.on if "on" in table or is_simulated else (HOSTS,)
         servers = target.servers if "servers" in table else _default_sizes(plan, target)
         targets[index] = msgspec.structs.replace(target, name=name, on=on, servers=servers)
@@ -694,22 +694,22 @@ def runs_on(plan: CampaignPlan, target: Target, ensemble: str) -> bool:
     return bool(sizes_on(plan, target, ensemble))
 
 
-def _wrong_own_code(plan: CampaignPlan, target: Target, number: int) -> Iterator[Problem]:
+def _wrong_custom_code(plan: CampaignPlan, target: Target, number: int) -> Iterator[Problem]:
     table = f"targets {number}"
-    if target.has_own_code and SIMULATOR in target.on and plan.simulator.processes:
+    if target.has_custom_code and SIMULATOR in target.on and plan.simulator.processes:
         yield Problem(table, "on", "the simulator runs no promises or workloads of yours; give on = ['hosts']")
-    references: list[tuple[str, own.Kind, str]] = [("promises", "promise", text) for text in target.promises or ()]
-    references += [("workload", "workload", client)] if (client := target.workload.own_client) else []
+    references: list[tuple[str, custom.Kind, str]] = [("promises", "promise", text) for text in target.promises or ()]
+    references += [("workload", "workload", client)] if (client := target.workload.custom_client) else []
     for key, kind, reference in references:
         try:
-            own.load(reference, kind)
+            custom.load(reference, kind)
         except UsageError as error:
             yield Problem(table, key, error.message)
 
 
 def _wrong_runs(plan: CampaignPlan, target: Target, number: int) -> list[Problem]:
     """The problems in the plans of a target's runs, as far as its fault sets and hosts are valid."""
-    problems, host_plans = list(_wrong_own_code(plan, target, number)), []
+    problems, host_plans = list(_wrong_custom_code(plan, target, number)), []
     for ensemble in plan.hosts.ensembles:
         with suppress(UsageError):  # `_wrong_workers` names it
             largest = capacity(plan, ensemble)

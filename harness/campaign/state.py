@@ -243,7 +243,7 @@ class CampaignState:
         damage = " ".join(group.failure.damage) or group.failure.message
         self._log(f"{group.id}  a new failure of {group.target}{planted}: {damage}")
         run = group.failure.folder
-        if run and registry.is_simulated(group.failure.signature.system) and not group.failure.signature.is_own:
+        if run and registry.is_simulated(group.failure.signature.system) and not group.failure.signature.is_custom:
             for kind in follow_up.KINDS:
                 self._plan(Job(f"{group.id}-{kind}", kind, SIMULATOR, group=group.id, run=run))
         elif run:

@@ -179,7 +179,7 @@ def _new_bisection(
     from onethrone.harness.experiments.bisect.bisection import Bisection, Release
     from onethrone.harness.experiments.bisect.runner import release_plan
     from onethrone.harness.experiments.bisect.versions import PLACEHOLDER, Installer
-    from onethrone.harness.plan import own
+    from onethrone.harness.plan import custom
     from onethrone.harness.report.next_steps import refuse_if_it_needs_its_test
     from onethrone.harness.runs.run_schedule import load_schedule
     from onethrone.harness.simulator.source_run import broken_promises
@@ -197,11 +197,11 @@ def _new_bisection(
     if not promise and not broken:
         raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --promise.")
     (promise, *_) = current_names([(promise or broken[0]).replace("_", "-")])
-    if promise in broken and promise in map(own.name_of, plan.promises or ()):
+    if promise in broken and promise in map(custom.name_of, plan.promises or ()):
         refuse_if_it_needs_its_test(file.parent, promise, "bisect")
     profile = under_test.profile()
-    plan = own.for_search(plan, promise)
-    promises = (*(LEASE_PROMISES if profile.lease else SAFETY + LIVENESS), *map(own.name_of, plan.promises or ()))
+    plan = custom.for_search(plan, promise)
+    promises = (*(LEASE_PROMISES if profile.lease else SAFETY + LIVENESS), *map(custom.name_of, plan.promises or ()))
     if promise not in promises:
         raise UsageError(f"there is no {promise!r}{did_you_mean(promise, promises)}", where="--promise")
     load_schedule(plan)

@@ -63,7 +63,7 @@ def command(path: Path, promises: tuple[str, ...], trusted: bool, as_json: bool,
             ci.write(junit.of_campaign(resolve(path)), markdown.of_campaign(resolve(path)))
         sys.exit(code)
     try:
-        verdict = check_with_progress(path, promises, trusted, run_own=True)
+        verdict = check_with_progress(path, promises, trusted, run_custom=True)
     except HistoryError as error:
         message = str(UsageError(str(error)))  # shortens a path of any length
         click.echo(f"onethrone: {message}", err=True)
@@ -82,19 +82,19 @@ def command(path: Path, promises: tuple[str, ...], trusted: bool, as_json: bool,
 
 
 def check_with_progress(
-    path: Path, promises: tuple[str, ...] = (), trusted: bool = False, *, run_own: bool = False
+    path: Path, promises: tuple[str, ...] = (), trusted: bool = False, *, run_custom: bool = False
 ) -> Verdict:
     """`check`, which shows how far it is if the history is large.
 
-    The run's own promises run again with `run_own`, or if more are given.  Otherwise they keep their saved results.
+    The run's own promises run again with `run_custom`, or if more are given.  Otherwise they keep their saved results.
     """
     with working("checking the history") as work:
-        if not promises and not (run_own and run_op.own_promises(path)):
+        if not promises and not (run_custom and run_op.custom_promises(path)):
             return verdict_file.recheck(path, work.advance)
-        from onethrone.harness.plan import own  # slow to import
+        from onethrone.harness.plan import custom  # slow to import
 
         with contextlib.redirect_stdout(sys.stderr):  # what a promise prints must not get into our JSON
-            return check(path, work.advance, own.promises_of_run(path, promises, trusted=trusted))
+            return check(path, work.advance, custom.promises_of_run(path, promises, trusted=trusted))
 
 
 def _with_details(path: Path, verdict: Verdict, as_json: bool) -> str:

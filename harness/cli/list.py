@@ -49,12 +49,12 @@ def _bugs() -> Iterator[Row]:
 
 
 def _own(kind: Literal["promise", "workload"]) -> Iterator[Row]:
-    from onethrone.checker.own import description_of
-    from onethrone.harness.plan import own
+    from onethrone.checker.custom import description_of
+    from onethrone.harness.plan import custom
 
-    for name in sorted(own.installed(kind)):
+    for name in sorted(custom.installed(kind)):
         try:
-            description = description_of(own.load(name, kind))
+            description = description_of(custom.load(name, kind))
         except UsageError as error:
             description = f"Cannot be loaded: {error.message}"
         yield {"name": name, "description": description}

@@ -231,7 +231,7 @@ def _explain(shrunk: ShrinkResult, jobs: int) -> Explanation | None:
 
 def _plan_on_hosts(run: Path, trusted: bool, promise: str) -> Plan | None:
     """The plan of a run that the simulator cannot repeat; None if it can, or if there is no plan."""
-    from onethrone.harness.plan import checks, own
+    from onethrone.harness.plan import checks, custom
     from onethrone.harness.plan.file import load, read
     from onethrone.harness.plan.trust import Trust
     from onethrone.harness.report.next_steps import refuse_if_it_needs_its_test
@@ -243,13 +243,13 @@ def _plan_on_hosts(run: Path, trusted: bool, promise: str) -> Plan | None:
         return None
     plan = read(file)
     promise = promise or next(iter(broken_promises(file.with_name("results.json")) or ()), "")
-    is_own = promise in map(own.name_of, plan.promises or ())  # the simulator runs no code of the user's
-    if not is_own and {plan.system, *plan.hosts.systems.values()} == {registry.DEFAULT}:
+    is_custom = promise in map(custom.name_of, plan.promises or ())  # the simulator runs no code of the user's
+    if not is_custom and {plan.system, *plan.hosts.systems.values()} == {registry.DEFAULT}:
         return None  # the simulator needs nothing that the plan brings
-    if is_own:
+    if is_custom:
         refuse_if_it_needs_its_test(file.parent, promise, "shrink")
     plan = checks.check(load(file, Trust(trusted), of_run=True), file)
-    return own.for_search(plan, promise) if is_own or not registry.is_simulated(plans.system_name(plan)) else None
+    return custom.for_search(plan, promise) if is_custom or not registry.is_simulated(plans.system_name(plan)) else None
 
 
 def _with_limits(plan: Plan | None, run: Path, max_down: int | None, never: tuple[str, ...]) -> Plan | None:

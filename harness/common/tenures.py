@@ -6,7 +6,7 @@
 
 The rules:
 
-1.  The checker says what a *tenure* is (`checker.leases.tenures`).  It may accuse nobody in doubt, so it also ends
+1.  The checker says what a *tenure* is (`checker.leases.leaderships`).  It may accuse nobody in doubt, so it also ends
     one at a silence that has a likelier cause: the slow pace of a probe, or a pause.  Those parts are shown as one.
 2.  A *span* is a part of a tenure without a silence.  A silence lasts more than `SILENCE_NS`, and more than twice the
     candidate's usual time between two acts.
@@ -32,7 +32,7 @@ from collections import defaultdict
 import msgspec
 
 from onethrone.checker.history import Op
-from onethrone.checker.leases import tenures as checker
+from onethrone.checker.leases import leaderships as checker
 from onethrone.checker.schema import Act, LeaseTerms
 
 SILENCE_NS = 1_000_000_000
@@ -172,7 +172,7 @@ class Tenures:
     def _work_out(self) -> list[Tenure]:
         tenures: list[Tenure] = []
         latest: dict[str, Tenure] = {}
-        parts = checker.tenures_of(self._lease, sorted(self._ops, key=lambda op: op.time))
+        parts = checker.leaderships_of(self._lease, sorted(self._ops, key=lambda op: op.time))
         for part in sorted(parts, key=lambda part: part.position):
             if part.host not in latest or not self._continues(latest[part.host], part):
                 latest[part.host] = Tenure(part.host, None, [])
@@ -185,7 +185,7 @@ class Tenures:
             tenure.is_silent = host in self._silent or host in self._down
         return tenures
 
-    def _continues(self, tenure: Tenure, part: checker.Tenure) -> bool:
+    def _continues(self, tenure: Tenure, part: checker.Leadership) -> bool:
         """Rule 1: a candidate that acts as soon as it resumes has hardly won the lease again."""
         has_asked = part.asked is not None and part.asked.time >= tenure.until
         if part.lead is not None or has_asked or part.token not in (None, tenure.token):

@@ -42,7 +42,7 @@ from typing import Any, Literal, NamedTuple, TypeVar
 import msgspec
 
 from onethrone.checker.history import Op, OpType, ordered
-from onethrone.checker.history.own import note_text
+from onethrone.checker.history.custom import note_text
 from onethrone.checker.schema import (
     Act,
     End,

@@ -24,7 +24,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from onethrone.checker.history import Op
-from onethrone.checker.history.own import PREFIX, is_own
+from onethrone.checker.history.custom import PREFIX, is_custom
 
 _KEYWORD = re.compile(r"[A-Za-z*!_?$%&=<>][A-Za-z0-9*!_?$%&=<>.+-]*")
 """Words that every reader of EDN accepts as a keyword.  The format allows a few more, with rules of their own."""
@@ -50,7 +50,7 @@ def _line(op: Op) -> str:
         f, shown = "write", f"[{shown} {shown}]"
     elif isinstance(op.process, int) and f == "read":
         shown = _read_value(op)
-    name = _own_keyword(f) if is_own(op) else keyword(f)
+    name = _own_keyword(f) if is_custom(op) else keyword(f)
     parts = [
         f"{{:index {op.index}, :time {op.time}, :process {_process(op.process)}, :type :{kind}, :f {name}, "
         f":value {shown}{reported}"

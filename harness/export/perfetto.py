@@ -33,7 +33,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from onethrone.checker.history import Op, ordered
-from onethrone.checker.history.own import note_text
+from onethrone.checker.history.custom import note_text
 from onethrone.checker.results import Violation
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.tenures import ActingSpan, Tenure

@@ -17,7 +17,7 @@ from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.common.toml import Problem, did_you_mean, out_of_range, refuse
 from onethrone.harness.hosts import clock_permission
-from onethrone.harness.plan import attach, own
+from onethrone.harness.plan import attach, custom
 from onethrone.harness.plan.hosts import address_problems
 from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
 from onethrone.harness.systems import extra_options, registry
@@ -54,7 +54,7 @@ def problems(plan: Plan) -> list[Problem]:
         if kind not in KINDS
     ]
     result += [Problem("nemesis", "kinds", message) for message in _incompatible_kinds(plan)]
-    result += [Problem("", "promises", message) for message in own.name_problems(plan.promises or ())]
+    result += [Problem("", "promises", message) for message in custom.name_problems(plan.promises or ())]
     try:
         names = host_names(plan)
     except UsageError as error:

@@ -107,17 +107,17 @@ class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     deadline_s: Annotated[float, Meta(gt=0, le=60)] | None = None
     """A worker gives up on an operation without an answer after this long.  None: after 2 s."""
     client: str | None = None
-    """A class of your own (`harness.plan.own`), or "none" for no clients.  None: the system's clients."""
+    """A class of your own (`harness.plan.custom`), or "none" for no clients.  None: the system's clients."""
 
     @property
-    def own_client(self) -> str:
+    def custom_client(self) -> str:
         """The reference of your class; empty if there is none."""
         return "" if self.client in (NO_WORKLOAD, DEFAULT_WORKLOAD) else self.client or ""
 
     @property
     def is_default(self) -> bool:
         """Whether the system's own clients run."""
-        return self.client != NO_WORKLOAD and not self.own_client
+        return self.client != NO_WORKLOAD and not self.custom_client
 
 
 class BoundsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -137,7 +137,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     system_settings: msgspec.Struct | None = None
     """The system's own settings; None where all of them are its defaults."""
     promises: tuple[str, ...] | None = None
-    """Promises of your own, as references (`harness.plan.own`)."""
+    """Promises of your own, as references (`harness.plan.custom`)."""
     hosts: HostsPlan = HostsPlan()
     attach: AttachPlan = AttachPlan()
     ensemble: EnsemblePlan = EnsemblePlan()

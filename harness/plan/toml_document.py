@@ -76,7 +76,7 @@ def _make_references_absolute(table: Document, folder: Path) -> None:
 
 
 def absolute_reference(reference: str, folder: Path) -> str:
-    """`FILE.py:NAME` as it works from any directory.  Any other reference (`harness.plan.own`) stays as it is."""
+    """`FILE.py:NAME` as it works from any directory.  Any other reference (`harness.plan.custom`) stays as it is."""
     file, _, name = reference.rpartition(":")
     return f"{os.path.normpath(folder.resolve() / file)}:{name}" if file.endswith(".py") else reference
 

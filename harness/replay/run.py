@@ -12,10 +12,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from onethrone.checker.custom import CustomPromises
 from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.history import JSON_ERRORS, History, HistoryError, Op, describe_json_error, read
 from onethrone.checker.inconclusive import find_horizon
-from onethrone.checker.own import OwnPromises
 from onethrone.checker.plural import plural
 from onethrone.checker.verdict import Verdict, build_verdict, check
 from onethrone.harness import UsageError
@@ -127,7 +127,7 @@ class Replay:
 
 
 def replay_run(
-    run: Path, only: str | None = None, bug: str | None = None, promises: OwnPromises | None = None
+    run: Path, only: str | None = None, bug: str | None = None, promises: CustomPromises | None = None
 ) -> Replay:
     """Replay all journals of a run, or only those of one host, optionally with another bug. Raises UsageError."""
     hosts = journals(run, only)
@@ -243,7 +243,7 @@ def _events(path: Path) -> list[Any] | None:
     return states
 
 
-def _judge_again(replay: Replay, history: History, promises: OwnPromises | None) -> None:
+def _judge_again(replay: Replay, history: History, promises: CustomPromises | None) -> None:
     try:
         read_history = check(history.path, promises=promises)
     except HistoryError as error:

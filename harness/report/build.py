@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from onethrone.checker.history import FILE_NAMES, Op, ordered, read
-from onethrone.checker.history.own import is_own, note_text
+from onethrone.checker.history.custom import is_custom, note_text
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
@@ -305,7 +305,7 @@ def _summary(op: Op, words: Vocabulary) -> str:
         parts = (words.role(str(value.get("role"))), phase, epoch is not None and f"{words.epoch} {epoch}")
         role = " ".join(str(part) for part in parts if part) + (", established" if value.get("established") else "")
         return visible(f"{role}: {value['reason']}" if value.get("reason") else role)
-    if op.f in ("act", "lead", "want") or is_own(op) or note_text(op) is not None:
+    if op.f in ("act", "lead", "want") or is_custom(op) or note_text(op) is not None:
         return visible(describe_op(op, words))
     if op.process == "nemesis":
         return visible(f"{value.get('fault')} {value.get('step')} on {format_value(value.get('hosts'))}")

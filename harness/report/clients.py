@@ -17,7 +17,7 @@ from collections import Counter
 from typing import Any, NamedTuple
 
 from onethrone.checker.history import Op
-from onethrone.checker.history.own import PREFIX, is_own
+from onethrone.checker.history.custom import PREFIX, is_custom
 from onethrone.harness.report.columns import column
 from onethrone.harness.report.formatting import US, truncate, visible
 
@@ -29,7 +29,7 @@ ERRORS_MAX = 1_000
 ERRORS_SHOWN = 8
 """Maximum numbers of different errors that are counted, and that are shown."""
 
-WRITE_OK, READ_OK, UNKNOWN, FAILED, OWN_OK = SERIES = range(5)
+WRITE_OK, READ_OK, UNKNOWN, FAILED, CUSTOM_OK = SERIES = range(5)
 _NAMES = {"create": "writes", "read": "reads", "read-all": "final reads"}
 
 
@@ -97,7 +97,7 @@ class ClientRequests:
             self._errors[op.error] += 1
         if op.f == "read-all":  # these are ours, and come after the load
             return
-        ok = OWN_OK if is_own(op) else READ_OK if op.f == "read" else WRITE_OK
+        ok = CUSTOM_OK if is_custom(op) else READ_OK if op.f == "read" else WRITE_OK
         series = FAILED if op.type == "fail" else UNKNOWN if op.type == "info" else ok
         self._throughput.add(op.time, series)
         if invoke is not None:
@@ -119,11 +119,11 @@ class ClientRequests:
         cells = sorted(self._throughput.counts.items())
         if not cells:
             return None
-        has_own = bool(self._latency[OWN_OK].counts)
+        has_custom = bool(self._latency[CUSTOM_OK].counts)
         return {
             "bins_per_decade": BINS_PER_DECADE,
             "without_write": without_write and [time // US for time in without_write],
-            "latency": [_latency_columns(series) for series in self._latency[: None if has_own else OWN_OK]],
+            "latency": [_latency_columns(series) for series in self._latency[: None if has_custom else CUSTOM_OK]],
             "throughput": {
                 "bin_us": self._throughput.bin_ns // US,
                 "bins": column(bin_ for (bin_, _), _ in cells),

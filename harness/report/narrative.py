@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.checker.history import Op
-from onethrone.checker.history.own import PREFIX, is_own, note_text
+from onethrone.checker.history.custom import PREFIX, is_custom, note_text
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.common.timeline import PHASE_NAMES
 from onethrone.harness.report.formatting import as_dict, compact, truncate
@@ -38,7 +38,7 @@ def _describe_request(op: Op) -> str:
     value = "" if op.value is None else f" {truncate(compact(op.value), QUOTE_MAX)}"
     where = f" on {op.server}" if op.server else ""
     error = f" ({truncate(op.error, QUOTE_MAX)})" if op.error else ""
-    name = f"your {op.f.removeprefix(PREFIX)}" if is_own(op) else f"the {op.f}"
+    name = f"your {op.f.removeprefix(PREFIX)}" if is_custom(op) else f"the {op.f}"
     if op.type == "ok":
         return f"{name}{where} succeeds{value and f':{value}'}"
     return f"{name}{value}{where} {_REQUEST_OUTCOMES[op.type]}{error}"

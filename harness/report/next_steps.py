@@ -20,7 +20,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from onethrone.checker.history import read
-from onethrone.checker.history.own import PREFIX, is_own
+from onethrone.checker.history.custom import PREFIX, is_custom
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
@@ -168,7 +168,7 @@ def refuse_if_it_needs_its_test(folder: Path, promise: str, command: str) -> Non
         raise UsageError(
             f"{promise} broke in operations that your test made itself, and {command} cannot repeat those",
             where=str(folder),
-            remedy=f"Make them in a workload of your own (docs/own-checks.md), and {command} a run of that.",
+            remedy=f"Make them in a workload of your own (docs/custom-checks.md), and {command} a run of that.",
         )
 
 
@@ -185,7 +185,7 @@ def needs_its_test(path: Path, violation: Violation) -> bool:
     for op in read(path):
         if op.f == "run" and as_dict(op.value).get("workload"):
             return False
-        if is_own(op) and (op.index in violation.ops or not violation.ops):
+        if is_custom(op) and (op.index in violation.ops or not violation.ops):
             return True
     return False
 

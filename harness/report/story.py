@@ -21,11 +21,11 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from onethrone.checker.history import Op
-from onethrone.checker.history.own import PREFIX
+from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.report.causes import elections, leases, own, reads, waits, writes
+from onethrone.harness.report.causes import custom, elections, leases, reads, waits, writes
 from onethrone.harness.report.causes.lines import Cause, StoryLine
 from onethrone.harness.report.causes.record import Group, Record
 from onethrone.harness.report.formatting import timestamp, visible
@@ -106,14 +106,14 @@ def tell(record: Record, violation: Violation) -> Story:
     """The story of one of the record's violations."""
     proof, reasoning = record.proof(violation), REASONING.get(violation.code)
     cause = reasoning(record.group_of(violation), violation, proof) if reasoning and proof else None
-    is_own = violation.code.startswith(PREFIX)
-    cause = own.around(record.group_of(violation), violation, proof) if is_own else cause
+    is_custom = violation.code.startswith(PREFIX)
+    cause = custom.around(record.group_of(violation), violation, proof) if is_custom else cause
     cause = cause or _only_the_proof(violation, proof, record.timeline.words)
     notes = [note for note in record.timeline.notes if note.time <= violation.time]
     lines = [*cause.lines, *(StoryLine(note.time, describe_note(note.text), note.op) for note in notes[-1:])]
     story = story_from(cause._replace(lines=lines, servers=cause.servers or violation.servers), record)
     is_blind = record.timeline.run is not None and not record.timeline.run.faults_known
-    is_final = story.faults or is_own or is_blind or not proof
+    is_final = story.faults or is_custom or is_blind or not proof
     return story if is_final else story._replace(why=f"{story.why} No fault is implicated.")
 
 

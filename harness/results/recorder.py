@@ -23,7 +23,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.history import Op, OpType, Writer, own
+from onethrone.checker.history import Op, OpType, Writer, custom
 from onethrone.checker.history.op import encode
 from onethrone.harness import HarnessError
 from onethrone.harness.results import log_index
@@ -86,13 +86,15 @@ class Recorder(Writer):
         with self._append_lock:
             if not self._ended:
                 text = text[:NOTE_MAX].encode(errors="backslashreplace").decode()
-                self.note("controller", "info", own.NOTE, {"text": text})
+                self.note("controller", "info", custom.NOTE, {"text": text})
 
-    def append_own(self, process: int, kind: OpType, f: str, value: Any, server: str | None, error: str | None) -> None:
-        """Record an op of the user's (`harness.workloads.own.OwnOperations`), unless the run has ended."""
+    def append_custom(
+        self, process: int, kind: OpType, f: str, value: Any, server: str | None, error: str | None
+    ) -> None:
+        """Record an op of the user's (`harness.workloads.custom.CustomOperations`), unless the run has ended."""
         with self._append_lock:
             if not self._ended:
-                self.append(process, kind, own.PREFIX + f, value, time=self.now(), server=server, error=error)
+                self.append(process, kind, custom.PREFIX + f, value, time=self.now(), server=server, error=error)
 
     def append_report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None, error_ns: int

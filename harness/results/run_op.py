@@ -148,7 +148,7 @@ def refuse_imported(folder: Path) -> None:
         )
 
 
-def own_promises(path: Path) -> dict[str, str]:
+def custom_promises(path: Path) -> dict[str, str]:
     """The reference of each promise of the user's that a history names, by name.  Nothing is loaded."""
     try:
         first = next(iter(read(path)), None)

@@ -10,7 +10,7 @@ from onethrone.checker.results import Reason
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import HarnessError
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.plan.own import load_promises
+from onethrone.harness.plan.custom import load_promises
 from onethrone.harness.report import report_run
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import RunFolder

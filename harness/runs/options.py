@@ -34,8 +34,8 @@ from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.plan import (
     candidate_options,
     checks,
+    custom,
     guessed_release,
-    own,
     system_option,
     toml_document,
     trust,
@@ -155,13 +155,13 @@ def plan_of(
     plan, more_notices = source_plan(source.plan, source.schedule, hosts, trusted)
     plan = _overridden(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
     plan = system_option.apply(plan, system) if system else plan
-    plan = _with_own_code(plan, options)
+    plan = _with_custom_code(plan, options)
     plan = _checked(with_settings(plan, changes), source.plan or "")
     if not dry_run:
         if "@" not in system and not any(change.startswith("version=") for change in changes):
             plan, substitution = guessed_release.available(plan, source.plan_file)
             notices += substitution
-        notices = [*notices, *_load_own_code(plan, source.plan)]
+        notices = [*notices, *_load_custom_code(plan, source.plan)]
         plan = plan.replace(hosts=consent.with_consent(plan.hosts, bool(options.get("yes_i_own_these_hosts"))))
     return plan, [*notices, *more_notices, *_notices(plan, options.get("time_limit_s"))]
 
@@ -292,25 +292,25 @@ def _overridden(plan: plans.Plan, options: Options, schedule: Path | None) -> pl
     ).limited(options.get("max_down"), tuple(options.get("never") or ()))
 
 
-def _with_own_code(plan: plans.Plan, options: Options) -> plans.Plan:
+def _with_custom_code(plan: plans.Plan, options: Options) -> plans.Plan:
     if (promises := options.get("promises")) is not None:
-        plan = plan.replace(promises=own.promise_references(promises) or None)
+        plan = plan.replace(promises=custom.promise_references(promises) or None)
     if "workload" in options:
-        client = own.workload_reference(options["workload"])
+        client = custom.workload_reference(options["workload"])
         plan = plan.replace(workload=msgspec.structs.replace(plan.workload, client=client))
     return plan
 
 
-def _load_own_code(plan: plans.Plan, plan_file: Path | None) -> Iterator[str]:
+def _load_custom_code(plan: plans.Plan, plan_file: Path | None) -> Iterator[str]:
     """Refuses a workload that cannot be loaded, and likewise a promise, unless it only comes from an earlier run."""
     try:
-        if plan.workload.own_client:
-            own.load(plan.workload.own_client, "workload")
+        if plan.workload.custom_client:
+            custom.load(plan.workload.custom_client, "workload")
     except UsageError as error:
         raise UsageError(error.message, remedy="Name another with --workload, or use --workload default.") from None
     for reference in plan.promises or ():
         try:
-            own.load(reference, "promise")
+            custom.load(reference, "promise")
         except UsageError as error:
             if plan_file is not None and not provenance.in_run(plan_file):
                 raise

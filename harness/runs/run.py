@@ -64,7 +64,7 @@ from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs import candidates, own_workload, programs, run_schedule
+from onethrone.harness.runs import candidates, custom_workload, programs, run_schedule
 from onethrone.harness.runs.attach import AttachedDeployment, attach
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
@@ -442,7 +442,7 @@ class Phases:
             self.copy_data(faults)
             if isinstance(faults, Schedule):
                 profile = self.system.profile()
-                with own_workload.running(self.plan, self.cluster, profile, self.recorder, self.progress) as errors:
+                with custom_workload.running(self.plan, self.cluster, profile, self.recorder, self.progress) as errors:
                     driver = self.run_schedule(faults, watch)
                 self.own_errors += errors
             else:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from onethrone.checker.convergence_watch import PAST_BOUND
 from onethrone.checker.schema import RunOp
 from onethrone.harness import UsageError
-from onethrone.harness.plan import generator, own, written_schedule
+from onethrone.harness.plan import custom, generator, written_schedule
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of, time_limit_s
 from onethrone.harness.results.run_op import CLIENT_PROMISES, run_value
 from onethrone.harness.runs import releases
@@ -392,9 +392,9 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     if upgrades:
         value["upgrades"] = [dict(profile.settings) for profile in profiles[1:]]
     if plan.promises:
-        value["promises"] = {own.name_of(reference): reference for reference in plan.promises}
-    if plan.workload.own_client:
-        value["workload"] = plan.workload.own_client
+        value["promises"] = {custom.name_of(reference): reference for reference in plan.promises}
+    if plan.workload.custom_client:
+        value["workload"] = plan.workload.custom_client
     if not plan.workload.is_default:
         value["unjudged"] += [] if "durability" in value["unjudged"] else ["durability"]
         value["claimed"] = [promise for promise in value.get("claimed", ()) if promise not in CLIENT_PROMISES]

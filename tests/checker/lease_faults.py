@@ -31,7 +31,7 @@ class Nemesis:
 
     def target(self, name: str) -> list[Host]:
         world = self.world
-        acting = [host for host in world.candidates if host.tenure]
+        acting = [host for host in world.candidates if host.leadership]
         hosts = {
             "waiting": [host for host in world.candidates if host not in acting][: self.rng.choice((1, 1, 3))],
             "store": world.stores,
@@ -118,9 +118,9 @@ class Nemesis:
 
         def apply() -> None:
             for host in hosts:
-                if kind == "stop" and world.is_awake(host) and host.tenure:
-                    released = host.tenure == world.holder and world.reaches_store(host)
-                    world.expiry, host.tenure = (world.now if released else world.expiry), 0
+                if kind == "stop" and world.is_awake(host) and host.leadership:
+                    released = host.leadership == world.holder and world.reaches_store(host)
+                    world.expiry, host.leadership = (world.now if released else world.expiry), 0
                 host.kills += 1
                 world.stop(host, "signal")
             if wipes or (world.setup.volatile and hosts[0] in world.stores):

@@ -32,7 +32,7 @@ lingers         counts its lease in rounds of work, so it does not notice a paus
 steals          takes the lock with the holder's token, after it could not reach the store
 gives-up        competes no more, once it has found the lease taken
 own-tokens      makes up its tokens, which are unique but do not rise
-repeats-tokens  every other tenure has the token of the one before
+repeats-tokens  every other leadership has the token of the one before
 """
 
 
@@ -79,7 +79,7 @@ class Event:
 class TrueAct:
     time: int
     host: str
-    tenure: int
+    leadership: int
 
 
 @dataclass
@@ -94,7 +94,7 @@ class Host:
     silent_until: int = 0
     """Until then TCP's back-off keeps it from the store."""
     last_line: int = 0
-    tenure: int = 0
+    leadership: int = 0
     """The one in which it works; 0 for none."""
     token: int = 0
     heard_at: int = 0
@@ -117,7 +117,7 @@ class World:
         self.store_leader: Host | None = None
         self.epoch = 0
         self.holder = self.expiry = self.token = 0
-        """The store's record: the tenure that holds the lease, until when, and the last token."""
+        """The store's record: the leadership that holds the lease, until when, and the last token."""
         self.events: list[Event] = []
         self.acts: list[TrueAct] = []
 
@@ -152,14 +152,14 @@ class World:
     def start(self, host: Host) -> None:
         if host.life or host.kills:
             return
-        host.life, host.last_line, host.heard_at, host.tenure = next(self.numbers), self.now, self.now, 0
+        host.life, host.last_line, host.heard_at, host.leadership = next(self.numbers), self.now, self.now, 0
         self.report(host.name, "started", {"pid": host.life})
         self.spawn(self.serve(host) if host in self.stores else Candidate(self, host).run(), host)
 
     def stop(self, host: Host, how: str) -> None:
         if host.life:
             host.life, host.state = 0, {}
-            host.tenure = host.tenure if self.setup.outlives else 0
+            host.leadership = host.leadership if self.setup.outlives else 0
             self.report(host.name, "stopped", {"how": how, "code": 9 if how == "signal" else 1})
 
     def restart(self, host: Host) -> Steps:
@@ -222,13 +222,13 @@ class World:
             return self.now - host.heard_at > self.setup.lease_ns
         return self.now >= self.expiry if self.reaches_store(host) else None
 
-    def renew(self, host: Host, tenure: int) -> bool | None:
-        """Whether the tenure still holds the lease; None if the store does not answer."""
+    def renew(self, host: Host, leadership: int) -> bool | None:
+        """Whether the leadership still holds the lease; None if the store does not answer."""
         if not self.stores:
             return self.advertise(host)
         if not self.reaches_store(host):
             return None
-        if self.holder != tenure or self.now >= self.expiry:
+        if self.holder != leadership or self.now >= self.expiry:
             return False
         self.expiry = self.now + self.setup.lease_ns
         return True
@@ -239,7 +239,7 @@ class World:
             if self.hears(other, host):
                 other.heard_at = self.now
         rivals = self.candidates[: self.candidates.index(host)]
-        return not any(rival.tenure and self.is_awake(rival) and self.hears(host, rival) for rival in rivals)
+        return not any(rival.leadership and self.is_awake(rival) and self.hears(host, rival) for rival in rivals)
 
     # Acts
 
@@ -257,11 +257,11 @@ class World:
             yield self.steps(1)
             while host.stalled_until > self.now:
                 yield host.stalled_until - self.now
-            tenure, token = (host.tenure if self.setup.outlives or self.is_awake(host) else 0), host.token
-            if tenure:
-                self.acts.append(TrueAct(self.now, host.name, tenure))
+            leadership, token = (host.leadership if self.setup.outlives or self.is_awake(host) else 0), host.token
+            if leadership:
+                self.acts.append(TrueAct(self.now, host.name, leadership))
             yield max(self.steps(1), host.stalled_until - self.now)
-            if tenure:
+            if leadership:
                 host.last_line = began
                 self.say(host, "act", token)
 
@@ -281,7 +281,7 @@ class Candidate:
                 world.say(self.host, "want")
             yield from self.compete()
             yield from self.lead()
-            self.host.tenure = 0
+            self.host.leadership = 0
             if self.setup.exits:
                 world.stop(self.host, "exit")
                 world.spawn(world.restart(self.host))
@@ -302,9 +302,9 @@ class Candidate:
 
     def lead(self) -> Steps:
         world, host = self.world, self.host
-        tenure = world.holder = next(world.numbers)
+        leadership = world.holder = next(world.numbers)
         world.expiry = world.now + self.setup.lease_ns
-        token = {"own-tokens": 1000 - tenure, "repeats-tokens": world.token // 2}.get(self.bug or "", world.token)
+        token = {"own-tokens": 1000 - leadership, "repeats-tokens": world.token // 2}.get(self.bug or "", world.token)
         if not world.stores:
             world.advertise(host)
         patience = self.setup.step_ns * (world.rng.randrange(41, 70) if self.bug == "stops-late" else 28)
@@ -314,12 +314,12 @@ class Candidate:
             world.say(host, "lead", token)
         while True:
             age, last = age + self.elapsed(last), world.now
-            renewed = world.renew(host, tenure) if self.bug != "lingers" or age >= patience // 2 else None
+            renewed = world.renew(host, leadership) if self.bug != "lingers" or age >= patience // 2 else None
             age = 0 if renewed else age
             if self.must_stop(renewed, expired=age >= patience):
                 return
-            host.tenure, host.token = tenure, token
-            yield from self.work(tenure, token)
+            host.leadership, host.token = leadership, token
+            yield from self.work(leadership, token)
 
     def elapsed(self, since: int) -> int:
         """By its own clock."""
@@ -330,11 +330,11 @@ class Candidate:
     def must_stop(self, renewed: bool | None, *, expired: bool) -> bool:
         return self.bug != "never-stops" and (renewed is False or (expired and self.bug != "blocks"))
 
-    def work(self, tenure: int, token: int) -> Steps:
+    def work(self, leadership: int, token: int) -> Steps:
         world = self.world
         yield world.steps(1)
         if not self.setup.probed:
-            world.acts.append(TrueAct(world.now, self.host.name, tenure))
+            world.acts.append(TrueAct(world.now, self.host.name, leadership))
         yield world.steps(1)
         if not self.setup.probed:
             world.say(self.host, "act", token)

@@ -134,10 +134,10 @@ class LeaseRun:
     # What is true
 
     def longest_overlap_ns(self) -> int:
-        """The longest time in which two tenures acted side by side."""
+        """The longest time in which two leaderships acted side by side."""
         spans: dict[tuple[str, int], list[int]] = {}
         for act in self.world.acts:
-            spans.setdefault((act.host, act.tenure), []).append(act.time)
+            spans.setdefault((act.host, act.leadership), []).append(act.time)
         return max(
             (
                 min(old[-1], new[-1]) - new[0]

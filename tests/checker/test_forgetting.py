@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker import own
+from onethrone.checker import custom
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.comparison import compare
 from tests.checker.forgetful import (
@@ -459,7 +459,7 @@ def test_your_own_promise_is_excused_only_after_an_unsafe_election(
     tmp_path: Path, story: Forgetful, valid: Any
 ) -> None:
     path = story.finish(6).write(tmp_path / "history.jsonl")
-    assert check(path, promises={"mine": lambda _: [own.Violation("it broke")]}).valid == valid
+    assert check(path, promises={"mine": lambda _: [custom.Violation("it broke")]}).valid == valid
 
 
 def test_the_referee_agrees_on_random_histories_with_data_faults(tmp_path: Path) -> None:

@@ -43,7 +43,7 @@ def judge(tmp_path: Path) -> Judge:
 
 def test_a_clean_handover_is_valid_and_measured(tmp_path: Path) -> None:
     verdict = handover().check(tmp_path)
-    assert verdict.headline == "Valid: no two candidates acted at once in 2 tenures"
+    assert verdict.headline == "Valid: no two candidates acted at once in 2 leaderships"
     assert tuple(result.name for result in verdict.results) == LEASE_PROMISES
     assert verdict.longest.leaderless_s == 3
     assert verdict.account_s == {"led": 86, "waiting": 3, "faulted": 0, "excused": 0, "unobserved": 0}
@@ -160,7 +160,7 @@ def test_a_run_without_a_lease_has_no_trace_of_one(tmp_path: Path) -> None:
     assert verdict["results"].keys().isdisjoint(LEASE_PROMISES)
 
 
-# ---- dating and tenures ----
+# ---- dating and leaderships ----
 
 
 @pytest.mark.parametrize(("late_acts", "expected"), [(1, "valid"), (2, "overlap")])
@@ -200,7 +200,9 @@ def test_the_lead_moves_away_and_back(back_at: float, first: Any, second: Any, e
 
 
 @pytest.mark.parametrize("announce", [LeaseStory.restart, LeaseStory.want])
-def test_a_restart_or_a_want_begins_a_tenure(announce: Callable[[LeaseStory, str, float], None], judge: Judge) -> None:
+def test_a_restart_or_a_want_begins_a_leadership(
+    announce: Callable[[LeaseStory, str, float], None], judge: Judge
+) -> None:
     story = LeaseStory()
     story.acts("n2", 1, 17)
     story.cut_off("n2", 10, 22)
@@ -211,7 +213,7 @@ def test_a_restart_or_a_want_begins_a_tenure(announce: Callable[[LeaseStory, str
 
 
 @pytest.mark.parametrize(("late_acts", "expected"), [(1, "valid"), (2, "overlap")])
-def test_a_late_line_does_not_begin_the_next_tenure(late_acts: int, expected: str, judge: Judge) -> None:
+def test_a_late_line_does_not_begin_the_next_leadership(late_acts: int, expected: str, judge: Judge) -> None:
     story = LeaseStory()
     story.acts("n2", 1, 10)
     story.cut_off("n2", 10, 40)  # its work blocks, and it prints ACT after the heal
@@ -240,7 +242,7 @@ def test_slow_candidates_that_take_turns_overlap(judge: Judge) -> None:
     assert judge(story.finish(60)) == "overlap"
 
 
-def test_the_end_of_an_older_tenure_does_not_divide_a_slow_one(tmp_path: Path) -> None:
+def test_the_end_of_an_older_leadership_does_not_divide_a_slow_one(tmp_path: Path) -> None:
     story = LeaseStory()
     story.acts("n2", 1, 21)
     for at in (20, 22, 24):
@@ -248,7 +250,7 @@ def test_the_end_of_an_older_tenure_does_not_divide_a_slow_one(tmp_path: Path) -
     assert story.finish(25).check(tmp_path).results[0].stats["tenures"] == 2
 
 
-def test_overlaps_of_other_tenures_are_not_joined(judge: Judge) -> None:
+def test_overlaps_of_other_leaderships_are_not_joined(judge: Judge) -> None:
     story = LeaseStory(tolerance_s=0.5)
     story.cut_off("n4", 10, 40)
     story.acts("n2", 1, 20.4, lead=True)
@@ -267,7 +269,7 @@ def test_a_token_that_keeps_changing_makes_one_overlap(tmp_path: Path) -> None:
     assert [violation.numbers["overlap_s"] for violation in story.finish(60).check(tmp_path).violations] == [19.6]
 
 
-def test_tenures_of_one_act_each_show_too_little(judge: Judge) -> None:
+def test_leaderships_of_one_act_each_show_too_little(judge: Judge) -> None:
     story = LeaseStory()
     story.cut_off("n2", 10, 40)
     for at in range(1, 60):
@@ -410,8 +412,8 @@ def test_stalls_that_break_up_an_overlap_do_not_acquit(pieces: int, expected: st
     assert judge(story.finish(90)) == expected
 
 
-@pytest.mark.parametrize(("volatile", "tenures"), [(True, 3), (False, 2)])
-def test_a_store_that_forgets_may_issue_a_token_again(volatile: bool, tenures: int, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("volatile", "leaderships"), [(True, 3), (False, 2)])
+def test_a_store_that_forgets_may_issue_a_token_again(volatile: bool, leaderships: int, tmp_path: Path) -> None:
     story = LeaseStory(volatile=volatile)
     story.acts("n2", 1, 17, token=1)
     story.cut_off("n2", 10, 40)
@@ -419,7 +421,7 @@ def test_a_store_that_forgets_may_issue_a_token_again(volatile: bool, tenures: i
     story.kill("n1", 50, 60)
     story.acts("n2", 62, 90, token=1)
     exclusion = story.finish(90).check(tmp_path).results[0]
-    assert (exclusion.valid, exclusion.stats["tenures"]) == (volatile, tenures)
+    assert (exclusion.valid, exclusion.stats["tenures"]) == (volatile, leaderships)
 
 
 def test_a_service_outlives_the_end_of_the_run(judge: Judge) -> None:
@@ -431,7 +433,7 @@ def test_a_service_outlives_the_end_of_the_run(judge: Judge) -> None:
     assert judge(story.finish(60)) == "valid outlived"
 
 
-def test_a_probe_that_fails_ends_a_tenure(judge: Judge) -> None:
+def test_a_probe_that_fails_ends_a_leadership(judge: Judge) -> None:
     story = LeaseStory(probed=True)
     story.probes("n2", 1, 17)
     story.cut_off("n2", 10, 22)
@@ -510,7 +512,7 @@ def test_tokens_are_unique_and_rise(second: int, asks_at: float, expected: str, 
 
 
 @pytest.mark.parametrize(("stops_at", "expected"), [(40, "valid"), (41, "unknown: token-unclear")])
-def test_a_short_tenure_with_a_lower_token_may_be_merely_late(stops_at: float, expected: str, judge: Judge) -> None:
+def test_a_short_leadership_with_a_lower_token_may_be_merely_late(stops_at: float, expected: str, judge: Judge) -> None:
     story = LeaseStory()
     story.pause("n3", 0.5, 30)  # between winning and its first line
     story.acts("n2", 11, 29, token=7)
@@ -531,7 +533,7 @@ def test_a_candidate_may_get_its_own_lease_back(judge: Judge) -> None:
 
 
 @pytest.mark.parametrize(("lead", "valid"), [(False, True), (True, False)])
-def test_a_late_act_is_fenced_but_a_new_tenure_needs_a_new_token(lead: bool, valid: bool, tmp_path: Path) -> None:
+def test_a_late_act_is_fenced_but_a_new_leadership_needs_a_new_token(lead: bool, valid: bool, tmp_path: Path) -> None:
     story = with_tokens(7, 8)
     story.want("n2", 30)
     story.acts("n2", 31, 33, token=7, lead=lead)

@@ -85,12 +85,12 @@ class Controller:
         failure = in_keywords(outcome.failure)
         return {"folder": str(outcome.folder.path.absolute()), "failure": failure, "repair": outcome.repair}
 
-    def _execute(self, options: Options, own_code: Message, import_path: list[str]) -> run.RunOutcome:
+    def _execute(self, options: Options, custom_code: Message, import_path: list[str]) -> run.RunOutcome:
         # Last, so that the user's plug-ins are found, and none of the user's files hides a module that we need.
         sys.path += [folder for folder in import_path if folder not in sys.path]
         with contextlib.ExitStack() as resources:
             plan, notices = plan_of(options, resources)
-            plan = _with_own_code(plan, own_code)
+            plan = _with_custom_code(plan, custom_code)
             _refuse_schedule(plan)
             for notice in notices:
                 self._progress.log(notice)
@@ -177,7 +177,7 @@ class Controller:
             self._requests.discard(threading.current_thread())
 
 
-def _with_own_code(plan: Plan, references: Message) -> Plan:
+def _with_custom_code(plan: Plan, references: Message) -> Plan:
     """The test's process runs this code, so we only record where it is."""
     if "promises" in references:
         plan = plan.replace(promises=tuple(references["promises"]) or None)

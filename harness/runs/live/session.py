@@ -155,7 +155,7 @@ class Session:
 
     def record(self, process: int, kind: OpType, f: str, value: Any, server: str | None, error: str | None) -> None:
         self._check_hosts([] if server is None else [server])
-        self._phases.recorder.append_own(process, kind, f, value, server, error)
+        self._phases.recorder.append_custom(process, kind, f, value, server, error)
 
     def workload_failed(self, errors: list[str]) -> None:
         self._phases.own_errors[:] = errors

@@ -10,7 +10,7 @@ safety         the promises that reports prove by themselves
 client_values  durability: what clients wrote and read
 liveness       the promises with a time bound
 time_account   the account of time, for those
-lease_case     a run with a lease: its tenures, and the excuses of its candidates
+lease_case     a run with a lease: its leaderships, and the excuses of its candidates
 lease_safety   what candidates must not do
 lease_takeover the time bound of a lease
 trial          the verdict

@@ -1,4 +1,4 @@
-"""What the referee knows of a run with a lease: its terms, the tenures, and the times that excuse a candidate."""
+"""What the referee knows of a run with a lease: its terms, the leaderships, and the times that excuse a candidate."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def merged(times: Iterable[Interval]) -> list[Interval]:
 
 
 @dataclass(eq=False)
-class Tenure:
+class Leadership:
     host: str
     acts: list[Value]
     lead: Value | None = None
@@ -152,14 +152,14 @@ class LeaseCase(Case):
     def is_missing_events(self, hosts: Iterable[str]) -> bool:
         return bool(self.silent_hosts().intersection(hosts))
 
-    # Tenures
+    # Leaderships
 
     def silence(self, previous: Value, act: Value) -> int:
         """The length of the silence that an act follows; 0 if it follows none."""
         gap = act["time"] - previous["time"]
         return gap if gap > self.pace and not number(act, "folded") else 0
 
-    def begins_tenure(self, current: Tenure, act: Value) -> bool:
+    def begins_leadership(self, current: Leadership, act: Value) -> bool:
         previous, token = current.acts[-1], fields_of(act).get("token")
         announced = current.lead is not None if self.terms.get("volatile") else current.announced
         return bool(
@@ -171,48 +171,51 @@ class LeaseCase(Case):
         )
 
     @cached_property
-    def first_tenures(self) -> list[Tenure]:
+    def first_leaderships(self) -> list[Leadership]:
         """Those of the first step."""
-        tenures: list[Tenure] = []
+        leaderships: list[Leadership] = []
         for act in self.acts:
-            current = next((tenure for tenure in reversed(tenures) if tenure.host == act["process"]), None)
-            if current is None or self.begins_tenure(current, act):
+            current = next(
+                (leadership for leadership in reversed(leaderships) if leadership.host == act["process"]), None
+            )
+            if current is None or self.begins_leadership(current, act):
                 leads = self.between(current.acts[-1] if current else None, act, "lead")
                 marks = not current or self.between(current.acts[-1], act, "lead", "want", "started", "stopped")
-                tenures.append(Tenure(act["process"], [act], leads[-1] if leads else None, resumed=not marks))
+                leaderships.append(Leadership(act["process"], [act], leads[-1] if leads else None, resumed=not marks))
             else:
                 current.acts.append(act)
-        return tenures
+        return leaderships
 
-    def ended_between(self, tenure: Tenure, previous: Value, act: Value) -> list[Tenure]:
-        """The tenures that divide this one between two of its acts."""
-        if self.probed or not self.silence(previous, act) or tenure.announced:
+    def ended_between(self, leadership: Leadership, previous: Value, act: Value) -> list[Leadership]:
+        """The leaderships that divide this one between two of its acts."""
+        if self.probed or not self.silence(previous, act) or leadership.announced:
             return []
         return [
             other
-            for other in self.first_tenures
-            if other.host != tenure.host
-            if self.place(other.acts[0]) > self.place(tenure.acts[0]) or (previous is tenure.acts[0] and tenure.resumed)
+            for other in self.first_leaderships
+            if other.host != leadership.host
+            if self.place(other.acts[0]) > self.place(leadership.acts[0])
+            or (previous is leadership.acts[0] and leadership.resumed)
             if previous["time"] < other.acts[-1]["time"] < act["time"]
         ]
 
     @cached_property
-    def tenures(self) -> list[Tenure]:
+    def leaderships(self) -> list[Leadership]:
         parts = []
-        for tenure in self.first_tenures:
-            parts.append(Tenure(tenure.host, tenure.acts[:1], tenure.lead))
-            for previous, act in pairwise(tenure.acts):
-                if self.ended_between(tenure, previous, act):
-                    parts.append(Tenure(tenure.host, []))
+        for leadership in self.first_leaderships:
+            parts.append(Leadership(leadership.host, leadership.acts[:1], leadership.lead))
+            for previous, act in pairwise(leadership.acts):
+                if self.ended_between(leadership, previous, act):
+                    parts.append(Leadership(leadership.host, []))
                 parts[-1].acts.append(act)
-        return sorted(parts, key=lambda tenure: (tenure.begun, self.place(tenure.acts[0])))
+        return sorted(parts, key=lambda leadership: (leadership.begun, self.place(leadership.acts[0])))
 
-    def has_unclear_tenure(self) -> bool:
+    def has_unclear_leadership(self) -> bool:
         return any(
             previous["time"] < other.acts[0]["time"] < act["time"]
-            for tenure in self.first_tenures
-            for previous, act in pairwise(tenure.acts)
-            for other in self.ended_between(tenure, previous, act)
+            for leadership in self.first_leaderships
+            for previous, act in pairwise(leadership.acts)
+            for other in self.ended_between(leadership, previous, act)
         )
 
     @cached_property
@@ -291,7 +294,9 @@ class Suspect:
             pauses = merged(stall.time for stall in long_stalls if stall.host == host)
             excuses += [("outlived" if case.probed else "paused", time) for time in (*pauses, *self.grace(pauses))]
         for host in self.hosts if case.probed else ():
-            held = [(window_start(t.acts[0]), latest(t.acts[-1]) + case.lease) for t in case.tenures if t.host == host]
+            held = [
+                (window_start(t.acts[0]), latest(t.acts[-1]) + case.lease) for t in case.leaderships if t.host == host
+            ]
             downs = [down for down in case.possible(("down", host).__eq__) if any(touch(down, time) for time in held)]
             excuses += [("outlived", (a, b + case.boot + case.tail)) for a, b in downs]
         if case.probed and case.last_phase:

@@ -7,36 +7,36 @@ from dataclasses import dataclass
 from itertools import combinations
 
 from tests.checker.referee.cluster import Interval, Value, latest
-from tests.checker.referee.lease_case import Judgment, LeaseCase, Suspect, Tenure, number, window_start
+from tests.checker.referee.lease_case import Judgment, Leadership, LeaseCase, Suspect, number, window_start
 
 
 @dataclass
 class Overlap:
     since: int
     until: int
-    tenures: set[Tenure]
+    leaderships: set[Leadership]
 
 
 def overlaps(case: LeaseCase, hosts: tuple[str, str]) -> list[Overlap]:
     each = [
         Overlap(since, max(since + 1, min(one.lasted, two.lasted)), {one, two})
-        for one, two in combinations(case.tenures, 2)
+        for one, two in combinations(case.leaderships, 2)
         if {one.host, two.host} == set(hosts) and one.begun < two.lasted and two.begun < one.lasted
         for since in [max(one.begun, two.begun)]
     ]
     joined: list[Overlap] = []
     for overlap in sorted(each, key=lambda overlap: (overlap.since, overlap.until)):
-        if joined and joined[-1].tenures & overlap.tenures and overlap.since <= joined[-1].until + case.pace:
+        if joined and joined[-1].leaderships & overlap.leaderships and overlap.since <= joined[-1].until + case.pace:
             joined[-1].until = max(joined[-1].until, overlap.until)
-            joined[-1].tenures |= overlap.tenures
+            joined[-1].leaderships |= overlap.leaderships
         else:
             joined.append(overlap)
     return joined
 
 
 def mutual_exclusion(case: LeaseCase) -> Judgment:
-    too_few_acts = bool(case.acts) and not any(tenure.lasted > tenure.begun for tenure in case.tenures)
-    judgment = Judgment(unknown=too_few_acts or case.has_unclear_tenure(), tested=case.lead_moved)
+    too_few_acts = bool(case.acts) and not any(leadership.lasted > leadership.begun for leadership in case.leaderships)
+    judgment = Judgment(unknown=too_few_acts or case.has_unclear_leadership(), tested=case.lead_moved)
     for hosts in combinations(case.candidates, 2):
         long = [overlap for overlap in overlaps(case, hosts) if overlap.until - overlap.since > case.tolerance]
         suspects = [Suspect(case, hosts, overlap.since, overlap.until) for overlap in long]
@@ -67,43 +67,44 @@ def judge_overlap(suspect: Suspect, earlier: list[Suspect], judgment: Judgment) 
         judgment.limits.append((suspect.since, suspect.until, suspect.excuse()))
 
 
-def is_merely_late(case: LeaseCase, tenure: Tenure) -> bool:
-    first = tenure.acts[0]
+def is_merely_late(case: LeaseCase, leadership: Leadership) -> bool:
+    first = leadership.acts[0]
     return any(
         not case.between(other.acts[-1], first, "lead", *([] if case.probed else ["started"]))
-        for other in case.tenures
-        if (other.host, other.token) == (tenure.host, tenure.token) and case.place(other.acts[0]) < case.place(first)
+        for other in case.leaderships
+        if (other.host, other.token) == (leadership.host, leadership.token)
+        and case.place(other.acts[0]) < case.place(first)
     )
 
 
-def token_violation(case: LeaseCase, tenure: Tenure) -> tuple[str, set[str]] | None:
-    """Its code, and the hosts of the tenures that show it."""
-    earlier = case.tenures[: case.tenures.index(tenure)]
-    if same := [other.host for other in earlier if other.host != tenure.host and other.token == tenure.token]:
-        return "token-reused", {tenure.host, same[0]}
-    asked = case.between(None, tenure.acts[0], "want", *([] if case.probed else ["started"]))
+def token_violation(case: LeaseCase, leadership: Leadership) -> tuple[str, set[str]] | None:
+    """Its code, and the hosts of the leaderships that show it."""
+    earlier = case.leaderships[: case.leaderships.index(leadership)]
+    if same := [other.host for other in earlier if other.host != leadership.host and other.token == leadership.token]:
+        return "token-reused", {leadership.host, same[0]}
+    asked = case.between(None, leadership.acts[0], "want", *([] if case.probed else ["started"]))
     greater = [
         other
-        for other in case.tenures
-        if asked and other.token is not None and other.token > (tenure.token or 0)
+        for other in case.leaderships
+        if asked and other.token is not None and other.token > (leadership.token or 0)
         if other.begun < window_start(asked[-1])
     ]
-    return ("token-decreased", {tenure.host, max(greater, key=lambda t: t.token or 0).host}) if greater else None
+    return ("token-decreased", {leadership.host, max(greater, key=lambda t: t.token or 0).host}) if greater else None
 
 
 def fencing_tokens(case: LeaseCase) -> Judgment | None:
-    with_tokens = [tenure for tenure in case.tenures if tenure.token is not None]
-    judgment = Judgment(tested=len({tenure.host for tenure in with_tokens}) > 1)
-    for tenure in with_tokens:
-        if is_merely_late(case, tenure):
+    with_tokens = [leadership for leadership in case.leaderships if leadership.token is not None]
+    judgment = Judgment(tested=len({leadership.host for leadership in with_tokens}) > 1)
+    for leadership in with_tokens:
+        if is_merely_late(case, leadership):
             continue
-        if violation := token_violation(case, tenure):
-            lost = not case.strict and any(begin <= tenure.begun for begin, _ in case.data_losses)
-            withdrawn = lost or case.is_missing_events(violation[1]) or case.after_a_lost_sync(tenure.begun)
-            judgment.accuse(violation[0], tenure.begun, withdrawn=withdrawn)
-        elif tenure.lasted - tenure.begun > case.tail:
-            before = [other.token or 0 for other in with_tokens if other.begun < tenure.begun]
-            judgment.unknown |= any(token > (tenure.token or 0) for token in before)
+        if violation := token_violation(case, leadership):
+            lost = not case.strict and any(begin <= leadership.begun for begin, _ in case.data_losses)
+            withdrawn = lost or case.is_missing_events(violation[1]) or case.after_a_lost_sync(leadership.begun)
+            judgment.accuse(violation[0], leadership.begun, withdrawn=withdrawn)
+        elif leadership.lasted - leadership.begun > case.tail:
+            before = [other.token or 0 for other in with_tokens if other.begun < leadership.begun]
+            judgment.unknown |= any(token > (leadership.token or 0) for token in before)
     return judgment if with_tokens else None
 
 

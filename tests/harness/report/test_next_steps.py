@@ -11,9 +11,9 @@ from pathlib import Path
 import click
 import pytest
 
+from onethrone.checker.custom import Violation
 from onethrone.checker.history import Op, read
-from onethrone.checker.history.own import FIRST_PROCESS
-from onethrone.checker.own import Violation
+from onethrone.checker.history.custom import FIRST_PROCESS
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.cli.commands import onethrone

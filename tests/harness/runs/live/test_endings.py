@@ -13,7 +13,7 @@ import pytest
 
 import onethrone
 from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarning, UsageError
-from onethrone.harness.workloads import own
+from onethrone.harness.workloads import custom
 from tests.support.lab_runs import until
 from tests.support.processes import wait_for_exit
 
@@ -61,7 +61,7 @@ class Refused(onethrone.Client):
 
 
 def test_a_client_that_opens_nowhere_leads_to_the_logs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(own, "FIRST_OPEN_S", 0.1)
+    monkeypatch.setattr(custom, "FIRST_OPEN_S", 0.1)
     cluster = onethrone.Cluster(workload=Refused, results=tmp_path)
     with pytest.raises(UsageError, match="Refused opens on no host") as refusal:
         cluster.start()

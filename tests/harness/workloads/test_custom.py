@@ -9,10 +9,10 @@ from typing import Any, NamedTuple
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.workloads import own
+from onethrone.harness.workloads import custom
+from onethrone.harness.workloads.custom import Client, CustomOperations, CustomWorkload, Operation
 from onethrone.harness.workloads.endpoints import Endpoint
 from onethrone.harness.workloads.interface import OperationFailed
-from onethrone.harness.workloads.own import Client, Operation, OwnOperations, OwnWorkload
 from tests.support.lab_runs import until
 
 ENDPOINTS: dict[str, Any] = {"n1": "127.0.0.1:1", "n2": "127.0.0.1:2"}
@@ -35,13 +35,13 @@ class Puts(Client):
         op.value = [op.value, self.host]
 
 
-def create(client: type[Client], deadline_s: float = 60) -> tuple[OwnWorkload, list[Row]]:
+def create(client: type[Client], deadline_s: float = 60) -> tuple[CustomWorkload, list[Row]]:
     rows: list[Row] = []
-    operations = OwnOperations(lambda *fields: rows.append(Row(*fields)))
-    return OwnWorkload(client, ENDPOINTS, operations, workers=1, rate_per_s=200, deadline_s=deadline_s), rows
+    operations = CustomOperations(lambda *fields: rows.append(Row(*fields)))
+    return CustomWorkload(client, ENDPOINTS, operations, workers=1, rate_per_s=200, deadline_s=deadline_s), rows
 
 
-def run_until(workload: OwnWorkload, condition: Callable[[], bool]) -> None:
+def run_until(workload: CustomWorkload, condition: Callable[[], bool]) -> None:
     workload.start()
     try:
         until(condition, 120, "the workload gets there", 0.01)
@@ -51,7 +51,7 @@ def run_until(workload: OwnWorkload, condition: Callable[[], bool]) -> None:
 
 def test_the_three_outcomes_and_their_processes() -> None:
     rows: list[Row] = []
-    operations = OwnOperations(lambda *fields: rows.append(Row(*fields)))
+    operations = CustomOperations(lambda *fields: rows.append(Row(*fields)))
     with operations.operation("get", {1: b"k"}) as op:
         op.value = ("\ud800", {2})
     for error in (OperationFailed("no"), KeyError("k"), KeyError("k")):
@@ -63,9 +63,9 @@ def test_the_three_outcomes_and_their_processes() -> None:
     assert [row.process - rows[0].process for row in rows] == [0, 0, 0, 0, 0, 0, 1, 1]
 
 
-@pytest.mark.parametrize(("f", "size"), [("", 1), (7, 1), ("put", own.VALUE_BYTES_MAX)])
+@pytest.mark.parametrize(("f", "size"), [("", 1), (7, 1), ("put", custom.VALUE_BYTES_MAX)])
 def test_what_cannot_be_recorded_is_refused(f: Any, size: int) -> None:
-    with pytest.raises(UsageError), OwnOperations(lambda *_: pytest.fail("recorded")).operation(f, "x" * size):
+    with pytest.raises(UsageError), CustomOperations(lambda *_: pytest.fail("recorded")).operation(f, "x" * size):
         pass
 
 
@@ -95,8 +95,8 @@ def test_a_client_that_hangs_is_replaced_and_closed_when_it_returns() -> None:
 
     workload, rows = create(Hangs, deadline_s=0.01)
     try:
-        run_until(workload, lambda: len(opened) == 2 * own.HUNG_MAX)
-        assert len(opened) == 2 * own.HUNG_MAX
+        run_until(workload, lambda: len(opened) == 2 * custom.HUNG_MAX)
+        assert len(opened) == 2 * custom.HUNG_MAX
         completions = [row for row in rows if row.type != "invoke"]
         assert {(row.type, row.error) for row in completions} == {("info", "no answer within 0.01 s")}
         assert len({row.process for row in completions}) == len(completions)
@@ -110,7 +110,7 @@ def test_a_client_that_opens_nowhere_is_refused(monkeypatch: pytest.MonkeyPatch)
         def open(self, endpoint: Endpoint) -> None:
             raise ConnectionRefusedError
 
-    monkeypatch.setattr(own, "FIRST_OPEN_S", 0.1)
+    monkeypatch.setattr(custom, "FIRST_OPEN_S", 0.1)
     workload, _ = create(Refused, deadline_s=0.1)
     with pytest.raises(UsageError, match="Refused opens on no host"):
         workload.start()
@@ -141,7 +141,7 @@ def test_final_operations_have_to_succeed_somewhere(refusing: set[str], monkeypa
             if self.host in refusing:
                 raise OperationFailed("not the leader")
 
-    monkeypatch.setattr(own, "FINAL_TRIES", 2)
+    monkeypatch.setattr(custom, "FINAL_TRIES", 2)
     workload, rows = create(Lists)
     assert workload.final(120) == dict.fromkeys(refusing, "not the leader")
     assert sum(row.type == "fail" for row in rows) == 2 * len(refusing)

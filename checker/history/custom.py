@@ -7,7 +7,7 @@ The file has a prefix before the `f` of your operation, so no checker can mistak
 promises get the op without that prefix:
 
 >>> (op,) = unprefixed([Op(7, 100, FIRST_PROCESS, "ok", "own:read", "v")])
->>> op.f, op.own
+>>> op.f, op.custom
 ('read', True)
 """
 
@@ -26,14 +26,14 @@ FIRST_PROCESS = 1_000_000
 """The number of your first client process.  Ours count from 0."""
 
 
-class _OwnOp(Op, gc=False):
-    own: ClassVar[bool] = True
+class _CustomOp(Op, gc=False):
+    custom: ClassVar[bool] = True
 
 
-_OwnOp.__name__ = "Op"
+_CustomOp.__name__ = "Op"
 
 
-def is_own(op: Op) -> bool:
+def is_custom(op: Op) -> bool:
     """Whether an op, as the file has it, belongs to one of your operations."""
     return type(op.process) is int and op.f.startswith(PREFIX)
 
@@ -46,11 +46,11 @@ def note_text(op: Op) -> str | None:
 
 
 def unprefixed(ops: Iterable[Op]) -> Iterator[Op]:
-    """Yields the ops as your code sees them: your operations have the `f` that you gave them, and `own` is true."""
+    """Yields the ops as your code sees them: your operations have the `f` that you gave them, and `custom` is true."""
     for op in ops:
-        if is_own(op):
-            own = _OwnOp(*msgspec.structs.astuple(op))
-            own.f = op.f.removeprefix(PREFIX)
-            yield own
+        if is_custom(op):
+            custom = _CustomOp(*msgspec.structs.astuple(op))
+            custom.f = op.f.removeprefix(PREFIX)
+            yield custom
         else:
             yield op

@@ -1,4 +1,4 @@
-"""Runs a workload of the user's (`harness.workloads.own`) in the controller, while the schedule runs."""
+"""Runs a workload of the user's (`harness.workloads.custom`) in the controller, while the schedule runs."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import contextlib
 from collections.abc import Iterator
 
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.plan import own
+from onethrone.harness.plan import custom
 from onethrone.harness.plan.schema import Plan, host_names
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.endpoints import Endpoints
 from onethrone.harness.systems.interface import Profile
-from onethrone.harness.workloads.own import OwnOperations
+from onethrone.harness.workloads.custom import CustomOperations
 
 
 @contextlib.contextmanager
@@ -27,14 +27,14 @@ def running(
     Raises:
         UsageError: The class cannot be loaded, or opens on no host.
     """
-    if not plan.workload.own_client:
+    if not plan.workload.custom_client:
         yield []
         return
-    client = own.load(plan.workload.own_client, "workload")
+    client = custom.load(plan.workload.custom_client, "workload")
     hosts = [host for host in host_names(plan) if host not in profile.candidates] or host_names(plan)
-    operations = OwnOperations(recorder.append_own)
+    operations = CustomOperations(recorder.append_custom)
     with Endpoints(cluster, profile) as endpoints:
-        workload = own.workload_of(plan, {host: endpoints.endpoint(host, client.port) for host in hosts}, operations)
+        workload = custom.workload_of(plan, {host: endpoints.endpoint(host, client.port) for host in hosts}, operations)
         try:
             workload.start()
             yield workload.errors

@@ -1,4 +1,4 @@
-"""Finds promises and workloads of your own (docs/own-checks.md).  A plan names each by a *reference*:
+"""Finds promises and workloads of your own (docs/custom-checks.md).  A plan names each by a *reference*:
 
     no-lost-puts                       an entry point in the group `onethrone.promises` or `onethrone.workloads`
     mypackage.checks:no_lost_puts      in a module that is installed, or in the working directory
@@ -30,7 +30,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Literal
 
-from onethrone.checker import own
+from onethrone.checker import custom
 from onethrone.checker.catalog import ALL_PROMISES, RENAMED
 from onethrone.checker.results import Result
 from onethrone.harness import UsageError
@@ -39,8 +39,8 @@ from onethrone.harness.plan import toml_document, trust
 from onethrone.harness.plan.schema import DEFAULT_WORKLOAD, NO_WORKLOAD, Plan
 from onethrone.harness.results import run_op
 from onethrone.harness.systems import registry
+from onethrone.harness.workloads.custom import Client, CustomOperations, CustomWorkload
 from onethrone.harness.workloads.endpoints import Endpoint
-from onethrone.harness.workloads.own import Client, OwnOperations, OwnWorkload
 
 Kind = Literal["promise", "workload"]
 
@@ -64,7 +64,7 @@ def name_of(reference: str) -> str:
     return re.sub(r"[\W_]+", "-", name).strip("-")[:100] or "own"
 
 
-def promise_references(promises: Iterable[own.PromiseFunction | str]) -> tuple[str, ...]:
+def promise_references(promises: Iterable[custom.PromiseFunction | str]) -> tuple[str, ...]:
     """The references of promises that you gave as objects or as text.  Raises UsageError if one cannot be loaded."""
     if isinstance(promises, str) or not isinstance(promises, Iterable):
         promises = [promises]
@@ -82,11 +82,11 @@ def workload_reference(workload: Callable[[], Client] | str | None) -> str | Non
     return None if workload == DEFAULT_WORKLOAD else _reference(workload, "workload")
 
 
-def workload_of(plan: Plan, endpoints: Mapping[str, Endpoint], operations: OwnOperations) -> OwnWorkload:
+def workload_of(plan: Plan, endpoints: Mapping[str, Endpoint], operations: CustomOperations) -> CustomWorkload:
     """The plan's own workload, not yet started.  Raises UsageError."""
     table = plan.workload
-    return OwnWorkload(
-        load(table.own_client, "workload"),
+    return CustomWorkload(
+        load(table.custom_client, "workload"),
         endpoints,
         operations,
         seed=plan.seed,
@@ -112,8 +112,8 @@ def for_search(plan: Plan, promise: str) -> Plan:
     Raises:
         UsageError: That promise is one of yours, or the workload is, and it cannot be loaded.
     """
-    if plan.workload.own_client:
-        load(plan.workload.own_client, "workload")
+    if plan.workload.custom_client:
+        load(plan.workload.custom_client, "workload")
     usable = []
     for reference in plan.promises or ():
         try:
@@ -125,34 +125,34 @@ def for_search(plan: Plan, promise: str) -> Plan:
     return plan.replace(promises=tuple(usable) or None)
 
 
-def load_promises(references: Iterable[str]) -> dict[str, own.PromiseFunction | Result]:
+def load_promises(references: Iterable[str]) -> dict[str, custom.PromiseFunction | Result]:
     """The promises by name, for `checker.verdict.check`.  One that cannot be loaded is unknown."""
-    promises: dict[str, own.PromiseFunction | Result] = {}
+    promises: dict[str, custom.PromiseFunction | Result] = {}
     for reference in references:
         name = name_of(reference)
         try:
             promises[name] = load(reference, "promise")
         except UsageError as error:
-            promises[name] = own.not_checked(name, error.message)
+            promises[name] = custom.not_checked(name, error.message)
     return promises
 
 
 def promises_of_run(
-    path: Path, given: Iterable[own.PromiseFunction | str] = (), *, trusted: bool = False
-) -> dict[str, own.PromiseFunction | Result]:
+    path: Path, given: Iterable[custom.PromiseFunction | str] = (), *, trusted: bool = False
+) -> dict[str, custom.PromiseFunction | Result]:
     """The promises for checking a history again: those that it names, and the given ones.  Raises UsageError.
 
     A given promise replaces the history's of the same name.  Without trust, a foreign run's are not loaded.
     """
     promises = load_promises(promise_references(given))
-    for name, reference in run_op.own_promises(path).items():
+    for name, reference in run_op.custom_promises(path).items():
         if name in promises:
             continue
         if trusted or ":" not in reference or reference in _sealed_promises(path if path.is_dir() else path.parent):
             (promises[name],) = load_promises([reference]).values()
         else:
             why = f"you did not make this run here, so {reference!r} was not loaded; if you trust it, add --trust"
-            promises[name] = own.not_checked(name, why)
+            promises[name] = custom.not_checked(name, why)
     return promises
 
 
@@ -185,7 +185,7 @@ def load(reference: str, kind: Kind) -> Any:
         with _import_lock:
             module = _import(module_name, may_be_local=target == reference)
     except (Exception, SystemExit) as error:  # noqa: BLE001 - the user's code may raise anything
-        why = error.message if isinstance(error, UsageError) else own.describe_error(error)
+        why = error.message if isinstance(error, UsageError) else custom.describe_error(error)
         raise UsageError(f"{reference} cannot be loaded: {why}") from None
     if (code := _attribute(module, name)) is None:
         raise UsageError(f"{module_name} has no {name!r}{did_you_mean(name, vars(module))}")

@@ -1,4 +1,4 @@
-"""Operations and workloads of your own (docs/own-checks.md).
+"""Operations and workloads of your own (docs/custom-checks.md).
 
 The model is Jepsen's.  Each *worker* belongs to one server, and has one instance of your `Client` at a time:
 
@@ -31,9 +31,9 @@ from typing import Any, ClassVar, TypeVar
 
 import msgspec
 
+from onethrone.checker.custom import describe_error
 from onethrone.checker.history import OpType
-from onethrone.checker.history.own import FIRST_PROCESS
-from onethrone.checker.own import describe_error
+from onethrone.checker.history.custom import FIRST_PROCESS
 from onethrone.harness import UsageError
 from onethrone.harness.workloads.endpoints import Endpoint
 from onethrone.harness.workloads.interface import ClientError, OperationFailed
@@ -56,7 +56,7 @@ HUNG_MAX = 20
 FINAL_TRIES = 3
 
 Record = Callable[[int, OpType, str, Any, str | None, str | None], object]
-"""Writes one op now, given its process, type, f, value, server and error: `Recorder.append_own`, or a proxy of it."""
+"""Writes one op now, given its process, type, f, value, server and error: `Recorder.append_custom`, or its proxy."""
 
 T = TypeVar("T")
 
@@ -161,7 +161,7 @@ def _checked(f: str, value: Any) -> Any:
     return value
 
 
-class OwnOperations:
+class CustomOperations:
     """Records your operations.  A run needs exactly one instance, which any thread may use."""
 
     def __init__(self, record: Record) -> None:
@@ -243,7 +243,7 @@ class _Session:
             self.client.close()
 
 
-class OwnWorkload:
+class CustomWorkload:
     """Runs your `Client` on all servers.  You may `start` it again after `stop` and `final`.
 
     Args:
@@ -259,7 +259,7 @@ class OwnWorkload:
         self,
         client: Callable[[], Client],
         endpoints: Mapping[str, Endpoint],
-        operations: OwnOperations,
+        operations: CustomOperations,
         *,
         seed: int = 0,
         workers: int = 3,
@@ -332,7 +332,7 @@ class OwnWorkload:
 class _Worker:
     """Drives one client at a time, on `host`."""
 
-    def __init__(self, workload: OwnWorkload, number: int, host: str) -> None:
+    def __init__(self, workload: CustomWorkload, number: int, host: str) -> None:
         self._workload = workload
         self._random = random.Random(f"{workload._seed} own {number}")
         self._offset = self._random.random()

@@ -1,4 +1,4 @@
-"""Promises of one's own, and the ops of one's own code (docs/own-checks.md)."""
+"""Promises of one's own, and the ops of one's own code (docs/custom-checks.md)."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from onethrone.checker.custom import COUNTED_MAX, NotTested, Violation
 from onethrone.checker.history import HistoryError, Op
-from onethrone.checker.history.own import FIRST_PROCESS
-from onethrone.checker.own import COUNTED_MAX, NotTested, Violation
+from onethrone.checker.history.custom import FIRST_PROCESS
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.story import Story, good
 
@@ -30,7 +30,7 @@ def no_put_fails(ops: Iterable[Op]) -> Iterator[Violation]:
     More.
     """
     for op in ops:
-        if op.own and op.f == "put" and op.type == "fail":
+        if op.custom and op.f == "put" and op.type == "fail":
             yield Violation(f"put {op.value} failed", [op])
 
 
@@ -67,7 +67,7 @@ def test_a_promise_reads_plain_values_as_often_as_it_likes(tmp_path: Path) -> No
     def twice(ops: Iterable[Op]) -> None:
         assert list(ops) == list(ops)
         assert {type(op.value) for op in ops if op.f in ("state", "run")} == {dict}
-        assert [op.f for op in ops if op.own] == ["put", "put"]
+        assert [op.f for op in ops if op.custom] == ["put", "put"]
 
     assert judged(with_put(), tmp_path, twice).valid is True
 
@@ -75,7 +75,7 @@ def test_a_promise_reads_plain_values_as_often_as_it_likes(tmp_path: Path) -> No
 @pytest.mark.parametrize(
     ("promise", "why"),
     [
-        (lambda ops: 1 / 0, "ZeroDivisionError: division by zero (test_own.py:"),
+        (lambda ops: 1 / 0, "ZeroDivisionError: division by zero (test_custom.py:"),
         (lambda ops: sys.exit(0), "SystemExit"),
         (lambda ops: False, "this one returned bool"),
         (lambda ops: ["lost"], "not str"),
@@ -91,7 +91,7 @@ def test_a_faulty_promise_is_unknown(tmp_path: Path, promise: Callable[..., Any]
 
 def test_a_failed_assert_is_a_violation(tmp_path: Path) -> None:
     def no_puts(ops: Iterable[Op]) -> None:
-        assert not any(op.own for op in ops), "there is a put"
+        assert not any(op.custom for op in ops), "there is a put"
 
     (violation,) = judged(with_put(), tmp_path, no_puts).violations
     assert violation.message.startswith("AssertionError: there is a put")
@@ -107,7 +107,7 @@ def test_violations_before_an_exception_count(tmp_path: Path) -> None:
 
 
 def test_an_endless_promise_is_stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("onethrone.checker.own.COUNTED_MAX", COUNTED_MAX // 500)
+    monkeypatch.setattr("onethrone.checker.custom.COUNTED_MAX", COUNTED_MAX // 500)
     verdict = judged(with_put(), tmp_path, lambda ops: iter(lambda: Violation("again"), None))
     assert verdict.results[-1].violation_count == COUNTED_MAX // 500
 

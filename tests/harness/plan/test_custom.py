@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 import onethrone
-from onethrone.checker.history.own import FIRST_PROCESS
+from onethrone.checker.history.custom import FIRST_PROCESS
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import plan as campaigns
-from onethrone.harness.plan import own
+from onethrone.harness.plan import custom
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import Untrusted
@@ -48,10 +48,10 @@ def at_the_top(ops: object) -> None:
 @pytest.fixture(autouse=True)
 def checks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     monkeypatch.chdir(tmp_path)
-    (tmp_path / "own_checks.py").write_text(CHECKS)
-    yield tmp_path / "own_checks.py"
-    sys.modules.pop("own_checks", None)
-    (tmp_path / "own_checks.py").unlink()
+    (tmp_path / "custom_checks.py").write_text(CHECKS)
+    yield tmp_path / "custom_checks.py"
+    sys.modules.pop("custom_checks", None)
+    (tmp_path / "custom_checks.py").unlink()
 
 
 @pytest.fixture
@@ -73,7 +73,7 @@ def planned(**options: Any) -> Plan:
         return plan_of(options, resources)[0]  # type: ignore[arg-type]
 
 
-@pytest.mark.parametrize("module", ["own_checks.py", "own_checks"])
+@pytest.mark.parametrize("module", ["custom_checks.py", "custom_checks"])
 def test_a_plan_names_code_so_that_it_is_found_from_anywhere(module: str, checks: Path) -> None:
     plan = planned(promises=[f"{module}:no_put_fails", at_the_top], workload=f"{module}:Puts")
     assert plan.promises == (f"{checks}:no_put_fails", f"{Path(__file__).resolve()}:at_the_top")
@@ -82,7 +82,7 @@ def test_a_plan_names_code_so_that_it_is_found_from_anywhere(module: str, checks
 
 def test_a_plan_file_names_code_beside_itself_and_options_replace_it(checks: Path, monkeypatch: Any) -> None:
     file = checks.with_name("mine.toml")
-    file.write_text('promises = ["own_checks.py:no_put_fails"]\nworkload.client = "own_checks.py:Puts"\n')
+    file.write_text('promises = ["custom_checks.py:no_put_fails"]\nworkload.client = "custom_checks.py:Puts"\n')
     monkeypatch.chdir("/")
     assert planned(plan=file, hosts="lab:3").promises == (f"{checks}:no_put_fails",)
     plan = planned(plan=file, hosts="lab:3", promises=["none"], workload="default")
@@ -92,25 +92,25 @@ def test_a_plan_file_names_code_beside_itself_and_options_replace_it(checks: Pat
 
 def test_a_closure_is_found_only_while_it_lives() -> None:
     promises = [lambda ops: ()]
-    (reference,) = own.promise_references(promises)
-    assert own.load(reference, "promise") is promises.pop()
+    (reference,) = custom.promise_references(promises)
+    assert custom.load(reference, "promise") is promises.pop()
     with pytest.raises(UsageError, match="top level of a module"):
-        own.load(reference, "promise")
+        custom.load(reference, "promise")
     plan = Plan(promises=(reference,))
-    assert own.for_search(plan, "durability").promises is None
+    assert custom.for_search(plan, "durability").promises is None
     with pytest.raises(UsageError):
-        own.for_search(plan, "lambda")
+        custom.for_search(plan, "lambda")
 
 
 @pytest.mark.parametrize(
     ("options", "why"),
     [
-        ({"promises": ["own_checks.py:no_put_fail"]}, "did you mean"),
+        ({"promises": ["custom_checks.py:no_put_fail"]}, "did you mean"),
         ({"promises": ["other.py:f"]}, "no such file"),
         ({"promises": ["nobody"]}, "is installed"),
-        ({"promises": ["own_checks.py:Puts"]}, "not a promise"),
+        ({"promises": ["custom_checks.py:Puts"]}, "not a promise"),
         ({"promises": [lambda ops: (), lambda ops: ()]}, "two promises are called lambda"),
-        ({"workload": "own_checks.py:no_put_fails"}, "not a workload"),
+        ({"workload": "custom_checks.py:no_put_fails"}, "not a workload"),
         ({"workload": onethrone.Client}, "needs a method generate"),
     ],
 )
@@ -122,7 +122,9 @@ def test_wrong_code_is_refused_before_the_run(options: dict[str, Any], why: str)
 def test_entry_points_are_listed_and_need_no_trust(checks: Path, monkeypatch: Any, capsys: Any) -> None:
     (info := checks.with_name("mine-1.dist-info")).mkdir()
     (info / "METADATA").write_text("Name: mine\nVersion: 1\n")
-    (info / "entry_points.txt").write_text("[onethrone.promises]\nputs-work = own_checks:no_put_fails\nbad = no:no\n")
+    (info / "entry_points.txt").write_text(
+        "[onethrone.promises]\nputs-work = custom_checks:no_put_fails\nbad = no:no\n"
+    )
     monkeypatch.syspath_prepend(checks.parent)
     rows = {row["name"]: row for row in json.loads(command(capsys, "list", "promises", "--json")[1])["promises"]}
     assert rows["puts-work"]["description"] == "Every put <succeeds>."
@@ -175,7 +177,7 @@ def test_reports_show_the_saved_result_and_the_notes(run: Path, checks: Path, ca
 
 def test_a_campaign_runs_own_code_on_hosts_only(checks: Path) -> None:
     file = checks.with_name("night.toml")
-    text = '[hosts]\nensembles = ["lab:5"]\n[[targets]]\npromises = ["own_checks.py:no_put_fails"]\n'
+    text = '[hosts]\nensembles = ["lab:5"]\n[[targets]]\npromises = ["custom_checks.py:no_put_fails"]\n'
     file.write_text(text)
     plan = campaigns.load(file)
     assert plan.targets[0].on == ("hosts",)

@@ -1,9 +1,9 @@
-"""Divides each candidate's acts into tenures (docs/history.md, "Tenures").
+"""Divides each candidate's acts into leaderships (docs/history.md, "Leaderships").
 
-A tenure is one time as the leader, as far as the candidate's own lines show it.  It ends when the candidate prints
-`LEAD` or `WANT`, restarts, or changes its token.  A program that says none of this ends a tenure by falling silent.
+A leadership is one time as the leader, as far as the candidate's own lines show it.  It ends when the candidate prints
+`LEAD` or `WANT`, restarts, or changes its token.  A program that says none of this ends a leadership by falling silent.
 
-An act is dated by a window, so a tenure has a part that is sure:
+An act is dated by a window, so a leadership has a part that is sure:
 
     windows of its acts    |--------|--|--|--|--|------------|        the last one spans a pause
     surely in progress            begun ====== lasted
@@ -12,7 +12,7 @@ Example: A acts, falls silent for longer than its lease of 4 s, and acts again.
 
     >>> from onethrone.checker.schema import Act
     >>> acts = [Op(i, s * 10**9, "A", "info", "act", Act(10**9)) for i, s in enumerate([1, 2, 3, 9, 10])]
-    >>> [len(tenure.acts) for tenure in tenures_of(LeaseTerms("etcd", 4, 6, 4), acts)]
+    >>> [len(leadership.acts) for leadership in leaderships_of(LeaseTerms("etcd", 4, 6, 4), acts)]
     [3, 2]
 """
 
@@ -35,7 +35,7 @@ def earliest(op: Op) -> int:
 
 
 @dataclass(eq=False)
-class Tenure:
+class Leadership:
     """Consecutive acts of one candidate as the leader.  Times are nanoseconds of the run."""
 
     host: str
@@ -50,9 +50,9 @@ class Tenure:
     claims: int = 0
     """How often its host has reported `lead` or has started, before its first act."""
     resumed: bool = False
-    """Whether no line and no restart marked its beginning.  Its first act may then be the last of the tenure before."""
-    unclear: Tenure | None = field(default=None, repr=False)
-    """A rival's tenure that lay within the short silence before this one, which may therefore not be new."""
+    """Whether no line and no restart marked its beginning.  Its first act may then end the leadership before."""
+    unclear: Leadership | None = field(default=None, repr=False)
+    """A rival's leadership that lay within the short silence before this one, which may therefore not be new."""
 
     @cached_property
     def begun(self) -> int:
@@ -66,12 +66,12 @@ class Tenure:
 
     @property
     def announced(self) -> bool:
-        """Whether its program says when a tenure begins, so that a silence does not end this one."""
+        """Whether its program says when a leadership begins, so that a silence does not end this one."""
         return self.lead is not None or self.token is not None
 
 
-def tenures_of(lease: LeaseTerms, ops: Iterable[Op]) -> list[Tenure]:
-    """Returns the tenures of all candidates, in the order in which they had begun.
+def leaderships_of(lease: LeaseTerms, ops: Iterable[Op]) -> list[Leadership]:
+    """Returns the leaderships of all candidates, in the order in which they had begun.
 
     Args:
         lease: The run's lease.
@@ -85,15 +85,15 @@ def tenures_of(lease: LeaseTerms, ops: Iterable[Op]) -> list[Tenure]:
             candidates[host] = _Candidate(host, lease)
         candidates[host].feed(op, position)
         positions[op.index] = position
-    tenures = [tenure for candidate in candidates.values() for tenure in candidate.tenures]
+    leaderships = [leadership for candidate in candidates.values() for leadership in candidate.leaderships]
     if not lease.probed:
-        by_end = sorted(tenures, key=_last_time)
-        tenures = [part for tenure in tenures for part in _divide(tenure, by_end, positions, lease)]
-    return sorted(tenures, key=lambda tenure: (tenure.begun, tenure.position))
+        by_end = sorted(leaderships, key=_last_time)
+        leaderships = [part for leadership in leaderships for part in _divide(leadership, by_end, positions, lease)]
+    return sorted(leaderships, key=lambda leadership: (leadership.begun, leadership.position))
 
 
-def _last_time(tenure: Tenure) -> int:
-    return tenure.acts[-1].time
+def _last_time(leadership: Leadership) -> int:
+    return leadership.acts[-1].time
 
 
 def _silence_ns(previous: Op, act: Op, lease: LeaseTerms) -> int:
@@ -106,7 +106,7 @@ class _Candidate:
     """The first step, for one host."""
 
     def __init__(self, host: str, lease: LeaseTerms) -> None:
-        self.tenures: list[Tenure] = []
+        self.leaderships: list[Leadership] = []
         self._host = host
         self._lease = lease
         self._ended = True
@@ -128,42 +128,50 @@ class _Candidate:
             self._ended = True
 
     def _add(self, act: Op, position: int) -> None:
-        if self._ended or not self._continues(self.tenures[-1], act):
+        if self._ended or not self._continues(self.leaderships[-1], act):
             token = None if self._lead is None else self._lead.value.token
-            new = Tenure(self._host, [], position, token, self._lead, self._asked, self._claims, not self._ended)
-            self.tenures.append(new)
+            new = Leadership(self._host, [], position, token, self._lead, self._asked, self._claims, not self._ended)
+            self.leaderships.append(new)
             self._ended, self._lead = False, None
-        tenure = self.tenures[-1]
-        tenure.acts.append(act)
+        leadership = self.leaderships[-1]
+        leadership.acts.append(act)
         if act.value.token is not None:
-            tenure.token = act.value.token
+            leadership.token = act.value.token
 
-    def _continues(self, tenure: Tenure, act: Op) -> bool:
-        if None not in (tenure.token, act.value.token) and tenure.token != act.value.token:
+    def _continues(self, leadership: Leadership, act: Op) -> bool:
+        if None not in (leadership.token, act.value.token) and leadership.token != act.value.token:
             return False
-        silence_ns = _silence_ns(tenure.acts[-1], act, self._lease)
+        silence_ns = _silence_ns(leadership.acts[-1], act, self._lease)
         if self._lease.probed:
             return not silence_ns
-        # A store that forgets may issue the same token again, so its token does not show that a tenure goes on.
-        announced = tenure.lead is not None if self._lease.volatile else tenure.announced
+        # A store that forgets may issue the same token again, so its token does not show that a leadership goes on.
+        announced = leadership.lead is not None if self._lease.volatile else leadership.announced
         return announced or silence_ns <= self._lease.duration_ns
 
 
-def _divide(tenure: Tenure, by_end: list[Tenure], positions: dict[int, int], lease: LeaseTerms) -> list[Tenure]:
-    """The second step: divides a tenure at each silence in which a newer rival has its last act.
+def _divide(
+    leadership: Leadership, by_end: list[Leadership], positions: dict[int, int], lease: LeaseTerms
+) -> list[Leadership]:
+    """The second step: divides a leadership at each silence in which a newer rival has its last act.
 
     After a first act that may be a late line, any rival counts.
     """
-    if tenure.announced:
-        return [tenure]
-    parts = [Tenure(tenure.host, tenure.acts[:1], tenure.position, asked=tenure.asked, claims=tenure.claims)]
-    for previous, act in pairwise(tenure.acts):
+    if leadership.announced:
+        return [leadership]
+    parts = [
+        Leadership(
+            leadership.host, leadership.acts[:1], leadership.position, asked=leadership.asked, claims=leadership.claims
+        )
+    ]
+    for previous, act in pairwise(leadership.acts):
         if _silence_ns(previous, act, lease):
             first = bisect_right(by_end, previous.time, key=_last_time)
             ended = by_end[first : bisect_left(by_end, act.time, key=_last_time)]
-            after = -1 if tenure.resumed and previous is tenure.acts[0] else tenure.position
-            if rivals := [other for other in ended if other.host != tenure.host and other.position > after]:
+            after = -1 if leadership.resumed and previous is leadership.acts[0] else leadership.position
+            if rivals := [other for other in ended if other.host != leadership.host and other.position > after]:
                 within = next((rival for rival in rivals if previous.time < rival.acts[0].time < act.time), None)
-                parts.append(Tenure(tenure.host, [], positions[act.index], claims=tenure.claims, unclear=within))
+                parts.append(
+                    Leadership(leadership.host, [], positions[act.index], claims=leadership.claims, unclear=within)
+                )
         parts[-1].acts.append(act)
     return parts

@@ -1,4 +1,4 @@
-"""Promises of your own: functions from the ops of a history to violations (docs/own-checks.md).
+"""Promises of your own: functions from the ops of a history to violations (docs/custom-checks.md).
 
     def no_put_fails(ops):
         '''Every put succeeds.'''
@@ -27,7 +27,7 @@ from typing import Any
 
 from onethrone.checker import inconclusive, results
 from onethrone.checker.history import Op
-from onethrone.checker.history.own import PREFIX, unprefixed
+from onethrone.checker.history.custom import PREFIX, unprefixed
 from onethrone.checker.results import Reason, Result, Violations
 from onethrone.checker.schema import RunOp
 
@@ -75,7 +75,7 @@ class NotTested(Exception):
 PromiseFunction = Callable[[Iterable[Op]], Iterable[Violation] | None]
 """A promise of your own."""
 
-OwnPromises = Mapping[str, PromiseFunction | Result]
+CustomPromises = Mapping[str, PromiseFunction | Result]
 """By name, the function to run, or the result that stands in for it."""
 
 
@@ -121,7 +121,7 @@ def description_of(code: Any) -> str:
 
 
 def judge(
-    promises: OwnPromises, ops: Iterable[Op], run: RunOp, facts: inconclusive.RunFacts, end: int, lines_missing: bool
+    promises: CustomPromises, ops: Iterable[Op], run: RunOp, facts: inconclusive.RunFacts, end: int, lines_missing: bool
 ) -> dict[str, Result]:
     """Returns the results of these promises, and of those that the run names.
 

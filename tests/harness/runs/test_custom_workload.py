@@ -1,4 +1,4 @@
-"""The example of docs/own-checks.md, against a real etcd."""
+"""The example of docs/custom-checks.md, against a real etcd."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from onethrone.harness.plan.written_schedule import complete
 from tests.support.lab_runs import latest_run, onethrone
 from tests.support.paths import ROOT
 
-CHECKS = ROOT / "examples/own-checks/checks.py"
+CHECKS = ROOT / "examples/custom-checks/checks.py"
 
 
 def test_the_guide_shows_the_example() -> None:
-    guide = (ROOT / "docs/own-checks.md").read_text()
+    guide = (ROOT / "docs/custom-checks.md").read_text()
     assert all(definition.strip() in guide for definition in CHECKS.read_text().split("\n\n\n")[1:])
 
 
