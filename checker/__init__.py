@@ -5,6 +5,7 @@ Start at `verdict.check`.  docs/history.md specifies the format and every rule.
 Reading a history
     history          the file: ops, writer, reader, and sorting by time
     schema           the values of ops, as types
+    election_kinds   an election among servers or through a lease, and the words for each
     parsing          validates values and converts them to those types
     fast_decoder     a faster path for the most common lines
 

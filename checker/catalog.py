@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
+from onethrone.checker.election_kinds import THROUGH_LEASE, ElectionKind
+
 SAFETY = (
     "unique-leader",
     "epochs",
@@ -87,9 +89,9 @@ RENAMED = {"best-history": ("leader-history", "durability")}
 """Names in the histories and run folders of version 0.1, and the promises that each stands for."""
 
 
-def promises_of(has_lease: bool) -> tuple[str, ...]:
-    """Returns the promises of a run with or without a lease, in the order of the results."""
-    return LEASE_PROMISES if has_lease else PROMISE_NAMES
+def promises_of(election: ElectionKind) -> tuple[str, ...]:
+    """Returns the promises of a kind of election, in the order of the results."""
+    return LEASE_PROMISES if election == THROUGH_LEASE else PROMISE_NAMES
 
 
 def current_names(names: Iterable[str]) -> tuple[str, ...]:

@@ -251,7 +251,7 @@ def _check_run(run: RunOp) -> None:
     if run.schema != SCHEMA:
         raise InvalidValue(f"schema {run.schema} is not known; this checker reads schema {SCHEMA}")
     run.unjudged = [*catalog.current_names(run.unjudged)]
-    promises = catalog.promises_of(run.lease is not None)
+    promises = catalog.promises_of(run.election)
     for key, names in (("unjudged", run.unjudged), ("claimed", run.claimed)):
         for name in names:
             if name not in catalog.ALL_PROMISES:

@@ -10,6 +10,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
+from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.fault_effects import Effects
 from onethrone.checker.imported import Imported
 from onethrone.checker.quorums import Quorum
@@ -178,6 +179,11 @@ class RunOp(msgspec.Struct, dict=True):
     imported: Imported | None = None
     """None unless the history was made from logs."""
     schema: int = SCHEMA
+
+    @property
+    def election(self) -> ElectionKind:
+        """How the run's leader is chosen."""
+        return AMONG_SERVERS if self.lease is None else THROUGH_LEASE
 
     @property
     def words(self) -> Vocabulary:

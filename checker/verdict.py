@@ -14,10 +14,11 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import custom, group_results, inconclusive, summary
-from onethrone.checker.catalog import LIVENESS, PROMISE_NAMES
+from onethrone.checker.catalog import LEASE_PROMISES, LIVENESS, PROMISE_NAMES
 from onethrone.checker.cross_check import SuspectedViolation, cross_check
 from onethrone.checker.damage import Damage, damage_of, worst_first
 from onethrone.checker.dispatch import Dispatcher
+from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.fast_decoder import FastDecoder
 from onethrone.checker.forgetting.damage import FaultDamage
 from onethrone.checker.group_results import combine
@@ -64,6 +65,11 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """The overlaps that no lease could have prevented, by time.  Each has an `excuse`.  They break no promise."""
     fault_damage: list[Violation] = []
     """What faults did by changing a server's data, by time.  `faults` has the causes.  None of it is a system's bug."""
+
+    @property
+    def election(self) -> ElectionKind:
+        """How the run's leader was chosen.  No promise applies to both kinds, so the results show it."""
+        return THROUGH_LEASE if any(result.name in LEASE_PROMISES for result in self.results) else AMONG_SERVERS
 
     @property
     def reasons(self) -> list[str]:

@@ -41,6 +41,7 @@ from typing import Any, Literal, NamedTuple, TypeVar
 
 import msgspec
 
+from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.history import Op, OpType, ordered
 from onethrone.checker.history.custom import note_text
 from onethrone.checker.schema import (
@@ -357,6 +358,11 @@ class Timeline:
         """The release under test, from the run's settings or else from its servers; empty if neither names one."""
         logged = () if self.lease else self._logged_versions  # a store is not under test
         return self._stated_version or "/".join(sorted(logged))
+
+    @property
+    def election(self) -> ElectionKind:
+        """How the run's leader is chosen."""
+        return self.run.election if self.run else AMONG_SERVERS
 
     @property
     def lease(self) -> LeaseTerms | None:

@@ -28,6 +28,7 @@ import msgspec
 import networkx  # noqa: F401 - imported on first use, it delayed a partition by 4 s on a busy machine
 
 from onethrone.checker.convergence_watch import BOUND, CONVERGED, ConvergenceWatch
+from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE
 from onethrone.checker.history import Op
 from onethrone.harness import describe_unexpected
 from onethrone.harness.common import signals
@@ -35,7 +36,6 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.watch.status import LEASE_PHASES, PHASES
 from onethrone.nemesis.faults import Fault, Request, ResolvedFault, When, describe_changes
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
@@ -425,7 +425,7 @@ class NemesisDriver:
 def _progress_line(op: RecordOp, leased: bool) -> str:
     """The op as a line of progress; "" if it needs none."""
     resolved, step = op.resolved, op.value.get("step")
-    phases, held = (PHASES | LEASE_PHASES, HELD_WITH_A_LEASE) if leased else (PHASES, HELD)
+    phases, held = (THROUGH_LEASE.phases, HELD_WITH_A_LEASE) if leased else (AMONG_SERVERS.phases, HELD)
     if resolved is None:
         return _arm_progress_line(op) if step == ARM else phases.get(str(op.value["phase"]), str(op.value["phase"]))
     short = f"{resolved.fault.id} {resolved.fault.kind}"

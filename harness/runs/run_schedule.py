@@ -246,7 +246,7 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
     """Raises UsageError if the schedule aims at candidates or at a store, and the system has none; or at no host."""
     candidates, names = len(system.profile().candidates), host_names(plan)
     if problems := schedule.misfits(len(names) - candidates, candidates) + schedule.unknown_hosts(names):
-        others = "acting or waiting" if candidates else "leader or follower"
+        others = " or ".join(system.profile().election.usual_targets)
         raise UsageError(
             "\n".join(f"{plan.nemesis.schedule or 'schedule'}: {problem}" for problem in problems),
             remedy=f"Leave these faults out, or aim them at another target, such as {others}.",

@@ -36,6 +36,7 @@ from typing import Annotated, Any, Literal, Protocol, runtime_checkable
 
 import msgspec
 
+from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
@@ -569,6 +570,11 @@ class Profile:
     client_port: int | None = None
     client_ports: Mapping[str, int] = field(default_factory=dict)
     own_user: str = ""
+
+    @property
+    def election(self) -> ElectionKind:
+        """How the system's leader is chosen."""
+        return AMONG_SERVERS if self.lease is None else THROUGH_LEASE
 
     @property
     def default_port(self) -> int:

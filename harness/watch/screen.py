@@ -214,7 +214,7 @@ def frame(watcher: HistoryWatcher, columns: int, rows: int) -> list[list[Part]]:
 def _head(status: RunStatus, now: int, columns: int) -> list[Part]:
     seconds = int(now / 1e9)
     remaining_s = status.remaining_s(now)
-    first = "waiting for a first act" if status.timeline.lease else "waiting for a first leader"
+    first = f"waiting for a first {status.timeline.election.evidence}"
     phase = "finished" if status.ended else status.phase_text or first
     if len(phase) > columns - 45:
         phase = phase.split(":")[0]

@@ -48,19 +48,6 @@ LOG_ENTRIES_MAX = 200
 TEXT_MAX = 500
 """Maximum length of an entry of the log."""
 
-PHASES = {
-    "calm": "warm-up: no faults yet",
-    "storm": "storm: faults overlap",
-    "majority": "majority recovery: some servers stay faulty, the rest must converge",
-    "everyone": "full recovery: all faults are healed, all servers must converge",
-    "end": "the schedule is over",
-}
-LEASE_PHASES = {
-    "storm": "storm: faults hit the candidates and the store",
-    "majority": "partial recovery: some hosts stay faulty, one candidate must act",
-    "everyone": "full recovery: all faults are healed, one candidate must act",
-}
-
 
 class LogEntry(NamedTuple):
     """An event as text.  `kind` is "leader", "fault", "server", "phase" or "run"."""
@@ -166,7 +153,7 @@ class RunStatus:
     @property
     def phase_text(self) -> str:
         """The phase, and what it is for; empty before the first."""
-        return (PHASES | LEASE_PHASES if self.timeline.lease else PHASES).get(self.phase, self.phase)
+        return self.timeline.election.phases.get(self.phase, self.phase)
 
     @property
     def ended(self) -> bool:

@@ -1,0 +1,76 @@
+"""The two kinds of election, and the words for each.
+
+The model (docs/history.md, "Leases").  Either the servers elect a leader among themselves, or candidates compete for a
+lease.  With a lease, the servers that vote are only its store, and a candidate leads by acting.
+
+The rules:
+
+1.  A system's profile decides the kind, and the `run` op records it.  Whatever describes a run has it as `election`:
+    `Profile`, `RunOp`, `Timeline` and `Verdict`.
+2.  Code that both kinds share takes its words from here, and does not test which kind it has.
+3.  Rules that differ stay apart.  `harness.runs.elections` has those for running a test, `checker.promises` and
+    `checker.leases` those for judging it.
+
+>>> [f"the longest {kind.change} between {kind.contender}s" for kind in (AMONG_SERVERS, THROUGH_LEASE)]
+['the longest election between servers', 'the longest takeover between candidates']
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+
+@dataclass(frozen=True, kw_only=True)
+class ElectionKind:
+    """How a leader is chosen.  The nouns are singular, and take an "s" in the plural.
+
+    Attributes:
+        name: "servers" or "lease".
+        contender: What competes to lead.
+        member: A word that fits every host of a run, whether or not it competes.
+        change: A change of leader.
+        evidence: What shows that somebody leads, as in "waiting for a first leader".
+        usual_targets: The symbolic targets for the contender that leads, and for one that does not.
+        phases: By the name of each phase of a run, what it is for.
+    """
+
+    name: str
+    contender: str
+    member: str
+    change: str
+    evidence: str
+    usual_targets: tuple[str, str]
+    phases: Mapping[str, str] = field(compare=False, repr=False)
+
+
+AMONG_SERVERS = ElectionKind(
+    name="servers",
+    contender="server",
+    member="server",
+    change="election",
+    evidence="leader",
+    usual_targets=("leader", "follower"),
+    phases={
+        "calm": "warm-up: no faults yet",
+        "storm": "storm: faults overlap",
+        "majority": "majority recovery: some servers stay faulty, the rest must converge",
+        "everyone": "full recovery: all faults are healed, all servers must converge",
+        "end": "the schedule is over",
+    },
+)
+
+THROUGH_LEASE = ElectionKind(
+    name="lease",
+    contender="candidate",
+    member="host",
+    change="takeover",
+    evidence="act",
+    usual_targets=("acting", "waiting"),
+    phases={
+        **AMONG_SERVERS.phases,
+        "storm": "storm: faults hit the candidates and the store",
+        "majority": "partial recovery: some hosts stay faulty, one candidate must act",
+        "everyone": "full recovery: all faults are healed, one candidate must act",
+    },
+)
