@@ -3,13 +3,13 @@
 *   A fault's victims are *acting*, *waiting* or *in the store*.
 *   An *election* is a takeover by another candidate.  It lasts from the fault that cost the old holder its lease to the
     first act of the new one, as in `failover`.  A takeover that no fault explains has no length.
-*   `epochs` counts tenures.  There are no abstract states, since a candidate reports only its acts.
+*   `epochs` counts leaderships.  There are no abstract states, since a candidate reports only its acts.
 """
 
 from __future__ import annotations
 
 from onethrone.harness.campaign.coverage import LINKS, SUBSTITUTE, Coverage, count_in
-from onethrone.harness.common.tenures import SILENCE_NS
+from onethrone.harness.common.lease_leaderships import SILENCE_NS
 from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.report.takeovers import takeovers_of
 from onethrone.nemesis.targets import TARGETS
@@ -17,7 +17,7 @@ from onethrone.nemesis.targets import TARGETS
 
 def of(timeline: Timeline) -> Coverage:
     """The coverage of a whole run."""
-    covered = Coverage(epochs=len(timeline.tenures.all), lease=True)
+    covered = Coverage(epochs=len(timeline.lease_leaderships.all), lease=True)
     for fault in timeline.faults.values():
         if fault.outcome == "verified":
             target = fault.aimed_at or LINKS
@@ -35,5 +35,5 @@ def of(timeline: Timeline) -> Coverage:
 def _state(timeline: Timeline, host: str, fault: InjectedFault) -> str:
     if host not in timeline.candidates:
         return "in the store"
-    spans = (span for tenure in timeline.tenures.of(host) for span in tenure.spans)
+    spans = (span for leadership in timeline.lease_leaderships.of(host) for span in leadership.spans)
     return "acting" if any(span.since <= fault.since <= span.until + SILENCE_NS for span in spans) else "waiting"

@@ -16,7 +16,7 @@ The rules:
 3.  In a run with many groups, a server has a state in each group.  Starting and going down concern all of them.
 4.  Feed the ops in the order of time if you can, or else as they arrive.  The time of a server never goes back.
 5.  An op whose value does not have the checker's type changes nothing.  No op is modified.
-6.  A candidate for a lease has no transitions but its starts and stops.  Its acts are in `harness.common.tenures`.
+6.  A candidate for a lease has no transitions but its starts and stops.  Its acts are in `lease_leaderships`.
 
     >>> timeline = Timeline()
     >>> leading = {"role": "LEADING", "epoch": 4, "established": True}
@@ -63,7 +63,7 @@ from onethrone.checker.schema import (
     Want,
 )
 from onethrone.checker.vocabulary import ZAB, Vocabulary
-from onethrone.harness.common.tenures import Tenure, Tenures
+from onethrone.harness.common.lease_leaderships import LeaseLeadership, LeaseLeaderships
 
 VERSIONS_MAX = 4
 NOTES_MAX = 1000
@@ -246,7 +246,7 @@ class CandidateState(NamedTuple):
     time: int
     doing: Literal["waiting", "acting", "paused", "down"]
     op: int
-    tenure: Tenure | None = None
+    leadership: LeaseLeadership | None = None
     reason: str = ""
 
 
@@ -322,7 +322,7 @@ class Timeline:
         self.transitions: dict[str, list[Transition]] = {}
         """By host, in the order of the ensemble but with candidates first; each list in the order of time."""
         self.leaderships: list[Leadership] = []
-        self.tenures = Tenures(LeaseTerms("none", 0, 0, 0))
+        self.lease_leaderships = LeaseLeaderships(LeaseTerms("none", 0, 0, 0))
         """Those of the candidates for a lease; the leaderships are then the store's."""
         self.faults: dict[str, InjectedFault] = {}
         self.phases: list[PhaseStart] = []
@@ -411,14 +411,14 @@ class Timeline:
     def candidate_states(self, host: str, now: int | None = None) -> list[CandidateState]:
         """The states of a candidate.  Acts count most, since what a probe sees may outlive its process.
 
-        With `now`, the history is still growing, and a tenure that shows no end goes on.
+        With `now`, the history is still growing, and a leadership that shows no end goes on.
         """
         layers: list[list[tuple[int, CandidateState | None]]] = [[], [], []]
         acts, pauses, process = layers
-        for tenure in self.tenures.of(host):
-            for span in tenure.spans:
-                acts += [(span.since, CandidateState(0, "acting", span.op, tenure)), (span.until + 1000, None)]
-        if acts and now is not None and self.tenures.of(host)[-1].goes_on(now):
+        for leadership in self.lease_leaderships.of(host):
+            for span in leadership.spans:
+                acts += [(span.since, CandidateState(0, "acting", span.op, leadership)), (span.until + 1000, None)]
+        if acts and now is not None and self.lease_leaderships.of(host)[-1].goes_on(now):
             acts.pop()
         for fault in self.faults.values():
             if fault.outcome == "verified" and host in fault.affected("paused"):
@@ -462,7 +462,7 @@ class Timeline:
             self.run = _typed(fields, RunOp)
             self._stated_version = _version(fields["settings"])
             self.members |= self.run.groups or {}
-            self.tenures = Tenures(self.run.lease) if self.run.lease else self.tenures
+            self.lease_leaderships = LeaseLeaderships(self.run.lease) if self.run.lease else self.lease_leaderships
             self.transitions = {host: [] for host in [*self.run.candidates, *self.run.ensemble]} | self.transitions
         elif op.f == "group":
             group = _typed(fields, GroupOp)
@@ -491,7 +491,7 @@ class Timeline:
         if op.f in _CANDIDATE_OPS and host in self.candidates and (acted := self._feed_candidate(host, op, fields)):
             return acted
         if op.f == "recovered" and host in self.candidates:
-            self.tenures.resume(host, op.time)
+            self.lease_leaderships.resume(host, op.time)
         if op.f == "started":
             return self._enter(Transition(host, op.time, op.index, "starting", "started", op.time_error or 0), {})
         if op.f == "stopped":
@@ -502,7 +502,7 @@ class Timeline:
 
     def _feed_candidate(self, host: str, op: Op, fields: dict[str, Any]) -> list[Event]:
         typed = msgspec.structs.replace(op, value=_typed(fields, _CANDIDATE_OPS[op.f]))
-        self.tenures.add(typed, fields.get("last") is True)
+        self.lease_leaderships.add(typed, fields.get("last") is True)
         return [Acted(host)] if op.f == "act" else []
 
     def _enter(self, transition: Transition, evidence: dict[str, Any]) -> list[Event]:
@@ -514,7 +514,7 @@ class Timeline:
             transition.time = max(transition.time, previous.time)
         self._latest[host] = transition
         if transition.role == "down" and host in self.candidates:
-            self.tenures.stop(host)
+            self.lease_leaderships.stop(host)
         if self.group is None:
             self.group = transition.group
         if transition.group in (None, self.group):
@@ -575,7 +575,7 @@ class Timeline:
         elif value.step == "stop":
             _record_stop(fault, op, value)
             for host in set(fault.affected("paused")).intersection(self.candidates):
-                self.tenures.resume(host, op.time)
+                self.lease_leaderships.resume(host, op.time)
         else:
             fault.changes += op.type == "ok"
         fault.error = op.error or fault.error

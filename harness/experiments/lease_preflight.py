@@ -79,7 +79,9 @@ def read_costs(folder: Path, verdict: Verdict) -> dict[str, StepCost]:
     costs = {}
     for (name, since), until in zip(began.items(), [*list(began.values())[1:], timeline.shutdown], strict=False):
         faults = [timeline.faults.get(fault.id) for fault in STEPS[name][1]]
-        idle = [min(end, until) - max(start, since) for start, end in timeline.tenures.gaps(timeline.shutdown)]
+        idle = [
+            min(end, until) - max(start, since) for start, end in timeline.lease_leaderships.gaps(timeline.shutdown)
+        ]
         own = [finding for finding in findings if since <= finding.time < until]
         costs[name] = StepCost(
             all(fault is not None and fault.outcome == "verified" for fault in faults),

@@ -36,7 +36,7 @@ from onethrone.checker.history import Op, ordered
 from onethrone.checker.history.custom import note_text
 from onethrone.checker.results import Violation
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.common.tenures import ActingSpan, Tenure
+from onethrone.harness.common.lease_leaderships import ActingSpan, LeaseLeadership
 from onethrone.harness.common.timeline import FaultStep, PhaseStart, Timeline, Transition
 from onethrone.harness.replay.messages import Message
 
@@ -187,11 +187,13 @@ class _Trace:
         yield from track.show(state.time, slices, {"op": op.index, **(fields or {})})
 
     def _acts(self) -> Iterator[Event]:
-        tenures = self._timeline.tenures
-        for host in dict.fromkeys(tenure.host for tenure in tenures.all):
+        leaderships = self._timeline.lease_leaderships
+        for host in dict.fromkeys(leadership.host for leadership in leaderships.all):
             tid = next(self._tids)
             yield from _thread(SERVERS, tid, f"{host} acts")
-            yield from (_acting(tid, span, tenure) for tenure in tenures.of(host) for span in tenure.spans)
+            yield from (
+                _acting(tid, span, leadership) for leadership in leaderships.of(host) for span in leadership.spans
+            )
 
     def _leave_groups(self, host: str, ns: int) -> Iterator[Event]:
         for track in self._groups.get(host, {}).values():
@@ -267,8 +269,8 @@ class _Trace:
         return event | {"dur": round(max(0, until - invocation.time) / 1000, 3)}
 
 
-def _acting(tid: int, span: ActingSpan, tenure: Tenure) -> Event:
-    name = "acting" if tenure.token is None else f"acting with token {tenure.token}"
+def _acting(tid: int, span: ActingSpan, leadership: LeaseLeadership) -> Event:
+    name = "acting" if leadership.token is None else f"acting with token {leadership.token}"
     event = _event("X", SERVERS, tid, span.since, name, {"op": span.op, "acts": span.acts})
     return event | {"dur": round(max(_SLICE_NS, span.until - span.since) / 1000, 3)}
 

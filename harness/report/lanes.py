@@ -1,7 +1,7 @@
 """The transitions of each server as columns, from which the page draws a lane (`static/run.js` reads them).
 
 A state is one number, the sum of its role, its phase and `ESTABLISHED`: 134 is an established leader in broadcast.
-A candidate for a lease has the same columns: it is a leader while it acts, and its epoch is the number of its tenure.
+A candidate for a lease has the same columns: it is a leader while it acts, and its epoch numbers its leadership.
 Times are in microseconds, and -1 is a field that the server did not report.
 """
 
@@ -49,11 +49,11 @@ class Lanes:
 
     def _candidate_columns(self, timeline: Timeline, host: str) -> dict[str, Any]:
         states = timeline.candidate_states(host)
-        number_of = {id(tenure): number for number, tenure in enumerate(timeline.tenures.all)}
+        number_of = {id(leadership): number for number, leadership in enumerate(timeline.lease_leaderships.all)}
         columns = self._columns([Transition(host, state.time, state.op, "down", state.reason) for state in states])
         return columns | {
             "s": column(map(_encode_candidate, states)),
-            "e": _optional(number_of.get(id(state.tenure)) for state in states),
+            "e": _optional(number_of.get(id(state.leadership)) for state in states),
         }
 
     def _columns(self, transitions: Sequence[Transition]) -> dict[str, Any]:

@@ -98,7 +98,7 @@ def _of_logs(ops: Iterable[Op]) -> Iterator[Election]:
 
 
 def _takeovers(timeline: Timeline) -> Iterator[Election]:
-    for first in timeline.tenures.all[:1]:
+    for first in timeline.lease_leaderships.all[:1]:
         yield Election(None, first.host, first.token, seconds(first.since), 0.0)
     for takeover in takeovers_of(timeline):
         old, new, loss = takeover

@@ -100,24 +100,26 @@ def lease_view(record: Record, violations: Sequence[Violation], limits: Sequence
 
 def gaps_of(timeline: Timeline) -> list[tuple[int, int]]:
     """The times in which nobody acted, from the first act until the run began to shut down."""
-    return timeline.tenures.gaps(min(timeline.shutdown, timeline.now))
+    return timeline.lease_leaderships.gaps(min(timeline.shutdown, timeline.now))
 
 
 def lease_data(timeline: Timeline, violations: Sequence[Violation], limits: Sequence[Violation]) -> dict[str, Any]:
-    """What the script draws (`static/lease.js`).  The row of leaders shows who acts, and an "epoch" is a tenure."""
-    hosts, tenures = list(timeline.transitions), timeline.tenures
-    number_of = {id(tenure): number for number, tenure in enumerate(tenures.all)}
-    spans = tenures.spans()
+    """What the script draws (`static/lease.js`).  The row of leaders shows who acts, and an "epoch" is a leadership."""
+    hosts, leaderships = list(timeline.transitions), timeline.lease_leaderships
+    number_of = {id(leadership): number for number, leadership in enumerate(leaderships.all)}
+    spans = leaderships.spans()
     return {
         "leaderships": {
-            "e": [number_of[id(tenure)] for _, tenure in spans],
-            "h": [hosts.index(tenure.host) for _, tenure in spans],
+            "e": [number_of[id(leadership)] for _, leadership in spans],
+            "h": [hosts.index(leadership.host) for _, leadership in spans],
             "a": [span.since // US for span, _ in spans],
             "b": [span.until // US for span, _ in spans],
         },
         "outages": [[since // US, until // US] for since, until in gaps_of(timeline)],
         "lease": {
-            "tokens": ["" if tenure.token is None else str(tenure.token) for tenure in tenures.all],  # may be 64 bits
+            "tokens": [
+                "" if leadership.token is None else str(leadership.token) for leadership in leaderships.all
+            ],  # may be 64 bits
             "acts": [span.acts for span, _ in spans],
             "overlaps": [_overlap_data(timeline, limit, is_limit=True) for limit in limits]
             + [_overlap_data(timeline, v, is_limit=False) for v in violations if v.code == "overlap"],
@@ -127,13 +129,13 @@ def lease_data(timeline: Timeline, violations: Sequence[Violation], limits: Sequ
 
 def _overlap_data(timeline: Timeline, overlap: Violation, *, is_limit: bool) -> dict[str, Any]:
     """`stale` is the lane of the old holder; it is null if the two began together, so that neither is older."""
-    hosts, tenures, (since, until) = list(timeline.transitions), overlapping(timeline, overlap), span_of(overlap)
-    has_older = len(tenures) == 2 and not began_together(timeline, *tenures)
+    hosts, leaderships, (since, until) = list(timeline.transitions), overlapping(timeline, overlap), span_of(overlap)
+    has_older = len(leaderships) == 2 and not began_together(timeline, *leaderships)
     return {
         "a": since // US,
         "b": until // US,
         "hosts": [hosts.index(host) for host in overlap.servers if host in hosts],
-        "stale": hosts.index(tenures[0].host) if has_older else None,
+        "stale": hosts.index(leaderships[0].host) if has_older else None,
         "isLimit": is_limit,
         "message": f"This is no violation, because {_excuse(overlap)}." if is_limit else "",
     }

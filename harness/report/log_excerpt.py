@@ -118,7 +118,10 @@ def _moments(
     yield from (_Moment(by_path[line.file], line.number - 1, CITED_REACH) for line in logs.cited)
     yield from at((time for violation in violations for time in (violation.time, violation.since)), PROOF_REACH)
     yield from at((time for leader in timeline.leaderships for time in (leader.since, leader.until)), LEADER_REACH)
-    yield from at((time for tenure in timeline.tenures.all for time in (tenure.since, tenure.until)), LEADER_REACH)
+    yield from at(
+        (time for leadership in timeline.lease_leaderships.all for time in (leadership.since, leadership.until)),
+        LEADER_REACH,
+    )
     yield from at((time for fault in timeline.faults.values() for time in (fault.since, fault.until)), OTHER_REACH)
     for file in logs.files:
         errors = [match.start() for match in re.finditer(b"%c+" % ERROR, file.levels)]

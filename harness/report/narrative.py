@@ -57,7 +57,7 @@ def _describe_event(op: Op, words: Vocabulary) -> str:
         return f"{op.process} stops: {value['reason']}"
     predicates = {"state": f"is {_describe_state(value, words)}", "started": "starts", "stopped": "stops"}
     token = "" if value.get("token") is None else f" with token {value['token']}"
-    predicates |= {"act": f"acts{token}", "lead": f"begins a tenure{token}", "want": "begins to compete"}
+    predicates |= {"act": f"acts{token}", "lead": f"begins a leadership{token}", "want": "begins to compete"}
     predicates["repaired"] = f"gets back the good data that it had before {value.get('fault')}"
     return f"{op.process} {predicates.get(op.f, f'reports {op.f!r}')}"
 

@@ -26,7 +26,7 @@ from itertools import pairwise
 from typing import Literal, NamedTuple
 
 from onethrone.checker.results import Violation
-from onethrone.harness.common.tenures import Tenure
+from onethrone.harness.common.lease_leaderships import LeaseLeadership
 from onethrone.harness.common.timeline import InjectedFault, Timeline, Transition
 from onethrone.harness.report.fault_index import FaultIndex, Impact, is_graceful
 
@@ -63,7 +63,7 @@ class Loss(NamedTuple):
     earlier: Obstacle | None = None
     """A short fault just before `obstacle`, which may have stopped the renewals already."""
     exit: Transition | None = None
-    """The end of its process, if that ended the tenure and no fault did it."""
+    """The end of its process, if that ended the leadership and no fault did it."""
 
     @property
     def cause(self) -> str:
@@ -79,10 +79,10 @@ class Loss(NamedTuple):
 
 
 class Takeover(NamedTuple):
-    """A tenure, and the one that began before it.  Both may be of one candidate."""
+    """A leadership, and the one that began before it.  Both may be of one candidate."""
 
-    old: Tenure
-    new: Tenure
+    old: LeaseLeadership
+    new: LeaseLeadership
     loss: Loss
 
     @property
@@ -95,7 +95,9 @@ def takeovers_of(timeline: Timeline) -> list[Takeover]:
     """The takeovers of a whole run, by time, until it began to shut down."""
     obstacles = Obstacles(timeline)
     takeovers, lasting = [], None
-    for previous, new in pairwise(tenure for tenure in timeline.tenures.all if tenure.since < timeline.shutdown):
+    for previous, new in pairwise(
+        leadership for leadership in timeline.lease_leaderships.all if leadership.since < timeline.shutdown
+    ):
         lasting = previous if lasting is None or previous.until >= lasting.until else lasting
         # Without a store, the newer of two leaders may be the one that yields.
         old = lasting if not timeline.voters and previous.until < new.since else previous
@@ -103,18 +105,19 @@ def takeovers_of(timeline: Timeline) -> list[Takeover]:
     return takeovers
 
 
-def overlapping(timeline: Timeline, overlap: Violation) -> list[Tenure]:
-    """The tenures of an overlap, the older one first.  There are two, unless the verdict is of another history."""
+def overlapping(timeline: Timeline, overlap: Violation) -> list[LeaseLeadership]:
+    """The leaderships of an overlap, the older one first.  There are two, unless the verdict is of another history."""
     since, until = overlap.since or 0, overlap.until or 0
-    tenures = (
-        timeline.tenures.during(host, since, until) or timeline.tenures.during(host, since - SLACK_NS, until)
+    leaderships = (
+        timeline.lease_leaderships.during(host, since, until)
+        or timeline.lease_leaderships.during(host, since - SLACK_NS, until)
         for host in overlap.servers
     )
-    return sorted(filter(None, tenures), key=lambda tenure: tenure.since)
+    return sorted(filter(None, leaderships), key=lambda leadership: leadership.since)
 
 
-def began_together(timeline: Timeline, old: Tenure, new: Tenure) -> bool:
-    """Whether the new tenure began too soon for the old one's lease to have run out."""
+def began_together(timeline: Timeline, old: LeaseLeadership, new: LeaseLeadership) -> bool:
+    """Whether the new leadership began too soon for the old one's lease to have run out."""
     return timeline.lease is not None and 2 * (new.since - old.since) < timeline.lease.duration_ns
 
 
@@ -147,25 +150,29 @@ class Obstacles:
         """Whether it had lasted long enough by this time to cost a lease."""
         return obstacle.is_hard and min(obstacle.until, time) - obstacle.since >= RENEWAL_SHARE * self.lease_ns
 
-    def loss(self, tenure: Tenure, time: int, rival: str | None = None, effects: tuple[Effect, ...] = ()) -> Loss:
-        """Why a tenure's holder had lost its lease by `time`.
+    def loss(
+        self, leadership: LeaseLeadership, time: int, rival: str | None = None, effects: tuple[Effect, ...] = ()
+    ) -> Loss:
+        """Why a leadership's holder had lost its lease by `time`.
 
         Args:
-            tenure: The old holder's.
+            leadership: The old holder's.
             time: When somebody took over, or should have.
             rival: Who took over.
             effects: What the checker holds responsible, if it says so.  An obstacle with one of these comes first.
         """
-        last = min(time, tenure.until + self._timeline.tenures.silence_ns(tenure.host))
-        since = max(tenure.since, self._horizon(last, time, rival))
-        obstacles = [obstacle for obstacle in self.of(tenure.host, since, last) if obstacle.until > tenure.since]
-        obstacles = [other for other in obstacles if other.effect != "down" or other.since >= tenure.since]
+        last = min(time, leadership.until + self._timeline.lease_leaderships.silence_ns(leadership.host))
+        since = max(leadership.since, self._horizon(last, time, rival))
+        obstacles = [
+            obstacle for obstacle in self.of(leadership.host, since, last) if obstacle.until > leadership.since
+        ]
+        obstacles = [other for other in obstacles if other.effect != "down" or other.since >= leadership.since]
         obstacles += [other for other in self.of(rival, since, time) if other.effect == "clock"] if rival else []
         obstacles = [obstacle for obstacle in obstacles if obstacle.effect in effects] or obstacles
         blamed = max(obstacles, key=lambda obstacle: self._likelihood(obstacle, time), default=None)
         is_sure = blamed is not None and (blamed.effect in ("down", *effects) or self.is_long(blamed, time))
-        if blamed is None or (not blamed.is_hard and not is_sure and self._exit(tenure, time)):
-            return Loss(exit=self._exit(tenure, time))
+        if blamed is None or (not blamed.is_hard and not is_sure and self._exit(leadership, time)):
+            return Loss(exit=self._exit(leadership, time))
         return Loss(blamed, not is_sure or blamed.fault.outcome != "verified", self._just_before(blamed, obstacles))
 
     def _horizon(self, last_act: int, time: int, rival: str | None) -> int:
@@ -188,8 +195,10 @@ class Obstacles:
         near = [other for other in cuts if other.until > blamed.since - (1 - RENEWAL_SHARE) * self.lease_ns]
         return near[-1] if near and blamed.effect != "down" else None
 
-    def _exit(self, tenure: Tenure, time: int) -> Transition | None:
-        states = self._timeline.between(tenure.host, tenure.until - SLACK_NS, min(time, tenure.until + self.lease_ns))
+    def _exit(self, leadership: LeaseLeadership, time: int) -> Transition | None:
+        states = self._timeline.between(
+            leadership.host, leadership.until - SLACK_NS, min(time, leadership.until + self.lease_ns)
+        )
         return next((state for state in states if state.role == "down"), None)
 
     def _effect(self, impact: Impact, host: str) -> Effect | None:

@@ -26,7 +26,7 @@ _STATEMENTS = {
     "partial-connectivity": "Only measured: how long a majority with some of its links cut went without a {leader}.",
     "mutual-exclusion": "No two candidates act at the same time.",
     "takeover": "While a candidate can reach the store, somebody acts within the time bound.",
-    "fencing-tokens": "Each tenure has a token of its own, higher than those before it.",
+    "fencing-tokens": "Each leadership has a token of its own, higher than those before it.",
     "lease-expiry": "A candidate that is cut off from the store stops acting before its lease ends.",
 }
 

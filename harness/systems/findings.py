@@ -148,17 +148,17 @@ def _cuts_off(fault: InjectedFault, host: str, timeline: Timeline) -> bool:
 
 
 def _overlaps(verdict: Verdict, timeline: Timeline) -> Iterator[tuple[Violation, InjectedFault, int]]:
-    """Each overlap with the last fault that cut its older candidate off, and that tenure's last act."""
+    """Each overlap with the last fault that cut its older candidate off, and that leadership's last act."""
     for overlap in verdict.violations:
         older = next((host for host in overlap.servers if host != overlap.leader), "")
         since = overlap.since or 0
-        tenures = [tenure for tenure in timeline.tenures.of(older) if tenure.since <= since]
-        if overlap.code != "overlap" or overlap.excuse or not tenures:
+        leaderships = [leadership for leadership in timeline.lease_leaderships.of(older) if leadership.since <= since]
+        if overlap.code != "overlap" or overlap.excuse or not leaderships:
             continue
-        during = (fault for fault in timeline.faults.values() if tenures[-1].since <= fault.since <= since)
+        during = (fault for fault in timeline.faults.values() if leaderships[-1].since <= fault.since <= since)
         cuts = [fault for fault in during if _cuts_off(fault, older, timeline)]
         if cuts:
-            yield overlap, max(cuts, key=lambda fault: fault.since), tenures[-1].until
+            yield overlap, max(cuts, key=lambda fault: fault.since), leaderships[-1].until
 
 
 def _is_unaware(overlap: Violation, cut: InjectedFault, last_act: int) -> bool:
@@ -195,11 +195,13 @@ def _acts_after_pause(verdict: Verdict, timeline: Timeline) -> bool:
 
 
 def _expired_waiter_wins(verdict: Verdict, timeline: Timeline) -> bool:
-    """Two tenures share a token, and one of them had been cut off while it waited."""
+    """Two leaderships share a token, and one of them had been cut off while it waited."""
     return any(
         fault.since < reuse.time
         and _cuts_off(fault, host, timeline)
-        and not any(tenure.since <= fault.since <= tenure.until for tenure in timeline.tenures.of(host))
+        and not any(
+            leadership.since <= fault.since <= leadership.until for leadership in timeline.lease_leaderships.of(host)
+        )
         for reuse in verdict.violations
         if reuse.code == "token-reused" and len(reuse.servers) > 1
         for host in reuse.servers

@@ -345,7 +345,7 @@ class CandidateReport:
 
     Attributes:
         at: The latest time at which it may have happened.
-        f: `act` if it did the leader's work, `lead` if it began a tenure, or `want` if it began to compete.
+        f: `act` if it did the leader's work, `lead` if it began a leadership, or `want` if it began to compete.
             `ready` says that it can now take over, or no longer can.
         fields: The op's value, such as `window_ns` and `token`.
         process_ns: If it happened before a process exited, the `host_ns` at which that process started.

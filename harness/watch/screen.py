@@ -286,7 +286,7 @@ def _findings(watcher: HistoryWatcher, columns: int) -> list[list[Part]]:
     status, checker = watcher.status, watcher.checker
     violations = checker.violations
     leads = (
-        plural(status.timeline.tenures.count, "tenure")
+        plural(status.timeline.lease_leaderships.count, "leadership")
         if status.timeline.lease
         else plural(len(status.epochs), status.words.epoch)
     )

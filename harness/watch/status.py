@@ -27,7 +27,7 @@ from typing import NamedTuple
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.common.tenures import SILENCE_NS, Tenure
+from onethrone.harness.common.lease_leaderships import SILENCE_NS, LeaseLeadership
 from onethrone.harness.common.timeline import (
     Acted,
     CandidateState,
@@ -114,7 +114,7 @@ _CANDIDATE_KINDS = {"acting": "leading", "waiting": "waiting", "paused": "waitin
 
 
 def _token(state: CandidateState) -> int | None:
-    return state.tenure.token if state.tenure else None
+    return state.leadership.token if state.leadership else None
 
 
 class RunStatus:
@@ -130,9 +130,9 @@ class RunStatus:
         """For each operation, the number of its ops of each type."""
         self.epochs: set[int] = set()
         self.overlaps = 0
-        """The number of tenures that went on after a newer one had begun.  Only the verdict says if that is wrong."""
+        """The number of leaderships that went on after a newer one had begun.  Only the verdict judges them."""
         self._overlapped: dict[str, int] = {}
-        """By candidate: when its latest such tenure began."""
+        """By candidate: when its latest such leadership began."""
         self.events: deque[LogEntry] = deque(maxlen=LOG_ENTRIES_MAX)
         self.duration_s: float | None = None
         """The length of the schedule, to be set by whoever knows it; 0 if it cannot be read."""
@@ -290,8 +290,8 @@ class RunStatus:
             case Transition(host=host, role="down"):
                 self._log(op, "server", f"{host} is down")
             case Acted(host):
-                self.timeline.tenures.forget(self.now - WINDOW_NS)
-                self._record_act(op, self.timeline.tenures.of(host)[-1])
+                self.timeline.lease_leaderships.forget(self.now - WINDOW_NS)
+                self._record_act(op, self.timeline.lease_leaderships.of(host)[-1])
             case LeadershipStart(leadership) if self.timeline.lease:
                 news = (
                     f"leads the store in {self.words.epoch} {leadership.epoch}"
@@ -310,18 +310,18 @@ class RunStatus:
             case FaultStep():
                 self._record_fault(op, event)
 
-    def _record_act(self, op: Op, tenure: Tenure) -> None:
+    def _record_act(self, op: Op, leadership: LeaseLeadership) -> None:
         """Acts are folded, so an overlap shows only with the old holder's next op."""
-        if tenure.spans[0].op == op.index:
-            token = "" if tenure.token is None else f" with token {tenure.token}"
-            self._log(op, "leader", f"{tenure.host} acts{token}")
+        if leadership.spans[0].op == op.index:
+            token = "" if leadership.token is None else f" with token {leadership.token}"
+            self._log(op, "leader", f"{leadership.host} acts{token}")
             return
-        newer = (other for other in self.timeline.tenures.all if other.host != tenure.host)
-        rival = next((other for other in newer if tenure.since < other.since < op.time - SILENCE_NS), None)
-        if rival is not None and self._overlapped.get(tenure.host) != tenure.since:
-            self._overlapped[tenure.host] = tenure.since
+        newer = (other for other in self.timeline.lease_leaderships.all if other.host != leadership.host)
+        rival = next((other for other in newer if leadership.since < other.since < op.time - SILENCE_NS), None)
+        if rival is not None and self._overlapped.get(leadership.host) != leadership.since:
+            self._overlapped[leadership.host] = leadership.since
             self.overlaps += 1
-            self._log(op, "leader", f"{tenure.host} has acted after {rival.host} took over")
+            self._log(op, "leader", f"{leadership.host} has acted after {rival.host} took over")
 
     def _record_fault(self, op: Op, event: FaultStep) -> None:
         fault, error = FaultStatus.of(event.fault), op.error or "no reason given"

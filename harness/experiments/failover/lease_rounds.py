@@ -73,7 +73,11 @@ class _LeaseRounds:
         return RunRounds(by_fault)
 
     def _round(self, fault: InjectedFault, start_ns: int, end_ns: int) -> Round:
-        rivals = [span for span, tenure in self._timeline.tenures.spans() if tenure.host not in fault.targets]
+        rivals = [
+            span
+            for span, leadership in self._timeline.lease_leaderships.spans()
+            if leadership.host not in fault.targets
+        ]
         first_ns = next((span.since for span in rivals if span.until > start_ns and span.since < end_ns), None)
         outcome, at_s = self._outcome(fault, start_ns, end_ns, first_ns), round(start_ns / 1e9, 3)
         if outcome != "led":
@@ -98,7 +102,7 @@ class _LeaseRounds:
             return "starved"
         if first_ns is not None and first_ns < start_ns:
             return "contested"
-        gaps = [(max(since, start_ns), until) for since, until in self._timeline.tenures.gaps(end_ns)]
+        gaps = [(max(since, start_ns), until) for since, until in self._timeline.lease_leaderships.gaps(end_ns)]
         if any(until - since > run.lease.takeover_ns for since, until in gaps):
             return "no leader"
         return "unknown" if first_ns is None and gaps and gaps[-1][1] == end_ns else "led"

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 
 from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
-from onethrone.harness.common.tenures import SILENCE_NS, Tenure
+from onethrone.harness.common.lease_leaderships import SILENCE_NS, LeaseLeadership
 from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.report.causes.lines import Cause, StoryLine, fault_clause, subjects
 from onethrone.harness.report.causes.record import SLACK_NS, Group
@@ -39,15 +39,19 @@ _EXCUSED: dict[str, tuple[Effect, ...]] = {
 def overlap(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
     """Two candidates acted at once."""
     timeline, obstacles = group.timeline, Obstacles(group.timeline, group.record.faults)
-    tenures = overlapping(timeline, violation)
-    if len(tenures) != 2:
+    leaderships = overlapping(timeline, violation)
+    if len(leaderships) != 2:
         return None
-    old, new = tenures
+    old, new = leaderships
     # An old holder that goes on overlaps with every later one, but lost its lease to the first.
-    later = (tenure for tenure in timeline.tenures.all if tenure.since > old.since and tenure.host != old.host)
+    later = (
+        leadership
+        for leadership in timeline.lease_leaderships.all
+        if leadership.since > old.since and leadership.host != old.host
+    )
     first = next(later, new) if timeline.voters else new
     loss = obstacles.loss(old, first.since, first.host, _EXCUSED.get(violation.excuse or "", ()))
-    last_old, last_new = (_last_in(timeline, violation, tenure) for tenure in tenures)
+    last_old, last_new = (_last_in(timeline, violation, leadership) for leadership in leaderships)
     end, ending = min(last_old.until, last_new.until), _ending_line(timeline, last_old, last_new)
     both = f"{join_names(sorted([old.host, new.host]))} both acted for {_length(violation)}"
     is_unclear = first is new and (loss.obstacle is None or loss.inferred)
@@ -56,7 +60,7 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Cause | None
         why = f"{both}, as if each had got the lease{twice.why}"
         return twice._replace(why=why, lines=lines, moment=(twice.moment[0], end))
     obstacle = loss.obstacle
-    if obstacle is None and timeline.tenures.of(new.host)[0].since < old.since:
+    if obstacle is None and timeline.lease_leaderships.of(new.host)[0].since < old.since:
         why = f"{new.host} had led before, and acted again while {old.host} led"  # so either may be the stale one
         lines = [_first_act_line(old), _first_act_line(new, f"; {old.host} still acts")]
         return Cause(why, lines, (new.since, end), servers=[old.host, new.host])
@@ -76,17 +80,21 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Cause | None
     return Cause(why, lines, (obstacle.since if obstacle else first.since, end), servers=[old.host, new.host])
 
 
-def _last_in(timeline: Timeline, overlap: Violation, first: Tenure) -> Tenure:
-    """A candidate's last tenure in an overlap, which goes on through a new token or a `LEAD`."""
-    later = (tenure for tenure in timeline.tenures.of(first.host) if tenure.since < (overlap.until or 0))
-    return max([first, *later], key=lambda tenure: tenure.since)
+def _last_in(timeline: Timeline, overlap: Violation, first: LeaseLeadership) -> LeaseLeadership:
+    """A candidate's last leadership in an overlap, which goes on through a new token or a `LEAD`."""
+    later = (
+        leadership
+        for leadership in timeline.lease_leaderships.of(first.host)
+        if leadership.since < (overlap.until or 0)
+    )
+    return max([first, *later], key=lambda leadership: leadership.since)
 
 
 def _length(overlap: Violation) -> str:
     return duration(round(overlap.numbers.get("overlap_s", 0) * 1e9))
 
 
-def _went_on(timeline: Timeline, old: Tenure, new: Tenure, overlap: Violation) -> str:
+def _went_on(timeline: Timeline, old: LeaseLeadership, new: LeaseLeadership, overlap: Violation) -> str:
     if _acts_to_the_end(timeline, last := _last_in(timeline, overlap, old)):
         length = duration(max(0, last.until - new.since))
         return f"still acted when the run ended, {length} after {new.host} had taken over"
@@ -103,7 +111,7 @@ def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Cause | 
         return None
     timeline, obstacles = group.timeline, Obstacles(group.timeline, group.record.faults)
     since, until = violation.since, violation.until
-    before = [pair for pair in timeline.tenures.spans() if pair[0].since <= since + SLACK_NS]
+    before = [pair for pair in timeline.lease_leaderships.spans() if pair[0].since <= since + SLACK_NS]
     able = join_names(violation.servers) if violation.servers else "a candidate"
     could = f"{able} could reach the store" if timeline.voters else f"{able} could have"
     bound = f"The bound of {violation.numbers.get('bound_s', 0):g} s runs out, and nobody acts"
@@ -111,7 +119,7 @@ def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Cause | 
     if not before:
         return Cause(f"No candidate began to act, although {could}", lines, (since, until))
     span, old = max(before, key=lambda pair: pair[0].until)
-    cut_short = Tenure(old.host, old.token, [other for other in old.spans if other.since <= span.since])
+    cut_short = LeaseLeadership(old.host, old.token, [other for other in old.spans if other.since <= span.since])
     loss = obstacles.loss(cut_short, max(since, span.until + obstacles.lease_ns))
     waiters = violation.servers or timeline.candidates
     healed = [other for host in waiters for other in obstacles.of(host, span.until, since) if other.is_hard]
@@ -127,12 +135,12 @@ def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Cause | 
 
 
 def bad_token(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
-    """A tenure had the token of another, or a lower one."""
+    """A leadership had the token of another, or a lower one."""
     timeline, obstacles = group.timeline, Obstacles(group.timeline, group.record.faults)
-    tenures = _tenures_of(timeline, proof)
-    if len(tenures) < 2:
+    leaderships = _leaderships_of(timeline, proof)
+    if len(leaderships) < 2:
         return None
-    old, new = tenures[0], tenures[-1]
+    old, new = leaderships[0], leaderships[-1]
     loss = obstacles.loss(old, new.since, new.host)
     lines = [_first_act_line(old), _takeover_line(old, new, None), obstacle_line(timeline, loss.obstacle, True)]
     twice = _granted_twice(timeline, obstacles, old, new, Loss())
@@ -147,23 +155,25 @@ def bad_token(group: Group, violation: Violation, proof: list[Op]) -> Cause | No
 def acted_after_expiry(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
     """A holder acted when its lease had surely ended."""
     timeline, obstacles = group.timeline, Obstacles(group.timeline, group.record.faults)
-    tenures = _tenures_of(timeline, proof)
-    if not tenures or violation.until is None:
+    leaderships = _leaderships_of(timeline, proof)
+    if not leaderships or violation.until is None:
         return None
-    tenure, late_ns = tenures[-1], round(violation.numbers.get("late_s", 0) * 1e9)
+    leadership, late_ns = leaderships[-1], round(violation.numbers.get("late_s", 0) * 1e9)
     expiry = violation.until - late_ns
-    loss = obstacles.loss(tenure, expiry, effects=("cut",))
-    rival = next((other for other in timeline.tenures.all if other.since > tenure.since), None)
+    loss = obstacles.loss(leadership, expiry, effects=("cut",))
+    rival = next((other for other in timeline.lease_leaderships.all if other.since > leadership.since), None)
     lines = [
         StoryLine(
-            expiry, f"{tenure.host}'s lease of {obstacles.lease_ns / 1e9:g} s has surely ended", host=tenure.host
+            expiry,
+            f"{leadership.host}'s lease of {obstacles.lease_ns / 1e9:g} s has surely ended",
+            host=leadership.host,
         ),
-        StoryLine(tenure.until, _last_act(timeline, tenure), tenure.spans[-1].last_op, tenure.host),
+        StoryLine(leadership.until, _last_act(timeline, leadership), leadership.spans[-1].last_op, leadership.host),
         obstacle_line(timeline, loss.obstacle),
-        _takeover_line(tenure, rival, loss.obstacle) if rival and rival.since <= tenure.until else None,
-        _first_act_line(tenure),
+        _takeover_line(leadership, rival, loss.obstacle) if rival and rival.since <= leadership.until else None,
+        _first_act_line(leadership),
     ]
-    why = f"{_lost(timeline, tenure, loss)}, and still acted {duration(late_ns)} after the lease had ended"
+    why = f"{_lost(timeline, leadership, loss)}, and still acted {duration(late_ns)} after the lease had ended"
     return Cause(why, lines, (loss.obstacle.since if loss.obstacle else expiry, violation.until))
 
 
@@ -199,7 +209,9 @@ def describe_loss(timeline: Timeline, takeover: Takeover) -> str:
 # ---- a lease that was granted twice ----------------------------------------------------------------------------------
 
 
-def _granted_twice(timeline: Timeline, obstacles: Obstacles, old: Tenure, new: Tenure, loss: Loss) -> Cause | None:
+def _granted_twice(
+    timeline: Timeline, obstacles: Obstacles, old: LeaseLeadership, new: LeaseLeadership, loss: Loss
+) -> Cause | None:
     """Its `why` is only the circumstance, to follow a sentence: ". Before that, n3 was paused while it waited"."""
     begins: list[StoryLine | None] = [
         _first_act_line(old),
@@ -208,7 +220,7 @@ def _granted_twice(timeline: Timeline, obstacles: Obstacles, old: Tenure, new: T
     is_sudden = began_together(timeline, old, new)
     if loss.obstacle is not None and loss.obstacle.is_hard and not is_sudden:
         return None
-    expired = [other for tenure in (old, new) for other in _while_waiting(timeline, obstacles, tenure)]
+    expired = [other for leadership in (old, new) for other in _while_waiting(timeline, obstacles, leadership)]
     waited = max(expired, key=lambda other: other.until, default=None)
     restarts = obstacles.on_store(old.since, new.since)
     if restarts and not (waited and is_sudden):
@@ -218,10 +230,14 @@ def _granted_twice(timeline: Timeline, obstacles: Obstacles, old: Tenure, new: T
     if waited is None:
         advice = ". Check that they compete for the same one, and that only the leader acts"
         return Cause(advice, begins, (old.since, new.since)) if is_sudden and loss.obstacle is None else None
-    previous = [tenure for tenure in timeline.tenures.all if tenure.since < old.since][-1:] if is_sudden else []
-    handovers = [obstacles.loss(tenure, old.since, old.host).obstacle for tenure in previous]
+    previous = (
+        [leadership for leadership in timeline.lease_leaderships.all if leadership.since < old.since][-1:]
+        if is_sudden
+        else []
+    )
+    handovers = [obstacles.loss(leadership, old.since, old.host).obstacle for leadership in previous]
     who = "it" if subjects(waited.fault) == [waited.host] else waited.host
-    held = timeline.tenures.during(waited.host, waited.since - SILENCE_NS, waited.since) is not None
+    held = timeline.lease_leaderships.during(waited.host, waited.since - SILENCE_NS, waited.since) is not None
     doing, did = ("holds", "held the lease") if held else ("waits for", "waited")
     line = _fault_line(waited.fault, waited.host, f" while {who} {doing} the lease", inferred=True)
     lines = [*begins, line, *(obstacle_line(timeline, handover) for handover in handovers)]
@@ -230,29 +246,31 @@ def _granted_twice(timeline: Timeline, obstacles: Obstacles, old: Tenure, new: T
     return Cause(why, lines, (waited.since, new.since), True, [old.host, new.host])
 
 
-def _while_waiting(timeline: Timeline, obstacles: Obstacles, tenure: Tenure) -> list[Obstacle]:
-    """The obstacles that outlasted a lease while this tenure's process waited for it."""
-    starts = [state.time for state in timeline.between(tenure.host, 0, tenure.since)]
-    earlier = [other.until for other in timeline.tenures.of(tenure.host) if other.since < tenure.since]
+def _while_waiting(timeline: Timeline, obstacles: Obstacles, leadership: LeaseLeadership) -> list[Obstacle]:
+    """The obstacles that outlasted a lease while this leadership's process waited for it."""
+    starts = [state.time for state in timeline.between(leadership.host, 0, leadership.since)]
+    earlier = [
+        other.until for other in timeline.lease_leaderships.of(leadership.host) if other.since < leadership.since
+    ]
     since = max([0, *starts, *earlier])
-    waiting = obstacles.of(tenure.host, since, tenure.since)
+    waiting = obstacles.of(leadership.host, since, leadership.since)
     return [
         o
         for o in waiting
-        if o.effect != "down" and obstacles.is_long(o._replace(since=max(o.since, since)), tenure.since)
+        if o.effect != "down" and obstacles.is_long(o._replace(since=max(o.since, since)), leadership.since)
     ]
 
 
 # ---- phrases and lines -----------------------------------------------------------------------------------------------
 
 
-def _tenures_of(timeline: Timeline, proof: Sequence[Op]) -> list[Tenure]:
-    """The tenures of the acts of a proof, by their start."""
+def _leaderships_of(timeline: Timeline, proof: Sequence[Op]) -> list[LeaseLeadership]:
+    """The leaderships of the acts of a proof, by their start."""
     acts = [op for op in proof if op.f == "act"]
     return [
-        tenure
-        for tenure in timeline.tenures.all
-        if any(op.process == tenure.host and tenure.since <= op.time <= tenure.until for op in acts)
+        leadership
+        for leadership in timeline.lease_leaderships.all
+        if any(op.process == leadership.host and leadership.since <= op.time <= leadership.until for op in acts)
     ]
 
 
@@ -277,8 +295,8 @@ def _when(timeline: Timeline, holder: str, loss: Loss) -> str:
     return f", probably because {state}" if loss.inferred else f" when {state}"
 
 
-def _lost(timeline: Timeline, tenure: Tenure, loss: Loss) -> str:
-    return f"{tenure.host} lost its lease{_when(timeline, tenure.host, loss)}"
+def _lost(timeline: Timeline, leadership: LeaseLeadership, loss: Loss) -> str:
+    return f"{leadership.host} lost its lease{_when(timeline, leadership.host, loss)}"
 
 
 def _fault_line(fault: InjectedFault, host: str | None = None, detail: str = "", inferred: bool = False) -> StoryLine:
@@ -306,43 +324,48 @@ def _end_line(obstacle: Obstacle | None, before: int) -> StoryLine | None:
     return StoryLine(ended, text, None, obstacle.host, fault.id) if ended <= before else None
 
 
-def _token(tenure: Tenure) -> str:
-    return "" if tenure.token is None else f" with token {tenure.token}"
+def _token(leadership: LeaseLeadership) -> str:
+    return "" if leadership.token is None else f" with token {leadership.token}"
 
 
-def _first_act_line(tenure: Tenure, detail: str = "") -> StoryLine:
+def _first_act_line(leadership: LeaseLeadership, detail: str = "") -> StoryLine:
     return StoryLine(
-        tenure.since, f"{tenure.host} begins to act{_token(tenure)}{detail}", tenure.spans[0].op, tenure.host
+        leadership.since,
+        f"{leadership.host} begins to act{_token(leadership)}{detail}",
+        leadership.spans[0].op,
+        leadership.host,
     )
 
 
-def _takeover_line(old: Tenure, new: Tenure, obstacle: Obstacle | None, detail: str = "") -> StoryLine:
+def _takeover_line(
+    old: LeaseLeadership, new: LeaseLeadership, obstacle: Obstacle | None, detail: str = ""
+) -> StoryLine:
     later = f", {duration(new.since - obstacle.since)} after the fault began" if obstacle else ""
     verb = "gets the lease again" if new.host == old.host else "takes over"
     return StoryLine(new.since, f"{new.host} {verb}{_token(new)}{later}{detail}", new.spans[0].op, new.host)
 
 
-def _acts_to_the_end(timeline: Timeline, tenure: Tenure) -> bool:
+def _acts_to_the_end(timeline: Timeline, leadership: LeaseLeadership) -> bool:
     end = min(timeline.shutdown, timeline.now)
-    return end - tenure.until <= timeline.tenures.silence_ns(tenure.host)
+    return end - leadership.until <= timeline.lease_leaderships.silence_ns(leadership.host)
 
 
-def _last_act(timeline: Timeline, tenure: Tenure) -> str:
-    """How a tenure ended: a holder that had to be killed has not stopped by itself."""
-    if _acts_to_the_end(timeline, tenure):
-        return f"The run ends, and {tenure.host} still acts"
-    states = timeline.between(tenure.host, tenure.until - SLACK_NS, tenure.until + SILENCE_NS)
+def _last_act(timeline: Timeline, leadership: LeaseLeadership) -> str:
+    """How a leadership ended: a holder that had to be killed has not stopped by itself."""
+    if _acts_to_the_end(timeline, leadership):
+        return f"The run ends, and {leadership.host} still acts"
+    states = timeline.between(leadership.host, leadership.until - SLACK_NS, leadership.until + SILENCE_NS)
     if not any(state.role == "down" for state in states):
-        once = len(tenure.spans) > 1 and tenure.spans[-1].acts == 1
-        return f"{tenure.host} acts {'once more' if once else 'for the last time'}"
-    faults = (fault for fault in timeline.faults.values() if fault.happened and tenure.host in fault.takes_down)
-    fault = next((f for f in faults if abs(f.took_effect - tenure.until) <= SILENCE_NS), None)
-    return f"{tenure.host} acts until {f'the {fault_name(fault)} ({fault.id})' if fault else 'it exits'}"
+        once = len(leadership.spans) > 1 and leadership.spans[-1].acts == 1
+        return f"{leadership.host} acts {'once more' if once else 'for the last time'}"
+    faults = (fault for fault in timeline.faults.values() if fault.happened and leadership.host in fault.takes_down)
+    fault = next((f for f in faults if abs(f.took_effect - leadership.until) <= SILENCE_NS), None)
+    return f"{leadership.host} acts until {f'the {fault_name(fault)} ({fault.id})' if fault else 'it exits'}"
 
 
-def _ending_line(timeline: Timeline, old: Tenure, new: Tenure) -> StoryLine:
+def _ending_line(timeline: Timeline, old: LeaseLeadership, new: LeaseLeadership) -> StoryLine:
     if _acts_to_the_end(timeline, old) and _acts_to_the_end(timeline, new):
-        last = min(old, new, key=lambda tenure: tenure.until)
+        last = min(old, new, key=lambda leadership: leadership.until)
         return StoryLine(last.until, "The run ends, and both still act", last.spans[-1].last_op, last.host)
     if not timeline.voters and new.until < old.until:
         return StoryLine(new.until, _last_act(timeline, new), new.spans[-1].last_op, new.host)
@@ -354,10 +377,10 @@ def _ending_line(timeline: Timeline, old: Tenure, new: Tenure) -> StoryLine:
 
 def _recovery_line(timeline: Timeline, since: int, until: int) -> StoryLine:
     """The end of a wait is often no takeover: a fault began, or the run was over."""
-    spans = (pair for pair in timeline.tenures.spans() if pair[0].since > since + SLACK_NS)
+    spans = (pair for pair in timeline.lease_leaderships.spans() if pair[0].since > since + SLACK_NS)
     if (first := next(spans, None)) is None:
         return StoryLine(until, "Nobody acts again in this run")
-    span, tenure = first
+    span, leadership = first
     return StoryLine(
-        span.since, f"{tenure.host} acts at last, after {duration(span.since - since)}", span.op, tenure.host
+        span.since, f"{leadership.host} acts at last, after {duration(span.since - since)}", span.op, leadership.host
     )

@@ -1,7 +1,7 @@
 /* What is special in a run whose candidates compete for a lease (report/lease_view.py has the data).
 
    A candidate's lane has the states of a server: an established leader acts, LOOKING waits, and in place of an epoch
-   stands the number of the tenure.  The row of leaders shows who acts.  The store's servers are below. */
+   stands the number of the leadership.  The row of leaders shows who acts.  The store's servers are below. */
 import { BAR, ctx, drawLabel, size } from './canvas.js';
 import { colors } from './colors.js';
 import { duration } from './formatting.js';
@@ -17,9 +17,9 @@ export const isStore = (lane) => Boolean(run.lease) && !isCandidate(lane);
 /* A store of one server has no elections to speak of. */
 export const isOnlyStore = (lane) => isStore(lane) && run.lanes.filter(isStore).length === 1;
 
-/* Such as " · token 17"; empty if the tenure has none. */
-export const tokenOf = (tenure, separator = ' · ') =>
-  run.lease.tokens[tenure] ? `${separator}token ${run.lease.tokens[tenure]}` : '';
+/* Such as " · token 17"; empty if the leadership has none. */
+export const tokenOf = (leadership, separator = ' · ') =>
+  run.lease.tokens[leadership] ? `${separator}token ${run.lease.tokens[leadership]}` : '';
 
 /* What a candidate does in a role. */
 export const doingOf = (role) => ({ [DOWN]: 'down', [PAUSED]: 'paused', [LEADING]: 'acting' })[role] ?? 'waiting';

@@ -42,7 +42,7 @@ def twice(token: int | None = None, again_s: float = 22, **terms: bool) -> Scrip
 
 
 @pytest.mark.parametrize(
-    ("script", "tenures", "spans"),
+    ("script", "leaderships", "spans"),
     [
         (twice(again_s=20.4), 1, 1),
         (twice(), 1, 2),
@@ -59,9 +59,9 @@ def twice(token: int | None = None, again_s: float = 22, **terms: bool) -> Scrip
         (Script().acts("n2", 3, 20, 1).acts("n2", 20.2, 30, 2), 2, 2),
     ],
 )
-def test_what_begins_a_tenure(tmp_path: Path, script: Script, tenures: int, spans: int) -> None:
-    of_n2 = timeline_of(script, tmp_path).tenures.of("n2")
-    assert (len(of_n2), sum(len(tenure.spans) for tenure in of_n2)) == (tenures, spans)
+def test_what_begins_a_leadership(tmp_path: Path, script: Script, leaderships: int, spans: int) -> None:
+    of_n2 = timeline_of(script, tmp_path).lease_leaderships.of("n2")
+    assert (len(of_n2), sum(len(leadership.spans) for leadership in of_n2)) == (leaderships, spans)
 
 
 def test_a_holder_is_not_blamed_for_an_earlier_one_that_acts_again(tmp_path: Path) -> None:
@@ -71,23 +71,23 @@ def test_a_holder_is_not_blamed_for_an_earlier_one_that_acts_again(tmp_path: Pat
 
 def test_the_first_acts_of_a_slow_candidate_are_no_silences(tmp_path: Path) -> None:
     script = Script().add(3, "n2", "act", {}).add(5, "n2", "act", {}).add(7, "n2", "act", {})
-    [tenure] = timeline_of(script.add(37, "n2", "act", {"folded": 14}), tmp_path).tenures.all
-    assert (len(tenure.spans), tenure.acts) == (1, 18)
+    [leadership] = timeline_of(script.add(37, "n2", "act", {"folded": 14}), tmp_path).lease_leaderships.all
+    assert (len(leadership.spans), leadership.acts) == (1, 18)
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_announced_tenures_are_the_checkers(tmp_path: Path, seed: int) -> None:
+def test_announced_leaderships_are_the_checkers(tmp_path: Path, seed: int) -> None:
     path = tmp_path / "history.jsonl"
     LeaseRun(seed, leads=True, probed=False).history().write(path)
     [exclusion] = [result for result in check(path).results if result.name == "mutual-exclusion"]
-    assert len(Timeline.of(read(path)).tenures.all) == exclusion.stats["tenures"]
+    assert len(Timeline.of(read(path)).lease_leaderships.all) == exclusion.stats["tenures"]
 
 
-def test_forgotten_tenures_still_count(tmp_path: Path) -> None:
+def test_forgotten_leaderships_still_count(tmp_path: Path) -> None:
     script = twice(again_s=40).acts("n3", 25, 35).acts("n3", 70, 80)
-    tenures = timeline_of(script, tmp_path).tenures
-    tenures.forget(30 * 10**9)
-    assert ([(tenure.host, tenure.since // 10**9) for tenure in tenures.all], tenures.count) == (
+    leaderships = timeline_of(script, tmp_path).lease_leaderships
+    leaderships.forget(30 * 10**9)
+    assert ([(leadership.host, leadership.since // 10**9) for leadership in leaderships.all], leaderships.count) == (
         [("n3", 25), ("n2", 40), ("n3", 70)],
         4,
     )
@@ -141,7 +141,7 @@ def test_the_story_of_an_overlap(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("rival_s", [3.1, 30])
-def test_the_story_of_an_overlap_goes_on_through_a_new_tenure(tmp_path: Path, rival_s: float) -> None:
+def test_the_story_of_an_overlap_goes_on_through_a_new_leadership(tmp_path: Path, rival_s: float) -> None:
     script = Script().acts("n2", 3, 40, 1).acts("n2", 40.2, 60, 3).acts("n2", 80, 81, 4).acts("n3", rival_s, token=2)
     assert re.findall(r"(\d+)\.\d+ s  n2 acts for the last time", str(opening(script, tmp_path))) == ["60"]
 
@@ -239,7 +239,7 @@ def live_view(script: Script, folder: Path, at_s: float) -> str:
         (scripts.overlap(), 31, ["lease n2 and n3 act", "1 overlap seen"]),
         (scripts.overlap(), 70, ["n2 waiting", "lease n3 acts", "1 overlap seen"]),
         (scripts.valid(), 28, ["lease nobody acts"]),
-        (scripts.valid(), 80, ["lease n4 acts", "no overlap seen · 3 tenures"]),
+        (scripts.valid(), 80, ["lease n4 acts", "no overlap seen · 3 leaderships"]),
         (Script().acts("n2", 3, 9).kill("n2", 10, 20).add(10.1, "n2", "act", {}), 15, ["n2 down", "nobody acts"]),
     ],
 )
@@ -273,7 +273,7 @@ def test_an_overlap_is_red_and_a_limit_is_not(open_report: Open, tmp_path: Path)
 
 
 @pytest.mark.browser
-def test_an_overlap_of_several_tenures_has_one_label(open_report: Open, tmp_path: Path) -> None:
+def test_an_overlap_of_several_leaderships_has_one_label(open_report: Open, tmp_path: Path) -> None:
     script = Script().acts("n2", 3, 40).add(40.1, "n2", "lead", {}).acts("n2", 40.2, 60).acts("n3", 3.1)
     page = open_report(script.write(tmp_path), check(tmp_path))
     page.wait_for_function("() => performance.getEntriesByName('ready').length")

@@ -1,24 +1,24 @@
 """Who acted when, in a run whose candidates compete for a lease.  This is a part of `harness.common.timeline`.
 
-    n2    act act act . . . . act act     lead  act act
-          |-- span -|         |span |           |span |
-          |-------- tenure ---------|     |-- tenure -|
+    n2    act act act . . . . act act     lead  act act act act
+          |-- span -|         |span |           |--- span ----|
+          |------ leadership -------|     |--- leadership ----|
 
 The rules:
 
-1.  The checker says what a *tenure* is (`checker.leases.leaderships`).  It may accuse nobody in doubt, so it also ends
+1.  The checker says where a candidate's leadership begins and ends.  It may accuse nobody in doubt, so it also ends
     one at a silence that has a likelier cause: the slow pace of a probe, or a pause.  Those parts are shown as one.
-2.  A *span* is a part of a tenure without a silence.  A silence lasts more than `SILENCE_NS`, and more than twice the
-    candidate's usual time between two acts.
+2.  A *span* is a part of a leadership without a silence.  A silence lasts more than `SILENCE_NS`, and more than twice
+    the candidate's usual time between two acts.
 3.  An act has the time of its op, which is the latest at which it may have happened.  So this shows what was seen,
     and the checker says what is sure.
 
-    >>> tenures = Tenures(LeaseTerms("etcd", duration_s=4, takeover_s=6, grace_s=4))
+    >>> leaderships = LeaseLeaderships(LeaseTerms("etcd", duration_s=4, takeover_s=6, grace_s=4))
     >>> for index, (time_s, host, folded) in enumerate([(1, "n2", 0), (5, "n2", 19), (9, "n3", 0)]):
-    ...     tenures.add(Op(index, time_s * 10**9, host, "info", "act", Act(folded=folded)))
-    >>> [(tenure.host, tenure.since // 10**9, tenure.until // 10**9, tenure.acts) for tenure in tenures.all]
+    ...     leaderships.add(Op(index, time_s * 10**9, host, "info", "act", Act(folded=folded)))
+    >>> [(one.host, one.since // 10**9, one.until // 10**9, one.acts) for one in leaderships.all]
     [('n2', 1, 5, 21), ('n3', 9, 9, 1)]
-    >>> [(since // 10**9, until // 10**9) for since, until in tenures.gaps(9 * 10**9)]
+    >>> [(since // 10**9, until // 10**9) for since, until in leaderships.gaps(9 * 10**9)]
     [(5, 9)]
 
 All times are nanoseconds of the run.
@@ -50,7 +50,7 @@ class ActingSpan(msgspec.Struct, gc=False):
     acts: int = 1
 
 
-class Tenure(msgspec.Struct):
+class LeaseLeadership(msgspec.Struct):
     """The acts of one candidate under one grant of the lease."""
 
     host: str
@@ -80,8 +80,8 @@ class Tenure(msgspec.Struct):
         return not self.is_silent and now - self.until < FOLDED_NS
 
 
-class Tenures:
-    """The tenures of a run, so far.  They are worked out anew at the first question after a change."""
+class LeaseLeaderships:
+    """The leaderships of a run, so far.  They are worked out anew at the first question after a change."""
 
     def __init__(self, lease: LeaseTerms) -> None:
         self._lease = lease
@@ -89,13 +89,13 @@ class Tenures:
         self._resumed: defaultdict[str, list[int]] = defaultdict(list)
         self._down: set[str] = set()
         self._silent: set[str] = set()
-        self._all: list[Tenure] | None = None
+        self._all: list[LeaseLeadership] | None = None
         self._pace_ns: dict[str, int] = {}
         self._acted_at: dict[str, int] = {}
         self._forgotten = 0
 
     @property
-    def all(self) -> list[Tenure]:
+    def all(self) -> list[LeaseLeadership]:
         """By their first act."""
         if self._all is None:
             self._all = self._work_out()
@@ -103,20 +103,25 @@ class Tenures:
 
     @property
     def count(self) -> int:
-        """The number of tenures, including those that were forgotten."""
+        """The number of leaderships, including those that were forgotten."""
         return self._forgotten + len(self.all)
 
-    def of(self, host: str) -> list[Tenure]:
-        """The tenures of one candidate."""
-        return [tenure for tenure in self.all if tenure.host == host]
+    def of(self, host: str) -> list[LeaseLeadership]:
+        """The leaderships of one candidate."""
+        return [leadership for leadership in self.all if leadership.host == host]
 
-    def spans(self) -> list[tuple[ActingSpan, Tenure]]:
-        """The spans of all tenures, by their first act."""
-        return sorted(((span, tenure) for tenure in self.all for span in tenure.spans), key=lambda pair: pair[0].since)
+    def spans(self) -> list[tuple[ActingSpan, LeaseLeadership]]:
+        """The spans of all leaderships, by their first act."""
+        return sorted(
+            ((span, leadership) for leadership in self.all for span in leadership.spans), key=lambda pair: pair[0].since
+        )
 
-    def during(self, host: str, since: int, until: int) -> Tenure | None:
-        """A candidate's first tenure that touches this time."""
-        return next((tenure for tenure in self.of(host) if tenure.since <= until and tenure.until >= since), None)
+    def during(self, host: str, since: int, until: int) -> LeaseLeadership | None:
+        """A candidate's first leadership that touches this time."""
+        return next(
+            (leadership for leadership in self.of(host) if leadership.since <= until and leadership.until >= since),
+            None,
+        )
 
     def silence_ns(self, host: str) -> int:
         """The longest time between two acts of a candidate that is no silence."""
@@ -158,47 +163,53 @@ class Tenures:
         self._all = None
 
     def forget(self, oldest: int) -> None:
-        """Drops the tenures that ended before this time, except for the last one of each candidate."""
-        latest = {tenure.host: tenure for tenure in self.all}
-        ended = [tenure for tenure in self.all if tenure.until < oldest and latest[tenure.host] is not tenure]
+        """Drops the leaderships that ended before this time, except for the last one of each candidate."""
+        latest = {leadership.host: leadership for leadership in self.all}
+        ended = [
+            leadership
+            for leadership in self.all
+            if leadership.until < oldest and latest[leadership.host] is not leadership
+        ]
         if ended:
-            until = {tenure.host: tenure.until for tenure in ended}
+            until = {leadership.host: leadership.until for leadership in ended}
             self._ops = [op for op in self._ops if op.time > until.get(str(op.process), op.time - 1)]
             for host, time in until.items():
                 del self._resumed[host][: bisect_left(self._resumed[host], time)]
             self._forgotten += len(ended)
             self._all = None
 
-    def _work_out(self) -> list[Tenure]:
-        tenures: list[Tenure] = []
-        latest: dict[str, Tenure] = {}
+    def _work_out(self) -> list[LeaseLeadership]:
+        leaderships: list[LeaseLeadership] = []
+        latest: dict[str, LeaseLeadership] = {}
         parts = checker.leaderships_of(self._lease, sorted(self._ops, key=lambda op: op.time))
         for part in sorted(parts, key=lambda part: part.position):
             if part.host not in latest or not self._continues(latest[part.host], part):
-                latest[part.host] = Tenure(part.host, None, [])
-                tenures.append(latest[part.host])
-            tenure = latest[part.host]
-            tenure.token = tenure.token if part.token is None else part.token
+                latest[part.host] = LeaseLeadership(part.host, None, [])
+                leaderships.append(latest[part.host])
+            leadership = latest[part.host]
+            leadership.token = leadership.token if part.token is None else part.token
             for act in part.acts:
-                self._extend(tenure, act)
-        for host, tenure in latest.items():
-            tenure.is_silent = host in self._silent or host in self._down
-        return tenures
+                self._extend(leadership, act)
+        for host, leadership in latest.items():
+            leadership.is_silent = host in self._silent or host in self._down
+        return leaderships
 
-    def _continues(self, tenure: Tenure, part: checker.Leadership) -> bool:
+    def _continues(self, leadership: LeaseLeadership, part: checker.Leadership) -> bool:
         """Rule 1: a candidate that acts as soon as it resumes has hardly won the lease again."""
-        has_asked = part.asked is not None and part.asked.time >= tenure.until
-        if part.lead is not None or has_asked or part.token not in (None, tenure.token):
+        has_asked = part.asked is not None and part.asked.time >= leadership.until
+        if part.lead is not None or has_asked or part.token not in (None, leadership.token):
             return False
         time, resumed = part.acts[0].time, self._resumed[part.host]
         before = bisect_right(resumed, time + SILENCE_NS)  # the end of a stall may be reported after the act
-        able_since = max(tenure.until, resumed[before - 1]) if before else tenure.until
+        able_since = max(leadership.until, resumed[before - 1]) if before else leadership.until
         return time - able_since <= self.silence_ns(part.host)
 
-    def _extend(self, tenure: Tenure, act: Op) -> None:
-        if not tenure.spans or not (act.value.folded or act.time - tenure.until <= self.silence_ns(tenure.host)):
-            tenure.spans.append(ActingSpan(act.time, act.time, act.index, act.index))
+    def _extend(self, leadership: LeaseLeadership, act: Op) -> None:
+        if not leadership.spans or not (
+            act.value.folded or act.time - leadership.until <= self.silence_ns(leadership.host)
+        ):
+            leadership.spans.append(ActingSpan(act.time, act.time, act.index, act.index))
             return
-        span = tenure.spans[-1]
+        span = leadership.spans[-1]
         span.until, span.last_op = act.time, act.index
         span.acts += 1 + act.value.folded
