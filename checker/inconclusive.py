@@ -25,7 +25,7 @@ Missing data must not cause a false accusation, so some violations are *withdraw
 *   Every violation after the start of a fault that `forgets` is withdrawn: no protocol survives a disk that loses
     synced data.  A start that failed does not count.
 *   In a history that was cut off, the absence of reports proves nothing after the *horizon*: 30 s before the last op,
-    or two leases and 10 s if the run states its lease.  Later reports may have been in flight.
+    or 10 s and twice `RunOp.heal_after_s` if the run states that.  Later reports may have been in flight.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ from onethrone.checker.schema import BOUND_MAX_S, End, FaultOp, RunOp
 IN_FLIGHT_S = 30
 """Seconds that a report may be in flight, if the run does not state its lease."""
 GIVE_UP_S = 10
-"""Seconds that a run needs to give up on a host, beyond two leases."""
+"""Seconds that a run needs to give up on a host, beyond twice its `heal_after_s`."""
 
 NO_FAULT = "no fault was verified"
 DISK_LIED = Reason("disk-lied", "an injected disk fault lost synced data")
@@ -73,9 +73,9 @@ def find_horizon(history: History) -> int:
     if last is None or last.f == "end":
         return FOREVER
     first = next(iter(history), None)
-    lease_s = first.value.get("lease_s") if first is not None and isinstance(first.value, dict) else None
-    if isinstance(lease_s, int | float) and 0 <= lease_s <= BOUND_MAX_S:  # else the op is refused
-        return last.time - round((2 * lease_s + GIVE_UP_S) * 1e9)
+    heal_after_s = first.value.get("lease_s") if first is not None and isinstance(first.value, dict) else None
+    if isinstance(heal_after_s, int | float) and 0 <= heal_after_s <= BOUND_MAX_S:  # else the op is refused
+        return last.time - round((2 * heal_after_s + GIVE_UP_S) * 1e9)
     return last.time - IN_FLIGHT_S * 10**9
 
 

@@ -154,8 +154,8 @@ class RunOp(msgspec.Struct, dict=True):
     """The promises of `catalog.OPT_IN` that the system claims.  Parsing adds the others to `unjudged`."""
     read_mode: str = ""
     """How clients read, in the system's own words, such as "serializable"; for messages."""
-    lease_s: Bound | None = None
-    """The run gives up on a host that has been silent for two leases."""
+    heal_after_s: Bound | None = msgspec.field(default=None, name="lease_s")
+    """The run gives up on a host that has been silent for twice this time."""
     complete_reports: bool | None = None
     """False if a server may change its state without a report.  Liveness violations are then cross-checked."""
     reports_from: str | None = None
@@ -167,7 +167,7 @@ class RunOp(msgspec.Struct, dict=True):
     vocabulary: Vocabulary | None = None
     """None stands for ZooKeeper's, and in histories before version 0.3 also for Raft's.  Use `words`."""
     lease: LeaseTerms | None = None
-    """None unless candidates compete for a lease.  It has nothing to do with `lease_s`, which is about faults."""
+    """None unless candidates compete for a lease."""
     libraries: dict[str, str] = {}
     """The candidates' programs and packages, each with its release or "".  The checkers do not use it."""
     promises: dict[Annotated[str, msgspec.Meta(pattern=r"\A[\w-]{1,200}\Z")], str] = {}

@@ -239,7 +239,7 @@ class Cluster:
         ending = self._proxy.ending
         if ending is None:
             where = f"\n  Run: {self._facts['folder']}" if self._facts else ""
-            remedy = f"A lab ends with its controller.  Other hosts heal themselves when their lease runs out.{where}"
+            remedy = f"A lab ends with its controller.  Other hosts heal themselves after `heal_after_s`.{where}"
             return HarnessError(f"the cluster's controller {self._proxy.death}", remedy=remedy)
         if "error" in ending:
             return decode_error(ending["error"])

@@ -417,9 +417,9 @@ class Controller:
                 self.state.count_follow_up(job, code, why)
 
     def _wait_if_killed(self, worker: Worker, code: int) -> None:
-        """The injectors of a killed run heal their hosts when the lease is over, and stop the servers after another."""
+        """The injectors of a killed run heal their hosts after `heal_after_s`, and stop the servers as much later."""
         if code < 0 and not spec_of(self.plan, worker.name).provisioned:
-            worker.backoff_until = time.monotonic() + 2 * self.plan.lease_s + BACKOFF_S
+            worker.backoff_until = time.monotonic() + 2 * self.plan.heal_after_s + BACKOFF_S
 
     def _on_shrink_exit(self, worker: Worker, job: Job, code: int, why: str) -> None:
         self.state.append("end", id=job.id, code=code, why=why)
@@ -525,7 +525,7 @@ class Controller:
     def _wait_for_healing(self, job: Job, run: Path) -> None:
         """Let the hosts of a killed run heal themselves before the next run starts."""
         silent_s = max(0.0, time.time() - (run / "history.jsonl").stat().st_mtime)
-        backoff_s = max(0.0, 2 * self.plan.lease_s + BACKOFF_S - silent_s)
+        backoff_s = max(0.0, 2 * self.plan.heal_after_s + BACKOFF_S - silent_s)
         for worker in self.workers:
             if worker.name == job.worker:
                 worker.backoff_until = time.monotonic() + backoff_s

@@ -104,7 +104,7 @@ def _run_without_faults(plan: CampaignPlan, target: Target, ensemble: str, folde
     hosts = hosts_of(plan, ensemble, max(plans.sizes_on(plan, target, ensemble)))
     run = run_plan(plan, hosts, target, fault_sets_of(plan, target)[0], 0, "check")
     Schedule(0, len(host_names(run)), 1.0, 0.0, 0.0, 0.0, ()).save(folder / "schedule.json")
-    return run.replace(nemesis=NemesisPlan(lease_s=plan.lease_s, schedule=str(folder / "schedule.json")))
+    return run.replace(nemesis=NemesisPlan(heal_after_s=plan.heal_after_s, schedule=str(folder / "schedule.json")))
 
 
 def _start(run: Plan, folder: Path) -> None:

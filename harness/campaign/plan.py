@@ -236,7 +236,12 @@ class Notify(msgspec.Struct, frozen=True):
 class CampaignPlan(msgspec.Struct, frozen=True):
     """The plan of a campaign."""
 
-    RENAMED: ClassVar = {"settings": "targets", "mixes": "fault_sets", "fail_on_complaints": "fail_on_reported_errors"}
+    RENAMED: ClassVar = {
+        "settings": "targets",
+        "mixes": "fault_sets",
+        "fail_on_complaints": "fail_on_reported_errors",
+        "lease_s": "heal_after_s",
+    }
 
     name: str = "campaign"
     seed: Seed = 0
@@ -255,7 +260,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     """Kinds of fault by the name of the fault set; an empty list is every kind that the hosts can do."""
     targets: tuple[Target, ...] = (Target(),)
     time: TimePlan = TimePlan()
-    lease_s: Annotated[float, Meta(ge=1, le=DAY_S)] = 30.0
+    heal_after_s: Annotated[float, Meta(ge=1, le=DAY_S)] = 30.0
     triggers: Annotated[float, Meta(ge=0, le=1)] = 0.0
     """Of runs on hosts: see `harness.plan.schema.NemesisPlan`."""
     canary: Canary = Canary()
@@ -451,7 +456,7 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
         ensemble=target.ensemble,
         time=msgspec.structs.replace(plan.time, limit_s=target.limit_s or plan.time.limit_s),
         nemesis=NemesisPlan(
-            lease_s=plan.lease_s,
+            heal_after_s=plan.heal_after_s,
             triggers=plan.triggers,
             max_down=plan.hosts.max_down,
             never=tuple(name for name in plan.hosts.never if name in hosts.names),
@@ -597,7 +602,7 @@ def _nowhere_to_run(plan: CampaignPlan) -> Iterator[Problem]:
 
 def _is_named(key_path: KeyPath, named: Collection[KeyPath]) -> bool:
     """Whether a problem of a target's run is already reported: for this target, or for all."""
-    return key_path in named or key_path[1:] in named or key_path[1:] == ("nemesis", "lease_s")
+    return key_path in named or key_path[1:] in named or key_path[1:] == ("nemesis", "heal_after_s")
 
 
 def _wrong_names(plan: CampaignPlan) -> list[Problem]:

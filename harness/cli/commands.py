@@ -69,6 +69,8 @@ _MOVED = {
     "unpack": "Give the packed file to any command that takes a run, such as `onethrone check`.",
 }
 """The commands of 0.2 that are gone, and what replaces each."""
+_RENAMED_FLAGS = {"--lease": "--heal-after"}
+"""The flags of 0.2 that have a new name."""
 
 
 class _Commands(click.Group):
@@ -99,6 +101,11 @@ class _Commands(click.Group):
         try:
             with display.as_current():
                 return super().invoke(ctx)
+        except click.NoSuchOption as error:
+            flags = [flag for param in (error.ctx or ctx).command.params for flag in param.opts]
+            if (new := _RENAMED_FLAGS.get(error.option_name)) not in flags:
+                raise
+            raise UsageError(f"{error.option_name} is called {new} since 0.3") from None
         except BrokenPipeError as error:
             # click takes any broken pipe for a reader that went away, and says nothing.  `OutputLost` is such a reader.
             raise HarnessError(f"a pipe to a process of ours broke, so it died or could not start: {error}") from error

@@ -45,7 +45,7 @@ _KEYWORDS = {
     "trusted": "trust",
     "time_limit": "time_limit_s",
     "changes": "settings",
-    "lease": "fault_lease_s",
+    "heal_after": "heal_after_s",
 }
 """The keys of `Options`, where click's names differ.  Those are also the names of environment variables."""
 
@@ -116,7 +116,7 @@ _KEYWORDS = {
     help="Plant this bug in every server, to test the harness itself. none: leave out the bug of the plan.",
 )
 @click.option(
-    "--lease",
+    "--heal-after",
     metavar="30s",
     type=Duration(least_s=1),
     help="How long a host keeps its faults after it loses contact with the controller. Default: 30 s.",

@@ -1,6 +1,6 @@
 """The controller's side of one host's injector: a daemon on the host, reached through one SSH channel.
 
-    injector = Injector(remote, "/run/onethrone", lease_s=30, on_lines=..., on_event=...)
+    injector = Injector(remote, "/run/onethrone", heal_after_s=30, on_lines=..., on_event=...)
     injector.start(build("onethrone.nemesis.injector"))
     injector.request("start", server={...}).expect()
 
@@ -13,8 +13,8 @@ The rules:
 1.  A request has an id and a deadline.  When the channel breaks it is sent again, under the same id, on the next one;
     the host does it once.  What is not answered in time is *unknown*, never done and never not done.
 2.  A channel that breaks or stays silent is replaced.  The streams resume at the offset that was reached, the
-    events at their number: nothing is lost and nothing comes twice.  When that fails for two leases, the host has
-    healed itself and is *lost*: every request to it fails at once.
+    events at their number: nothing is lost and nothing comes twice.  When that fails for twice `heal_after_s`, the
+    host has healed itself and is *lost*: every request to it fails at once.
 3.  Nothing counts as received before it was used, and nothing that fails here is ignored: whatever else
     ends the thread that reads makes the host lost, with the reason.
 """
@@ -111,7 +111,7 @@ class Injector:
         remote: Remote,
         directory: str,
         *,
-        lease_s: float = 30.0,
+        heal_after_s: float = 30.0,
         privilege: str = "",
         python: str = "python3",
         on_lines: OnLines | None = None,
@@ -123,7 +123,7 @@ class Injector:
         the host is lost.
         """
         self.host = remote.name
-        self.slowness, self._deadlines = remote.slowness, DeadlineScale(remote.slowness, lease_s)
+        self.slowness, self._deadlines = remote.slowness, DeadlineScale(remote.slowness, heal_after_s)
         self.clock = HostClock()
         self.wall_clock = WallClock()
         self.lines_offset = 0
@@ -142,7 +142,7 @@ class Injector:
         self._lost_lines: dict[str, int] = {}
         """By stream: how many lines came that are no longer in the file."""
         self._remote = remote
-        self._lease_s = lease_s
+        self._heal_after_s = heal_after_s
         self._directory = directory
         self._archive = f"{directory}/{ARCHIVE}"
         # sudo keeps nothing of the environment, and the injector has to know what never to cut.
@@ -160,7 +160,7 @@ class Injector:
         self._process: RemoteProcess | None = None
         self._reader: threading.Thread | None = None
         self._last_message_ns = 0
-        self._attach_s = min(15.0, max(2.0, lease_s / 2))
+        self._attach_s = min(15.0, max(2.0, heal_after_s / 2))
         """Maximum seconds for a new channel.  It grows with the time that the first one took."""
         self._closing = threading.Event()
 
@@ -179,7 +179,7 @@ class Injector:
 
     def _serve(self, archive: bytes, deadline_s: float) -> None:
         self._remote.put(archive, self._archive, 0o644, deadline_s=deadline_s)
-        serve = f"{self._command} serve --dir {shlex.quote(self._directory)} --lease {self._lease_s:g}"
+        serve = f"{self._command} serve --dir {shlex.quote(self._directory)} --heal-after {self._heal_after_s:g}"
         try:
             self._remote.run(f"{serve} --slowness {self.slowness:g}", deadline_s=deadline_s, idempotent=True)
         except HostError as error:
@@ -210,7 +210,7 @@ class Injector:
                 raise HostError(self.host, self.lost or f"its new injector did not answer within {deadline_s:g} s")
 
     def close(self) -> None:
-        """Close the channel.  The daemon heals the host when its lease runs out."""
+        """Close the channel.  The daemon heals the host after `heal_after_s`."""
         self._closing.set()
         process = self._process
         if process is not None:
@@ -356,7 +356,7 @@ class Injector:
             self.give_up(f"the controller could not read its messages any more: {describe_unexpected(error)}")
 
     def _read_loop(self) -> None:
-        silent_ns = int(self._deadlines.blocking(max(4 * HEARTBEAT_S, min(10.0, self._lease_s / 3))) * 1e9)
+        silent_ns = int(self._deadlines.blocking(max(4 * HEARTBEAT_S, min(10.0, self._heal_after_s / 3))) * 1e9)
         while not self._closing.is_set() and not self.lost:
             process = self._process
             line: bytes | None = None
@@ -380,17 +380,17 @@ class Injector:
 
     def _reconnect(self, process: RemoteProcess | None) -> bool:
         """Open a new channel.  Returns False if we are closing, or the host is lost."""
-        until = time.monotonic() + 2 * self._lease_s
+        until = time.monotonic() + 2 * self._heal_after_s
         pause_s, login_s = 0.05, self._deadlines.blocking(self._remote.connect_deadline_s)
         silent = process is not None and time.monotonic_ns() - self._last_message_ns > 1e9
         while not self._closing.is_set() and not self.lost:
             if self.offline:
                 self._drop_channel()
-                silent, until = False, time.monotonic() + 2 * self._lease_s
+                silent, until = False, time.monotonic() + 2 * self._heal_after_s
                 self._closing.wait(pause_s)
                 continue
             try:
-                if silent and self._remote.revives(self._process, login_s):  # heartbeats keep the lease meanwhile
+                if silent and self._remote.revives(self._process, login_s):  # heartbeats keep the faults meanwhile
                     return True
                 self._drop_channel()
                 self._attach(self._attach_s)

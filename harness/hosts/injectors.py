@@ -1,10 +1,10 @@
 """The injectors of all hosts: started and ended together, kept alive, and given requests that begin at one instant.
 
-    with Injectors(remotes, directory, lease_s=30, on_lines=..., on_event=...) as injectors:
+    with Injectors(remotes, directory, heal_after_s=30, on_lines=..., on_event=...) as injectors:
         injectors["n1"].request("start", server={...}).expect()
         injectors.send_all(requests(resolved, addresses), deadline_s=20)      # on all hosts at one instant
 
-One thread, for all hosts, sends the heartbeats that renew the leases and measure the hosts' clocks.  Nothing is added
+One thread, for all hosts, sends the heartbeats that keep faults on and measure the hosts' clocks.  Nothing is added
 per fault.  `send_all` writes every request before the first is sent, and gives all hosts one instant, a few
 milliseconds ahead, at which to begin.
 """
@@ -42,18 +42,18 @@ class Injectors(Mapping[str, Injector]):
         remotes: Mapping[str, Remote],
         directory: str,
         *,
-        lease_s: float = 30.0,
+        heal_after_s: float = 30.0,
         privilege: Mapping[str, str] | None = None,
         python: str = "python3",
         on_lines: OnLines | None = None,
         on_event: OnEvent | None = None,
     ) -> None:
-        self._heartbeat_s = min(HEARTBEAT_S, lease_s / 6)
+        self._heartbeat_s = min(HEARTBEAT_S, heal_after_s / 6)
         self._injectors = {
             name: Injector(
                 remote,
                 directory,
-                lease_s=lease_s,
+                heal_after_s=heal_after_s,
                 privilege=(privilege or {}).get(name, ""),
                 python=python,
                 on_lines=on_lines,
@@ -89,7 +89,7 @@ class Injectors(Mapping[str, Injector]):
     def start(self, deadline_s: float = 60.0) -> None:
         """Start the injectors on all hosts.  Raises the first HostError."""
         archive = build("onethrone.nemesis.injector", compiled=True)
-        self._heartbeat.start()  # now: the first host that is ready may be a lease ahead of the last one
+        self._heartbeat.start()  # now: the first host that is ready may be far ahead of the last one
         signals.thread_map(lambda injector: injector.start(archive, deadline_s), self._injectors.values())
 
     def restart(self, host: str, streams: Mapping[str, tuple[int, int]]) -> None:
@@ -157,6 +157,6 @@ class Injectors(Mapping[str, Injector]):
             for injector in self._injectors.values():
                 try:
                     injector.ping()
-                except Exception as error:  # the others' leases hang on this thread
+                except Exception as error:  # the others' heartbeats depend on this thread
                     LOG.exception("%s: no heartbeat", injector.host)
                     injector.give_up(f"no heartbeat could be sent to it: {describe_unexpected(error)}")

@@ -24,7 +24,7 @@ from onethrone.nemesis.schedule import SEED_MAX
 _RENAMED = {
     "set": "settings",
     "time-limit": "time_limit_s",
-    "lease": "fault_lease_s",
+    "heal-after": "heal_after_s",
     "lease-time": "lease_time_s",
     "promise": "promises",
 }
@@ -44,7 +44,7 @@ _WRITTEN_SCHEDULE = re.compile(rf"/\S*/{re.escape(written_schedule.FILE_NAME)}")
 _RANGES = {
     "seed": (0, SEED_MAX),
     "time_limit_s": (1, WEEK_S),
-    "fault_lease_s": (1, DAY_S),
+    "heal_after_s": (1, DAY_S),
     "lease_time_s": (0.1, 3600),
     "stores": (1, 9),
     "max_down": (1, 99),

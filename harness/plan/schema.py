@@ -27,7 +27,7 @@ A run writes its complete plan into its folder, so `onethrone run --plan RUN/pla
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, ClassVar, Literal
 
 import msgspec
 from msgspec import Meta
@@ -79,9 +79,11 @@ class TimePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """What goes wrong."""
 
+    RENAMED: ClassVar = {"lease_s": "heal_after_s"}
+
     kinds: tuple[str, ...] = ()
     """The kinds of fault to draw from; empty is every usual kind that the hosts can do."""
-    lease_s: UpToADay = 30.0
+    heal_after_s: UpToADay = 30.0
     """How long a host keeps its faults without contact with the controller."""
     schedule: str = ""
     """A schedule to run as it is, instead of one drawn from the seed."""

@@ -115,14 +115,14 @@ class Deployment:
         self._injectors = Injectors(
             cluster.remotes,
             f"{directory}/injector",
-            lease_s=plan.nemesis.lease_s,
+            heal_after_s=plan.nemesis.heal_after_s,
             privilege=cluster.privilege,
             on_lines=self._on_lines,
             on_event=self._on_event,
         )
         self.intake = Intake(system, run, directory, self._injectors, monitor)
         self._power_faults = PowerFaults(
-            cluster, self._injectors, plan.nemesis.lease_s, self._on_power_loss, self._reboot, self._log_tails
+            cluster, self._injectors, plan.nemesis.heal_after_s, self._on_power_loss, self._reboot, self._log_tails
         )
         self._seed = plan.seed
         self._trials = DataTrials(system.profile(), monitor, self._injectors.send_all, self.intake.fail)
@@ -179,8 +179,8 @@ class Deployment:
         except (*UNREACHABLE, ValueError) as error:
             LOG.warning("%s: healing it failed: %s", host, error)
             self._monitor.log(
-                f"{host}: its injector is lost, and it cannot be healed now. Its server runs on for two leases, or, if "
-                f"injector and watchdog were both killed, until `onethrone heal` ends it"
+                f"{host}: its injector is lost, and it cannot be healed now. Its server runs on until the host heals "
+                f"itself, or, if injector and watchdog were both killed, until `onethrone heal` ends it"
             )
             self.unhealed.add(host)
             return not isinstance(error, ConnectionLost | DeadlinePassed)  # else `heal` may get further later

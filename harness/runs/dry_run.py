@@ -110,7 +110,8 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: s
     for name in ensemble.nodes:
         yield f"{name}:"
         yield f"  makes the folder {directory}, and removes it at the end"
-        yield f"  runs an injector as root, which undoes all faults after {plan.nemesis.lease_s:g} s without contact"
+        silence_s = plan.nemesis.heal_after_s
+        yield f"  runs an injector as root, which undoes all faults after {silence_s:g} s without contact"
         if isinstance(system, AttachedSystem) or not plan.attach.enabled:
             yield from (f"  {programs.describe(program)}" for program in programs_of(system, name))
         if isinstance(system, AttachedSystem):

@@ -1,6 +1,6 @@
 """The endpoints of a run's servers (`harness.workloads.endpoints`).
 
-They use SSH connections of their own, so no amount of client traffic can delay a fault or the renewal of its lease.
+They use SSH connections of their own, so no amount of client traffic can delay a fault or a heartbeat.
 """
 
 from __future__ import annotations

@@ -70,7 +70,7 @@ BEFORE_STOP_NS = 1000
 _EVENT_ERRORS = {
     "lost": "it is lost: {reason}",
     "missed": "the controller lost {count} of its injector's events",
-    "healed": "its injector received nothing from the controller for a lease, and undid every fault",
+    "healed": "its injector received nothing from the controller for too long, and undid every fault",
     **dict.fromkeys(("flap-failed", "strobe-failed", "drift-failed"), "{fault}: {error}"),
     "reader-failed": "the program that reads its server's output ended with code {code}; see the server's log",
     "repair-failed": "its server's good data cannot be put back: {error}",
@@ -229,9 +229,9 @@ class Intake:
     # ---- the injectors' events ---------------------------------------------------------------------------------------
 
     def on_event(self, host: str, event: dict[str, Any]) -> None:
-        """Record what an injector noticed: its server exited, a flap toggled, its lease ran out, or it is lost."""
+        """Record what an injector noticed: its server exited, a flap toggled, it healed its host, or it is lost."""
         name = event["event"]
-        if name in _EVENT_ERRORS and (name != "healed" or event.get("why") == "lease"):
+        if name in _EVENT_ERRORS and (name != "healed" or event.get("why") == "silence"):
             self.fail(host, _EVENT_ERRORS[name].format(**event))
         if name == STALLED:
             self._record_stall(host, event["since"], event["until"], event["lost_ns"])

@@ -90,7 +90,7 @@ class RunOptions(TypedDict, total=False):
     yes_i_own_these_hosts: bool
     allow_host_clock: bool
     trust: bool
-    fault_lease_s: float
+    heal_after_s: float
 
 
 class Options(RunOptions, total=False):
@@ -126,7 +126,7 @@ class Options(RunOptions, total=False):
         yes_i_own_these_hosts: Allow faults on hosts that Onethrone did not create.
         allow_host_clock: Allow the fault host-clock, which sets the hosts' own clocks.
         trust: Use the code, commands and SSH configuration of a run that you did not make here.
-        fault_lease_s: How long a host keeps its faults after it loses contact with the controller (`--lease`).
+        heal_after_s: How long a host keeps its faults after it loses contact with the controller (`--heal-after`).
     """
 
     system: StrPath
@@ -329,8 +329,8 @@ def _ssh_config(path: Path | None) -> str | None:
 
 
 def _nemesis(table: plans.NemesisPlan, schedule: Path | None, options: Options) -> plans.NemesisPlan:
-    repeat, kinds, lease_s = options.get("repeat"), options.get("kinds"), options.get("fault_lease_s")
-    table = _override(table, schedule=schedule and str(schedule_file(schedule).resolve()), lease_s=lease_s)
+    repeat, kinds, heal_after_s = options.get("repeat"), options.get("kinds"), options.get("heal_after_s")
+    table = _override(table, schedule=schedule and str(schedule_file(schedule).resolve()), heal_after_s=heal_after_s)
     if repeat is not None and not table.schedule:
         raise UsageError("there is no schedule to repeat", where="--repeat", remedy="Give a run with --schedule.")
     table = _override(table, repeat=repeat)

@@ -44,7 +44,7 @@ class PowerFaults:
         self,
         cluster: Cluster,
         injectors: Mapping[str, Injector],
-        lease_s: float,
+        heal_after_s: float,
         on_power_loss: Callable[[str], None],
         reboot: Callable[[str, str], None],
         read_log_tails: Callable[[str], str] = lambda _: "",
@@ -54,7 +54,9 @@ class PowerFaults:
         `reboot(host, tails)`: it has power again; returns when its server runs.
         `tails` are from `read_log_tails(host)`.
         """
-        self._power = PowerController(cluster.power_command, lease_s) if cluster.power_command is not None else None
+        self._power = (
+            PowerController(cluster.power_command, heal_after_s) if cluster.power_command is not None else None
+        )
         self._remotes = cluster.remotes
         self._boot_ids: dict[str, str] = {}
         """By host without power: the id of its last boot."""

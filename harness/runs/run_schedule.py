@@ -399,7 +399,7 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
         value["unjudged"] += [] if "durability" in value["unjudged"] else ["durability"]
         value["claimed"] = [promise for promise in value.get("claimed", ()) if promise not in CLIENT_PROMISES]
         value["why"] |= dict.fromkeys(CLIENT_PROMISES, "the system's usual workload did not run")
-    return value | {"lease_s": plan.nemesis.lease_s}
+    return value | {"lease_s": plan.nemesis.heal_after_s}  # the name that histories have always had
 
 
 def _kinds_of(schedule: Schedule) -> list[str]:

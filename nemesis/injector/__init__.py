@@ -26,8 +26,8 @@ The rules:
 2.  `at` postpones the action to that instant (at most a second ahead), so that all hosts begin together.  `when`
     postpones it to an event (`nemesis.injector.triggers`).
 3.  An answer is "ok" only when what was asked for was read back: from the kernel's rules, from /proc, from the clock.
-4.  Every line from the controller renews the lease.  When it runs out, every fault is undone (event `healed`); when it
-    runs out once more, the servers are killed, everything is removed, and the daemon exits.
+4.  Every line from the controller is a heartbeat.  After `--heal-after` seconds without one, every fault is undone
+    (event `healed`).  After as many again, the servers are killed, everything is removed, and the daemon exits.
 5.  A host's rules are in nftables tables of ours, one for each family.  No rule, queue or process of anybody else's is
     touched, and the control path (the peer and port of $SSH_CONNECTION) and loopback are always let through.
 6.  Nothing is written outside the folder, and nothing is left: no table, queue, stopped process or shared memory.

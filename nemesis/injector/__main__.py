@@ -3,7 +3,7 @@
 `serve` starts the daemon, `attach` relays to it, and `capabilities` prints what this host can do.  `heal` undoes what a
 daemon left that was killed together with its watchdog.  `clean` does so for all runs below a folder.
 
-    python3 onethrone-injector.pyz serve --dir /run/onethrone --lease 30
+    python3 onethrone-injector.pyz serve --dir /run/onethrone --heal-after 30
     {"ready": 812, "already": false}
 """
 
@@ -32,15 +32,16 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("command", choices=("serve", "attach", "capabilities", "heal", "clean"))
     parser.add_argument("--dir", required=True, help="the injector's own folder on this host")
     parser.add_argument(
-        "--lease", type=float, default=30.0, help="seconds without a request until every fault is undone"
+        "--heal-after", type=float, default=30.0, help="seconds without a request until every fault is undone"
     )
     parser.add_argument("--slowness", type=float, default=1.0, help="how many times as long each step may take")
     parser.add_argument("--force", action="store_true", help="clean: stop active runs, too")
     options = parser.parse_args(arguments)
-    for name, low, high, unit in (("lease", 0.2, 86400, " seconds"), ("slowness", 1, 100, "")):
-        if not low <= vars(options)[name] <= high:
-            return _fail("--%s: %g is not from %g to %g%s" % (name, vars(options)[name], low, high, unit), USAGE_ERROR)
-    DEADLINES.slowness, DEADLINES.lease_s = options.slowness, options.lease
+    for name, low, high, unit in (("heal-after", 0.2, 86400, " seconds"), ("slowness", 1, 100, "")):
+        value = getattr(options, name.replace("-", "_"))
+        if not low <= value <= high:
+            return _fail("--%s: %g is not from %g to %g%s" % (name, value, low, high, unit), USAGE_ERROR)
+    DEADLINES.slowness, DEADLINES.heal_after_s = options.slowness, options.heal_after
     folder = os.path.abspath(options.dir)
     try:
         os.makedirs(folder, mode=0o700, exist_ok=True)
@@ -48,7 +49,7 @@ def main(arguments: list[str] | None = None) -> int:
         return _fail("--dir: %s: %s" % (folder, error.strerror), USAGE_ERROR)
     if options.command == "attach":
         return attach(os.path.join(folder, "socket"))
-    # Only now: while a relay starts, the lease runs, and a slow host takes seconds to import the rest.
+    # Only now: while a relay starts, no heartbeat arrives, and a slow host takes seconds to import the rest.
     from onethrone.nemesis.injector import capabilities, leftovers, watchdog
 
     commands: dict[str, Callable[[], object]] = {
@@ -62,7 +63,7 @@ def main(arguments: list[str] | None = None) -> int:
         except OSError as error:
             return _fail(str(error), FAILED)
         return 0
-    return serve(folder, options.lease)
+    return serve(folder, options.heal_after)
 
 
 def attach(path: str) -> int:
@@ -74,7 +75,7 @@ def attach(path: str) -> int:
     return _fail(error_text, FAILED) if error_text else 0
 
 
-def serve(folder: str, lease_s: float) -> int:
+def serve(folder: str, heal_after_s: float) -> int:
     """Prints one line when the daemon is up, or says why it is not."""
     path = os.path.join(folder, "socket")
     if len(path.encode()) > 100:
@@ -84,7 +85,7 @@ def serve(folder: str, lease_s: float) -> int:
         os.setsid()
         if os.fork() == 0:
             os.close(read_fd)
-            _become_daemon(folder, path, lease_s, write_fd)
+            _become_daemon(folder, path, heal_after_s, write_fd)
         os._exit(0)
     os.close(write_fd)
     os.wait()
@@ -103,7 +104,7 @@ def serve(folder: str, lease_s: float) -> int:
     return 0
 
 
-def _become_daemon(folder: str, path: str, lease_s: float, write_fd: int) -> None:
+def _become_daemon(folder: str, path: str, heal_after_s: float, write_fd: int) -> None:
     """Never returns."""
     import traceback
 
@@ -121,7 +122,7 @@ def _become_daemon(folder: str, path: str, lease_s: float, write_fd: int) -> Non
             pid = _daemon_pid(path)
             report({"ready": pid, "already": True} if pid is not None else {"error": _ANOTHER_INJECTOR})
         else:
-            _run_daemon(folder, path, lease_s, report)
+            _run_daemon(folder, path, heal_after_s, report)
         code = 0
     except BaseException as error:  # noqa: BLE001 - the last chance to report anything
         traceback.print_exc()
@@ -133,7 +134,7 @@ def _become_daemon(folder: str, path: str, lease_s: float, write_fd: int) -> Non
 
 _ANOTHER_INJECTOR = (
     "another injector, of another folder, is running on this host; it exits by itself when its controller has been "
-    "silent for two leases"
+    "silent for twice the time of --heal-after"
 )
 
 
@@ -149,7 +150,7 @@ def _detach_from_channel(folder: str) -> None:
     os.close(log)
 
 
-def _run_daemon(folder: str, path: str, lease_s: float, report: Callable[[object], None]) -> None:
+def _run_daemon(folder: str, path: str, heal_after_s: float, report: Callable[[object], None]) -> None:
     from onethrone.nemesis.injector.daemon import Daemon
     from onethrone.nemesis.injector.leftovers import abandon, still_broken
     from onethrone.nemesis.injector.watchdog import Watchdog
@@ -160,11 +161,11 @@ def _run_daemon(folder: str, path: str, lease_s: float, report: Callable[[object
         return
     with contextlib.suppress(FileNotFoundError):
         os.unlink(path)
-    guard = Watchdog(folder, lease_s)
+    guard = Watchdog(folder, heal_after_s)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     listener.bind(path)
     listener.listen(4)
-    daemon = Daemon(folder, listener, guard, lease_s)
+    daemon = Daemon(folder, listener, guard, heal_after_s)
     with open("pid", "w", encoding="ascii") as stream:
         stream.write("%d\n" % os.getpid())
     with contextlib.suppress(Refused):  # a host without nft can still kill, pause and skew clocks
@@ -172,7 +173,7 @@ def _run_daemon(folder: str, path: str, lease_s: float, report: Callable[[object
     report({"ready": os.getpid(), "already": False})
     try:
         daemon.serve()
-        if daemon.leases_lost == 2:
+        if daemon.silent_periods == 2:
             abandon(folder)
     finally:
         for name in (path, "pid"):

@@ -10,7 +10,7 @@ controller names the commands to use:
 
 The rules:
 
-1.  The server ends by a fault alone, and is started again when that is over: also when the lease runs out, when the
+1.  The server ends by a fault alone, and is started again when that is over: also when the host heals itself, when the
     injector ends, and (by the watchdog) when that is killed.
 2.  Signals go to the server's process and to all that descend from it.
 3.  Every command has a deadline, and is killed after it.

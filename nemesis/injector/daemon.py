@@ -77,11 +77,11 @@ class ControlConnection:
 
 
 class Daemon:
-    """Serves a host until it receives `shutdown` or a signal, or its lease has run out twice."""
+    """Serves a host until it receives `shutdown` or a signal, or nothing for twice `heal_after_s`."""
 
-    def __init__(self, folder: str, listener: socket.socket, watchdog: Watchdog, lease_s: float) -> None:
+    def __init__(self, folder: str, listener: socket.socket, watchdog: Watchdog, heal_after_s: float) -> None:
         self.folder = folder
-        self.lease_s = lease_s
+        self.heal_after_s = heal_after_s
         self.watchdog = watchdog
         self.selector = selectors.DefaultSelector()
         self.listener = listener
@@ -93,9 +93,9 @@ class Daemon:
         self.events: collections.deque[dict[str, Any]] = collections.deque(maxlen=REPLAY_MAX)
         self.event_seq = 0
         self.last_request_at = (
-            time.monotonic() + DEADLINES.scaled(lease_s) - lease_s
+            time.monotonic() + DEADLINES.scaled(heal_after_s) - heal_after_s
         )  # no fault precedes the first request
-        self.leases_lost = 0
+        self.silent_periods = 0
         self.running = True
         self.host = Host(folder, self.notify, self.later, self.update_watchdog)
         self.operations = Operations(self.host)
@@ -120,7 +120,7 @@ class Daemon:
             self.selector.register(self.host.triggers.fd, selectors.EVENT_READ, self.host.triggers.changed)
         if self.host.state_files.fd >= 0:
             self.selector.register(self.host.state_files.fd, selectors.EVENT_READ, self.host.state_files.changed)
-        self.later(0.1, self._watch_lease)
+        self.later(0.1, self._watch_silence)
         self.later(TAIL_PERIOD_S, self._read_tails)
         self.later(STARVATION_PERIOD_S, self._watch_starvation)
         self.later(DISK_PERIOD_S, self._watch_disks)
@@ -152,31 +152,31 @@ class Daemon:
             wakeup_read.recv(4096)
         self.host.reap()
 
-    def _watch_lease(self) -> None:
-        self.later(min(0.1, self.lease_s / 10), self._watch_lease)
+    def _watch_silence(self) -> None:
+        self.later(min(0.1, self.heal_after_s / 10), self._watch_silence)
         silent_s = time.monotonic() - self.last_request_at
-        if self.leases_lost == 0 and silent_s > self.lease_s:
-            self.leases_lost = 1
+        if self.silent_periods == 0 and silent_s > self.heal_after_s:
+            self.silent_periods = 1
             log("no request for %.1f s: undoing every fault" % silent_s)
             self._heal()
-        elif self.leases_lost == 1 and silent_s > 2 * self.lease_s:
+        elif self.silent_periods == 1 and silent_s > 2 * self.heal_after_s:
             log("no request for %.1f s: exiting" % silent_s)
-            self.leases_lost, self.running = 2, False
+            self.silent_periods, self.running = 2, False
 
     def _heal(self) -> None:
-        """The lease has run out: undo every fault, and report it.  Failures are retried until the controller is
+        """The controller is silent: undo every fault, and report it.  Failures are retried until the controller is
         back."""
         held = self.operations.possibly_in_force()
 
         def healed(result: dict[str, Any]) -> None:
-            self.notify("healed", faults=result["faults"], why="lease")
+            self.notify("healed", faults=result["faults"], why="silence")
 
         def on_failure(error: str, indeterminate: bool) -> None:
             log(error)
             undone = sorted(set(held).difference(self.operations.possibly_in_force()))
             if undone:
-                self.notify("healed", faults=undone, why="lease")
-            self.later(HEAL_AGAIN_S, lambda: self._heal() if self.leases_lost else None)
+                self.notify("healed", faults=undone, why="silence")
+            self.later(HEAL_AGAIN_S, lambda: self._heal() if self.silent_periods else None)
 
         self._drive(self.operations.undo_all(), healed, on_failure)
 
@@ -424,7 +424,7 @@ class Daemon:
             connection.too_long, connection.incoming = True, b""
         for line in lines:
             self.last_request_at = time.monotonic()
-            self.leases_lost = 0
+            self.silent_periods = 0
             if line.startswith(b'{"attach"'):
                 self._on_attach(line)
             elif line.strip():

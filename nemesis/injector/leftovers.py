@@ -29,7 +29,7 @@ RECENT_S = 900.0
 REMOVE_S = 3.0
 """Maximum seconds to remove a folder."""
 ABANDONED = "abandoned"
-"""A file in the folder of an injector whose controller was silent for two leases."""
+"""A file in the folder of an injector whose controller was silent for twice `heal_after_s`."""
 
 
 def abandon(injector: str) -> None:

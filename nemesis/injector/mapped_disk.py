@@ -171,7 +171,7 @@ class MappedDisk:
 
         Returns the evidence.  Raises Refused, OSError.
         """
-        if not self.lying:  # the lease, or an earlier undo, was first
+        if not self.lying:  # healing, or an earlier undo, was first
             return {}
         with open(self._node, "rb") as device:  # without a user it would be removed
             _run("umount", self.path)

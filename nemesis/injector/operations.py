@@ -41,7 +41,7 @@ everything that the fault holds here, and verifies that.  Whatever a second faul
 The rules:
 
 1.  An action that fails halfway is undone before it is refused.
-2.  To undo what is not in force is no error: the lease, or an earlier undo, was first.
+2.  To undo what is not in force is no error: healing, or an earlier undo, was first.
 """
 
 from __future__ import annotations

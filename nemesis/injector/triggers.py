@@ -12,7 +12,7 @@ holds.  There are no patterns, so matching a line takes no longer than reading i
 1.  Only lines count that are written after the request came.
 2.  The kernel wakes us when a file changes (inotify).  Where it cannot, the files are polled every 20 ms.
 3.  An event that does not come within `within_s` is missed: the request is refused, and nothing was done.
-4.  A request waits until it begins, is missed, or is `disarmed`; the lease ends it, too.  So nothing waits for ever.
+4.  A request waits until it begins, is missed, or is `disarmed`; healing ends it, too.  So nothing waits for ever.
 5.  Its answer says how late the fault was in effect (`late_ms`): after the event was written, and `after_ms` were over.
     The file's own time says when that was, which the kernel takes from its last tick: this is up to 4 ms too long.
 """

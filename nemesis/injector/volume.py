@@ -20,7 +20,7 @@ from onethrone.nemesis.injector.errors import Refused
 SIZE_BYTES = 1 << 30
 """The size of one that is not full: only what is written takes memory."""
 DEADLINE_S = 10.0
-"""Maximum seconds that one command may take, while the injector answers nobody: far less than a lease."""
+"""Maximum seconds that one command may take, while the injector answers nobody: far below `heal_after_s`."""
 
 
 class Volume:

@@ -2,7 +2,7 @@
 
 The model.  A fork of the daemon, made before the daemon opens anything, with the reading end of a pipe.  The
 daemon sends what will have to be undone *before* it does it.  When the pipe ends without a `dismissed` line, the
-daemon is dead: the watchdog undoes the last thing written, and after one more lease kills the servers, which nobody
+daemon is dead: the watchdog undoes the last thing written, and `heal_after_s` later kills the servers, which nobody
 supervises now.
 
 One line is one whole state:
@@ -43,7 +43,7 @@ STATE = "state.json"
 class Watchdog:
     """The daemon's end of the pipe."""
 
-    def __init__(self, folder: str, lease_s: float) -> None:
+    def __init__(self, folder: str, heal_after_s: float) -> None:
         self._path = os.path.join(folder, STATE)
         read_fd, self._write_fd = os.pipe()
         watchdog = os.fork()
@@ -51,7 +51,7 @@ class Watchdog:
             code = 1
             try:
                 os.close(self._write_fd)
-                _watch(read_fd, self._path, lease_s)
+                _watch(read_fd, self._path, heal_after_s)
                 code = 0
             except Exception:  # noqa: BLE001 - `finally` ends the process silently
                 traceback.print_exc()
@@ -87,7 +87,7 @@ class Watchdog:
             return
 
 
-def _watch(read_fd: int, path: str, lease_s: float) -> None:
+def _watch(read_fd: int, path: str, heal_after_s: float) -> None:
     os.setsid()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGPIPE):
         signal.signal(number, signal.SIG_IGN)
@@ -99,7 +99,7 @@ def _watch(read_fd: int, path: str, lease_s: float) -> None:
             except ValueError:
                 continue  # cut short by the daemon's death: the state before it holds
     if not last.get("dismissed"):
-        _save_stuck(path, last, heal(last, lease_s))
+        _save_stuck(path, last, heal(last, heal_after_s))
 
 
 def heal_folder(folder: str) -> dict[str, list[Any]] | None:
@@ -147,8 +147,8 @@ def _delete(path: str) -> None:
         return
 
 
-def heal(state: dict[str, Any], lease_s: float) -> list[str]:
-    """Undo what the state says; then, a lease later, end the servers.  Returns what is still broken, in sentences."""
+def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
+    """Undo what the state says; `heal_after_s` later, end the servers.  Returns what is still broken, in sentences."""
     _log("the injector is gone: healing %s" % json.dumps(state))
     rules_removed = not state.get("table") or _remove_rules(0.0)
     stuck = [
@@ -167,7 +167,7 @@ def heal(state: dict[str, Any], lease_s: float) -> list[str]:
         linux.signal_group(proc, signal.SIGCONT)
     if not (rules_removed or _remove_rules(DELETE_RULES_S)):  # nothing else had to wait for that
         stuck.append("our firewall rules cannot be removed (see `nft list ruleset`)")
-    until = time.monotonic() + lease_s
+    until = time.monotonic() + heal_after_s
     while time.monotonic() < until and any(linux.alive(proc) for proc in servers):
         time.sleep(0.05)
     for proc in servers:

@@ -87,7 +87,7 @@ def test_a_cut_history_is_checked_up_to_the_cut_and_silence_at_its_end_accuses_n
 
 
 @pytest.mark.parametrize(("lease_s", "accused"), [(None, True), (10, True), (30, False)])
-def test_where_a_history_was_cut_reports_may_be_missing_for_two_leases(
+def test_where_a_history_was_cut_reports_may_be_missing_until_the_run_gives_up(
     lease_s: int | None, accused: bool, tmp_path: Path
 ) -> None:
     """The run waits that long for a host that it has lost."""

@@ -216,7 +216,7 @@ limit_s = 60.0
 start_s = "30s"
 [nemesis]
 kinds = ["kill", "pause", "partition"]
-lease_s = 30
+heal_after_s = 30
 [workload]
 workers = 3
 rate_per_s = 10.0
@@ -244,7 +244,7 @@ def toml_changed(rng: Random, text: bytes) -> bytes:
 
 _RUN: dict[str, list[str] | None] = {
     "--hosts": ["lab:3", "lab:5", "n1,n2,n3"], "--time-limit": ["60s", "31s"], "--seed": ["7"], "--kinds": ["kill,pause", "partition"],
-    "--name": ["a"], "--system": ["onethrone", "zookeeper"], "--bug": ["none", "half-quorum"], "--lease": ["30s"],
+    "--name": ["a"], "--system": ["onethrone", "zookeeper"], "--bug": ["none", "half-quorum"], "--heal-after": ["30s"],
     "--ssh": ["paramiko", "openssh"], "--json": None, "--quiet": None, "--dry-run": None, "--max-down": ["1"],
     "--never": ["n1"], "--set": ["tick_ms=100", "flags=-Xmx1g -Da='b c'", "config=snapCount=9\na : \\u0041"],
     "--allow-host-clock": None, "--yes-i-own-these-hosts": None,

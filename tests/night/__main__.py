@@ -39,13 +39,13 @@ from onethrone.harness.campaign.totals import RunCounts
 from onethrone.harness.common import signals
 from onethrone.harness.runs import consent
 from tests.night.lab_worker import LabWorker, command_line, in_namespaces, write_config
-from tests.night.table import LEASE_S, MODES, FailureMode, Hit, ObservedRun, Outage, deviations
+from tests.night.table import HEAL_AFTER_S, MODES, FailureMode, Hit, ObservedRun, Outage, deviations
 from tests.support.processes import ONETHRONE
 
 PLAN = """
 name = "night"
 length = "{length}s"
-lease_s = {lease}
+heal_after_s = {heal_after_s}
 report_s = 10.0
 [hosts]
 ensembles = {ensembles}
@@ -109,7 +109,7 @@ class Trial:
     def plan(self) -> Path:
         path = self.base / "night.toml"
         ensembles = json.dumps([worker.ensemble for worker in self.workers.values()])
-        path.write_text(PLAN.format(length=f"{self.length_s:g}", lease=LEASE_S, ensembles=ensembles))
+        path.write_text(PLAN.format(length=f"{self.length_s:g}", heal_after_s=HEAL_AFTER_S, ensembles=ensembles))
         return path
 
     # ---- a campaign that is refused --------------------------------------------------------------------------------
@@ -271,8 +271,8 @@ class Trial:
         return problems
 
     def leftovers_on_hosts(self) -> list[str]:
-        """What runs left on hosts that are up: no process of ours, after two leases."""
-        until = time.monotonic() + 2 * LEASE_S + 20
+        """What runs left on hosts that are up: no process of ours, after twice `heal_after_s`."""
+        until = time.monotonic() + 2 * HEAL_AFTER_S + 20
         leftovers = {"?"}
         while leftovers and time.monotonic() < until:
             time.sleep(POLL_S)

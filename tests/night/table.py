@@ -22,7 +22,7 @@ from pathlib import Path
 
 from tests.night.lab_worker import LabWorker
 
-LEASE_S = 6.0
+HEAL_AFTER_S = 6.0
 
 
 @dataclass(frozen=True)
@@ -74,16 +74,16 @@ def refusal(why: str) -> Ending:
 
 
 def stop_controller(worker: LabWorker, hit: Hit) -> None:
-    """For one and a half leases, so that the injectors undo every fault meanwhile."""
+    """So long that the injectors undo every fault meanwhile."""
     os.kill(hit.pid, signal.SIGSTOP)
-    time.sleep(1.5 * LEASE_S)
+    time.sleep(1.5 * HEAL_AFTER_S)
     os.kill(hit.pid, signal.SIGCONT)
 
 
 def pause_host(worker: LabWorker, hit: Hit) -> None:
-    """For less than a lease: nobody loses the host."""
+    """For less than `heal_after_s`: nobody loses the host."""
     worker.freeze()
-    time.sleep(LEASE_S / 2)
+    time.sleep(HEAL_AFTER_S / 2)
     worker.thaw()
 
 
@@ -122,8 +122,8 @@ MODES = (
         "frozen", "every process of a host is stopped, until a run was refused",
         lambda worker, hit: worker.freeze(), UNKNOWN, refusal("frozen2"), LabWorker.thaw, refused="frozen2",
     ),
-    FailureMode("paused", "every process of a host is stopped for half a lease", pause_host, VALID),
-    FailureMode("stalled", "the controller of a run is stopped for one and a half leases", stop_controller, UNKNOWN),
+    FailureMode("paused", "every process of a host is stopped briefly", pause_host, VALID),
+    FailureMode("stalled", "the controller of a run is stopped until the hosts heal", stop_controller, UNKNOWN),
     FailureMode(
         "injector", "the injector of a host is killed",
         lambda worker, hit: worker.kill_injectors(hit.folder), UNKNOWN,

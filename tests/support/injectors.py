@@ -101,14 +101,16 @@ class Ensemble:
 
 
 @contextlib.contextmanager
-def ensemble(hosts: int, lease_s: float = 30.0) -> Iterator[Ensemble]:
+def ensemble(hosts: int, heal_after_s: float = 30.0) -> Iterator[Ensemble]:
     with Lab.up(hosts) as lab, contextlib.ExitStack() as stack:
         remotes = {host: stack.enter_context(Remote(host, lab.ssh_config)) for host in lab.hosts}
         # An injector's client replaces its connection when it receives nothing, with all that runs over it.
         injector_remotes = {host: stack.enter_context(Remote(host, lab.ssh_config)) for host in lab.hosts}
         seen = InjectorReports()
         injectors = stack.enter_context(
-            Injectors(injector_remotes, DIRECTORY, lease_s=lease_s, on_lines=seen.on_lines, on_event=seen.on_event)
+            Injectors(
+                injector_remotes, DIRECTORY, heal_after_s=heal_after_s, on_lines=seen.on_lines, on_event=seen.on_event
+            )
         )
         yield Ensemble(lab, remotes, injectors, seen)
 

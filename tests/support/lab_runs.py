@@ -65,11 +65,11 @@ def onethrone_processes(lab: Lab, host: str) -> list[str]:
     return [line for line in on_host(lab, host, "ps -eo args=").splitlines() if "onethrone" in line and ".pyz" in line]
 
 
-def start_run_with_faults(lab: Lab, results: Path, lease_s: float) -> subprocess.Popen[str]:
+def start_run_with_faults(lab: Lab, results: Path, heal_after_s: float) -> subprocess.Popen[str]:
     """A run that holds a partition and a pause, both verified, seen from outside too."""
     controller = subprocess.Popen(
         [*ONETHRONE, "run", "-F", str(lab.ssh_config), "--hosts", "n1,n2,n3", "--results", str(results),
-         "--schedule", str(SCHEDULES / "hold.json"), "--lease", str(lease_s)],
+         "--schedule", str(SCHEDULES / "hold.json"), "--heal-after", str(heal_after_s)],
         stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
     )  # fmt: skip
     history = results / "current" / "history.jsonl"

@@ -65,11 +65,11 @@ def capabilities(power_command: PowerCommand | None, host: str) -> dict[str, str
 
 
 class PowerController:
-    """Calls the command, with a watchdog that undoes what is left when we die or are silent for a lease."""
+    """Calls the command, with a watchdog that undoes what is left when we die or stay silent."""
 
-    def __init__(self, power_command: PowerCommand, lease_s: float) -> None:
+    def __init__(self, power_command: PowerCommand, heal_after_s: float) -> None:
         self._outside = power_command
-        self._lease_s = lease_s
+        self._heal_after_s = heal_after_s
         self._lock = threading.Lock()
         self._watchdog: subprocess.Popen[bytes] | None = None
         self._pending_undos: dict[tuple[str, str], None] = {}
@@ -139,8 +139,8 @@ class PowerController:
         """Raises HostError if there is no watchdog: a fault that nobody would undo is not started."""
         with self._lock:
             if self._watchdog is None or self._watchdog.poll() is not None:
-                # The first one, or the next after we were silent for a lease: that one has undone all, and ended.
-                self._watchdog = watchdog.start(self._outside.command, self._lease_s)
+                # The first one, or the next after we were silent for too long: that one has undone all, and ended.
+                self._watchdog = watchdog.start(self._outside.command, self._heal_after_s)
                 self._pending_undos.clear()
                 threading.Thread(
                     target=self._send_heartbeats, args=(self._watchdog,), name="power-heartbeat", daemon=True
@@ -156,7 +156,7 @@ class PowerController:
                 _send(self._watchdog, f"done {verb} {host}\n")  # one that is gone has undone it, too
 
     def _send_heartbeats(self, process: subprocess.Popen[bytes]) -> None:
-        while not self._stopping.wait(self._lease_s / 6):
+        while not self._stopping.wait(self._heal_after_s / 6):
             with self._lock:
                 if not _send(process, "\n"):
                     return

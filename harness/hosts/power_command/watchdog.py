@@ -6,7 +6,7 @@ It is a child of the controller, in a session of its own, and reads from it on s
     done thaw v1     it was undone
     (an empty line)  the controller is alive
 
-When the input ends, or nothing comes for a lease, it runs the undos that are pending, and exits.
+When the input ends, or nothing comes for `heal_after_s`, it runs the undos that are pending, and exits.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ EXIT_S = TRIES * CALL_S + 10
 """Maximum seconds from the end of its input to its own, for one host."""
 
 
-def start(command: Sequence[str], lease_s: float) -> subprocess.Popen[bytes]:
+def start(command: Sequence[str], heal_after_s: float) -> subprocess.Popen[bytes]:
     """A watchdog for what this command does."""
-    argv = [sys.executable, "-P", "-m", __name__, str(lease_s), *command]
+    argv = [sys.executable, "-P", "-m", __name__, str(heal_after_s), *command]
     return subprocess.Popen(argv, stdin=subprocess.PIPE, start_new_session=True, env=environment())
 
 
@@ -36,11 +36,11 @@ def environment() -> dict[str, str]:
     return {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
 
 
-def watch(lease_s: float) -> list[tuple[str, str]]:
+def watch(heal_after_s: float) -> list[tuple[str, str]]:
     """Returns, when the controller is gone or silent, what is still to be undone: (verb, host)."""
     pending: dict[tuple[str, str], None] = {}
     rest = b""
-    while select.select([0], [], [], lease_s)[0]:
+    while select.select([0], [], [], heal_after_s)[0]:
         data = os.read(0, 4096)
         if not data:
             break

@@ -28,7 +28,7 @@ The rules, each learned from a failure (paramiko 5.1, OpenSSH 9.2; tests/harness
     them, and `exec` lets nothing come after.  Files go the same way, as such a shell also spoils what an sftp-server
     says.
 11. The deadlines of logins, commands and files are those of a quick host.  Once a host is measured, they are multiplied
-    by its `slowness`.  Those of `spawn`, `revives` and `forward` are not: leases and clients depend on them.
+    by its `slowness`.  Those of `spawn`, `revives` and `forward` are not: heartbeats and clients depend on them.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
     the test's process                       the controller, a child in a session of its own
     onethrone.Cluster -> proxy  == pipes ==  controller -> session -> the run, its nemesis and its endpoints
 
-The test may freeze time, patch sockets, hold the GIL or sit in a debugger.  Leases and the history's clock are the
+The test may freeze time, patch sockets, hold the GIL or sit in a debugger.  Heartbeats and the history's clock are the
 controller's, so they go on.  The rules:
 
 1.  When the test's process is gone, the controller heals the hosts, ends the history, judges it, and exits.

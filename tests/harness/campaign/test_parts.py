@@ -359,7 +359,7 @@ def test_a_child_that_was_killed_is_said_to_be_and_what_it_logged_last_is_no_rea
 def test_after_a_run_was_killed_its_hosts_have_two_leases_to_put_themselves_right(why: str, tmp_path: Path) -> None:
     """Whoever killed it: the campaign, the kernel for want of memory, or a person."""
     plan = CampaignPlan(
-        hosts=HostsSection(ensembles=("n1,n2,n3",)), simulator=SimulatorSection(processes=0), lease_s=30.0
+        hosts=HostsSection(ensembles=("n1,n2,n3",)), simulator=SimulatorSection(processes=0), heal_after_s=30.0
     )
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
     controller = Controller(tmp_path, plan, 60.0, lambda _: None)
@@ -368,7 +368,7 @@ def test_after_a_run_was_killed_its_hosts_have_two_leases_to_put_themselves_righ
     worker.started_at = began = time.monotonic()
     try:
         controller._on_exit(worker, -signal.SIGKILL, why)
-        assert worker.backoff_until > began + 2 * plan.lease_s
+        assert worker.backoff_until > began + 2 * plan.heal_after_s
     finally:
         controller._kill_all()
         controller.state.close()

@@ -37,6 +37,7 @@ def no_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
     ("argv", "expected"),
     [
         (("--name", ""), "--name: it is empty"),
+        (("--lease", "30s"), "--lease is called --heal-after since 0.3"),
         (
             ("--time-limit", "15"),
             "--time-limit (in a plan, [time] limit_s): 15 s is too short for a storm and two recovery phases",
@@ -163,7 +164,7 @@ def folder_of(path: Path, servers: int = 5, bug: str = "half-quorum") -> Path:
         [time]
         limit_s = 44
         [nemesis]
-        lease_s = 11
+        heal_after_s = 11
         """
     )
     faults = (Fault("f1", "kill", 3.0, 1.0, "leader"), Fault("f2", "pause", 3.0, 1.0, "leader"))
@@ -178,7 +179,7 @@ def test_a_schedule_on_other_hosts_keeps_the_plan_of_its_run_and_says_so(
     plan = planned("--schedule", str(run), "--hosts", "a,b,c,d,e")
     assert plan.hosts.names == ("a", "b", "c", "d", "e")
     assert plan.ensemble == EnsemblePlan(observers=("e",), bug="half-quorum")
-    assert (plan.seed, plan.time.limit_s, plan.nemesis.lease_s) == (9, 44, 11)
+    assert (plan.seed, plan.time.limit_s, plan.nemesis.heal_after_s) == (9, 44, 11)
     assert plan.system_settings is not None
     assert plan.system_settings.tick_ms == 321  # type: ignore[attr-defined]
     assert Path(plan.nemesis.schedule) == run / "schedule.json"

@@ -66,7 +66,7 @@ def test_a_folder_whose_state_was_lost_with_the_power_can_be_removed(lab: Lab, h
 def test_a_folder_goes_when_its_injector_and_watchdog_were_killed_and_not_before(lab: Lab, host: Remote) -> None:
     injector = f"{RUNS}/killed/injector"
     host.put(pyz.build("onethrone.nemesis.injector"), f"{injector}/{ARCHIVE}")
-    host.run(f"python3 {injector}/{ARCHIVE} serve --dir {injector} --lease 600")
+    host.run(f"python3 {injector}/{ARCHIVE} serve --dir {injector} --heal-after 600")
     live = cleaned(lab, code=254)["n1"]
     assert live == {**NOTHING, "live": {"killed": "its injector is running"}}
     host.run("nft add table inet onethrone")  # as a fault that is in force
@@ -80,7 +80,7 @@ def test_a_folder_goes_when_its_injector_and_watchdog_were_killed_and_not_before
 def test_a_run_that_is_at_work_ends_by_force_and_its_faults_with_it(lab: Lab, host: Remote) -> None:
     injector = f"{RUNS}/alive/injector"
     host.put(pyz.build("onethrone.nemesis.injector"), f"{injector}/{ARCHIVE}")
-    host.run(f"python3 {injector}/{ARCHIVE} serve --dir {injector} --lease 600")
+    host.run(f"python3 {injector}/{ARCHIVE} serve --dir {injector} --heal-after 600")
     host.run("nft add table inet onethrone")  # which no state knows of
     assert cleaned(lab, "--force")["n1"] == {**NOTHING, "gone": {"alive": "", "table inet onethrone": ""}}
     assert host.run(f"ls {RUNS}; nft list tables; pgrep -f onethrone-injecto[r] || true").text == ""

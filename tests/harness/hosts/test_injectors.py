@@ -160,7 +160,7 @@ def test_a_config_that_vanishes_makes_the_host_lost_when_its_connection_is_neede
     """The connection breaks, and the ssh_config that would make a new one is gone."""
     reported: list[dict[str, Any]] = []
     client = Injector(
-        Remote("n1", tmp_path / "gone"), "/run/x", lease_s=600, on_event=lambda host, event: reported.append(event)
+        Remote("n1", tmp_path / "gone"), "/run/x", heal_after_s=600, on_event=lambda host, event: reported.append(event)
     )
     client._read()
     assert "UsageError" in client.lost
@@ -169,7 +169,7 @@ def test_a_config_that_vanishes_makes_the_host_lost_when_its_connection_is_neede
 
 
 def test_one_host_to_which_no_heartbeat_can_be_sent_is_lost_and_the_others_get_theirs() -> None:
-    hosts = Injectors({name: Remote(name) for name in ("n1", "n2", "n3")}, "/run/x", lease_s=0.3)
+    hosts = Injectors({name: Remote(name) for name in ("n1", "n2", "n3")}, "/run/x", heal_after_s=0.3)
     beats: dict[str, int] = {"n1": 0, "n3": 0}
 
     def beat(name: str) -> None:

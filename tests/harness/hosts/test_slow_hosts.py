@@ -1,4 +1,4 @@
-"""A slow host gets more time for our steps, and no longer a lease.  A transfer outlasts a frozen host."""
+"""A slow host gets more time for our steps, but heals no later.  A transfer outlasts a frozen host."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ from tests.support.sshd import Sshd
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 
-def test_a_slow_host_has_more_time_for_each_step_and_the_same_lease() -> None:
+def test_a_slow_host_has_more_time_for_each_step_and_heals_as_soon() -> None:
     slow_python = (
         "mount -t tmpfs none /usr/local/bin && cd /usr/local/bin && "
         f"echo 'sleep {QUICK_S * SLOWNESS_MAX}; umount -l /usr/local/bin' > python3 && chmod +x python3"
     )
-    lease_s = 5
+    heal_after_s = 5
     with Lab.up(1) as lab, Remote("n1", lab.ssh_config) as own:
         own.run(slow_python)
         with connected(["n1"], lab.ssh_config, "paramiko") as (remotes, _), ThreadPoolExecutor() as pool:
             assert remotes["n1"].slowness == SLOWNESS_MAX
-            with Injectors(remotes, DIRECTORY, lease_s=lease_s) as injectors:
+            with Injectors(remotes, DIRECTORY, heal_after_s=heal_after_s) as injectors:
                 long = ["sleep", str(STEP_DOWN_S + 0.5)]
                 command = pool.submit(SharedFolder(remotes["n1"], "", "/", deadline_s=2).run, " ".join(long))
                 injectors["n1"].request("start", server={"argv": ["sleep", "600"], "step_down": long}).expect()
@@ -45,13 +45,15 @@ def test_a_slow_host_has_more_time_for_each_step_and_the_same_lease() -> None:
                 injectors["n1"].close()
                 log = f"cat {DIRECTORY}/injector.log"
                 silent = wait_for(lambda: re.search(r"no request for (\S+) s", own.run(log).text), "it heals", 90)
-                assert float(silent[1]) < lease_s * SLOWNESS_MAX
+                assert float(silent[1]) < heal_after_s * SLOWNESS_MAX
 
 
 def test_the_injector_of_a_slow_host_waits_longer_for_its_first_word() -> None:
     with Lab.up(1) as lab, Remote("n1", lab.ssh_config) as remote:
         remote.put(build("onethrone.nemesis.injector", compiled=True), f"{DIRECTORY}/pyz")
-        remote.run(f"cd {DIRECTORY} && python3 pyz serve --dir . --lease 0.5 --slowness 100 && sleep 1.5 && ls socket")
+        remote.run(
+            f"cd {DIRECTORY} && python3 pyz serve --dir . --heal-after 0.5 --slowness 100 && sleep 1.5 && ls socket"
+        )
 
 
 def test_a_transfer_is_tried_again_while_its_host_takes_no_connection(tmp_path: Path) -> None:

@@ -84,7 +84,7 @@ def test_every_wrong_key_of_a_plan_is_named_with_the_nearest_right_one(tmp_path:
         ("[hosts]\nmake = 'lab:3'\n[time]\nlimit_s = 0", "limit_s: above 0, at most 604800, not 0"),
         ("[hosts]\nmake = 'lab:3'\n[time]\nlimit_s = inf", "not inf"),
         ("[hosts]\nmake = 'lab:3'\n[time]\nstart_s = nan", "not nan"),
-        ("[hosts]\nmake = 'lab:3'\n[nemesis]\nlease_s = 1e12", "lease_s: above 0"),
+        ("[hosts]\nmake = 'lab:3'\n[nemesis]\nlease_s = 1e12", "heal_after_s: above 0"),
         ("[hosts]\nmake = 'lab:3'\n[nemesis]\nkinds = ['kil']", "there is no 'kil' (did you mean kill?)"),
         (
             "system = 'tests.toys.claimant:Claimant'\n[hosts]\nmake = 'lab:3'\n[nemesis]\nkinds = ['clock']",

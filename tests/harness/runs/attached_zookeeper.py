@@ -37,7 +37,7 @@ def plan(
     folder: Path,
     attach: str = 'unit = "zookeeper.service"',
     system: str = "zookeeper",
-    lease_s: float = 60,
+    heal_after_s: float = 60,
 ) -> Path:
     """A plan of 60 s."""
     file = folder / "plan.toml"
@@ -53,7 +53,7 @@ def plan(
         ssh_config = "{config}"
         allowed = ["n1", "n2", "n3"]
         [nemesis]
-        lease_s = {lease_s}
+        heal_after_s = {heal_after_s}
         """
     )
     return file

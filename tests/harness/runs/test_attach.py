@@ -19,7 +19,7 @@ from tests.support.existing_hosts import existing_hosts
 from tests.support.injectors import wait_for
 from tests.support.processes import ONETHRONE
 
-LEASE_S = 20
+HEAL_AFTER_S = 20
 """Of the run whose controller is killed: so long its hosts wait for it."""
 
 pytestmark = [pytest.mark.lab, pytest.mark.attach, pytest.mark.system, pytest.mark.timeout(1500)]
@@ -85,7 +85,7 @@ def test_so_does_a_run_whose_controller_is_killed_in_the_middle(config: Path, tm
     """The hosts undo the faults by themselves; the run's folder goes with `heal`."""
     before = snapshot(config)
     history = tmp_path / "results" / "current" / "history.jsonl"
-    options = ("--plan", plan(config, tmp_path, lease_s=LEASE_S), "--results", tmp_path / "results")
+    options = ("--plan", plan(config, tmp_path, heal_after_s=HEAL_AFTER_S), "--results", tmp_path / "results")
     controller = subprocess.Popen(
         [*ONETHRONE, "run", *options, "--kinds", "kill,pause"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
     )
@@ -96,7 +96,7 @@ def test_so_does_a_run_whose_controller_is_killed_in_the_middle(config: Path, tm
         controller.wait(60)
     heal = [*ONETHRONE, "heal", "-F", str(config), "--hosts", ",".join(HOSTS)]
     live = subprocess.run(heal, capture_output=True, text=True, timeout=120, check=False)
-    if live.returncode:  # else the machine was so slow that the leases were over
+    if live.returncode:  # else the machine was so slow that the hosts had healed themselves
         assert live.returncode == 254
         assert "the run attached-" in live.stdout
     wait_for(lambda: serves(config), "every server is up again, by itself", 300)

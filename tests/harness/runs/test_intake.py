@@ -368,8 +368,8 @@ def test_a_host_that_was_starved_before_it_was_first_contacted_is_starved_from_t
         ({"event": "missed", "count": 7}, "n2: the controller lost 7 of its injector's events"),
         ({"event": "tail-failed", "stream": "events", "error": "EIO"}, "n2: its events cannot be read: EIO"),
         (
-            {"event": "healed", "why": "lease", "faults": []},
-            "n2: its injector received nothing from the controller for a lease, and undid every fault",
+            {"event": "healed", "why": "silence", "faults": []},
+            "n2: its injector received nothing from the controller for too long, and undid every fault",
         ),
         ({"event": "healed", "why": "asked", "faults": []}, ""),
         ({"event": "stopped", "how": "exit", "code": []}, "n2: the event 'stopped' of its injector is not in the"),

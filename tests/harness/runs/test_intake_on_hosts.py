@@ -25,7 +25,7 @@ from tests.support.processes import ONETHRONE, wait_for_exit
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 SCHEDULE = SCHEDULES / "one-cut.json"
-LEASE_S = 6.0
+HEAL_AFTER_S = 6.0
 SHORT_FINAL_READS = pytest.mark.parametrize("run", [20], indirect=True)
 
 
@@ -62,7 +62,7 @@ class Run:
         (folder / "plan.toml").write_text(f"time.collect_s = {collect_s}\n")
         self.process = subprocess.Popen(
             [*ONETHRONE, "run", "-F", str(self.ssh_config), "--hosts", "n1,n2,n3", "--results", str(self.results),
-             "--schedule", str(SCHEDULE), "--lease", str(LEASE_S), "--plan", str(folder / "plan.toml")],
+             "--schedule", str(SCHEDULE), "--heal-after", str(HEAL_AFTER_S), "--plan", str(folder / "plan.toml")],
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
         )  # fmt: skip
         try:
@@ -171,9 +171,9 @@ def test_a_second_leader_of_an_epoch_after_lines_that_cannot_be_read_is_a_violat
 
 
 @SHORT_FINAL_READS
-@pytest.mark.parametrize("leases", [1.5, 3.5])
-def test_a_controller_that_stood_still_for_longer_than_a_lease_knows_nothing(run: Run, leases: float) -> None:
-    run.stand_still(leases * LEASE_S)
+@pytest.mark.parametrize("periods", [1.5, 3.5])
+def test_a_controller_that_stood_still_until_the_hosts_healed_knows_nothing(run: Run, periods: float) -> None:
+    run.stand_still(periods * HEAL_AFTER_S)
     verdict, output = run.end()
     accuses_nobody(verdict)
     assert re.search("undid every fault|it is lost", output), output
@@ -184,7 +184,7 @@ def test_injectors_killed_while_the_controller_stood_still_accuse_nobody(run: Ru
     run.process.send_signal(signal.SIGSTOP)
     for host in ("n1", "n2"):
         run.kill_injector(host)
-    time.sleep(1.5 * LEASE_S)
+    time.sleep(1.5 * HEAL_AFTER_S)
     run.process.send_signal(signal.SIGCONT)
     verdict, _ = run.end()
     accuses_nobody(verdict)

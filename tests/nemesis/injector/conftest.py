@@ -11,7 +11,7 @@ from tests.support.injectors import DEADLINE_S, Ensemble, ensemble
 
 @pytest.fixture(scope="module")
 def one() -> Iterator[Ensemble]:
-    with ensemble(1, lease_s=30) as hosts:
+    with ensemble(1, heal_after_s=30) as hosts:
         yield hosts
 
 

@@ -70,7 +70,7 @@ def test_no_channel_is_made_to_a_host_that_is_away_and_its_connection_is_left_al
 def test_a_silent_channel_is_kept_if_it_answers_by_the_time_that_there_is_a_new_connection(
     one: Ensemble, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A host that was frozen is slow to make a new channel, and its lease would run out meanwhile."""
+    """A host that was frozen is slow to make a new channel, and it would heal itself meanwhile."""
     injector = one.injectors["n1"]
     remote = injector._remote
     channel, connect, woken = injector._process, remote._connect, threading.Event()

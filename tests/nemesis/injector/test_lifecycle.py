@@ -1,4 +1,4 @@
-"""The injector's life: leases, watchdogs, bad input, and what is left over."""
+"""The injector's life: healing, watchdogs, bad input, and what is left over."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tests.support.injectors import (
 pytestmark = pytest.mark.lab
 
 DROP = {"10.42.0.9": {"drop": True}}
-LEASE_S = 4.0
+HEAL_AFTER_S = 4.0
 
 
 def tormented(hosts: Ensemble) -> int:
@@ -53,8 +53,8 @@ def tormented(hosts: Ensemble) -> int:
 # ---- when somebody dies ----
 
 
-def test_when_the_controller_is_silent_for_a_lease_the_host_heals_itself_and_after_two_the_injector_is_gone() -> None:
-    with ensemble(1, LEASE_S) as hosts:
+def test_when_the_controller_is_silent_the_host_heals_itself_and_later_the_injector_is_gone() -> None:
+    with ensemble(1, HEAL_AFTER_S) as hosts:
         pid = tormented(hosts)
         hosts.injectors["n1"].close()  # as when the controller is killed: no farewell, and the channel ends
         wait_for(lambda: hosts.table("n1") == "", "the cut is undone")
@@ -62,9 +62,9 @@ def test_when_the_controller_is_silent_for_a_lease_the_host_heals_itself_and_aft
         assert_host_is_clean(hosts)
 
 
-def test_when_the_controller_comes_back_after_its_lease_it_learns_what_was_healed() -> None:
+def test_when_the_controller_comes_back_too_late_it_learns_what_was_healed() -> None:
     archive = f"{DIRECTORY}/onethrone-injector.pyz"
-    with ensemble(1, 2 * LEASE_S) as hosts:
+    with ensemble(1, 2 * HEAL_AFTER_S) as hosts:
         tormented(hosts)
         # The relay is stopped and each new one hangs, as on a host that swaps: nothing ends, and all is silent.
         hosts.sh("n1", f"mv {archive} {archive}.kept && echo 'import time; time.sleep(600)' > {archive}")
@@ -80,7 +80,7 @@ def test_when_the_controller_comes_back_after_its_lease_it_learns_what_was_heale
 
 
 def test_when_the_injector_is_killed_its_watchdog_heals_the_host_and_then_ends_the_server() -> None:
-    with ensemble(1, LEASE_S) as hosts:
+    with ensemble(1, HEAL_AFTER_S) as hosts:
         pid = tormented(hosts)
         hosts.sh("n1", f"kill -9 $(cat {DIRECTORY}/pid)")
         wait_for(lambda: hosts.table("n1") == "", "the cut is undone")
@@ -183,9 +183,9 @@ def test_a_watchdog_removes_the_rules_as_soon_as_it_can() -> None:
         assert_host_is_clean(hosts)
 
 
-def test_a_lease_that_cannot_undo_everything_says_what_it_did_and_goes_on_with_the_rest() -> None:
+def test_healing_that_cannot_undo_everything_says_what_it_did_and_goes_on_with_the_rest() -> None:
     archive = f"{DIRECTORY}/onethrone-injector.pyz"
-    with ensemble(1, 2 * LEASE_S) as hosts:
+    with ensemble(1, 2 * HEAL_AFTER_S) as hosts:
         pid = hosts.start("n1", IDLE)
         hosts.ask("n1", "net", fault="f1", links=DROP)
         hosts.ask("n1", "pause", fault="f2")
@@ -279,7 +279,7 @@ def test_two_injectors_cannot_hold_one_host_and_a_second_of_the_same_folder_is_t
     ("arguments", "says"),
     [
         ("serve --dir /proc/nowhere", "--dir: /proc/nowhere: No such file"),
-        ("serve --dir /run/x --lease 0", "--lease: 0 is not from 0.2"),
+        ("serve --dir /run/x --heal-after 0", "--heal-after: 0 is not from 0.2"),
         (f"serve --dir /run/{'x' * 120}", "too long for a Unix socket"),
         ("attach --dir /run/none", "there is no injector at /run/none/socket"),
     ],

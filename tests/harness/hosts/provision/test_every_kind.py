@@ -1,4 +1,4 @@
-"""What holds on every kind of host: deploying, faults, cut SSH, collecting, leases, killed controllers, cleaning.
+"""What holds on every kind of host: deploying, faults, cut SSH, collecting, healing, killed controllers, cleaning.
 
 Each kind lives in a sandbox, and is used through the command line alone.  `-rP` shows the times that were measured.
 """
@@ -32,7 +32,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow, NEEDS_ROOT]
 
 HOSTS = ("n1", "n2", "n3")
 GRACE_S = 10
-"""Maximum seconds that anything may outlast its lease."""
+"""Maximum seconds that anything may outlast --heal-after."""
 
 
 @dataclass(frozen=True)
@@ -47,7 +47,7 @@ class HostKind:
     """How many times longer everything takes."""
 
     @property
-    def lease_s(self) -> int:
+    def heal_after_s(self) -> int:
         return 5 * self.pace
 
 
@@ -168,10 +168,10 @@ class Site:
         return killed
 
 
-def disappears(description: str, remaining: Callable[[], object], since: float, lease_s: float = 0) -> None:
-    """Fails if a look that began after the lease and the grace still finds something."""
-    time.sleep(max(0, since + lease_s - time.monotonic()))  # earlier looks would only slow the hosts down
-    within_s = lease_s + GRACE_S
+def disappears(description: str, remaining: Callable[[], object], since: float, heal_after_s: float = 0) -> None:
+    """Fails if a look that began after `heal_after_s` and the grace still finds something."""
+    time.sleep(max(0, since + heal_after_s - time.monotonic()))  # earlier looks would only slow the hosts down
+    within_s = heal_after_s + GRACE_S
     while True:
         late = time.monotonic() - since > within_s
         if not (leftovers := remaining()):
@@ -185,7 +185,9 @@ def disappears(description: str, remaining: Callable[[], object], since: float, 
 def test_nothing_but_the_image_is_left_when_controller_supervisor_and_init_are_killed(kind: HostKind) -> None:
     with sandbox(ordinary=kind.ordinary) as box:
         site, before = Site(kind, box), box.traces()
-        controller = site.in_mid_run("killed", FULL, 200, "--hosts", kind.hosts, "--lease", str(6 * kind.lease_s))
+        controller = site.in_mid_run(
+            "killed", FULL, 200, "--hosts", kind.hosts, "--heal-after", str(6 * kind.heal_after_s)
+        )
         (folder,) = (trace for trace in box.traces() if trace.startswith("/var/tmp/"))
         killed = site.kill(controller, "harness[.]cli|provision[.]supervisor")
         disappears("the hosts", lambda: [*box.traces() - before, *container_host.cgroups_of(folder)], killed)
@@ -211,7 +213,7 @@ def site(request: pytest.FixtureRequest) -> Iterator[Site]:
 @pytest.fixture(scope="module")
 def run(site: Site) -> Path:
     """A run whose SSH connections are all killed, on the hosts' side, after its faults have begun."""
-    controller = site.in_mid_run("whole", KILL, 3, *site.options, "--lease", str(6 * site.kind.lease_s))
+    controller = site.in_mid_run("whole", KILL, 3, *site.options, "--heal-after", str(6 * site.kind.heal_after_s))
     for cut in [site.login(host, f"pkill -KILL -f '^sshd(-session)?: (root|{USER})'") for host in HOSTS]:
         wait_for_exit(cut, DEADLINE_S)
     output = "".join(wait_for_exit(controller, DEADLINE_S))
@@ -253,16 +255,16 @@ def test_a_run_leaves_nothing_on_its_hosts(site: Site, run: Path) -> None:
     assert site.seen(IN_FORCE, RUNNING, FILES) == ""
 
 
-def test_the_lease_undoes_what_a_killed_controller_did_and_clean_removes_its_files(site: Site) -> None:
-    lease_s = site.kind.lease_s
-    controller = site.in_mid_run("killed", FULL, 200, *site.options, "--lease", str(lease_s))
+def test_hosts_undo_what_a_killed_controller_did_and_clean_removes_its_files(site: Site) -> None:
+    heal_after_s = site.kind.heal_after_s
+    controller = site.in_mid_run("killed", FULL, 200, *site.options, "--heal-after", str(heal_after_s))
     during = site.seen(IN_FORCE, RUNNING)
     killed = site.kill(controller, "harness[.]cli")
     for trace in ("^table inet onethrone", "^qdisc htb", "^T", "[.]pyz", "^onethrone /", "^faketime_shm"):
         assert re.search(trace, during, re.M), during
-    disappears("the faults", lambda: site.seen(IN_FORCE), killed, lease_s)
+    disappears("the faults", lambda: site.seen(IN_FORCE), killed, heal_after_s)
     assert any("cut off" in reason for reason in check(site.box.home / "killed" / "latest").reasons)
-    disappears("servers and injectors", lambda: site.seen(RUNNING), killed, 2 * lease_s)
+    disappears("servers and injectors", lambda: site.seen(RUNNING), killed, 2 * heal_after_s)
     wait_for_exit(controller, 60)
     assert site.box.onethrone("heal", *site.options).count("is undone and removed") == len(HOSTS)
     assert site.seen(FILES) == ""

@@ -51,12 +51,12 @@ def remote(vm_hosts: Hosts) -> Iterator[Remote]:
 
 @pytest.fixture
 def started(remote: Remote) -> Iterator[Start]:
-    """Starts an injector.  Its lease is short, and is renewed until the test closes it."""
+    """Starts an injector.  It heals soon, but gets heartbeats until the test closes it."""
     with contextlib.ExitStack() as stack:
         stack.callback(clean, remote, "/var/lib/onethrone", force=True)
         own = stack.enter_context(Remote("n1", remote.ssh_config))  # an injector's client may replace its connection
         own.slowness = remote.slowness
-        yield lambda: stack.enter_context(Injectors({"n1": own}, f"{RUN}/injector", lease_s=15))["n1"]
+        yield lambda: stack.enter_context(Injectors({"n1": own}, f"{RUN}/injector", heal_after_s=15))["n1"]
 
 
 def test_a_machine_has_every_capability_and_a_network_that_leads_nowhere(vm_hosts: Hosts, remote: Remote) -> None:
@@ -92,7 +92,7 @@ def test_a_frozen_machine_loses_the_time_and_one_without_power_what_was_not_sync
 
 
 def test_a_machines_clock_is_set_and_right_again_however_the_fault_ends(remote: Remote, started: Start) -> None:
-    """It is undone; or the injector is killed; or its watchdog, too; or the controller is silent for a lease."""
+    """It is undone; or the injector is killed; or its watchdog, too; or the controller is silent for too long."""
 
     def lead_s() -> float:
         return float(remote.run(["python3", "-Sc", AHEAD], deadline_s=60).text)
@@ -124,7 +124,7 @@ def test_a_machines_clock_is_set_and_right_again_however_the_fault_ends(remote: 
 def test_a_disk_is_slow_and_fails_and_nothing_of_it_stays_however_the_fault_ends(
     remote: Remote, started: Start
 ) -> None:
-    """It is undone; or the injector is killed; or its watchdog, too; or the controller is silent for a lease."""
+    """It is undone; or the injector is killed; or its watchdog, too; or the controller is silent for too long."""
     for how, command in ENDS.items():
         injector = started()
         injector.request("mount", 120, path=DATA, mapped=True).expect()
@@ -160,7 +160,7 @@ def test_a_disk_is_slow_and_fails_and_nothing_of_it_stays_however_the_fault_ends
 
 
 def test_a_disk_that_lied_has_only_what_came_before_and_nothing_of_it_stays(remote: Remote, started: Start) -> None:
-    """The first lie is undone, the second is healed as after a lease, and in the third the injector is killed."""
+    """The first lie is undone, the second is healed as after a silence, and in the third the injector is killed."""
     injector = started()
     injector.request("mount", 120, path=DATA, mapped=True).expect()
     first = injector.request("start", 60, server={"argv": ["sleep", "1000"], "cwd": DATA}).expect()["pid"]
