@@ -157,6 +157,19 @@ def test_the_source_archive_builds_the_same_wheel(wheel: Path, tmp_path: Path) -
     assert contents(build_wheel(sdist, tmp_path)) == contents(wheel)
 
 
+@pytest.mark.parametrize("target", ["wheel", "sdist"])
+def test_a_checkout_without_links_is_refused(target: str, tmp_path: Path) -> None:
+    check_call("git", "checkout-index", "--all", f"--prefix={tmp_path}/")
+    link = tmp_path / "onethrone/nemesis"
+    link.unlink()
+    link.write_text("../nemesis")  # as git writes it with core.symlinks=false
+    build = [sys.executable, "-m", "hatchling", "build", "--target", target]
+    result = subprocess.run(build, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+    assert result.returncode != 0
+    assert result.stderr.startswith("onethrone/nemesis must be a symbolic link")
+    assert not list(tmp_path.glob("dist/*"))
+
+
 def test_the_wheel_has_the_version_the_license_and_the_readme(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as archive:
         (file,) = (name for name in archive.namelist() if name.endswith(".dist-info/METADATA"))
