@@ -233,12 +233,12 @@ class ClusterState(ServerStates):
             self.recovering |= fault_state.state_lost & self.effects.of_kind("data", fault_state.possible)
         if type(op.value) is Repaired:
             self.recovering |= self.effects.down[host]
-        elif type(op.value) is Stopped and fault_state.crashed & self.effects.down[host] and self._on_trial(host):
+        elif type(op.value) is Stopped and fault_state.crashed & self.effects.down[host] and self._on_probation(host):
             self.recovering |= self.effects.down[host]
             if len(self.exits) < EXITS_MAX:
                 self.exits.append(op)
 
-    def _on_trial(self, host: str) -> bool:
+    def _on_probation(self, host: str) -> bool:
         """Whether the server's changed data may explain that it fails now."""
         fault_state, down = self.fault_state, self.effects.down[host]
         if fault_state.phase == "end" or fault_state.data.repaired & down:
@@ -261,7 +261,7 @@ class ClusterState(ServerStates):
 
     def _drops_out(self, host: str) -> bool:
         down = self.effects.down[host]
-        return self.health.members & down != 0 and self._on_trial(host) and self.converged(down)
+        return self.health.members & down != 0 and self._on_probation(host) and self.converged(down)
 
     def feed_state(self, op: Op, state: State) -> bool:
         """Applies a `state` op with this value.  Returns whether the liveness promises need to see it."""

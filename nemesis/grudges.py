@@ -24,7 +24,7 @@ shapes are ours.
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from typing import TYPE_CHECKING, TypeAlias
 
@@ -75,25 +75,6 @@ def to_dict(graph: Grudge) -> dict[str, list[str]]:
     """As plain data, without those who drop nothing, in the order of the servers."""
     order = {server: index for index, server in enumerate(graph)}
     return {a: sorted(drops, key=order.__getitem__) for a, drops in graph.adjacency() if drops}
-
-
-def from_dict(servers: Iterable[str], drops: Mapping[str, Iterable[str]]) -> Grudge:
-    """The inverse of `to_dict`."""
-    return grudge(servers, ((a, b) for a, others in drops.items() for b in others))
-
-
-def connected_pairs(graph: Grudge) -> nx.Graph[str]:
-    """The undirected graph of the pairs that can reach each other both ways: what TCP needs."""
-    import networkx as nx
-
-    pairs: nx.Graph[str] = nx.Graph()
-    pairs.add_nodes_from(graph)
-    nodes = list(graph)
-    for index, a in enumerate(nodes):
-        for b in nodes[index + 1 :]:
-            if not graph.has_edge(a, b) and not graph.has_edge(b, a):
-                pairs.add_edge(a, b)
-    return pairs
 
 
 # ---- the shapes ----------------------------------------------------------------------------------------------------

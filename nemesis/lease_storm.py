@@ -150,13 +150,13 @@ def draw(
     faults += storm.starting_at(end_s, [replace(last, for_s=None)] if last else [])
     majority_at_s = round(end_s + storm.PERMANENT_APART_S, 3)
     return Schedule(
-        seed,
-        roles.stores + roles.candidates,
-        round(end_s + recovery_s, 3),
-        warm_up_s,
-        majority_at_s,
-        round(majority_at_s + MAJORITY * lease_s, 3),
-        storm.numbered(faults),
+        seed=seed,
+        servers=roles.stores + roles.candidates,
+        duration_s=round(end_s + recovery_s, 3),
+        warm_up_s=warm_up_s,
+        majority_at_s=majority_at_s,
+        full_recovery_at_s=round(majority_at_s + MAJORITY * lease_s, 3),
+        faults=storm.numbered(faults),
         until=CONVERGED,
         limit_s=duration_s,
         lease_time_s=lease_s,

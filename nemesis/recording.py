@@ -16,7 +16,7 @@ start, `until` for a stop.  So the conditions give a slower cluster its time, an
 
 Example: a test kills the leader, waits for the next one, and later pauses the third server.
 
-    >>> recording = Recording(Schedule(1, 3, 0.0, 0.0, 0.0, 0.0, ()))
+    >>> recording = Recording(Schedule.storm_only(servers=3, seed=1))
     >>> view = ClusterView(("n1", "n2", "n3"), leader="n2")
     >>> kill = recording.resolve(Fault("f1", "kill", 0.0, 1.0, "n2"), view)
     >>> recording.start(kill.fault, 1.0, kill.targets)
@@ -104,15 +104,15 @@ class Recording:
         )
         ends_s = [fault.at_s + (fault.for_s or 0.0) for fault in faults]
         majority_at_s = round(max([self._phases_s.get("majority", now_s), *ends_s]), 3)
-        everyone_at_s = round(max(self._phases_s.get("everyone", 0.0), majority_at_s + STEP_S), 3)
+        full_recovery_at_s = round(max(self._phases_s.get("everyone", 0.0), majority_at_s + STEP_S), 3)
         waits = [f"{fault.id}.start" for fault in faults if fault.after]
         waits += [f"{fault.id}.stop" for fault in faults if fault.until]
         return replace(
             self._empty,
-            calm_s=faults[0].at_s if faults else majority_at_s,
+            warm_up_s=faults[0].at_s if faults else majority_at_s,
             majority_at_s=majority_at_s,
-            everyone_at_s=everyone_at_s,
-            duration_s=round(max(self._phases_s.get("end", now_s), everyone_at_s + STEP_S), 3),
+            full_recovery_at_s=full_recovery_at_s,
+            duration_s=round(max(self._phases_s.get("end", now_s), full_recovery_at_s + STEP_S), 3),
             faults=faults,
             until=CONVERGED,
             waited_s=dict.fromkeys(waits, 0.0),

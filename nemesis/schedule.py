@@ -2,16 +2,16 @@
 
 The model.  A run's time is cut into four phases:
 
-    0 ------ calm_s ------------------ majority_at_s ------------ everyone_at_s ------------ duration_s
+    0 ----- warm_up_s ---------------- majority_at_s --------- full_recovery_at_s ---------- duration_s
        warm-up          storm              majority recovery          full recovery
 
 Nothing happens during the warm-up.  The storm is a series of overlapping faults.  At its end some servers get a
 permanent fault (one whose `for_s` is None).  Everything else is healed at `majority_at_s`, and the remaining majority
-must converge.  At `everyone_at_s` the rest is healed, and all servers must converge.
+must converge.  At `full_recovery_at_s` the rest is healed, and all servers must converge.
 
 The rules of every schedule:
 
-1.  A permanent fault is over at `everyone_at_s`; every other fault by `majority_at_s`.
+1.  A permanent fault is over at `full_recovery_at_s`; every other fault by `majority_at_s`.
 2.  Ids are unique.  Faults stand in the order of their starts.
 3.  A schedule that names no hosts fits any ensemble, on hosts or simulated.  Drawn and recorded ones name none.
 4.  A *condition* makes the run wait for the cluster, and delays everything after it (`nemesis.timeline`).  In a
@@ -24,6 +24,7 @@ People write a schedule in a shorter form (`harness.plan.written_schedule`).  A 
       {"id": "f1", "kind": "kill", "at_s": 3.2, "for_s": 2.5, "targets": "leader"}
      ]}
 
+Files call `warm_up_s` `calm_s`, and `full_recovery_at_s` `everyone_at_s`.
 A schedule with conditions is written as schema 3, so that earlier releases refuse it by name.
 Files of schema 1 (release 0.1) are read too: there the two times are called `core_at_s` and `all_at_s`.
 
@@ -50,6 +51,8 @@ from onethrone.nemesis.kinds.data import COPY_AT
 from onethrone.nemesis.targets import LEASE_TARGETS, STORE, ClusterView, hosts_of, role_of
 
 SCHEMA, SCHEMA_WITH_CONDITIONS = 2, 3
+FILE_KEYS = {"warm_up_s": "calm_s", "full_recovery_at_s": "everyone_at_s"}
+"""The fields of `Schedule` that have another name in files."""
 _NAMES_OF_SCHEMA_1 = {"core_at_s": "majority_at_s", "all_at_s": "everyone_at_s"}
 
 BYTES_MAX = 16 << 20
@@ -81,15 +84,23 @@ class Step(NamedTuple):
     fault: Fault
 
 
-class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class Mistake(NamedTuple):
+    """What is wrong with a key of a schedule.  `fault` is an id, or "" for a key of the schedule itself."""
+
+    fault: str
+    key: str
+    message: str
+
+
+class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename=FILE_KEYS):
     """Times are seconds since the schedule's beginning; see the module's docstring."""
 
     seed: int
     servers: int
     duration_s: float
-    calm_s: float
+    warm_up_s: float
     majority_at_s: float
-    everyone_at_s: float
+    full_recovery_at_s: float
     faults: tuple[Fault, ...]
     schema: int = SCHEMA
     until: str = ""
@@ -100,6 +111,71 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How long each wait took in the run that saved this schedule, by `TimelineEntry.wait`."""
     lease_time_s: float = 0.0
     """The lease for which its times were chosen (`for_lease`).  With 1 they count in leases; with 0 they are fixed."""
+
+    @classmethod
+    def in_sequence(
+        cls,
+        faults: Iterable[Fault],
+        *,
+        servers: int,
+        warm_up_s: float,
+        rest_s: float,
+        majority_recovery_s: float,
+        full_recovery_s: float,
+        lead_in_s: float = 0.0,
+        seed: int = 0,
+        until: str = "",
+        lease_time_s: float = 0.0,
+    ) -> Schedule:
+        """A schedule in which these faults follow one another.  Its times are rounded to milliseconds.
+
+        Args:
+            faults: Each has its length.  Its `at_s` is how much longer than the others it waits for its turn.
+            servers: The number of servers.
+            warm_up_s: The length of the warm-up.
+            rest_s: Seconds from the end of each fault to the next one's turn, or to majority recovery.
+            majority_recovery_s: The length of that phase.
+            full_recovery_s: The length of that phase.
+            lead_in_s: Seconds from the end of the warm-up to the first fault's turn.
+            seed: The schedule's `seed`.
+            until: Its `until`.
+            lease_time_s: Its `lease_time_s`.
+
+        >>> kill, pause = Fault("f1", "kill", 0.0, 1.0, "leader"), Fault("f2", "pause", 0.5, 3.0, "leader")
+        >>> schedule = Schedule.in_sequence(
+        ...     [kill, pause], servers=3, warm_up_s=2.0, rest_s=1.0, majority_recovery_s=4.0, full_recovery_s=4.0
+        ... )
+        >>> [fault.at_s for fault in schedule.faults], schedule.majority_at_s, schedule.duration_s
+        ([2.0, 4.5], 8.5, 16.5)
+        """
+        timed, turn_s = [], warm_up_s + lead_in_s
+        for fault in faults:
+            timed.append(msgspec.structs.replace(fault, at_s=round(turn_s + fault.at_s, 3)))
+            turn_s = round(timed[-1].at_s + (fault.for_s or 0.0) + rest_s, 3)
+        return cls(
+            seed=seed,
+            servers=servers,
+            duration_s=round(turn_s + majority_recovery_s + full_recovery_s, 3),
+            warm_up_s=warm_up_s,
+            majority_at_s=turn_s,
+            full_recovery_at_s=round(turn_s + majority_recovery_s, 3),
+            faults=tuple(timed),
+            until=until,
+            lease_time_s=lease_time_s,
+        )
+
+    @classmethod
+    def storm_only(cls, faults: Iterable[Fault] = (), *, servers: int, end_s: float = 0.0, seed: int = 0) -> Schedule:
+        """A schedule without a warm-up and recovery phases: these faults at their own times, and the end at `end_s`."""
+        return cls(
+            seed=seed,
+            servers=servers,
+            duration_s=end_s,
+            warm_up_s=0.0,
+            majority_at_s=end_s,
+            full_recovery_at_s=end_s,
+            faults=tuple(faults),
+        )
 
     @property
     def conditional(self) -> bool:
@@ -136,7 +212,7 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             return self
         scale = lease_s / self.lease_time_s
         faults = tuple(_scaled(fault, scale) for fault in self.faults)
-        times = ("duration_s", "calm_s", "majority_at_s", "everyone_at_s", "limit_s")
+        times = ("duration_s", "warm_up_s", "majority_at_s", "full_recovery_at_s", "limit_s")
         return msgspec.structs.replace(
             self,
             faults=faults,
@@ -145,21 +221,22 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             **{name: round(getattr(self, name) * scale, 9) for name in times},
         )
 
-    def misfits(self, stores: int, candidates: int) -> list[str]:
-        """Why faults of it make no sense with this many servers of a store, and candidates for a lease."""
-        problems = []
+    def missing_roles(self, stores: int, candidates: int) -> list[Mistake]:
+        """A mistake for each target or shape that needs a store or candidates for a lease, where there are none."""
+        found = []
         for fault in self.faults:
-            for word in (*_names(fault), fault.shape):
+            for key, word in (*(("targets", name) for name in _names(fault)), ("shape", fault.shape)):
                 if not candidates and (word == FROM_STORE or word in LEASE_TARGETS):
-                    problems.append(f"{fault.id}: {word} needs candidates for a lease, and this system has none")
+                    message = f"{word} needs candidates for a lease, and this system has none"
+                    found.append(Mistake(fault.id, key, message))
                 elif candidates and not stores and (word == FROM_STORE or role_of(word) == STORE):
-                    problems.append(f"{fault.id}: {word} needs a store, and these candidates have none")
-        return problems
+                    found.append(Mistake(fault.id, key, f"{word} needs a store, and these candidates have none"))
+        return found
 
-    def unknown_hosts(self, hosts: Collection[str]) -> list[str]:
-        """A problem for each name in its targets that is none of these hosts."""
+    def unknown_hosts(self, hosts: Collection[str]) -> list[Mistake]:
+        """A mistake for each name in its targets that is none of these hosts."""
         return [
-            f"{fault.id}: there is no host {host!r}; there are: {', '.join(hosts)}"
+            Mistake(fault.id, "targets", f"there is no host {host!r}; there are: {', '.join(hosts)}")
             for fault in self.faults
             for host in map(target_lists.host_of, _names(fault))
             if host and host not in hosts
@@ -167,7 +244,7 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def end_s(self, fault: Fault) -> float:
         """When the fault is over; of one that waits for an event, the latest time."""
-        return self.everyone_at_s if fault.for_s is None else fault.latest_s + fault.for_s
+        return self.full_recovery_at_s if fault.for_s is None else fault.latest_s + fault.for_s
 
     def steps(self) -> list[Step]:
         """Every start and stop of every part, in the order of their times; at one time stops come first."""
@@ -188,9 +265,9 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """When each phase begins: (seconds, name)."""
         return [
             (0.0, "calm"),
-            (self.calm_s, "storm"),
+            (self.warm_up_s, "storm"),
             (self.majority_at_s, "majority"),
-            (self.everyone_at_s, "everyone"),
+            (self.full_recovery_at_s, "everyone"),
             (self.duration_s, "end"),
         ]
 
@@ -225,7 +302,7 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def to_json(self) -> str:
         """The file's text."""
-        head = {name: getattr(self, name) for name in ("schema", *self.__struct_fields__[:6])}
+        head = {FILE_KEYS.get(name, name): getattr(self, name) for name in ("schema", *self.__struct_fields__[:6])}
         if self.conditional:
             head["schema"] = SCHEMA_WITH_CONDITIONS
             head |= {name: getattr(self, name) for name in ("until", "limit_s") if getattr(self, name)}
@@ -320,14 +397,6 @@ def parse(text: bytes | str, where: str = "schedule") -> Schedule:
     return schedule
 
 
-class Mistake(NamedTuple):
-    """What is wrong with a key of a schedule.  `fault` is an id, or "" for a key of the schedule itself."""
-
-    fault: str
-    key: str
-    message: str
-
-
 def mistakes(schedule: Schedule) -> Iterator[Mistake]:
     """Everything that breaks the rules of a schedule, given that each fault is valid alone."""
     servers_min = CANDIDATES_MIN if schedule.lease_time_s else SERVERS_MIN
@@ -339,9 +408,9 @@ def mistakes(schedule: Schedule) -> Iterator[Mistake]:
             yield Mistake("", key, f"from {least} to {most}, not {number}")
     if schedule.until not in ("", CONVERGED):
         yield Mistake("", "until", f"there is no condition {schedule.until!r}; use {CONVERGED!r}")
-    if not 0 <= schedule.calm_s <= schedule.majority_at_s <= schedule.everyone_at_s <= schedule.duration_s:
+    if not 0 <= schedule.warm_up_s <= schedule.majority_at_s <= schedule.full_recovery_at_s <= schedule.duration_s:
         yield Mistake("", "", "0 <= calm_s <= majority_at_s <= everyone_at_s <= duration_s does not hold")
-    elif schedule.until and not _ascending(schedule.majority_at_s, schedule.everyone_at_s, schedule.duration_s):
+    elif schedule.until and not _ascending(schedule.majority_at_s, schedule.full_recovery_at_s, schedule.duration_s):
         yield Mistake("", "until", "each recovery phase needs a length: majority_at_s < everyone_at_s < duration_s")
     seen: dict[str, Fault] = {}
     conditional = schedule.conditional
@@ -356,8 +425,10 @@ def mistakes(schedule: Schedule) -> Iterator[Mistake]:
 
 
 def _late_end(schedule: Schedule, fault: Fault, conditional: bool) -> Iterator[Mistake]:
-    key, phase = ("at_s", "everyone_at_s") if fault.for_s is None else ("for_s", "majority_at_s")
-    end_s, limit_s = fault.latest_s if fault.for_s is None else schedule.end_s(fault), getattr(schedule, phase)
+    if fault.for_s is None:
+        key, end_s, phase, limit_s = "at_s", fault.latest_s, "everyone_at_s", schedule.full_recovery_at_s
+    else:
+        key, end_s, phase, limit_s = "for_s", schedule.end_s(fault), "majority_at_s", schedule.majority_at_s
     if end_s > limit_s + 1e-6:
         yield Mistake(fault.id, key, f"it lasts until {end_s:g} s, but has to be over by {phase}, {limit_s:g} s")
     # What ends at the instant at which it begins would end first (`nemesis.timeline`).

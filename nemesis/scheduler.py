@@ -43,7 +43,10 @@ Example: the only host of a kill answers, and the fault is in force:
 
     >>> from onethrone.nemesis.schedule import Schedule
     >>> kill = Fault(id="f1", kind="kill", at_s=1.0, for_s=2.0, targets="leader")
-    >>> scheduler = NemesisScheduler(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (kill,)))
+    >>> schedule = Schedule(
+    ...     seed=1, servers=3, faults=(kill,), warm_up_s=1.0, majority_at_s=5.0, full_recovery_at_s=7.0, duration_s=9.0
+    ... )
+    >>> scheduler = NemesisScheduler(schedule)
     >>> [entry.at_s for entry in scheduler.timeline()]
     [0.0, 1.0, 1.0, 3.0, 5.0, 7.0, 9.0]
     >>> op, send = scheduler.on_due(scheduler.timeline()[2], ClusterView(("n1", "n2", "n3"), leader="n2"))

@@ -189,15 +189,15 @@ def draw(
     faults += starting_at(storm_end_s, last)
     faults.sort(key=lambda fault: fault.at_s)
     majority_at_s = round(storm_end_s + PERMANENT_APART_S * len(last), 3)
-    everyone_at_s, end_s = round(majority_at_s + majority_s, 3), round(majority_at_s + majority_s + everyone_s, 3)
+    full_recovery_at_s, end_s = round(majority_at_s + majority_s, 3), round(majority_at_s + majority_s + everyone_s, 3)
     return Schedule(
-        seed,
-        servers,
-        end_s,
-        WARM_UP_S,
-        majority_at_s,
-        everyone_at_s,
-        numbered(faults),
+        seed=seed,
+        servers=servers,
+        duration_s=end_s,
+        warm_up_s=WARM_UP_S,
+        majority_at_s=majority_at_s,
+        full_recovery_at_s=full_recovery_at_s,
+        faults=numbered(faults),
         until=CONVERGED,
         limit_s=duration_s,
     )

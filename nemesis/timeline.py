@@ -2,7 +2,7 @@
 
 The model (docs/schedules.md, "Conditions").  A schedule has one clock.  A condition is a *wait*: the clock stops there
 until the cluster has converged, so everything after it is delayed as long.  The driver decides when a wait is over
-(`checker.convergence_watch`), and tells the timeline how long it took.  There are four places for a wait:
+(`checker.convergence_watch`), and tells the cursor how long it took.  There are four places for a wait:
 
     f3.start     before a fault with `after` starts           majority     at the end of majority recovery
     f3.stop      before a fault with `until` stops            everyone     at the end of full recovery
@@ -20,12 +20,15 @@ The rules:
 Example: a kill is held 1.5 s longer than its minimum, and the recovery phases move with it.
 
     >>> kill = Fault(id="f1", kind="kill", at_s=1.0, for_s=0.5, targets="leader", until="converged")
-    >>> timeline = Timeline(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (kill,)))
-    >>> while timeline.next is not None:
-    ...     timeline.advance(1.5 if timeline.next.step == WAIT else 0.0)
-    >>> timeline.recorded().waited_s
+    >>> schedule = Schedule(
+    ...     seed=1, servers=3, faults=(kill,), warm_up_s=1.0, majority_at_s=5.0, full_recovery_at_s=7.0, duration_s=9.0
+    ... )
+    >>> cursor = ScheduleCursor(schedule)
+    >>> while cursor.next is not None:
+    ...     cursor.advance(1.5 if cursor.next.step == WAIT else 0.0)
+    >>> cursor.recorded().waited_s
     {'f1.stop': 1.5}
-    >>> repeat = timed(timeline.recorded())
+    >>> repeat = timed(cursor.recorded())
     >>> repeat.faults[0].for_s, repeat.majority_at_s
     (2.0, 6.5)
 """
@@ -82,7 +85,7 @@ def entries(schedule: Schedule) -> list[TimelineEntry]:
         if fault.until:
             listed.append(TimelineEntry(schedule.end_s(fault), WAIT, fault=fault, wait=f"{fault.id}.{STOP}"))
     if schedule.until:
-        listed.append(TimelineEntry(schedule.everyone_at_s, WAIT, wait="majority"))
+        listed.append(TimelineEntry(schedule.full_recovery_at_s, WAIT, wait="majority"))
         listed.append(TimelineEntry(schedule.duration_s, WAIT, wait="everyone"))
     if not schedule.conditional:
         return sorted(listed, key=lambda entry: (entry.at_s, _rank(entry)))
@@ -100,7 +103,7 @@ def _position(entry: TimelineEntry) -> tuple[float, int]:
     return round(entry.at_s, 6), _rank(entry)
 
 
-class Timeline:
+class ScheduleCursor:
     """Walks through a schedule once.  Read `next`, do what it says when it is due, and call `advance`."""
 
     def __init__(self, schedule: Schedule) -> None:
@@ -159,7 +162,7 @@ class Timeline:
     def _may_end_storm(self) -> bool:
         """Whether the storm can end at the next entry, and leave a schedule that repeats what has happened."""
         schedule, wait = self._schedule, self._entries[self._index]
-        if wait.at_s < schedule.calm_s or self._entries[self._index - 1].begins_round:
+        if wait.at_s < schedule.warm_up_s or self._entries[self._index - 1].begins_round:
             return False
         in_force = (fault for fault in schedule.faults if fault.at_s < wait.at_s < round(schedule.end_s(fault), 6))
         return not any(
@@ -196,7 +199,7 @@ def _cut(schedule: Schedule, at_s: float, saved_s: float) -> Schedule:
         schedule,
         faults=tuple(faults),
         majority_at_s=round(schedule.majority_at_s - saved_s, 3),
-        everyone_at_s=round(schedule.everyone_at_s - saved_s, 3),
+        full_recovery_at_s=round(schedule.full_recovery_at_s - saved_s, 3),
         duration_s=round(schedule.duration_s - saved_s, 3),
     )
 
@@ -225,9 +228,9 @@ def timed(schedule: Schedule) -> Schedule:
     return replace(
         schedule,
         faults=tuple(map(fixed, schedule.faults)),
-        calm_s=delayed(schedule.calm_s, _PHASE),
+        warm_up_s=delayed(schedule.warm_up_s, _PHASE),
         majority_at_s=delayed(schedule.majority_at_s, _PHASE),
-        everyone_at_s=delayed(schedule.everyone_at_s, _PHASE),
+        full_recovery_at_s=delayed(schedule.full_recovery_at_s, _PHASE),
         duration_s=delayed(schedule.duration_s, _PHASE),
         limit_s=0.0,
         waited_s={},

@@ -35,7 +35,15 @@ DEADLINE_S = 600
 
 KILL = Fault("f1", "kill", at_s=2.0, for_s=3.0, targets="leader")
 PARTITION = Fault("f2", "partition", at_s=12.0, targets="leader", shape="isolate")
-SCHEDULE = Schedule(1, 3, duration_s=44.0, calm_s=1.0, majority_at_s=12.5, everyone_at_s=32.0, faults=(KILL, PARTITION))
+SCHEDULE = Schedule(
+    seed=1,
+    servers=3,
+    duration_s=44.0,
+    warm_up_s=1.0,
+    majority_at_s=12.5,
+    full_recovery_at_s=32.0,
+    faults=(KILL, PARTITION),
+)
 """The partition lasts 20 s, about twice the longest bound.  There is no pause, which the end of a stall would undo."""
 
 

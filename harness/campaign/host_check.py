@@ -103,7 +103,15 @@ def start_systems(plan: CampaignPlan, results: Path, log: Callable[[str], None])
 def _run_without_faults(plan: CampaignPlan, target: Target, ensemble: str, folder: Path) -> Plan:
     hosts = hosts_of(plan, ensemble, max(plans.sizes_on(plan, target, ensemble)))
     run = run_plan(plan, hosts, target, fault_sets_of(plan, target)[0], 0, "check")
-    Schedule(0, len(host_names(run)), 1.0, 0.0, 0.0, 0.0, ()).save(folder / "schedule.json")
+    Schedule(
+        seed=0,
+        servers=len(host_names(run)),
+        duration_s=1.0,
+        warm_up_s=0.0,
+        majority_at_s=0.0,
+        full_recovery_at_s=0.0,
+        faults=(),
+    ).save(folder / "schedule.json")
     return run.replace(nemesis=NemesisPlan(heal_after_s=plan.heal_after_s, schedule=str(folder / "schedule.json")))
 
 

@@ -25,17 +25,22 @@ from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import ACTING, STORE, WAITING
 
 WAITER = "waiter"
+REST = 2 * CALM
+"""Leases between two faults."""
 
 
-def _fault(name: str, kind: str, targets: str, leases: float, *, held: bool = False) -> Fault:
-    return Fault(name, kind, 0.0, leases, targets, after=CONVERGED, until=CONVERGED if held else "")
+def _fault(name: str, kind: str, targets: str, leases: float, *, held: bool = False, rest: float = REST) -> Fault:
+    return Fault(name, kind, rest - REST, leases, targets, after=CONVERGED, until=CONVERGED if held else "")
 
 
 STEPS = {
     "stop": ("stop the leader", [_fault("stop", "stop", ACTING, BRIEF, held=True)]),
     WAITER: (
         "cut off the waiters, then stop the leader",
-        [_fault(WAITER, "partition", WAITING, OUTLASTING), _fault("handover", "stop", ACTING, BRIEF, held=True)],
+        [
+            _fault(WAITER, "partition", WAITING, OUTLASTING),
+            _fault("handover", "stop", ACTING, BRIEF, held=True, rest=WAITER_CALM),
+        ],
     ),
     "kill": ("kill the leader", [_fault("kill", "kill", ACTING, BRIEF, held=True)]),
     "store": ("kill the store", [_fault("store", "kill", STORE, OUTLASTING)]),
@@ -57,14 +62,21 @@ class StepCost(NamedTuple):
 
 def schedule_of(steps: Collection[str], roles: Roles, lease_s: float, limits: Limits) -> Schedule:
     """The schedule of these steps."""
-    faults, at = [], CALM
-    for fault in (fault for name in steps for fault in STEPS[name][1]):
+
+    def aimed(fault: Fault) -> Fault:
         targets = lease_storm.waiters(roles, limits) if fault.targets == WAITING else fault.targets
-        shape = lease_storm.cut_shape(limits) if KINDS[fault.kind].shaped else ""
-        faults.append(replace(fault, at_s=at, targets=targets, shape=shape))
-        at = round(at + (fault.for_s or 0) + (WAITER_CALM if fault.id == WAITER else 2 * CALM), 3)
-    hosts = roles.stores + roles.candidates
-    in_leases = Schedule(0, hosts, at + 1, CALM, at, at + CALM, tuple(faults), until=CONVERGED, lease_time_s=1.0)
+        return replace(fault, targets=targets, shape=lease_storm.cut_shape(limits) if KINDS[fault.kind].shaped else "")
+
+    in_leases = Schedule.in_sequence(
+        (aimed(fault) for name in steps for fault in STEPS[name][1]),
+        servers=roles.stores + roles.candidates,
+        warm_up_s=CALM,
+        rest_s=REST,
+        majority_recovery_s=CALM,
+        full_recovery_s=CALM,
+        until=CONVERGED,
+        lease_time_s=1.0,
+    )
     return in_leases.for_lease(lease_s)
 
 

@@ -179,14 +179,15 @@ def _prepare_for_lease(plan: Plan, system: System, lease: LeaseTerms) -> Prepare
 def _schedule(faults: Iterable[Fault], servers: int, for_s: float, past_bounds_s: float) -> Schedule:
     """Each fault lasts `for_s`; the leader's cut and the last phase last `past_bounds_s`."""
     lengths_s = {COLD_START: COLD_S, LEADER_CUT: max(for_s, past_bounds_s)}
-    timed, at_s = [], WARM_UP_S
-    for fault in faults:
-        lasts_s = lengths_s.get(fault.id, for_s)
-        timed.append(msgspec.structs.replace(fault, at_s=round(at_s + REST_S, 3), for_s=round(lasts_s, 3)))
-        at_s += REST_S + lasts_s
-    ends_s = round(at_s + REST_S, 3)
-    everyone_at_s = ends_s + for_s  # no server stays broken during majority recovery, so full recovery shows everything
-    return Schedule(0, servers, everyone_at_s + past_bounds_s, WARM_UP_S, ends_s, everyone_at_s, tuple(timed))
+    return Schedule.in_sequence(
+        (msgspec.structs.replace(fault, for_s=round(lengths_s.get(fault.id, for_s), 3)) for fault in faults),
+        servers=servers,
+        warm_up_s=WARM_UP_S,
+        lead_in_s=REST_S,
+        rest_s=REST_S,
+        majority_recovery_s=for_s,  # no server stays broken then, so full recovery shows everything
+        full_recovery_s=past_bounds_s,
+    )
 
 
 def run_preflight(prepared: PreparedRun, folder: Path, progress: Progress) -> tuple[Preflight, RunOutcome]:

@@ -90,8 +90,8 @@ def condensed(schedule: Schedule, lease: LeaseTerms | None = None) -> Schedule:
     faults: list[Fault] = []
     gap_s = GAP_S if lease is None else 2 * (lease.duration_s + GAP_S)
     majority_s = gap_s if any(fault.for_s is None for fault in schedule.faults) else GAP_S
-    calm_s = min(schedule.calm_s, gap_s)
-    end_s, saved_s = calm_s, 0.0
+    warm_up_s = min(schedule.warm_up_s, gap_s)
+    end_s, saved_s = warm_up_s, 0.0
     for burst in _bursts(schedule):
         idle_s = max(0.0, burst[0].at_s - saved_s - end_s - (gap_s if faults else 0.0))
         saved_s += idle_s
@@ -101,9 +101,9 @@ def condensed(schedule: Schedule, lease: LeaseTerms | None = None) -> Schedule:
     shorter = replaced(
         schedule,
         faults=tuple(faults),
-        calm_s=calm_s,
+        warm_up_s=warm_up_s,
         majority_at_s=end_s,
-        everyone_at_s=round(end_s + majority_s, 3),
+        full_recovery_at_s=round(end_s + majority_s, 3),
         duration_s=round(end_s + majority_s + gap_s, 3),
         until=CONVERGED,
         limit_s=0.0,

@@ -282,7 +282,15 @@ class PathRunner:
             msgspec.structs.replace(resolved.fault, for_s=max(0.001, fault_end_s - resolved.fault.at_s))
             for resolved, fault_end_s in self.faults
         )
-        return Schedule(0, self.space.bounds.servers, ended_s + 25, 0, ended_s + 1, ended_s + 13, faults)
+        return Schedule(
+            seed=0,
+            servers=self.space.bounds.servers,
+            duration_s=ended_s + 25,
+            warm_up_s=0,
+            majority_at_s=ended_s + 1,
+            full_recovery_at_s=ended_s + 13,
+            faults=faults,
+        )
 
 
 def save_counterexample(space: StateSpace, choices: Sequence[int], folder: Path, command: str) -> Verdict:

@@ -118,14 +118,16 @@ def _build(document: Document, where: Path | str, hosts: Collection[str], server
     reader = _FaultReader(array)
     for record in records:
         reader.read(record)
-    hints = {key: hint for key, hint in toml.hints_of(Schedule).items() if key not in ("faults", "schema")}
+    field_of = {field.encode_name: field for field in msgspec.structs.fields(Schedule)}
+    hints = {key: field.type for key, field in field_of.items() if key not in ("faults", "schema")}
     head = toml.decode_fields(document, hints, reader.problems, "", {})
     in_order = tuple(sorted(reader.faults, key=lambda fault: fault.at_s))
     defaults: Document = {"seed": seed, "servers": max(servers or _highest_host(in_order), schedules.SERVERS_MIN)}
-    schedule = Schedule(faults=in_order, **defaults | _default_phases(in_order, head) | head)
+    head = defaults | _default_phases(in_order, head) | head
+    schedule = Schedule(faults=in_order, **{field_of[key].name: value for key, value in head.items()})
     problems = [*reader.problems, *map(reader.locate, schedules.mistakes(schedule))]
     if problems and hosts:  # without other mistakes, these are reported with a remedy (`run_schedule.check_roles`)
-        problems += [Problem("", "", problem) for problem in schedule.unknown_hosts(hosts)]
+        problems += [Problem("", "", f"{wrong.fault}: {wrong.message}") for wrong in schedule.unknown_hosts(hosts)]
     if len(problems) > PROBLEMS_MAX:
         problems[PROBLEMS_MAX:] = [Problem("", "", f"and {len(problems) - PROBLEMS_MAX} more mistakes")]
     toml.refuse(where, problems)

@@ -35,9 +35,9 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import releases
 from onethrone.harness.runs.cluster import Cluster
-from onethrone.harness.runs.data_trials import DataTrials
 from onethrone.harness.runs.intake import EVENTS, PULSES, Intake
 from onethrone.harness.runs.power_faults import PowerFaults
+from onethrone.harness.runs.probation import Probations
 from onethrone.harness.runs.releases import Release
 from onethrone.harness.runs.status_poller import StatusPoller
 from onethrone.harness.systems.interface import (
@@ -125,7 +125,7 @@ class Deployment:
             cluster, self._injectors, plan.nemesis.heal_after_s, self._on_power_loss, self._reboot, self._log_tails
         )
         self._seed = plan.seed
-        self._trials = DataTrials(system.profile(), monitor, self._injectors.send_all, self.intake.fail)
+        self._probations = Probations(system.profile(), monitor, self._injectors.send_all, self.intake.fail)
         self._status_poller = StatusPoller(
             system,
             cluster.addresses,
@@ -148,7 +148,7 @@ class Deployment:
 
     def _remove(self) -> None:
         self._status_poller.stop()
-        self._trials.stop()
+        self._probations.stop()
         self.still_broken += self._power_faults.close()
         unclean = set()
         for host, answer in self._injectors.shutdown().items():
@@ -355,7 +355,7 @@ class Deployment:
     def stop_servers(self, deadline_s: float) -> None:
         """Stop every server gracefully; one that does not exit is killed by its injector.  Candidates go first."""
         self._status_poller.stop()
-        self._trials.stop()
+        self._probations.stop()
         stop = Request(do="stop", how="stop")
         answers = (
             self._injectors.send_all(dict.fromkeys(self._candidates, stop), deadline_s) if self._candidates else {}
@@ -373,12 +373,12 @@ class Deployment:
             return self._power_faults.send_all(requests)
         self.intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
         requests = {host: self._completed(host, request) for host, request in requests.items()}
-        requests = {host: self._trials.with_outcome(host, request) for host, request in requests.items()}
+        requests = {host: self._probations.with_outcome(host, request) for host, request in requests.items()}
         answers = self._injectors.send_all(requests, deadline_s)
         for host, answer in answers.items():
-            if answer.verified.get("on_trial"):
+            if answer.verified.get("on_probation"):
                 self.intake.changed_data.add(host)
-                self._trials.begin(host, requests[host]["fault"])
+                self._probations.begin(host, requests[host]["fault"])
         return answers
 
     def _completed(self, host: str, request: Request) -> Request:

@@ -204,7 +204,7 @@ def describe_fault(schedule: Schedule, fault: Fault) -> str:
     waits = "" if fault.when is None else f', when it reports "{fault.when.event}"'
     waits += ", once the cluster has converged" if fault.after and not fault.until else ""
     if fault.for_s is None:
-        lasts = "until full recovery" if schedule.conditional else f"until {schedule.everyone_at_s:g} s"
+        lasts = "until full recovery" if schedule.conditional else f"until {schedule.full_recovery_at_s:g} s"
     else:
         lasts = f"{'held for at least' if fault.until else 'for'} {fault.for_s:.1f} s"
     return f"{fault.kind}{' ' * bool(fault.shape)}{fault.shape}{targets} {lasts}{params}{waits}"

@@ -16,7 +16,7 @@ The rules:
 
 Example:
 
-    with LiveNemesis(repertoire, path, send_all, addresses, recorder, monitor, progress, watch) as nemesis:
+    with LiveNemesis(live_faults, path, send_all, addresses, recorder, monitor, progress, watch) as nemesis:
         fault = nemesis.start("kill", ["leader"])
         nemesis.stop(fault.id)
         nemesis.recover()
@@ -40,8 +40,8 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs import run_schedule
+from onethrone.harness.runs.live_faults import LiveFaults
 from onethrone.harness.runs.nemesis_driver import POLL_S, STEPS_AT_ONCE, NemesisDriver, SendAll, Step, Watch
-from onethrone.harness.runs.repertoire import Repertoire
 from onethrone.nemesis import target_lists
 from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
 from onethrone.nemesis.recording import Recording
@@ -49,7 +49,7 @@ from onethrone.nemesis.schedule import DURATION_MAX_S, Schedule
 from onethrone.nemesis.scheduler import Commands, RecordOp
 from onethrone.nemesis.storm import RELEASES
 from onethrone.nemesis.targets import ACTING, STORE_LEADER, hosts_of
-from onethrone.nemesis.timeline import PHASE, START, STOP, Timeline, TimelineEntry
+from onethrone.nemesis.timeline import PHASE, START, STOP, ScheduleCursor, TimelineEntry
 
 ANSWER_MAX_S = 600.0
 """Maximum wait for a step.  Each request to a host has a far shorter deadline of its own."""
@@ -112,7 +112,7 @@ class LiveNemesis(NemesisDriver):
 
     def __init__(
         self,
-        repertoire: Repertoire,
+        live_faults: LiveFaults,
         path: Path,
         send_all: SendAll,
         addresses: Mapping[str, tuple[str, ...]],
@@ -122,23 +122,23 @@ class LiveNemesis(NemesisDriver):
         watch: Watch,
     ) -> None:
         """`path` is where the recorded schedule is saved."""
-        plan = repertoire.plan
+        plan = live_faults.plan
         super().__init__(
-            replace(repertoire.schedule, duration_s=DURATION_MAX_S),
+            replace(live_faults.schedule, duration_s=DURATION_MAX_S),
             send_all,
             addresses,
             recorder,
             monitor,
             progress,
             limits=run_schedule.limits_of(plan),
-            detect_s=repertoire.profile.detect_s,
+            detect_s=live_faults.profile.detect_s,
             rejoin_s=plan.time.start_s,
             watch=_SharedWatch(watch),
         )
-        self._repertoire = repertoire
+        self._live_faults = live_faults
         self._path = path
         self._pool = ThreadPoolExecutor(STEPS_AT_ONCE, thread_name_prefix="nemesis")
-        self._recording = Recording(repertoire.schedule)
+        self._recording = Recording(live_faults.schedule)
         self._zero_ns = recorder.now()
         self._changed = threading.Condition(self._lock)
         self._saving = threading.Lock()
@@ -191,16 +191,16 @@ class LiveNemesis(NemesisDriver):
             UsageError: The request is wrong, the hosts cannot do it, or it would exceed the plan's limits.
             HarnessError: No leader came, or the hosts did not verify the fault.  It has been undone.
         """
-        request = self._repertoire.request(kind, targets, shape, params or {}, for_s)
+        request = self._live_faults.request(kind, targets, shape, params or {}, for_s)
         if KINDS[kind].needs == RELEASES:
-            self._repertoire.check_kinds([kind])
-            self._repertoire.prepare([request])
+            self._live_faults.check_kinds([kind])
+            self._live_faults.prepare([request])
         self._own.cancel = self._interruption
         self._await_targets(request)
         self._await_servers()
         if self._own.cancel.is_set():
             raise HarnessError(f"the {kind} was interrupted before it began")
-        tracked = self._start_parts(request) if len(self._repertoire.parts(request)) > 1 else self._start(request)
+        tracked = self._start_parts(request) if len(self._live_faults.parts(request)) > 1 else self._start(request)
         self._await(lambda: tracked.verified or (bool(tracked.error) and not self._is_active(tracked)))
         if not tracked.verified:
             self._cancel([tracked.fault.id])
@@ -249,7 +249,7 @@ class LiveNemesis(NemesisDriver):
         """
         if "" in self._walkers:
             raise UsageError("a storm is running already", remedy="End it before you start another.")
-        self._repertoire.check_kinds(kinds, self._kinds())
+        self._live_faults.check_kinds(kinds, self._kinds())
         faults: list[_Tracked] = []
         self._spawn("", faults, partial(self._walk_storms, self._draw(kinds), kinds, faults))
 
@@ -331,9 +331,9 @@ class LiveNemesis(NemesisDriver):
         def begin() -> Commands:
             view = self._view()
             fault = replace(request, id=f"f{self._requests + 1}", for_s=DURATION_MAX_S)
-            protected = frozenset(self._repertoire.plan.nemesis.never)
+            protected = frozenset(self._live_faults.plan.nemesis.never)
             resolved = self._recording.resolve(fault, replace(view, protected=protected))
-            self._repertoire.check_hosts(fault.kind, resolved.acting, self._kinds())
+            self._live_faults.check_hosts(fault.kind, resolved.acting, self._kinds())
             if not resolved.hosts:
                 raise UsageError(f"the {fault.kind} would hit nobody: {resolved.reason}")
             if refusal := self._scheduler.refusal(resolved, view):
@@ -347,18 +347,18 @@ class LiveNemesis(NemesisDriver):
         return tracked[0]
 
     def _start_parts(self, request: Fault) -> _Tracked:
-        self._repertoire.check_hosts(request.kind, hosts_of(request.targets, self._monitor.view()), self._kinds())
-        if refused := run_schedule.over_limits(self._repertoire.plan, self._repertoire.alone((request,))):
+        self._live_faults.check_hosts(request.kind, hosts_of(request.targets, self._monitor.view()), self._kinds())
+        if refused := run_schedule.over_limits(self._live_faults.plan, self._live_faults.alone((request,))):
             raise UsageError(f"the {request.kind} may not begin: {refused[request.id]}")
         with self._lock:
             self._requests += 1
             tracked = self._register(replace(request, id=f"f{self._requests}"), requested=True)
-        timeline = Timeline(self._repertoire.alone((tracked.fault,)))
-        self._spawn(tracked.fault.id, [tracked], partial(self._walk, self._pool, timeline))
+        cursor = ScheduleCursor(self._live_faults.alone((tracked.fault,)))
+        self._spawn(tracked.fault.id, [tracked], partial(self._walk, self._pool, cursor))
         return tracked
 
     def _register(self, fault: Fault, *, requested: bool) -> _Tracked:
-        tracked = _Tracked(fault, self._repertoire.parts(fault), requested)
+        tracked = _Tracked(fault, self._live_faults.parts(fault), requested)
         self._by_part |= {part.id: tracked for part in tracked.parts}
         return tracked
 
@@ -439,7 +439,7 @@ class LiveNemesis(NemesisDriver):
     def _draw(self, kinds: Collection[str]) -> Schedule:
         drawn = [tracked.fault for tracked in list(self._by_part.values()) if tracked.begun and not tracked.requested]
         damaged = next((fault.id for fault in drawn if KINDS[fault.kind].alone), "")
-        schedule = self._repertoire.storm(kinds, self._storms + 1, damaged)
+        schedule = self._live_faults.storm(kinds, self._storms + 1, damaged)
         self._storms += 1
         return schedule
 
@@ -448,7 +448,7 @@ class LiveNemesis(NemesisDriver):
         while True:
             with self._lock:
                 faults[:] = [self._register(fault, requested=False) for fault in schedule.faults]
-            self._walk(self._pool, Timeline(schedule))
+            self._walk(self._pool, ScheduleCursor(schedule))
             if self._ends_within(0.0):
                 return
             schedule = self._draw(kinds)

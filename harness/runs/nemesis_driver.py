@@ -54,7 +54,7 @@ from onethrone.nemesis.scheduler import (
 )
 from onethrone.nemesis.storm import ISOLATE
 from onethrone.nemesis.targets import ClusterView
-from onethrone.nemesis.timeline import START, STOP, WAIT, Timeline, TimelineEntry
+from onethrone.nemesis.timeline import START, STOP, WAIT, ScheduleCursor, TimelineEntry
 
 LOG = logging.getLogger("onethrone.nemesis")
 
@@ -131,7 +131,7 @@ class NemesisDriver:
         """
         self._scheduler = NemesisScheduler(schedule, limits)
         self._schedule = schedule
-        self.timeline = Timeline(schedule)
+        self.cursor = ScheduleCursor(schedule)
         self._watch = watch
         self._send_all = send_all
         self._arm = arm
@@ -163,24 +163,24 @@ class NemesisDriver:
         # A fault that waits for an event has a thread while it waits and lasts; no more are made than wait at once.
         with ThreadPoolExecutor(STEPS_AT_ONCE + self._triggered, thread_name_prefix="nemesis") as pool:
             try:
-                self._walk(pool, self.timeline)
+                self._walk(pool, self.cursor)
             finally:
                 self._undo_all(pool)
 
-    def _walk(self, pool: ThreadPoolExecutor, timeline: Timeline) -> None:
+    def _walk(self, pool: ThreadPoolExecutor, cursor: ScheduleCursor) -> None:
         """Do each entry when it is due, counted from now.  Returns after the last one, or when it has to end early."""
         started = time.monotonic()
-        while (entry := timeline.next) is not None:
+        while (entry := cursor.next) is not None:
             lost_s = self._await_entry(entry, started + entry.at_s)
             started += lost_s
-            timeline.shorten(lost_s)
+            cursor.shorten(lost_s)
             if self._ends_within(0.0):
                 break
             if entry.step == WAIT:
-                timeline.advance(self._await_condition(entry, started + entry.at_s))
+                cursor.advance(self._await_condition(entry, started + entry.at_s))
             else:
                 self._on_due(pool, entry)
-                timeline.advance()
+                cursor.advance()
 
     def _undo_all(self, pool: ThreadPoolExecutor) -> None:
         self._finished.set()
@@ -282,7 +282,7 @@ class NemesisDriver:
         if any(other.for_s and other.at_s <= entry.at_s < schedule.end_s(other) for other in schedule.faults):
             return 0.0  # waiting would prolong a fault that may be what prevents an election
         started = time.monotonic()
-        self._monitor.wait(self._has_leader, schedule.everyone_at_s - entry.at_s)
+        self._monitor.wait(self._has_leader, schedule.full_recovery_at_s - entry.at_s)
         return time.monotonic() - started
 
     def _has_leader(self, monitor: ClusterMonitor) -> bool:

@@ -70,10 +70,10 @@ from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.lease_watch import LeaseWatch
+from onethrone.harness.runs.live_faults import LiveFaults
 from onethrone.harness.runs.live_nemesis import LiveNemesis
 from onethrone.harness.runs.nemesis_driver import LiveWatch, NemesisDriver
 from onethrone.harness.runs.releases import Release, Releases, check_claims
-from onethrone.harness.runs.repertoire import Repertoire
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, Node, System, events_of
 from onethrone.harness.systems.log_parsing import UnreadableLog
@@ -303,9 +303,9 @@ class _Run:
             directory = f"{plan.hosts.directory}/{name}-{folder.path.name}"
             system, ensemble = self.create_system(cluster, directory)
             capabilities = run_schedule.usable_capabilities(cluster.capabilities, system)
-            faults: Schedule | Repertoire
+            faults: Schedule | LiveFaults
             if self.live:
-                faults = Repertoire(plan, system, ensemble, capabilities)
+                faults = LiveFaults(plan, system, ensemble, capabilities)
                 schedule, capabilities = faults.schedule, faults.capabilities
             else:
                 schedule, left_out = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
@@ -328,7 +328,7 @@ class _Run:
         system: System,
         ensemble: Ensemble,
         directory: str,
-        faults: Schedule | Repertoire,
+        faults: Schedule | LiveFaults,
         recorder: Recorder,
         releases: Releases,
     ) -> None:
@@ -413,7 +413,7 @@ class Phases:
     monitor: ClusterMonitor
     deployment: Deployment
     run_op: RunOp
-    hindered: dict[str, str] = dataclasses.field(default_factory=dict)
+    host_problems: dict[str, str] = dataclasses.field(default_factory=dict)
     """By host, what kept its server from taking part in an election."""
     not_undone: list[UndoFailure] = dataclasses.field(default_factory=list)
     own_errors: list[str] = dataclasses.field(default_factory=list)
@@ -426,7 +426,7 @@ class Phases:
         return [name for name in self.names if name not in competing]
 
     def run(
-        self, faults: Schedule | Repertoire, watch: LiveWatch | LeaseWatch | None, live: Live | None, releases: Releases
+        self, faults: Schedule | LiveFaults, watch: LiveWatch | LeaseWatch | None, live: Live | None, releases: Releases
     ) -> None:
         """The run proper; every host is healed, and its servers are stopped, when this returns or raises."""
         workload = self.create_workload()
@@ -478,14 +478,14 @@ class Phases:
             with self.showing_time_left(schedule):
                 driver.run()
         finally:
-            self.save_times(driver.timeline.recorded())
-        if untried := lease_storm.untried(schedule, driver.timeline.recorded()):
+            self.save_times(driver.cursor.recorded())
+        if untried := lease_storm.untried(schedule, driver.cursor.recorded()):
             self.progress.log(f"there was no time for a {' or a '.join(untried)}; raise --time-limit to try all")
         return driver
 
     def run_live(
         self,
-        repertoire: Repertoire,
+        live_faults: LiveFaults,
         watch: LiveWatch | LeaseWatch,
         live: Live,
         workload: Workload | None,
@@ -496,10 +496,10 @@ class Phases:
                 check_claims(self.system, release)
                 self.deployment.stage(release)
 
-        repertoire.prepare = stage_releases
+        live_faults.prepare = stage_releases
         send_all, addresses = self.deployment.send_all, self.cluster.addresses
         nemesis = LiveNemesis(
-            repertoire, self.folder.schedule, send_all, addresses, self.recorder, self.monitor, self.progress, watch
+            live_faults, self.folder.schedule, send_all, addresses, self.recorder, self.monitor, self.progress, watch
         )
         self.not_undone = nemesis.not_undone
         try:
@@ -535,7 +535,7 @@ class Phases:
             return contextlib.nullcontext()
         return self.progress.working("the schedule is running", usually_s=schedule.expected_s)
 
-    def start_servers(self, faults: Schedule | Repertoire) -> None:
+    def start_servers(self, faults: Schedule | LiveFaults) -> None:
         """Returns when the cluster has a leader.  Raises HarnessError."""
         mapped = faults.needs(storm.DEVICE_MAPPER)
         if mapped or faults.needs(storm.MOUNT):
@@ -555,7 +555,7 @@ class Phases:
         if self.prepare():
             self.wait_for_leader()
 
-    def copy_data(self, faults: Schedule | Repertoire) -> None:
+    def copy_data(self, faults: Schedule | LiveFaults) -> None:
         """Order the copies that `restore` needs, from every server that it may hit.  Raises HostError."""
         if faults.needs(storm.DATA_COPY):
             hosts = [name for name, own in self.cluster.capabilities.items() if not own[storm.DATA_COPY]]
@@ -637,20 +637,20 @@ class Phases:
         # The servers hold the ports that are to be tried.
         self.deployment.stop_servers(self.plan.time.collect_s)
         self.progress.log("no first leader came; trying once more whether the hosts reach each other")
-        self.hindered = network_problems(self.cluster, self.system)
+        self.host_problems = network_problems(self.cluster, self.system)
         for name, identity in self.monitor.unknown_leaders().items():
-            self.hindered[name] = (
+            self.host_problems[name] = (
                 f"{name} names {identity!r} as its leader, which is the identity of none of the servers"
             )
-        if self.hindered:
-            first, *others = self.hindered.values()
+        if self.host_problems:
+            first, *others = self.host_problems.values()
             more = f" (and so on, for {plural(len(others), 'more host')})" if others else ""
             raise HarnessError(
                 f"no first leader came, and the servers are not to blame: {first}{more}",
                 remedy="`onethrone hosts check` tries the hosts again, `onethrone system check` a system's patterns.",
             )
         if unreadable:
-            self.hindered = {name: f"no state of {name} could be read from what it reports" for name in unreadable}
+            self.host_problems = {name: f"no state of {name} could be read from what it reports" for name in unreadable}
             source = self.system.profile().reports_from or "what the plug-in reads"
             raise UnreadableLog(
                 unreadable,
@@ -666,7 +666,7 @@ class Phases:
         """Raise UnrunnableCommand if a server has ended because a shell or the loader could not run a program."""
         hosts = [name for name in self.servers if self.monitor.exit_code(name) in programs.UNRUNNABLE_CODES]
         if hosts:
-            self.hindered = {name: f"the command of {name} could not be run" for name in hosts}
+            self.host_problems = {name: f"the command of {name} could not be run" for name in hosts}
             raise programs.UnrunnableCommand({name: self.deployment.exec_error(name) for name in hosts})
 
     def unreadable_logs(self) -> dict[str, str]:
@@ -718,8 +718,8 @@ class Phases:
         reason = reason or "; ".join(map(_first_line, self.deployment.intake.errors))
         if not reason:  # where a host was lost, nothing is judged that rests on its silence
             self.progress.log("trying once more whether the hosts reach each other")
-            self.hindered = network_problems(self.cluster, self.system)
-            for why in self.hindered.values():
+            self.host_problems = network_problems(self.cluster, self.system)
+            for why in self.host_problems.values():
                 self.progress.log(why)
         host_folders: dict[str, Path] = {}
         try:
@@ -730,7 +730,7 @@ class Phases:
             self.deployment.inspect(host_folders, max(5.0, deadline - time.monotonic()))
         # Before logs are fetched, which may fill the disk.
         value = {"complete": not reason, "streams": streams} | ({"reason": reason} if reason else {})
-        value |= {"hindered": self.hindered} if self.hindered else {}
+        value |= {"hindered": self.host_problems} if self.host_problems else {}
         self.recorder.note("controller", "info", "end", value)
         for problem in (
             self.deployment.collect(host_folders, max(5.0, deadline - time.monotonic())) if host_folders else ()

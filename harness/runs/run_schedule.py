@@ -123,9 +123,9 @@ def weaknesses(plan: Plan) -> Iterator[str]:
 def _short_phases(schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
     needed_s = generator.recovery_phase_s(run)
     bound_s = round(needed_s / PAST_BOUND, 1)
-    lengths_s = {"full recovery": schedule.duration_s - schedule.everyone_at_s}
-    if schedule.everyone_at_s > schedule.majority_at_s or any(fault.for_s is None for fault in schedule.faults):
-        lengths_s = {"majority recovery": schedule.everyone_at_s - schedule.majority_at_s} | lengths_s
+    lengths_s = {"full recovery": schedule.duration_s - schedule.full_recovery_at_s}
+    if schedule.full_recovery_at_s > schedule.majority_at_s or any(fault.for_s is None for fault in schedule.faults):
+        lengths_s = {"majority recovery": schedule.full_recovery_at_s - schedule.majority_at_s} | lengths_s
     for phase, length_s in lengths_s.items() if not schedule.until and "convergence" not in run["unjudged"] else ():
         if length_s < bound_s:
             yield (
@@ -162,7 +162,7 @@ def _lost_majority(schedule: Schedule, run: RunOp) -> Iterator[str]:
     view = ClusterView(tuple(run.ensemble), leader=next(iter(run.voters)))
     permanent = [fault for fault in schedule.faults if fault.for_s is None]
     stopping = [fault for fault in permanent if KINDS[fault.kind].effect in ("down", "paused")]
-    for fault in stopping if not schedule.misfits(len(run.ensemble), 0) else ():
+    for fault in stopping if not schedule.missing_roles(len(run.ensemble), 0) else ():
         if "@" not in fault.targets:
             view = msgspec.structs.replace(view, broken=view.broken | {*resolve(fault, view, schedule.seed).hosts})
     if not run.quorums().is_quorum(run.ensemble[host].sid for host in run.voters if host not in view.broken):
@@ -245,10 +245,10 @@ def choose(
 def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
     """Raises UsageError if the schedule aims at candidates or at a store, and the system has none; or at no host."""
     candidates, names = len(system.profile().candidates), host_names(plan)
-    if problems := schedule.misfits(len(names) - candidates, candidates) + schedule.unknown_hosts(names):
+    if mistakes := schedule.missing_roles(len(names) - candidates, candidates) + schedule.unknown_hosts(names):
         others = " or ".join(system.profile().election.usual_targets)
         raise UsageError(
-            "\n".join(f"{plan.nemesis.schedule or 'schedule'}: {problem}" for problem in problems),
+            "\n".join(f"{plan.nemesis.schedule or 'schedule'}: {wrong.fault}: {wrong.message}" for wrong in mistakes),
             remedy=f"Leave these faults out, or aim them at another target, such as {others}.",
         )
 

@@ -91,7 +91,7 @@ def _current_promise(case: SavedCase) -> str:
     return of_bug if of_bug in names else names[0]
 
 
-_NO_FAULTS = msgspec.to_builtins(Schedule(0, 1, 0.0, 0.0, 0.0, 0.0, ()))
+_NO_FAULTS = msgspec.to_builtins(Schedule.storm_only(servers=1))
 
 
 def load(path: Path) -> SavedCase:

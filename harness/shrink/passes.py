@@ -20,7 +20,7 @@ from onethrone.nemesis.targets import REPORTER
 from onethrone.nemesis.timeline import timed
 
 FAULT_MIN_S = 0.05
-CALM_S = 1.0
+WARM_UP_S = 1.0
 END_S = 2.0
 """The initial length of a permanent fault when it is given an end."""
 BISECTIONS_MAX = 6
@@ -79,11 +79,11 @@ def _fixed_times(recovery_s: float, search: Search) -> None:
     The recovery phases get their full length if the failure allows it: a smaller case may need longer to recover.
     """
     fixed = timed(search.best.schedule)
-    everyone_at_s = round(max(fixed.everyone_at_s, fixed.majority_at_s + recovery_s), 3)
-    duration_s = round(everyone_at_s + max(fixed.duration_s - fixed.everyone_at_s, recovery_s), 3)
+    full_recovery_at_s = round(max(fixed.full_recovery_at_s, fixed.majority_at_s + recovery_s), 3)
+    duration_s = round(full_recovery_at_s + max(fixed.duration_s - fixed.full_recovery_at_s, recovery_s), 3)
     search.try_each([
         search.with_schedule(
-            replaced(fixed, until="", everyone_at_s=everyone_at_s, duration_s=duration_s), "fixed times"
+            replaced(fixed, until="", full_recovery_at_s=full_recovery_at_s, duration_s=duration_s), "fixed times"
         ),
         search.with_schedule(replaced(fixed, until=""), "fixed times"),
         search.with_schedule(replaced(fixed), "fixed times for the faults"),
@@ -125,7 +125,7 @@ def _storm_ends_with_its_faults(search: Search) -> None:
     """Cut the storm off after its last fault, so that later runs are faster."""
     schedule = search.best.schedule
     ends = [fault.latest_s + (END_S if fault.for_s is None else fault.for_s) for fault in schedule.faults]
-    end_s = min(schedule.majority_at_s, max([schedule.calm_s, *ends]))
+    end_s = min(schedule.majority_at_s, max([schedule.warm_up_s, *ends]))
     search.try_each([search.with_schedule(majority_at(schedule, end_s), f"a storm of {end_s:g} s")])
 
 
@@ -173,7 +173,7 @@ def _plainer_params(search: Search) -> None:
 def _shorter_run(search: Search) -> None:
     """Less time between the faults and before the recovery phases."""
     for index, fault in enumerate(search.best.faults):
-        earliest = search.best.faults[index - 1].at_s if index else search.best.schedule.calm_s
+        earliest = search.best.faults[index - 1].at_s if index else search.best.schedule.warm_up_s
         _lower(
             search,
             search.best.faults[index].at_s,
@@ -183,16 +183,16 @@ def _shorter_run(search: Search) -> None:
         )
     schedule = search.best.schedule
     end_s = [fault.latest_s + (fault.for_s or 0) for fault in schedule.faults]
-    _lower(search, schedule.majority_at_s, max([schedule.calm_s, *end_s]), majority_at, "a shorter storm")
-    _lower(search, search.best.schedule.calm_s, CALM_S, warm_up, "a shorter warm-up")
+    _lower(search, schedule.majority_at_s, max([schedule.warm_up_s, *end_s]), majority_at, "a shorter storm")
+    _lower(search, search.best.schedule.warm_up_s, WARM_UP_S, warm_up, "a shorter warm-up")
 
 
 def _shorter_recovery(search: Search) -> None:
     """Shorten the recovery phases. The predicate checks that a correct server still converges."""
     schedule = search.best.schedule
-    _lower(search, schedule.everyone_at_s, schedule.majority_at_s, everyone_at, "a shorter majority recovery")
+    _lower(search, schedule.full_recovery_at_s, schedule.majority_at_s, full_recovery_at, "a shorter majority recovery")
     schedule = search.best.schedule
-    _lower(search, schedule.duration_s, schedule.everyone_at_s, end_at, "a shorter full recovery")
+    _lower(search, schedule.duration_s, schedule.full_recovery_at_s, end_at, "a shorter full recovery")
 
 
 def _shorter_faults(search: Search) -> None:
@@ -333,21 +333,21 @@ def earlier(index: int, schedule: Schedule, at_s: float) -> Schedule | None:
 def majority_at(schedule: Schedule, at_s: float) -> Schedule | None:
     """Start the recovery phases at this time, without changing their length."""
     shift_s = schedule.majority_at_s - at_s
-    names = ("majority_at_s", "everyone_at_s", "duration_s")
+    names = ("majority_at_s", "full_recovery_at_s", "duration_s")
     return replaced(schedule, **{name: round(getattr(schedule, name) - shift_s, 3) for name in names})
 
 
-def everyone_at(schedule: Schedule, at_s: float) -> Schedule | None:
-    shift_s = schedule.everyone_at_s - at_s
-    return replaced(schedule, everyone_at_s=at_s, duration_s=round(schedule.duration_s - shift_s, 3))
+def full_recovery_at(schedule: Schedule, at_s: float) -> Schedule | None:
+    shift_s = schedule.full_recovery_at_s - at_s
+    return replaced(schedule, full_recovery_at_s=at_s, duration_s=round(schedule.duration_s - shift_s, 3))
 
 
 def end_at(schedule: Schedule, at_s: float) -> Schedule | None:
     return replaced(schedule, duration_s=at_s)
 
 
-def warm_up(schedule: Schedule, calm_s: float) -> Schedule | None:
-    return replaced(schedule, calm_s=calm_s)
+def warm_up(schedule: Schedule, warm_up_s: float) -> Schedule | None:
+    return replaced(schedule, warm_up_s=warm_up_s)
 
 
 def lasting(id_: str, schedule: Schedule, for_s: float) -> Schedule | None:

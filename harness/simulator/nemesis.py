@@ -36,7 +36,7 @@ from onethrone.nemesis.kinds.data import copy_times
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import Arm, Commands, Dispatch, HostAnswer, NemesisScheduler, RecordOp, StopAfter
 from onethrone.nemesis.targets import ClusterView
-from onethrone.nemesis.timeline import START, WAIT, Timeline, TimelineEntry
+from onethrone.nemesis.timeline import START, WAIT, ScheduleCursor, TimelineEntry
 
 POLL_MS = 50
 """Simulated milliseconds between two checks of a condition."""
@@ -90,7 +90,7 @@ class SimulatedNemesis:
         """When the schedule takes its next step, in nanoseconds of the world; None before it begins and after it."""
         self._world = world
         self._schedule = schedule
-        self._timeline = Timeline(schedule)
+        self._cursor = ScheduleCursor(schedule)
         self._watch = ConvergenceWatch(detect_s)
         self._watched = 0
         """Number of ops that the watch was fed."""
@@ -108,7 +108,7 @@ class SimulatedNemesis:
                     f"{fault.id}: {model_name(fault)} cannot be simulated",
                     remedy="Remove it from the schedule, or run on hosts.",
                 )
-        if problems := schedule.unknown_hosts(world.hosts):
+        if problems := [f"{wrong.fault}: {wrong.message}" for wrong in schedule.unknown_hosts(world.hosts)]:
             raise UsageError("\n".join(problems), remedy="Name one of these hosts, or a target such as leader.")
         self._events = events
         self._armed: dict[str, _ArmedFault] = {}
@@ -128,11 +128,11 @@ class SimulatedNemesis:
 
     def recorded(self) -> Schedule:
         """The schedule as it ran; as it was given, if the run ended early."""
-        return self._timeline.recorded() if self._timeline.next is None else self._schedule
+        return self._cursor.recorded() if self._cursor.next is None else self._schedule
 
     def _queue(self, waited_ms: int) -> None:
         """Queue the timeline's next entry.  If that is a wait, it has lasted this long by then."""
-        entry = self._timeline.next
+        entry = self._cursor.next
         if entry is None:
             self.due = None
             return
@@ -145,7 +145,7 @@ class SimulatedNemesis:
         self._apply(self._scheduler.on_due(entry, view))
         if entry.phase:
             self._on_phase(entry.phase)
-        self._timeline.advance()
+        self._cursor.advance()
         self._queue(0)
 
     def _poll(self, entry: TimelineEntry, waited_ms: int) -> None:
@@ -155,7 +155,7 @@ class SimulatedNemesis:
         outcome = self._watch.outcome(self._world.now)
         if outcome:
             self._scheduler.on_waited(entry, outcome)
-            self._timeline.advance(waited_ms / 1000)
+            self._cursor.advance(waited_ms / 1000)
         self._queue(0 if outcome else waited_ms + POLL_MS)
 
     def _apply(self, todo: Commands) -> None:

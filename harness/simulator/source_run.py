@@ -112,8 +112,9 @@ def load_source_run(path: Path, repeat: str | None = None) -> SourceRun:
             where=f"{file}: duration_s",
             remedy=f"Give a schedule of at most {DURATION_MAX_S:.0f} s.",
         )
-    if problems := schedule.misfits(schedule.servers, 0):
-        raise UsageError(problems[0], where=str(file), remedy="Run it on hosts, with `onethrone run --schedule`.")
+    for mistake in schedule.missing_roles(schedule.servers, 0):
+        message = f"{mistake.fault}: {mistake.message}"
+        raise UsageError(message, where=str(file), remedy="Run it on hosts, with `onethrone run --schedule`.")
     check_events(schedule, events_of(registry.create(registry.DEFAULT, None, Ensemble({}))), str(file))
     return msgspec.structs.replace(source, broken=broken_promises(file.with_name("results.json")) or ())
 

@@ -33,7 +33,7 @@ FAKETIME_LIBRARIES = (
     "/usr/local/lib/faketime/libfaketime.so.1",
 )
 FAKETIME_SHIFT_S = 1000000
-"""How far the trial moves a clock."""
+"""How far the test moves a clock."""
 
 FIRST_NAMESPACES = {"cgroup": 0xEFFFFFFB, "pid": 0xEFFFFFFC, "user": 0xEFFFFFFD, "uts": 0xEFFFFFFE, "ipc": 0xEFFFFFFF}
 """The numbers that each kernel gives to the namespaces of the machine itself (`linux/proc_ns.h`)."""
@@ -73,7 +73,7 @@ LIST_TARGETS_HEAD = struct.pack("=5I", 4, 0, 0, 4096, 312)
 def probe() -> Generator[float, None, dict[str, str]]:
     """Tries every capability.  Yields between two of them, so that a daemon can serve other requests meanwhile."""
     results: dict[str, str] = {}
-    for capability, trial in (
+    for capability, test in (
         ("nft", nft),
         ("dup", lambda: results["nft"] or dup()),
         ("netem", lambda: queueing("netem", "delay 1ms")),
@@ -83,7 +83,7 @@ def probe() -> Generator[float, None, dict[str, str]]:
         ("mount", mount),
         ("device-mapper", device_mapper),
     ):
-        results[capability] = trial()
+        results[capability] = test()
         yield 0.0
     return results
 
@@ -121,12 +121,12 @@ def dup() -> str:
 
 
 def queueing(kind: str, parameters: str) -> str:
-    """Whether the kernel has a queueing discipline, on the loopback of a network namespace that ends with the trial.
+    """Whether the kernel has a queueing discipline, on the loopback of a network namespace that ends with the test.
 
-    Root of a container may not make such a namespace, and have queues: then on a device that is made for the trial.
+    Root of a container may not make such a namespace, and have queues: then on a device that is made for the test.
     """
-    trial = "ip link set lo up && tc qdisc add dev lo root %s %s && tc qdisc show dev lo" % (kind, parameters)
-    result = _run(["unshare", "--net", "--", "sh", "-c", trial])
+    script = "ip link set lo up && tc qdisc add dev lo root %s %s && tc qdisc show dev lo" % (kind, parameters)
+    result = _run(["unshare", "--net", "--", "sh", "-c", script])
     if "Operation not permitted" in result.stderr:
         result = _run(["sh", "-c", ON_DEVICE.format(DEVICE, kind, parameters)])
     if result.returncode != 0:
@@ -144,9 +144,9 @@ def frames() -> str:
 
 
 def mount() -> str:
-    """Whether a file system in memory can be mounted and resized, in a mount namespace that ends with the trial."""
-    trial = "mount -t tmpfs -o size=1m onethrone /tmp && mount -o remount,size=64k /tmp"
-    result = _run(["unshare", "--mount", "--", "sh", "-c", trial])
+    """Whether a file system in memory can be mounted and resized, in a mount namespace that ends with the test."""
+    script = "mount -t tmpfs -o size=1m onethrone /tmp && mount -o remount,size=64k /tmp"
+    result = _run(["unshare", "--mount", "--", "sh", "-c", script])
     return "" if result.returncode == 0 else _reason(result)
 
 

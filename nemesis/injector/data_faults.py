@@ -1,7 +1,7 @@
 """Faults that change a server's data, and the way back if the server cannot live with the change.
 
 The model.  Such a fault kills the server, copies its *good data*, and changes the data directory.  Its undo starts the
-server on the changed data, which begins a *trial*:
+server on the changed data, which begins a *probation*:
 
     the server rejoins (`keep-data`)             the change stays, and the good data is deleted
     it exits by itself                           it is repaired: it starts again with its good data
@@ -11,7 +11,7 @@ The rules:
 
 1.  Only a server that the run started, and whose definition has `data`, is ever touched.
 2.  What can be checked is checked before the kill.  A failure after it is Indeterminate, and the good data is put back.
-3.  A fault that begins before the last one's trial is over shares its good data, unless the server `serves`.
+3.  A fault that begins before the last one's probation is over shares its good data, unless the server `serves`.
 4.  A repair is reported as the event `repaired`, between the end of one process and the start of the next.
 5.  All copies are in one folder, which the daemon or its watchdog deletes when it ends.
 6.  One operation at a time works on the files.
@@ -52,8 +52,8 @@ class DataFaults:
         self._starting: set[str] = set()
         self._good = os.path.join(host.data_copies, "good")
         self._has_good = False
-        self._on_trial = ""
-        """The fault whose trial is open."""
+        self._on_probation = ""
+        """The fault whose probation is open."""
         self._incomplete = False
         """Whether a change failed halfway."""
         self._copies: dict[float, tuple[float, bool] | str] = {}
@@ -134,11 +134,11 @@ class DataFaults:
     def _apply(self, request: dict[str, Any]) -> Operation:
         fault_id, server, directory = request["fault"], self._server, self._directory()
         self._check(directory, request)
-        if self._on_trial and request.get("serves") and server.proc is not None:
+        if self._on_probation and request.get("serves") and server.proc is not None:
             self._drop_good()
         self.in_force.add(fault_id)
         server.down.add(fault_id)
-        self._on_trial = ""
+        self._on_probation = ""
         try:
             verified = yield from server.kill("kill")
             self.host.update_watchdog()
@@ -194,13 +194,13 @@ class DataFaults:
         server.down.discard(fault_id)
         own_exits, verified = server.own_exits, {}
         if self._has_good and not self.in_force:
-            self._on_trial, verified = fault_id, {"on_trial": True}
-            self._in_background(self._watch_trial(fault_id, own_exits))
+            self._on_probation, verified = fault_id, {"on_probation": True}
+            self._in_background(self._watch_probation(fault_id, own_exits))
         try:
             return {**verified, **((yield from self.host.bring_up(server)) if server.should_run else {})}
         except (Refused, OSError):
             server.reap()
-            if verified and server.own_exits > own_exits:  # the trial deals with that
+            if verified and server.own_exits > own_exits:  # the probation deals with that
                 return verified
             server.down.add(fault_id)  # so that the next undo tries again
             raise
@@ -219,27 +219,27 @@ class DataFaults:
         self.in_force.clear()
         return {}
 
-    # ---- the trial ---------------------------------------------------------------------------------------------------
+    # ---- the probation -----------------------------------------------------------------------------------------------
 
-    def end_trial(self, request: dict[str, Any]) -> Operation:
-        """`keep-data` or `repair`.  Does nothing if the trial of that fault is over."""
+    def end_probation(self, request: dict[str, Any]) -> Operation:
+        """`keep-data` or `repair`.  Does nothing if the probation of that fault is over."""
         fault_id = str(request.get("fault"))
         return self._alone(self._keep(fault_id) if request["do"] == "keep-data" else self._repair(fault_id, "absent"))
 
-    def _watch_trial(self, fault_id: str, own_exits: int) -> Operation:
-        while self._on_trial == fault_id and self._server.own_exits == own_exits:
+    def _watch_probation(self, fault_id: str, own_exits: int) -> Operation:
+        while self._on_probation == fault_id and self._server.own_exits == own_exits:
             yield POLL_S
         return (yield from self._alone(self._repair(fault_id, "exited")))
 
     def _keep(self, fault_id: str) -> Operation:
         yield from ()
-        if self._on_trial == fault_id and self._server.proc is not None:
+        if self._on_probation == fault_id and self._server.proc is not None:
             self._drop_good()
         return {}
 
     def _repair(self, fault_id: str, why: str) -> Operation:
         server = self._server
-        if self._on_trial != fault_id or not server.should_run:
+        if self._on_probation != fault_id or not server.should_run:
             return {}
         server.down.add(REPAIR)
         try:
@@ -257,7 +257,7 @@ class DataFaults:
     def _drop_good(self) -> None:
         shutil.rmtree(self._good, ignore_errors=True)
         self._has_good = self._incomplete = False
-        self._on_trial = ""
+        self._on_probation = ""
 
     def _in_background(self, operation: Generator[float, None, Any]) -> None:
         """Run an operation for which nobody waits."""

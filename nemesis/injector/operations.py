@@ -26,7 +26,7 @@ everything that the fault holds here, and verifies that.  Whatever a second faul
     data        {"fault", "change": "wipe" | "restore" | "truncate" | "bitflip", "copy_at_s", "file", "bytes", "offset",
                 "bit", "serves"}                            the server is killed, and its data changed
     copy-data   {"at_s": [seconds from now]}                copies for "restore"
-    keep-data, repair   {"fault"}                           end the trial that `undo` began (`injector.data_faults`)
+    keep-data, repair   {"fault"}                           end the probation that `undo` began (`injector.data_faults`)
     step-down   {"fault"}                                   run what the server's definition has as "step_down"
     kill        {"fault", "how": "kill" | "stop", "isolate": bool}
     upgrade     {"fault", "version", "server", "files": {path: source}, "symlinks": {path: target}, "marks": [path]}
@@ -77,7 +77,7 @@ class Operations:
         handlers: dict[str, Callable[[dict[str, Any]], Operation]] = {
             "start": self._start, "attach": self._attach, "stop": self._stop, "mount": self._mount,
             **dict.fromkeys(self._actions, self._apply),
-            "copy-data": data.plan_copies, "keep-data": data.end_trial, "repair": data.end_trial,
+            "copy-data": data.plan_copies, "keep-data": data.end_probation, "repair": data.end_probation,
             "undo": self._undo, "disarm": self._disarm, "undo-all": lambda request: self.undo_all(),
             "status": self._status, "capabilities": lambda request: capabilities.probe(),
         }  # fmt: skip

@@ -11,7 +11,7 @@ from onethrone.nemesis.kinds.interface import Fault, FaultError, FaultTemplate, 
 from onethrone.nemesis.kinds.rolling_restart import RollingRestart
 
 VERSION = r"(?!.*\.toml)[0-9A-Za-z][0-9A-Za-z._+-]{0,39}"
-"""A schedule may be a stranger's, and `etcd@1.toml` would name a system file with commands of its own."""
+"""A schedule may be somebody else's, and `etcd@1.toml` would name a system file with commands of its own."""
 
 
 class Upgrade(OnServers):

@@ -44,8 +44,8 @@ def with_irrelevant_faults(case: SavedCase, number: int) -> SavedCase:
     timed = [fault for fault in drawn if fault.for_s and not (fault.when or fault.until)]
     added = []
     for position, fault in enumerate(rng.sample(timed, ADDED)):
-        for_s = min(fault.for_s or 0, (schedule.majority_at_s - schedule.calm_s) / 2)
-        at_s = rng.uniform(schedule.calm_s, schedule.majority_at_s - for_s)
+        for_s = min(fault.for_s or 0, (schedule.majority_at_s - schedule.warm_up_s) / 2)
+        at_s = rng.uniform(schedule.warm_up_s, schedule.majority_at_s - for_s)
         added.append(replace(fault, id=f"x{position}", at_s=round(at_s, 3), for_s=max(0.01, for_s), after=""))
     faults = sorted([*schedule.faults, *added], key=lambda fault: fault.at_s)
     return replace(case, schedule=replace(schedule, faults=tuple(faults)))

@@ -62,7 +62,16 @@ def test_wrong_parameters_are_named(kind: str, params: dict[str, Any]) -> None:
 
 def test_the_time_of_a_copy_is_scaled_with_the_lease() -> None:
     restore = Fault("f1", "restore", 5.0, 1.0, "store-leader", params={"copy_at_s": 4})
-    schedule = Schedule(1, 5, 9.0, 1.0, 7.0, 8.0, (restore,), lease_time_s=4.0)
+    schedule = Schedule(
+        seed=1,
+        servers=5,
+        duration_s=9.0,
+        warm_up_s=1.0,
+        majority_at_s=7.0,
+        full_recovery_at_s=8.0,
+        faults=(restore,),
+        lease_time_s=4.0,
+    )
     assert copy_times(schedule.for_lease(1.0).faults) == [1.0]
 
 

@@ -15,6 +15,12 @@ SERVERS = st.integers(2, 9).map(lambda count: [f"n{index}" for index in range(1,
 SEEDS = st.integers(0, 2**32)
 
 
+def connected_pairs(graph: grudges.Grudge) -> nx.Graph[str]:
+    """The undirected graph of the pairs that can reach each other both ways: what TCP needs."""
+    pairs: nx.Graph[str] = nx.complement(graph.to_undirected())
+    return pairs
+
+
 def drops(graph: grudges.Grudge, a: str, b: str) -> bool:
     """Whether a drops what comes from b."""
     return graph.has_edge(a, b)
@@ -50,9 +56,9 @@ def test_deaf_and_mute_are_one_way_and_each_others_reverse() -> None:
 def test_a_bridge_reaches_both_halves_which_do_not_reach_each_other() -> None:
     graph = grudges.bridge(["n1", "n2", "n3", "n4", "n5"], ["n3"], random.Random(0))
     assert "n3" not in grudges.to_dict(graph)
-    without = list(nx.connected_components(grudges.connected_pairs(graph).subgraph(["n1", "n2", "n4", "n5"])))
+    without = list(nx.connected_components(connected_pairs(graph).subgraph(["n1", "n2", "n4", "n5"])))
     assert sorted(len(part) for part in without) == [2, 2]
-    assert nx.is_connected(grudges.connected_pairs(graph))
+    assert nx.is_connected(connected_pairs(graph))
 
 
 @pytest.mark.parametrize("count", range(3, 10))
@@ -67,7 +73,7 @@ def test_in_a_majorities_ring_everyone_receives_from_a_majority_and_no_two_the_s
 @given(SERVERS, SEEDS)
 def test_halves_differ_by_at_most_one_and_are_cut_both_ways(servers: list[str], seed: int) -> None:
     graph = grudges.halves(servers, [], random.Random(seed))
-    parts = list(nx.connected_components(grudges.connected_pairs(graph)))
+    parts = list(nx.connected_components(connected_pairs(graph)))
     assert sorted(len(part) for part in parts) == sorted([len(servers) // 2, len(servers) - len(servers) // 2])
     side = {server: index for index, part in enumerate(parts) for server in part}
     assert all(drops(graph, a, b) == (side[a] != side[b]) for a in servers for b in servers)
@@ -97,10 +103,11 @@ def test_links_are_the_shape_as_plain_data_whatever_became_of_the_last_answer(
 
 
 @given(SERVERS, st.data())
-def test_to_dict_and_from_dict_are_inverse_and_invert_twice_is_nothing(servers: list[str], data: st.DataObject) -> None:
+def test_to_dict_keeps_every_edge_and_invert_twice_is_nothing(servers: list[str], data: st.DataObject) -> None:
     pairs = [(a, b) for a in servers for b in servers if a != b]
     graph = grudges.grudge(servers, data.draw(st.lists(st.sampled_from(pairs))))
-    assert nx.utils.graphs_equal(grudges.from_dict(servers, grudges.to_dict(graph)), graph)
+    kept = [(a, b) for a, others in grudges.to_dict(graph).items() for b in others]
+    assert nx.utils.graphs_equal(grudges.grudge(servers, kept), graph)
     assert nx.utils.graphs_equal(grudges.invert(grudges.invert(graph)), graph)
     assert grudges.invert(graph).number_of_edges() + graph.number_of_edges() == len(pairs)
 
@@ -109,7 +116,7 @@ def test_to_dict_and_from_dict_are_inverse_and_invert_twice_is_nothing(servers: 
 def test_talk_is_hearing_both_ways(servers: list[str], data: st.DataObject) -> None:
     pairs = [(a, b) for a in servers for b in servers if a != b]
     graph = grudges.grudge(servers, data.draw(st.lists(st.sampled_from(pairs))))
-    talk = grudges.connected_pairs(graph)
+    talk = connected_pairs(graph)
     assert all(talk.has_edge(a, b) == (not drops(graph, a, b) and not drops(graph, b, a)) for a, b in pairs)
 
 

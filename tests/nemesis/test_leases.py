@@ -11,7 +11,7 @@ from onethrone.nemesis.lease_storm import Roles, default_s, draw
 from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort, parse
 from onethrone.nemesis.targets import CANDIDATE, STORE, ClusterView, pick, rng_of, role_of
-from onethrone.nemesis.timeline import WAIT, Timeline
+from onethrone.nemesis.timeline import WAIT, ScheduleCursor
 
 STORES, CANDIDATES = ("s1", "s2", "s3"), ("c1", "c2", "c3", "c4")
 VIEW = ClusterView(
@@ -89,22 +89,51 @@ def test_max_down_counts_each_role_by_itself() -> None:
     assert not limits.refuse(["s1", "c1"], cut, down={"s2"}, candidates=CANDIDATES), "the link counts against c1"
     assert limits.refuse(["c1"], cut, down={"c2"}, candidates=CANDIDATES).startswith("c1 and c2 would be broken")
     faults = [Fault(f"f{n}", "kill", 1, 1, target) for n, target in enumerate(["acting", "store-leader", "waiting"])]
-    _, refused = within(Schedule(1, 7, 9, 1, 5, 7, tuple(faults)), limits, VIEW.servers, CANDIDATES)
+    _, refused = within(
+        Schedule(
+            seed=1, servers=7, duration_s=9, warm_up_s=1, majority_at_s=5, full_recovery_at_s=7, faults=tuple(faults)
+        ),
+        limits,
+        VIEW.servers,
+        CANDIDATES,
+    )
     assert list(refused) == ["f2"]
 
 
 def test_a_target_needs_the_role_that_it_names() -> None:
     targets = ["acting", "store", "majority", "leader"]
-    schedule = Schedule(1, 4, 9, 1, 5, 7, tuple(Fault(f"f{n}", "kill", 1, 1, word) for n, word in enumerate(targets)))
-    assert schedule.misfits(1, 3) == []
-    assert [problem.split(" needs")[0] for problem in schedule.misfits(4, 0)] == ["f0: acting", "f1: store"]
-    assert [problem.split(" needs")[0] for problem in schedule.misfits(0, 4)] == ["f1: store", "f2: majority"]
+    schedule = Schedule(
+        seed=1,
+        servers=4,
+        duration_s=9,
+        warm_up_s=1,
+        majority_at_s=5,
+        full_recovery_at_s=7,
+        faults=tuple(Fault(f"f{n}", "kill", 1, 1, word) for n, word in enumerate(targets)),
+    )
+    assert schedule.missing_roles(1, 3) == []
+    assert [(wrong.fault, wrong.message.split()[0]) for wrong in schedule.missing_roles(4, 0)] == [
+        ("f0", "acting"),
+        ("f1", "store"),
+    ]
+    assert [(wrong.fault, wrong.message.split()[0]) for wrong in schedule.missing_roles(0, 4)] == [
+        ("f1", "store"),
+        ("f2", "majority"),
+    ]
 
 
 def test_a_host_need_not_support_a_fault_that_cannot_hit_it() -> None:
     capabilities = {"s1": {"faketime": "no library"}, "c1": {"faketime": ""}, "c2": {"faketime": ""}}
     for target, refused in (("acting", False), ("random", True), ("store", True)):
-        schedule = Schedule(1, 3, 9, 1, 5, 7, (Fault("f1", "clock", 1, 1, target, params={"change": "freeze"}),))
+        schedule = Schedule(
+            seed=1,
+            servers=3,
+            duration_s=9,
+            warm_up_s=1,
+            majority_at_s=5,
+            full_recovery_at_s=7,
+            faults=(Fault("f1", "clock", 1, 1, target, params={"change": "freeze"}),),
+        )
         assert bool(schedule.refusals(capabilities, ("c1", "c2"))) == refused
 
 
@@ -119,15 +148,15 @@ def test_times_in_leases_are_scaled_once() -> None:
 
 def as_it_runs(schedule: Schedule) -> list[Fault]:
     """The faults that get their turn if takeovers are slow, and the store needs 12 s to come back."""
-    timeline, previous = Timeline(schedule), ""
-    while (entry := timeline.next) is not None:
+    cursor, previous = ScheduleCursor(schedule), ""
+    while (entry := cursor.next) is not None:
         waited_s = 0.0
         if entry.step == WAIT and entry.fault is not None:
             brief = (entry.fault.for_s or 0) < LEASE_S
             waited_s = (1.6 if brief else 0.5) * LEASE_S if entry.holds else 12.0 if previous == STORE else 1.5
             previous = entry.fault.targets
-        timeline.advance(waited_s)
-    return [fault for fault in timeline.recorded().faults if fault.for_s is not None]
+        cursor.advance(waited_s)
+    return [fault for fault in cursor.recorded().faults if fault.for_s is not None]
 
 
 @pytest.mark.parametrize("stores", [0, 1, 3])
@@ -153,7 +182,7 @@ def test_a_long_run_has_every_kind_and_pairs_and_is_a_valid_file(stores: int) ->
     schedule = draw(1, roles, LEASE_S, 1500.0, triggers=0.5, events=["leads"])
     assert parse(schedule.to_json()) == schedule
     assert parse(schedule.for_lease(0.7).to_json()).lease_time_s == 0.7
-    assert schedule.misfits(stores, 3) == []
+    assert schedule.missing_roles(stores, 3) == []
     assert {fault.kind for fault in schedule.faults} == set(USUAL)
     assert any(fault.when for fault in schedule.faults)
     assert any(not (fault.after or fault.when) for fault in schedule.faults), "one starts on top of another"
@@ -191,10 +220,10 @@ def test_the_shortest_run_still_cuts_off_the_holder() -> None:
 @pytest.mark.parametrize("seed", range(5))
 def test_basic_faults_that_slow_takeovers_leave_no_time_for_are_named(seed: int) -> None:
     def untried(wait_s: float) -> list[str]:
-        timeline = Timeline(drawn(seed))
-        while timeline.next is not None:
-            timeline.advance(wait_s if timeline.next.step == WAIT else 0.0)
-        return lease_storm.untried(drawn(seed), timeline.recorded())
+        cursor = ScheduleCursor(drawn(seed))
+        while cursor.next is not None:
+            cursor.advance(wait_s if cursor.next.step == WAIT else 0.0)
+        return lease_storm.untried(drawn(seed), cursor.recorded())
 
     assert untried(wait_s=0.5) == []
     assert "stop of the holder" in untried(wait_s=60.0)

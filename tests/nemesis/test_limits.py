@@ -20,7 +20,15 @@ FIVE = ("n1", "n2", "n3", "n4", "n5")
 
 
 def schedule(*faults: Fault, servers: int = 5) -> Schedule:
-    return Schedule(7, servers, 60.0, 3.0, 36.0, 48.0, faults)
+    return Schedule(
+        seed=7,
+        servers=servers,
+        duration_s=60.0,
+        warm_up_s=3.0,
+        majority_at_s=36.0,
+        full_recovery_at_s=48.0,
+        faults=faults,
+    )
 
 
 def hit(limits: Limits, drawn: Schedule, leaders: list[str]) -> list[set[str]]:

@@ -15,7 +15,7 @@ from onethrone.nemesis.targets import ClusterView
 from onethrone.nemesis.timeline import START, STOP, entries
 
 HOSTS = ("n1", "n2", "n3", "n4", "n5")
-EMPTY = Schedule(1, 5, 0.0, 0.0, 0.0, 0.0, ())
+EMPTY = Schedule.storm_only(servers=5, seed=1)
 LED = ClusterView(HOSTS, leader="n1")
 LEASED = ClusterView(HOSTS, leader="n1", candidates=("n4", "n5"), acting=("n4",), waiting=("n5",))
 

@@ -44,9 +44,9 @@ def test_every_schedule_keeps_its_rules(
     assert parse(drawn.to_json()) == drawn
     for fault in drawn.faults:
         check(fault)
-        assert drawn.calm_s <= fault.at_s < drawn.majority_at_s
+        assert drawn.warm_up_s <= fault.at_s < drawn.majority_at_s
         assert (
-            drawn.end_s(fault) == drawn.everyone_at_s
+            drawn.end_s(fault) == drawn.full_recovery_at_s
             if fault.for_s is None
             else drawn.end_s(fault) <= drawn.majority_at_s
         )
@@ -242,7 +242,7 @@ def test_a_file_that_is_not_there_is_named(tmp_path: Path) -> None:
 
 
 def test_a_schedule_may_be_empty() -> None:
-    empty = Schedule(seed=1, servers=3, duration_s=5, calm_s=1, majority_at_s=2, everyone_at_s=3, faults=())
+    empty = Schedule(seed=1, servers=3, duration_s=5, warm_up_s=1, majority_at_s=2, full_recovery_at_s=3, faults=())
     assert parse(empty.to_json()) == empty
     assert empty.steps() == []
 
@@ -250,7 +250,9 @@ def test_a_schedule_may_be_empty() -> None:
 def test_at_one_time_what_ends_comes_before_what_begins() -> None:
     first = Fault(id="f1", kind="kill", at_s=1.0, for_s=1.0, targets="leader")
     second = Fault(id="f2", kind="kill", at_s=2.0, for_s=1.0, targets="leader")
-    both = Schedule(seed=1, servers=3, duration_s=9, calm_s=1, majority_at_s=5, everyone_at_s=7, faults=(first, second))
+    both = Schedule(
+        seed=1, servers=3, duration_s=9, warm_up_s=1, majority_at_s=5, full_recovery_at_s=7, faults=(first, second)
+    )
     assert [(step.step, step.fault.id) for step in both.steps()] == [
         ("start", "f1"),
         ("stop", "f1"),
@@ -303,7 +305,15 @@ def test_where_the_time_for_a_restart_is_known_each_storm_has_one_that_a_server_
 
 def test_a_fault_of_several_parts_is_a_line_of_the_schedule_and_steps_of_each_part() -> None:
     rolling = Fault("f1", "rolling-restart", 2.0, 6.0, "oldest")
-    steps = Schedule(1, 3, 30.0, 1.0, 10.0, 20.0, (rolling,)).steps()
+    steps = Schedule(
+        seed=1,
+        servers=3,
+        duration_s=30.0,
+        warm_up_s=1.0,
+        majority_at_s=10.0,
+        full_recovery_at_s=20.0,
+        faults=(rolling,),
+    ).steps()
     assert [(step.at_s, step.step, step.fault.id) for step in steps] == [
         (2.0, "start", "f1"),
         (3.0, "stop", "f1"),

@@ -38,7 +38,11 @@ PERMANENT = Fault(id="f1", kind="pause", at_s=1.0, targets="leader")
 
 
 def scheduler_of(*faults: Fault) -> NemesisScheduler:
-    return NemesisScheduler(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, faults))
+    return NemesisScheduler(
+        Schedule(
+            seed=1, servers=3, duration_s=9.0, warm_up_s=1.0, majority_at_s=5.0, full_recovery_at_s=7.0, faults=faults
+        )
+    )
 
 
 def due(scheduler: NemesisScheduler, step: str, fault_id: str, view: ClusterView = VIEW) -> Commands:

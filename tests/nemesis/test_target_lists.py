@@ -12,7 +12,7 @@ from onethrone.nemesis.faults import Fault, When, resolve
 from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.targets import ClusterView, pick, rng_of
-from onethrone.nemesis.timeline import WAIT, Timeline
+from onethrone.nemesis.timeline import WAIT, ScheduleCursor
 
 HOSTS = ("n1", "n2", "n3", "db-4")
 VIEW = ClusterView(HOSTS, leader="n2", aimed={"f1": ("n3", "n1"), "f2": ("n2",)})
@@ -21,7 +21,9 @@ VIEW = ClusterView(HOSTS, leader="n2", aimed={"f1": ("n3", "n1"), "f2": ("n2",)}
 def kills(*targets: str) -> Schedule:
     """Faults f1, f2, ... that overlap."""
     faults = tuple(Fault(f"f{number}", "kill", number, 10.0, text) for number, text in enumerate(targets, 1))
-    return Schedule(1, 3, 40.0, 1.0, 20.0, 30.0, faults)
+    return Schedule(
+        seed=1, servers=3, duration_s=40.0, warm_up_s=1.0, majority_at_s=20.0, full_recovery_at_s=30.0, faults=faults
+    )
 
 
 @pytest.mark.parametrize(
@@ -95,9 +97,11 @@ def test_a_reference_needs_a_fault_with_one_set_of_targets(first: Fault, error: 
 
 def test_hosts_and_words_for_a_lease_are_found_inside_lists() -> None:
     schedule = kills("leader, n4", "all except acting and host:n1")
-    assert schedule.unknown_hosts(("n1", "n2", "n3")) == ["f1: there is no host 'n4'; there are: n1, n2, n3"]
+    assert schedule.unknown_hosts(("n1", "n2", "n3")) == [
+        ("f1", "targets", "there is no host 'n4'; there are: n1, n2, n3")
+    ]
     assert schedule.unknown_hosts(("n1", "n4")) == []
-    assert [problem.split(" needs")[0] for problem in schedule.misfits(3, 0)] == ["f2: acting"]
+    assert [(wrong.fault, wrong.message.split()[0]) for wrong in schedule.missing_roles(3, 0)] == [("f2", "acting")]
 
 
 def test_a_reference_exposes_only_the_role_of_its_fault() -> None:
@@ -142,10 +146,22 @@ def test_every_subset_of_a_schedule_with_references_is_valid() -> None:
 def test_a_storm_that_ends_early_leaves_no_reference_to_a_round_that_did_not_run() -> None:
     rounds = [Fault(f"f{number}", "kill", 5.0 * number, 1, "leader", after="converged") for number in (1, 2)]
     faults = (*rounds, Fault("f3", "pause", 15, None, "@f2"))
-    timeline = Timeline(Schedule(1, 3, 18, 1, 16, 17, faults, until="converged", limit_s=18))
-    while timeline.next is not None:
-        timeline.advance(3.0 if timeline.next.step == WAIT else 0.0)
-    recorded = parse(timeline.recorded().to_json())
+    cursor = ScheduleCursor(
+        Schedule(
+            seed=1,
+            servers=3,
+            duration_s=18,
+            warm_up_s=1,
+            majority_at_s=16,
+            full_recovery_at_s=17,
+            faults=faults,
+            until="converged",
+            limit_s=18,
+        )
+    )
+    while cursor.next is not None:
+        cursor.advance(3.0 if cursor.next.step == WAIT else 0.0)
+    recorded = parse(cursor.recorded().to_json())
     assert [(fault.id, fault.targets) for fault in recorded.faults] == [("f1", "leader"), ("f3", "leader")]
 
 

@@ -13,27 +13,36 @@ from msgspec.structs import replace
 from onethrone.nemesis.faults import Fault, When
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.storm import draw
-from onethrone.nemesis.timeline import WAIT, Timeline, timed
+from onethrone.nemesis.timeline import WAIT, ScheduleCursor, timed
 
 HELD = Fault("f1", "kill", 1.0, 1.0, "leader", until="converged")
 NEXT = Fault("f2", "pause", 2.0, 1.0, "leader", after="converged")
 
 
 def schedule(*faults: Fault, **fields: Any) -> Schedule:
-    return Schedule(1, 3, 7.0, 1.0, 5.0, 6.0, faults, **fields)
+    return Schedule(
+        seed=1,
+        servers=3,
+        duration_s=7.0,
+        warm_up_s=1.0,
+        majority_at_s=5.0,
+        full_recovery_at_s=6.0,
+        faults=faults,
+        **fields,
+    )
 
 
 def walk(walked: Schedule, wait_s: Callable[[str], float] = lambda _: 0.0) -> tuple[dict[str, float], Schedule]:
     """The time of each phase and step, in their order, and the schedule that the run would save."""
-    timeline, times = Timeline(walked), {}
-    while (entry := timeline.next) is not None:
+    cursor, times = ScheduleCursor(walked), {}
+    while (entry := cursor.next) is not None:
         if entry.step != WAIT:
             name = f"{entry.step} {entry.fault.id}" if entry.fault else entry.phase
             assert name not in times
             times[name] = round(entry.at_s, 3)
-        timeline.advance(wait_s(entry.wait) if entry.step == WAIT else 0.0)
+        cursor.advance(wait_s(entry.wait) if entry.step == WAIT else 0.0)
     assert list(times.values()) == sorted(times.values())
-    return times, timeline.recorded()
+    return times, cursor.recorded()
 
 
 def test_each_wait_delays_what_follows_it_and_nothing_before() -> None:
@@ -112,15 +121,15 @@ def test_a_limit_ends_the_storm_only_where_it_can_end(faults: tuple[Fault, ...])
 
 def test_time_that_the_driver_lost_otherwise_counts_against_the_limit() -> None:
     for lost_s, faults in ((0.0, 2), (5.0, 1)):
-        timeline = Timeline(schedule(replace(HELD, after="converged"), NEXT, limit_s=10.0))
-        timeline.shorten(lost_s)
-        while timeline.next is not None:
-            timeline.advance()
-        assert len(timeline.recorded().faults) == faults
+        cursor = ScheduleCursor(schedule(replace(HELD, after="converged"), NEXT, limit_s=10.0))
+        cursor.shorten(lost_s)
+        while cursor.next is not None:
+            cursor.advance()
+        assert len(cursor.recorded().faults) == faults
 
 
 def test_a_run_that_broke_off_keeps_its_limit() -> None:
-    assert Timeline(draw(1, 3)).recorded().limit_s == 60
+    assert ScheduleCursor(draw(1, 3)).recorded().limit_s == 60
 
 
 def test_the_wait_before_a_fault_that_is_left_out_passes_to_the_next() -> None:
@@ -138,7 +147,7 @@ def test_the_wait_before_a_fault_that_is_left_out_passes_to_the_next() -> None:
         (schedule(replace(HELD, for_s=None)), "until: a fault that is held needs for_s"),
         (schedule(replace(HELD, kind="rolling-restart")), "until: a rolling-restart is several faults in a row"),
         (schedule(until="ever"), "s.json: until: there is no condition 'ever'"),
-        (replace(schedule(until="converged"), everyone_at_s=5.0), "until: each recovery phase needs a length"),
+        (replace(schedule(until="converged"), full_recovery_at_s=5.0), "until: each recovery phase needs a length"),
         (replace(schedule(until="converged"), duration_s=6.0), "until: each recovery phase needs a length"),
         (schedule(replace(NEXT, at_s=6.0, for_s=None)), "fault f2: it has to start before its end, 6 s"),
         (schedule(replace(NEXT, for_s=1e-9)), "fault f2: it has to start before its end"),

@@ -31,7 +31,11 @@ NOBODY_KNOWS = HostAnswer(False, {}, "no answer", unknown=True, began=50_000_000
 
 
 def armed(fault: Fault) -> tuple[NemesisScheduler, Arm]:
-    scheduler = NemesisScheduler(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (fault,)))
+    scheduler = NemesisScheduler(
+        Schedule(
+            seed=1, servers=3, duration_s=9.0, warm_up_s=1.0, majority_at_s=5.0, full_recovery_at_s=7.0, faults=(fault,)
+        )
+    )
     start = next(due for due in scheduler.timeline() if due.step == "start")
     invoke, arm = scheduler.on_due(start, VIEW)
     assert isinstance(invoke, RecordOp)
@@ -158,13 +162,28 @@ def test_there_is_no_reporter_without_an_event() -> None:
 
 
 def test_a_schedule_with_a_trigger_is_read_as_it_was_written_and_one_without_has_no_word_of_it() -> None:
-    schedule = Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (KILL,))
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=9.0, warm_up_s=1.0, majority_at_s=5.0, full_recovery_at_s=7.0, faults=(KILL,)
+    )
     assert parse(schedule.to_json()) == schedule
-    assert "when" not in Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (Fault("f1", "kill", 1.0, 1.0, "leader"),)).to_json()
+    assert (
+        "when"
+        not in Schedule(
+            seed=1,
+            servers=3,
+            duration_s=9.0,
+            warm_up_s=1.0,
+            majority_at_s=5.0,
+            full_recovery_at_s=7.0,
+            faults=(Fault("f1", "kill", 1.0, 1.0, "leader"),),
+        ).to_json()
+    )
 
 
 def test_a_trigger_that_could_begin_too_late_to_be_over_is_refused() -> None:
-    text = Schedule(1, 3, 9.0, 1.0, 4.0, 7.0, (KILL,)).to_json()
+    text = Schedule(
+        seed=1, servers=3, duration_s=9.0, warm_up_s=1.0, majority_at_s=4.0, full_recovery_at_s=7.0, faults=(KILL,)
+    ).to_json()
     with pytest.raises(ScheduleError, match=r"lasts until 4\.5 s, but has to be over by majority_at_s"):
         parse(text)
 

@@ -99,7 +99,13 @@ class Ensemble:
     def run_faults(self, *faults: Fault, majority_at_s: float = 20.0, seed: int = 1) -> None:
         """Start a schedule of these faults: its time 0 is now."""
         schedule = Schedule(
-            seed, len(self.world.hosts), majority_at_s + 10, 0.5, majority_at_s, majority_at_s + 5, faults
+            seed=seed,
+            servers=len(self.world.hosts),
+            duration_s=majority_at_s + 10,
+            warm_up_s=0.5,
+            majority_at_s=majority_at_s,
+            full_recovery_at_s=majority_at_s + 5,
+            faults=faults,
         )
         SimulatedNemesis(
             self.world, schedule, self.parameters, self.record, self.observer, lambda phase: None, {}, detect_s=1.5

@@ -16,7 +16,15 @@ KILL_AT_S = 4.0
 def killed_leader(*more: Fault) -> Schedule:
     """Ten seconds of three servers, in which the leader is killed."""
     kill = Fault(id="f1", kind="kill", at_s=KILL_AT_S, for_s=1.0, targets="leader")
-    return Schedule(7, 3, 26.0, 1.0, 6.0, 16.0, (*more, kill))
+    return Schedule(
+        seed=7,
+        servers=3,
+        duration_s=26.0,
+        warm_up_s=1.0,
+        majority_at_s=6.0,
+        full_recovery_at_s=16.0,
+        faults=(*more, kill),
+    )
 
 
 RECIPE = RunRecipe(3, 3, killed_leader(), "forgets-epoch", parameters=SimulationParameters())

@@ -72,8 +72,8 @@ def check_faults(plan: Plan, names: Sequence[str]) -> None:
                 raise UsageError(f"{name}: {reason}", where="--faults")
         servers, candidates = len(host_names(plan)), len(profile.candidates)
         schedule = _schedule([name], 0, servers, for_s=1.0)
-        for reason in schedule.misfits(servers - candidates, candidates):
-            raise UsageError(reason.removeprefix("f1: "), where="--faults")
+        for mistake in schedule.missing_roles(servers - candidates, candidates):
+            raise UsageError(mistake.message, where="--faults")
         for reason in over_limits(plan, schedule).values():
             remedy = "Leave this fault out, or change the limits (--max-down, --never)."
             raise UsageError(f"{name}: {reason}", where="--faults", remedy=remedy)
@@ -108,26 +108,38 @@ def _next_rounds(rounds: Mapping[str, int]) -> list[str]:
 def _lease_schedule(names: list[str], number: int, servers: int, lease: LeaseTerms) -> Schedule:
     for_s, rest_s = (round(leases * lease.duration_s, 3) for leases in (FAULT_LEASES, REST_LEASES))
     names = names[: max(len(set(names)), int(LEASE_RUN_S / (for_s + rest_s)))]
-    rng = random.Random(number)
-    rng.shuffle(names)
-    hits, at_s = [], lease.duration_s
-    for index, name in enumerate(names, 1):
-        at_s = round(at_s + rng.uniform(0, JITTER_LEASES * lease.duration_s), 3)
-        times = {"at_s": at_s, "for_s": for_s, "after": CONVERGED, "until": CONVERGED}
-        hits.append(msgspec.structs.replace(faults()[name], id=f"f{index}", **times))
-        at_s = round(at_s + for_s + rest_s, 3)
-    phases_s = (lease.duration_s, at_s, at_s + RECOVERY_S)
-    schedule = Schedule(number, servers, at_s + 2 * RECOVERY_S, *phases_s, tuple(hits), until=CONVERGED)
-    return msgspec.structs.replace(schedule, lease_time_s=lease.duration_s)
+    hits = _shuffled(names, number, for_s, JITTER_LEASES * lease.duration_s)
+    return Schedule.in_sequence(
+        (msgspec.structs.replace(hit, after=CONVERGED, until=CONVERGED) for hit in hits),
+        seed=number,
+        servers=servers,
+        warm_up_s=lease.duration_s,
+        rest_s=rest_s,
+        majority_recovery_s=RECOVERY_S,
+        full_recovery_s=RECOVERY_S,
+        until=CONVERGED,
+        lease_time_s=lease.duration_s,
+    )
 
 
-def _schedule(names: list[str], number: int, servers: int, for_s: float) -> Schedule:
-    rng = random.Random(number)
-    rng.shuffle(names)
-    hits, at_s = [], WARM_UP_S
-    for index, name in enumerate(names, 1):
-        at_s = round(at_s + REST_S + rng.uniform(0, JITTER_S), 3)
-        hits.append(msgspec.structs.replace(faults()[name], id=f"f{index}", at_s=at_s, for_s=for_s))
-        at_s = round(at_s + for_s, 3)
-    ends_s = at_s + REST_S
-    return Schedule(number, servers, ends_s + 2 * RECOVERY_S, WARM_UP_S, ends_s, ends_s + RECOVERY_S, tuple(hits))
+def _schedule(names: Sequence[str], number: int, servers: int, for_s: float) -> Schedule:
+    return Schedule.in_sequence(
+        _shuffled(names, number, for_s, JITTER_S),
+        seed=number,
+        servers=servers,
+        warm_up_s=WARM_UP_S,
+        lead_in_s=REST_S,
+        rest_s=REST_S,
+        majority_recovery_s=RECOVERY_S,
+        full_recovery_s=RECOVERY_S,
+    )
+
+
+def _shuffled(names: Sequence[str], seed: int, for_s: float, jitter_s: float) -> list[Fault]:
+    """The faults with these names in a random order, each with a random delay."""
+    rng, order = random.Random(seed), list(names)
+    rng.shuffle(order)
+    return [
+        msgspec.structs.replace(faults()[name], id=f"f{index}", at_s=rng.uniform(0, jitter_s), for_s=for_s)
+        for index, name in enumerate(order, 1)
+    ]

@@ -77,13 +77,17 @@ def schedule_for(system: System, hosts: Sequence[str]) -> Schedule:
     elif not any(own[storm.STEP_DOWN] for own in usable_capabilities({host: {} for host in hosts}, system).values()):
         faults.append(Fault(STEP_DOWN, "step-down", 0, for_s=1.0, targets="leader"))
     unsupported = {kind for host in hosts for kind in system.unsupported_faults(host)}
-    timed, at_s = [], WARM_UP_S
-    for fault in (fault for fault in faults if fault.kind not in unsupported):
-        timed.append(msgspec.structs.replace(fault, at_s=at_s, after=CONVERGED))
-        at_s = round(at_s + (fault.for_s or 0) + GAP_S, 3)
-    schedule = Schedule(0, len(hosts), at_s + 2 * GAP_S, WARM_UP_S, at_s, at_s + GAP_S, tuple(timed), until=CONVERGED)
     lease = system.profile().lease
-    return msgspec.structs.replace(schedule, lease_time_s=lease.duration_s) if lease else schedule
+    return Schedule.in_sequence(
+        (msgspec.structs.replace(fault, after=CONVERGED) for fault in faults if fault.kind not in unsupported),
+        servers=len(hosts),
+        warm_up_s=WARM_UP_S,
+        rest_s=GAP_S,
+        majority_recovery_s=GAP_S,
+        full_recovery_s=GAP_S,
+        until=CONVERGED,
+        lease_time_s=lease.duration_s if lease else 0.0,
+    )
 
 
 def began(ops: Sequence[Op]) -> bool:

@@ -115,7 +115,7 @@ def with_recovery(recipe: RunRecipe, recovery_s: float) -> RunRecipe:
     storm_end_s = recipe.schedule.majority_at_s
     schedule = replace(
         recipe.schedule,
-        everyone_at_s=round(storm_end_s + recovery_s, 3),
+        full_recovery_at_s=round(storm_end_s + recovery_s, 3),
         duration_s=round(storm_end_s + 2 * recovery_s, 3),
     )
     return recipe._replace(schedule=schedule)
@@ -186,7 +186,5 @@ def _next_ms(ns: int) -> float:
 def _scheduled(recipe: RunRecipe, faults: list[Fault], not_before_s: float) -> RunRecipe:
     storm_end_s = round(max([not_before_s, *(fault.latest_s + (fault.for_s or 0) for fault in faults)]) + SETTLE_S, 3)
     voters, in_order = recipe.servers - recipe.settings.observers, tuple(sorted(faults, key=lambda fault: fault.at_s))
-    return with_recovery(
-        recipe._replace(schedule=Schedule(recipe.seed, voters, storm_end_s, 0.0, storm_end_s, storm_end_s, in_order)),
-        RECOVERY_S,
-    )
+    schedule = Schedule.storm_only(in_order, servers=voters, end_s=storm_end_s, seed=recipe.seed)
+    return with_recovery(recipe._replace(schedule=schedule), RECOVERY_S)

@@ -168,7 +168,15 @@ def folder_of(path: Path, servers: int = 5, bug: str = "half-quorum") -> Path:
         """
     )
     faults = (Fault("f1", "kill", 3.0, 1.0, "leader"), Fault("f2", "pause", 3.0, 1.0, "leader"))
-    Schedule(9, servers, 44.0, 2.0, 14.0, 22.0, faults).save(path / "schedule.json")
+    Schedule(
+        seed=9,
+        servers=servers,
+        duration_s=44.0,
+        warm_up_s=2.0,
+        majority_at_s=14.0,
+        full_recovery_at_s=22.0,
+        faults=faults,
+    ).save(path / "schedule.json")
     return path
 
 
@@ -206,7 +214,9 @@ def test_the_bug_of_a_plan_can_be_left_out(
 
 def test_a_given_schedule_of_kinds_that_spoil_each_other_is_refused_until_one_is_left_out(tmp_path: Path) -> None:
     faults = (Fault("f1", "power-cut", 3.0, 1.0, "leader"), Fault("f2", "disk-full", 3.0, 1.0, "leader"))
-    Schedule(9, 3, 44.0, 2.0, 14.0, 22.0, faults).save(tmp_path / "schedule.json")
+    Schedule(
+        seed=9, servers=3, duration_s=44.0, warm_up_s=2.0, majority_at_s=14.0, full_recovery_at_s=22.0, faults=faults
+    ).save(tmp_path / "schedule.json")
     nemesis = NemesisPlan(schedule=str(tmp_path / "schedule.json"))
     plan = Plan(hosts=HostsPlan(make="vms:3"), nemesis=nemesis)
     with pytest.raises(UsageError, match="power-cut and disk-full cannot be in one run"):
@@ -282,7 +292,9 @@ def test_a_schedule_that_hosts_cannot_do_is_refused_a_line_a_kind_with_the_kinds
         Fault("f3", "corrupt", 3.0, 1.0, "leader", params={"percent": 5}),
     )
     capabilities = {name: {"netem": "no netem here"} for name in names}
-    schedule = Schedule(9, 3, 44.0, 2.0, 14.0, 22.0, faults)
+    schedule = Schedule(
+        seed=9, servers=3, duration_s=44.0, warm_up_s=2.0, majority_at_s=14.0, full_recovery_at_s=22.0, faults=faults
+    )
     with pytest.raises(UsageError) as refused:
         run_schedule.choose(plan, system_of(plan), ensemble_of(plan), capabilities, schedule)
     assert str(refused.value).splitlines() == [

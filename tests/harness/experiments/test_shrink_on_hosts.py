@@ -181,7 +181,17 @@ def test_a_condensed_schedule_keeps_overlaps_and_waits_for_the_cluster_in_place_
         Fault(id="f2", kind="pause", at_s=11.0, for_s=3.0, targets="follower"),
         Fault(id="f3", kind="kill", at_s=30.0, targets="leader"),
     )
-    short = condensed(Schedule(1, 3, 60.0, 3.0, 36.0, 48.0, faults))
+    short = condensed(
+        Schedule(
+            seed=1,
+            servers=3,
+            duration_s=60.0,
+            warm_up_s=3.0,
+            majority_at_s=36.0,
+            full_recovery_at_s=48.0,
+            faults=faults,
+        )
+    )
     times = [(fault.at_s, fault.for_s, fault.after) for fault in short.faults]
     assert times == [(1.0, 2.0, "converged"), (2.0, 3.0, ""), (6.0, None, "converged")]
     assert (short.duration_s, short.until) == (8.1, "converged")

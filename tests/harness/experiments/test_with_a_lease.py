@@ -131,11 +131,19 @@ def test_the_table_of_a_lease_has_takeovers_overlaps_and_kept_leases(tmp_path: P
 @pytest.mark.parametrize("for_s", [1.0, None])
 def test_a_condensed_schedule_keeps_two_leases_after_each_fault(for_s: float | None) -> None:
     first, last = (Fault(f"f{at_s:g}", "kill", at_s, length, "acting") for at_s, length in ((5.0, 1.0), (50.0, for_s)))
-    schedule = Schedule(1, 4, 120.0, 2.0, 80.0, 100.0, (first, last))
+    schedule = Schedule(
+        seed=1,
+        servers=4,
+        duration_s=120.0,
+        warm_up_s=2.0,
+        majority_at_s=80.0,
+        full_recovery_at_s=100.0,
+        faults=(first, last),
+    )
     short = condensed(schedule, LEASE)
     assert 8 <= short.faults[1].at_s - short.end_s(short.faults[0]) < 12
     assert 8 <= short.duration_s - short.end_s(short.faults[1]) < 12
-    assert for_s or short.everyone_at_s - short.faults[1].at_s >= 8, "a permanent fault must outlast the lease"
+    assert for_s or short.full_recovery_at_s - short.faults[1].at_s >= 8, "a permanent fault must outlast the lease"
     assert condensed(schedule).duration_s < 8
 
 
@@ -304,7 +312,15 @@ def test_bisect_skips_a_release_with_which_no_candidate_acts(tmp_path: Path) -> 
         "while sleep 0.2; do if test {release} = 1 -o {index} = 0; then echo ACT; fi; done'''\n"
         "[settings]\nrelease = 1\n[lease]\nduration_s = 2\n"
     )
-    Schedule(1, 3, 3.0, 1.0, 2.0, 2.5, (Fault("f1", "pause", 1.0, 0.3, "waiting"),)).save(tmp_path / "schedule.json")
+    Schedule(
+        seed=1,
+        servers=3,
+        duration_s=3.0,
+        warm_up_s=1.0,
+        majority_at_s=2.0,
+        full_recovery_at_s=2.5,
+        faults=(Fault("f1", "pause", 1.0, 0.3, "waiting"),),
+    ).save(tmp_path / "schedule.json")
     options = ("--system", tmp_path / "toy.toml", "--hosts", "lab:3", "--promise", "mutual-exclusion", "--runs", 1)
     releases = ("--versions", "1,2,3", "--install", "echo release={version}", "--results", tmp_path, "--json")
     result = onethrone("bisect", tmp_path / "schedule.json", *options, *releases).expect(2).json

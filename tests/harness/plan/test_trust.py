@@ -46,7 +46,15 @@ from tests.support.campaign_folders import fake_campaign
 from tests.support.paths import HISTORIES
 
 HISTORY = HISTORIES / "bad-deaf-leader-stays.jsonl"
-SCHEDULE = Schedule(1, 3, 60.0, 3.0, 30.0, 45.0, (Fault("f1", "kill", 4.0, 1.0, "leader"),))
+SCHEDULE = Schedule(
+    seed=1,
+    servers=3,
+    duration_s=60.0,
+    warm_up_s=3.0,
+    majority_at_s=30.0,
+    full_recovery_at_s=45.0,
+    faults=(Fault("f1", "kill", 4.0, 1.0, "leader"),),
+)
 NAMES = ("n1", "n2", "n3")
 MINE = "--yes-i-own-these-hosts"
 TOUCH = "touch marker"

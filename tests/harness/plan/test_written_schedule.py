@@ -43,7 +43,7 @@ def test_a_fault_without_a_time_follows_the_longest_of_those_before() -> None:
 def test_a_fault_with_a_time_does_not_wait_and_keeps_the_id_of_its_position() -> None:
     schedule = complete([KILL | {"at_s": 5, "for_s": 9}, KILL | {"at_s": 0, "for_s": 1}], 3, 0)
     assert [(fault.id, fault.after) for fault in schedule.faults] == [("f2", ""), ("f1", "")]
-    assert (schedule.calm_s, schedule.majority_at_s, schedule.until) == (0, 15, "converged")
+    assert (schedule.warm_up_s, schedule.majority_at_s, schedule.until) == (0, 15, "converged")
 
 
 def test_the_storm_leaves_time_for_a_fault_that_waits_for_an_event() -> None:

@@ -192,7 +192,9 @@ def silent_leader(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     """The view of a run in which a majority goes on following a leader that is paused."""
     folder = tmp_path_factory.mktemp("run")
     faults = (Fault("f1", "stop", 2.0, 27.5, "follower"), Fault("f2", "pause", 3.0, 26.0, "leader"))
-    schedule = Schedule(1, 5, 45.0, 1.0, 30.0, 38.0, faults)
+    schedule = Schedule(
+        seed=1, servers=5, duration_s=45.0, warm_up_s=1.0, majority_at_s=30.0, full_recovery_at_s=38.0, faults=faults
+    )
     run = simulate(0, bug="leader-silence-ignored", schedule=schedule, save_to=folder)
     return build(folder, run.verdict)
 

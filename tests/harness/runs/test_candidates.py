@@ -46,7 +46,17 @@ def run(
 ) -> subprocess.CompletedProcess[str]:
     """A run of these faults, whose times count in leases."""
     end = max((fault.at_s + (fault.for_s or 0) for fault in faults), default=0.5) + 0.1
-    Schedule(1, hosts, end + 0.2, 0.2, end, end + 0.1, faults, until=CONVERGED, lease_time_s=1).save(folder / "s.json")
+    Schedule(
+        seed=1,
+        servers=hosts,
+        duration_s=end + 0.2,
+        warm_up_s=0.2,
+        majority_at_s=end,
+        full_recovery_at_s=end + 0.1,
+        faults=faults,
+        until=CONVERGED,
+        lease_time_s=1,
+    ).save(folder / "s.json")
     return onethrone("run", "--hosts", f"lab:{hosts}", "--schedule", folder / "s.json", "--results", folder, *options)
 
 

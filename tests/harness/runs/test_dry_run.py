@@ -29,14 +29,30 @@ def test_faults_that_only_some_systems_can_suffer_are_drawn_as_for_the_run_itsel
 @pytest.mark.parametrize("options", [False, True])
 def test_a_fault_that_the_run_would_refuse_for_the_system_is_refused(tmp_path: Path, options: bool) -> None:
     file = tmp_path / "schedule.json"
-    Schedule(1, 3, 20.0, 1.0, 9.0, 14.0, (Fault("f1", "step-down", 2.0, 1.0, "leader"),)).save(file)
+    Schedule(
+        seed=1,
+        servers=3,
+        duration_s=20.0,
+        warm_up_s=1.0,
+        majority_at_s=9.0,
+        full_recovery_at_s=14.0,
+        faults=(Fault("f1", "step-down", 2.0, 1.0, "leader"),),
+    ).save(file)
     nemesis = NemesisPlan(schedule=str(file)) if options else NemesisPlan(kinds=("step-down",))
     with pytest.raises(UsageError, match="has no way to ask its leader to step down"):
         dry_run(Plan(system="zookeeper", hosts=HostsPlan(simulated=3), nemesis=nemesis))
 
 
 def test_held_faults_are_named_and_recorded_times_replace_them_only_on_request(tmp_path: Path) -> None:
-    held = Schedule(1, 3, 4.0, 1.0, 2.0, 3.0, (Fault("f1", "kill", 1.0, 0.5, "leader", until="converged"),))
+    held = Schedule(
+        seed=1,
+        servers=3,
+        duration_s=4.0,
+        warm_up_s=1.0,
+        majority_at_s=2.0,
+        full_recovery_at_s=3.0,
+        faults=(Fault("f1", "kill", 1.0, 0.5, "leader", until="converged"),),
+    )
     file = tmp_path / "schedule.json"
     by_conditions = Plan(hosts=HostsPlan(make="lab:3"), nemesis=NemesisPlan(schedule=str(file)))
     by_times = by_conditions.replace(nemesis=NemesisPlan(schedule=str(file), repeat="times"))

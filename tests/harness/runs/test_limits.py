@@ -46,7 +46,15 @@ patterns.leads = 'leader is {{id}} in epoch (?P<epoch>\d+)'
 patterns.follows = 'leader is (?P<leader>\w+) in epoch (?P<epoch>\d+)'
 claims.unique-leader = "always"
 """
-KILLS = Schedule(1, 3, 0.5, 0.0, 0.5, 0.5, tuple(Fault(f"f{n}", "kill", n / 10, 0.05, "oldest") for n in (1, 2)))
+KILLS = Schedule(
+    seed=1,
+    servers=3,
+    duration_s=0.5,
+    warm_up_s=0.0,
+    majority_at_s=0.5,
+    full_recovery_at_s=0.5,
+    faults=tuple(Fault(f"f{n}", "kill", n / 10, 0.05, "oldest") for n in (1, 2)),
+)
 
 
 @pytest.fixture(scope="module")

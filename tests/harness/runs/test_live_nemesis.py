@@ -19,9 +19,9 @@ from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.plan.schema import NemesisPlan, ensemble_of, system_of
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.live_faults import LiveFaults
 from onethrone.harness.runs.live_nemesis import LiveNemesis
 from onethrone.harness.runs.options import plan_of
-from onethrone.harness.runs.repertoire import Repertoire
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.faults import KINDS, Fault, Request
 
@@ -45,7 +45,7 @@ class Bench:
         self.in_force: set[tuple[str, str]] = set()
         plan = plan_of({"hosts": "lab:3", "seed": 1}, contextlib.ExitStack())[0].replace(nemesis=NemesisPlan(**nemesis))
         able = {kind.needs: "" for kind in KINDS.values()} | {"netem": "no netem here"}
-        repertoire = Repertoire(plan, system_of(plan), ensemble_of(plan), dict.fromkeys(HOSTS, able))
+        live_faults = LiveFaults(plan, system_of(plan), ensemble_of(plan), dict.fromkeys(HOSTS, able))
         self.recorder, progress = Recorder(folder / "history.jsonl"), Progress(quiet=True)
         self.monitor = ClusterMonitor(self.recorder, HOSTS, (), progress)
         for host in HOSTS:
@@ -53,7 +53,7 @@ class Bench:
         self.elect("n2")
         addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
         path = folder / "schedule.json"
-        self.nemesis = LiveNemesis(repertoire, path, self.send, addresses, self.recorder, self.monitor, progress, self)
+        self.nemesis = LiveNemesis(live_faults, path, self.send, addresses, self.recorder, self.monitor, progress, self)
 
     def report(self, host: str, f: str, value: dict[str, Any]) -> None:
         self.monitor.report(host, f, value, controller_ns=time.monotonic_ns())

@@ -45,7 +45,7 @@ def yes(orders: Mapping[str, Request]) -> dict[str, Answer]:
 def conducted(path: Path, send_all: SendAll, *faults: Fault) -> tuple[list[Op], list[str]]:
     """The nemesis' ops, and what the harness failed at."""
     schedule = Schedule(
-        seed=1, servers=3, duration_s=0.2, calm_s=0.0, majority_at_s=0.2, everyone_at_s=0.2, faults=faults
+        seed=1, servers=3, duration_s=0.2, warm_up_s=0.0, majority_at_s=0.2, full_recovery_at_s=0.2, faults=faults
     )
     record, progress = Recorder(path), Progress(quiet=True)
     monitor = ClusterMonitor(record, HOSTS, (), progress)
@@ -109,7 +109,9 @@ def test_a_start_whose_sending_raises_is_undone_and_makes_the_run_incomplete(tmp
 
 
 def test_with_settle_s_a_fault_waits_until_every_server_follows_one_leader(tmp_path: Path) -> None:
-    schedule = Schedule(1, 3, duration_s=0.1, calm_s=0.0, majority_at_s=0.1, everyone_at_s=0.1, faults=(FREEZE,))
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.1, full_recovery_at_s=0.1, faults=(FREEZE,)
+    )
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
     monitor = ClusterMonitor(record, HOSTS, (), progress)
 
@@ -143,7 +145,9 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
             pass
 
     pause = Fault("f1", "pause", 0.0, 0.01, "all", after="converged")
-    schedule = Schedule(1, 3, duration_s=0.1, calm_s=0.0, majority_at_s=0.1, everyone_at_s=0.1, faults=(pause,))
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.1, full_recovery_at_s=0.1, faults=(pause,)
+    )
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress()
     monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
     watch: Any = SlowCluster()
@@ -155,7 +159,9 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
 
 
 def test_the_observer_knows_while_a_fault_is_in_force(tmp_path: Path) -> None:
-    schedule = Schedule(1, 3, duration_s=0.1, calm_s=0.0, majority_at_s=0.1, everyone_at_s=0.1, faults=(FREEZE,))
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.1, full_recovery_at_s=0.1, faults=(FREEZE,)
+    )
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
     monitor = ClusterMonitor(record, HOSTS, (), progress)
     seen = []
@@ -171,7 +177,9 @@ def test_the_observer_knows_while_a_fault_is_in_force(tmp_path: Path) -> None:
 
 def test_the_cut_of_majority_recovery_waits_for_a_leader_to_hit(tmp_path: Path) -> None:
     cut = Fault("f1", "partition", 0.0, targets="leader", shape="isolate")
-    schedule = Schedule(1, 3, duration_s=60, calm_s=0.0, majority_at_s=0.0, everyone_at_s=60, faults=(cut,))
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=60, warm_up_s=0.0, majority_at_s=0.0, full_recovery_at_s=60, faults=(cut,)
+    )
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
     monitor = ClusterMonitor(record, HOSTS, (), progress)
 
@@ -198,7 +206,7 @@ def test_when_the_history_can_no_longer_be_written_nothing_more_is_sent(tmp_path
     path = tmp_path / "history.jsonl"
     record, progress = Recorder(path), Progress(quiet=True)
     schedule = Schedule(
-        seed=1, servers=3, duration_s=60, calm_s=0.0, majority_at_s=60, everyone_at_s=60, faults=(FREEZE,)
+        seed=1, servers=3, duration_s=60, warm_up_s=0.0, majority_at_s=60, full_recovery_at_s=60, faults=(FREEZE,)
     )
 
     def disk_is_full(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
@@ -218,7 +226,15 @@ def test_when_the_history_can_no_longer_be_written_nothing_more_is_sent(tmp_path
 def test_a_run_that_ends_early_waits_for_no_event_and_for_no_fault_that_one_began(tmp_path: Path) -> None:
     waits = Fault("f1", "kill", 0.0, 50.0, "reporter", when=When("elected", within_s=50.0))
     came = Fault("f2", "pause", 0.0, 50.0, "reporter", when=When("looking", within_s=50.0))
-    schedule = Schedule(1, 3, 300.0, 0.0, 200.0, 250.0, (waits, came))
+    schedule = Schedule(
+        seed=1,
+        servers=3,
+        duration_s=300.0,
+        warm_up_s=0.0,
+        majority_at_s=200.0,
+        full_recovery_at_s=250.0,
+        faults=(waits, came),
+    )
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
     sent: list[str] = []
 
@@ -279,7 +295,9 @@ class Servers:
         return yes(orders)
 
     def conduct(self, *faults: Fault, rejoin_s: float = DEADLINE_S, detect_s: float = 0.0) -> list[Op]:
-        schedule = Schedule(1, 3, 0.1, 0.0, 0.1, 0.1, faults)
+        schedule = Schedule(
+            seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.1, full_recovery_at_s=0.1, faults=faults
+        )
         addresses, progress = dict.fromkeys(HOSTS, ("127.0.0.1",)), Progress(quiet=True)
         NemesisDriver(
             schedule, self.send_all, addresses, self.record, self.monitor, progress,
@@ -319,7 +337,15 @@ def test_what_a_server_said_before_a_pause_counts_only_when_it_has_had_time_to_t
 
 def test_a_fault_that_cannot_be_undone_disarms_the_hosts_and_ends_the_schedule(tmp_path: Path) -> None:
     waits = Fault("f2", "kill", 0.0, 1.0, "reporter", when=When("elected", within_s=50.0))
-    schedule = Schedule(1, 3, 300.0, 0.0, 200.0, 250.0, (waits, FREEZE, Fault("f3", "kill", 100.0, 1.0, "all")))
+    schedule = Schedule(
+        seed=1,
+        servers=3,
+        duration_s=300.0,
+        warm_up_s=0.0,
+        majority_at_s=200.0,
+        full_recovery_at_s=250.0,
+        faults=(waits, FREEZE, Fault("f3", "kill", 100.0, 1.0, "all")),
+    )
     record, progress, disarmed = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True), threading.Event()
     undone: list[bool] = []
 

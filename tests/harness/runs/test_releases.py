@@ -124,7 +124,9 @@ def test_a_storm_refuses_upgrades_without_a_next_release(system: str, why: str) 
 
 def test_a_release_that_cannot_exist_is_refused_before_any_host_is_made() -> None:
     plan, upgrade = Plan(system="zookeeper", hosts=LAB), Fault("f1", "upgrade", 1, 1, "all", params={"version": "3.9"})
-    schedule = Schedule(1, 3, 9, 1, 5, 7, (upgrade,))
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=9, warm_up_s=1, majority_at_s=5, full_recovery_at_s=7, faults=(upgrade,)
+    )
     capabilities = {host: {"releases": ""} for host in ensemble_of(plan).nodes}
     with pytest.raises(UsageError, match="not fetched; unpack each"):
         run_schedule.choose(plan, system_of(plan), ensemble_of(plan), capabilities, schedule)
@@ -156,5 +158,13 @@ def test_a_port_that_no_peer_uses_gets_a_warning(tmp_path: Path, port: int, advi
 
 @pytest.mark.parametrize(("targets", "refused"), [("leader", False), ("all", True)])
 def test_a_server_without_clients_counts_against_the_limit(targets: str, refused: bool) -> None:
-    schedule = Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (Fault("f1", "cut-clients", 1.0, 2.0, targets),))
+    schedule = Schedule(
+        seed=1,
+        servers=3,
+        duration_s=9.0,
+        warm_up_s=1.0,
+        majority_at_s=5.0,
+        full_recovery_at_s=7.0,
+        faults=(Fault("f1", "cut-clients", 1.0, 2.0, targets),),
+    )
     assert bool(run_schedule.over_limits(Plan(hosts=LAB, nemesis=NemesisPlan(max_down=1)), schedule)) is refused

@@ -24,7 +24,13 @@ HARSH = draw_parameters(7)
 def case_of(faults: int) -> Case:
     """So many kills, a second apart."""
     built = tuple(Fault(f"f{n}", "kill", 3.0 + n, 0.9, "leader") for n in range(1, faults + 1))
-    return Case(Schedule(7, 5, 60.0, 3.0, 36.0, 48.0, built), (7,), HARSH)
+    return Case(
+        Schedule(
+            seed=7, servers=5, duration_s=60.0, warm_up_s=3.0, majority_at_s=36.0, full_recovery_at_s=48.0, faults=built
+        ),
+        (7,),
+        HARSH,
+    )
 
 
 def stormy(seed: int = 7) -> Case:
@@ -89,14 +95,38 @@ def test_kinds_shapes_targets_and_params_become_simple() -> None:
     anything = search(stormy(), lambda case: bool(case.faults)).best.faults[0]
     assert (anything.kind, anything.targets, anything.shape, anything.params) == ("kill", "leader", "", {})
     late = Fault("f1", "delay", 4.25, 2.375, "follower", "bridge", {"delay_ms": 437, "jitter_ms": 12})
-    case = Case(Schedule(7, 5, 60.0, 3.0, 36.0, 48.0, (late,)), (7,), HARSH)
+    case = Case(
+        Schedule(
+            seed=7,
+            servers=5,
+            duration_s=60.0,
+            warm_up_s=3.0,
+            majority_at_s=36.0,
+            full_recovery_at_s=48.0,
+            faults=(late,),
+        ),
+        (7,),
+        HARSH,
+    )
     shrunk = search(case, lambda case: [fault.kind for fault in case.faults] == ["delay"]).best.faults[0]
     assert (shrunk.targets, shrunk.shape, shrunk.params) == ("leader", "isolate", {"delay_ms": 400})
 
 
 def test_a_permanent_fault_gets_an_end_if_that_fails_too() -> None:
     permanent = Fault("f1", "kill", 35.5, None, "leader")
-    case = Case(Schedule(7, 5, 60.0, 3.0, 36.0, 48.0, (permanent,)), (7,), HARSH)
+    case = Case(
+        Schedule(
+            seed=7,
+            servers=5,
+            duration_s=60.0,
+            warm_up_s=3.0,
+            majority_at_s=36.0,
+            full_recovery_at_s=48.0,
+            faults=(permanent,),
+        ),
+        (7,),
+        HARSH,
+    )
     assert search(case, lambda case: len(case.faults) == 1).best.faults[0].for_s is not None
     shrunk = search(case, lambda case: [fault.for_s for fault in case.faults] == [None])
     assert shrunk.best.faults[0].for_s is None
@@ -104,7 +134,7 @@ def test_a_permanent_fault_gets_an_end_if_that_fails_too() -> None:
 
 def test_the_recovery_phases_keep_their_length_unless_they_may_not() -> None:
     acts = search(case_of(3), lambda case: True).best.schedule
-    assert (acts.everyone_at_s - acts.majority_at_s, acts.duration_s - acts.everyone_at_s) == (12.0, 12.0)
+    assert (acts.full_recovery_at_s - acts.majority_at_s, acts.duration_s - acts.full_recovery_at_s) == (12.0, 12.0)
     nine = search(
         case_of(3), lambda case: case.schedule.duration_s - case.schedule.majority_at_s >= 9, shorten_recovery=True
     )
@@ -185,7 +215,19 @@ def test_the_seeds_that_fail_are_kept_with_the_case() -> None:
 def test_a_trigger_becomes_a_time_or_as_simple_as_it_may_be() -> None:
     when = When("elected", "follower", nth=4, after_ms=120, within_s=9.0)
     waits = Fault("f1", "kill", 5.0, 2.0, "reporter", when=when)
-    case = Case(Schedule(7, 5, 60.0, 3.0, 36.0, 48.0, (waits,)), (7,), HARSH)
+    case = Case(
+        Schedule(
+            seed=7,
+            servers=5,
+            duration_s=60.0,
+            warm_up_s=3.0,
+            majority_at_s=36.0,
+            full_recovery_at_s=48.0,
+            faults=(waits,),
+        ),
+        (7,),
+        HARSH,
+    )
     assert search(case, lambda case: bool(case.faults)).best.faults[0].when is None
 
     def only_by_the_second_event(case: Case) -> bool:

@@ -18,4 +18,13 @@ def data_storm(seed: int) -> Schedule:
         at_s, for_s = round(rng.uniform(1, 12), 2), round(rng.choice((0.1, 1, 4)) * rng.uniform(0.5, 2), 2)
         faults.append(Fault(f"f{number}", kind, at_s, for_s, targets, shape="isolate" * (kind == "partition")))
     faults.sort(key=lambda fault: fault.at_s)
-    return Schedule(seed, rng.choice((3, 3, 4, 5)), 40.0, 1.0, 21.0, 30.0, tuple(faults), until="converged")
+    return Schedule(
+        seed=seed,
+        servers=rng.choice((3, 3, 4, 5)),
+        duration_s=40.0,
+        warm_up_s=1.0,
+        majority_at_s=21.0,
+        full_recovery_at_s=30.0,
+        faults=tuple(faults),
+        until="converged",
+    )

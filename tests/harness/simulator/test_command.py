@@ -129,7 +129,9 @@ def test_a_run_of_a_hierarchical_ensemble_on_hosts_is_simulated_with_its_groups_
     plan = Plan(name="night", hosts=HostsPlan(names=hosts), ensemble=ensemble, system_settings=settings)
     (run / "plan.toml").write_text(plan.to_toml())
     faults = (Fault("f1", "kill", 2.0, 2.0, "leader"),)
-    Schedule(9, 6, 24.0, 1.0, 8.0, 16.0, faults).save(run / "schedule.json")
+    Schedule(
+        seed=9, servers=6, duration_s=24.0, warm_up_s=1.0, majority_at_s=8.0, full_recovery_at_s=16.0, faults=faults
+    ).save(run / "schedule.json")
     assert simulate("--schedule", run, "--seed", 3, "--results", tmp_path / "results") == 0
     inputs = RunInputs.load(tmp_path / "results" / "latest")
     assert inputs is not None
@@ -296,14 +298,18 @@ def test_a_number_of_a_schedule_that_no_option_would_take_is_refused_with_its_fi
     field: str, number: float, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "schedule.json"
-    Schedule(1, 3, 30.0, 1.0, 14.0, 22.0, ()).save(file)
+    Schedule(
+        seed=1, servers=3, duration_s=30.0, warm_up_s=1.0, majority_at_s=14.0, full_recovery_at_s=22.0, faults=()
+    ).save(file)
     file.write_text(json.dumps(json.loads(file.read_text()) | {field: number}))
     assert simulate("--seeds", "0:2", "--schedule", file, "--results", tmp_path / "results") == 254
     assert f"{file}: {field}: " in capsys.readouterr().err
 
 
 def test_an_emptied_plan_of_a_run_on_hosts_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    Schedule(1, 3, 30.0, 1.0, 14.0, 22.0, ()).save(tmp_path / "schedule.json")
+    Schedule(
+        seed=1, servers=3, duration_s=30.0, warm_up_s=1.0, majority_at_s=14.0, full_recovery_at_s=22.0, faults=()
+    ).save(tmp_path / "schedule.json")
     (tmp_path / "history.jsonl").touch()
     (tmp_path / "plan.toml").touch()
     assert simulate("--schedule", tmp_path, "--seeds", "0:1", "--jobs", 1, "--results", tmp_path / "results") == 254
@@ -328,7 +334,9 @@ def test_an_emptied_plan_of_a_run_on_hosts_is_refused(tmp_path: Path, capsys: py
 def test_a_number_of_simulated_json_out_of_bounds_is_refused_with_its_file_and_field(
     at: str, changes: dict[str, Any], expected: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    Schedule(1, 3, 30.0, 1.0, 14.0, 22.0, ()).save(tmp_path / "schedule.json")
+    Schedule(
+        seed=1, servers=3, duration_s=30.0, warm_up_s=1.0, majority_at_s=14.0, full_recovery_at_s=22.0, faults=()
+    ).save(tmp_path / "schedule.json")
     document = msgspec.to_builtins(RunInputs(1, 3, "", SimulatorSettings(), SimulationParameters()))
     (document[at] if at else document).update(changes)
     file = tmp_path / "simulated.json"
@@ -348,7 +356,15 @@ def test_where_no_run_can_be_saved_no_campaign_begins(tmp_path: Path, capsys: py
 # ---- a run that is given ---------------------------------------------------------------------------------------------
 
 
-SHORT = Schedule(1, 3, 26.0, 1.0, 6.0, 16.0, (Fault("f1", "kill", 2.0, 1.0, "leader"),))
+SHORT = Schedule(
+    seed=1,
+    servers=3,
+    duration_s=26.0,
+    warm_up_s=1.0,
+    majority_at_s=6.0,
+    full_recovery_at_s=16.0,
+    faults=(Fault("f1", "kill", 2.0, 1.0, "leader"),),
+)
 LAB = HostsPlan(simulated=3)
 
 

@@ -22,7 +22,16 @@ from tests.support import simulations
 
 CUT = Fault("cut", "partition", 1.0, 0.1, "leader", "isolate", after="converged", until="converged")
 KILL = Fault("kill", "kill", 1.2, 0.1, "leader", after="converged", until="converged")
-SCHEDULE = Schedule(1, 3, 2.0, 0.5, 1.4, 1.7, (CUT, KILL), until="converged")
+SCHEDULE = Schedule(
+    seed=1,
+    servers=3,
+    duration_s=2.0,
+    warm_up_s=0.5,
+    majority_at_s=1.4,
+    full_recovery_at_s=1.7,
+    faults=(CUT, KILL),
+    until="converged",
+)
 RECIPE = RunRecipe(1, 3, SCHEDULE, parameters=SimulationParameters())
 
 

@@ -28,7 +28,20 @@ def test_a_server_comes_back_with_what_the_fault_left(
     tmp_path: Path, kind: str, params: dict[str, Any], epoch: int, is_repaired: bool
 ) -> None:
     faults = Fault("f1", "kill", 1.0, 1.0, "leader"), Fault("f2", kind, 6.0, 0.5, "follower", params=params)
-    run = simulate(2, schedule=Schedule(2, 3, 9.0, 1.0, 7.0, 8.0, faults, until="converged"), save_to=tmp_path)
+    run = simulate(
+        2,
+        schedule=Schedule(
+            seed=2,
+            servers=3,
+            duration_s=9.0,
+            warm_up_s=1.0,
+            majority_at_s=7.0,
+            full_recovery_at_s=8.0,
+            faults=faults,
+            until="converged",
+        ),
+        save_to=tmp_path,
+    )
     start = next(op for op in run.ops if (op.f, op.type) == (kind, "ok"))
     later = [op for op in run.ops[start.index :] if op.process == start.value["hosts"][0]]
     assert next(op.value["accepted_epoch"] for op in later if op.f == "state") == epoch

@@ -127,7 +127,17 @@ def test_the_nearest_passing_run_is_that_without_the_fault_that_matters() -> Non
 
 def test_a_fault_of_many_parts_is_left_out_as_a_whole() -> None:
     rolling = Fault(id="f1", kind="rolling-restart", at_s=1.0, for_s=4.5, targets="oldest")
-    recipe = RECIPE._replace(schedule=Schedule(7, 3, 26.0, 1.0, 6.0, 16.0, (rolling,)))
+    recipe = RECIPE._replace(
+        schedule=Schedule(
+            seed=7,
+            servers=3,
+            duration_s=26.0,
+            warm_up_s=1.0,
+            majority_at_s=6.0,
+            full_recovery_at_s=16.0,
+            faults=(rolling,),
+        )
+    )
     run = recipe.run()
     last = run.verdict.violations[-1]
     assert any(op.process == "nemesis" and op.value["fault"] == "f1_2" and op.time < last.time for op in run.ops)

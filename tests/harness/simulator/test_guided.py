@@ -194,7 +194,11 @@ def test_a_search_that_is_cut_short_counts_the_runs_that_it_made(interrupted: bo
 
 
 def test_only_a_rare_bug_without_a_schedule_gets_a_guided_search_by_itself() -> None:
-    with_schedule = SweepSpec(schedule=schedules.Schedule(0, 3, 1, 0, 1, 1, ()))
+    with_schedule = SweepSpec(
+        schedule=schedules.Schedule(
+            seed=0, servers=3, duration_s=1, warm_up_s=0, majority_at_s=1, full_recovery_at_s=1, faults=()
+        )
+    )
     assert with_bug(SweepSpec(), "zxid-before-quorum").guided
     assert not with_bug(SweepSpec(), "zxid-before-quorum", guided=False).guided
     assert not with_bug(with_schedule, "zxid-before-quorum").guided
@@ -214,7 +218,11 @@ def test_a_seed_ends_as_the_worst_run_of_its_search(
     verdicts: list[object], ends_as: object, runs: int, decided_by: int | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     valid = THREE._replace(settings=SimulatorSettings(duration_s=31.0))
-    without_faults = THREE._replace(schedule=schedules.Schedule(0, 3, 1, 0, 1, 1, ()))
+    without_faults = THREE._replace(
+        schedule=schedules.Schedule(
+            seed=0, servers=3, duration_s=1, warm_up_s=0, majority_at_s=1, full_recovery_at_s=1, faults=()
+        )
+    )
     real = {True: valid.run(), "unknown": without_faults.run(), False: valid._replace(bug="half-quorum").run()}
     assert all(run.valid == verdict for verdict, run in real.items())
     real["raised"] = dataclasses.replace(real[True], failures=["n1: the core failed: KeyError"])

@@ -20,7 +20,9 @@ ELECTION = Fault("kill", "kill", 5.0, 1.0, "leader")
 
 
 def simulated(*faults: Fault, bug: str = "", seed: int = 1, keep: Path | None = None) -> SimulatedRun:
-    schedule = msgspec.structs.replace(CASE.schedule, faults=faults, majority_at_s=12, everyone_at_s=22, duration_s=32)
+    schedule = msgspec.structs.replace(
+        CASE.schedule, faults=faults, majority_at_s=12, full_recovery_at_s=22, duration_s=32
+    )
     return msgspec.structs.replace(CASE, bug=bug, seed=seed, schedule=schedule).run(save_to=keep)
 
 

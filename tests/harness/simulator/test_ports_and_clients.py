@@ -16,7 +16,9 @@ CASE = case_file.load(TESTS / "bugs" / "log-not-synced.json")
 
 def simulated(kind: str, targets: str, shape: str = "", **params: object) -> SimulatedRun:
     faults = (Fault("f1", kind, 2.0, 8.0, targets, shape, dict(params)),)
-    schedule = msgspec.structs.replace(CASE.schedule, faults=faults, majority_at_s=12, everyone_at_s=13, duration_s=25)
+    schedule = msgspec.structs.replace(
+        CASE.schedule, faults=faults, majority_at_s=12, full_recovery_at_s=13, duration_s=25
+    )
     return msgspec.structs.replace(CASE, bug="", seed=1, schedule=schedule).run()
 
 

@@ -28,7 +28,15 @@ SHORT = SimulatorSettings(duration_s=40.0)
 
 def _calm(servers: int, *faults: Fault) -> Schedule:
     """Few faults, if any: what is looked at is the world around them."""
-    return Schedule(1, servers, 30.0, 1.0, 14.0, 22.0, faults)
+    return Schedule(
+        seed=1,
+        servers=servers,
+        duration_s=30.0,
+        warm_up_s=1.0,
+        majority_at_s=14.0,
+        full_recovery_at_s=22.0,
+        faults=faults,
+    )
 
 
 # ---- determinism -----------------------------------------------------------------------------------------------------

@@ -12,7 +12,9 @@ from onethrone.nemesis.schedule import Schedule
 
 def pauses(*targets: str) -> Schedule:
     faults = tuple(Fault(f"f{number}", "pause", number / 10, 0.05, text) for number, text in enumerate(targets, 1))
-    return Schedule(1, 3, 1.0, 0.0, 0.6, 0.8, faults)
+    return Schedule(
+        seed=1, servers=3, duration_s=1.0, warm_up_s=0.0, majority_at_s=0.6, full_recovery_at_s=0.8, faults=faults
+    )
 
 
 def test_references_and_names_hit_the_servers_that_they_mean() -> None:

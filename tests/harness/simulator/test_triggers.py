@@ -22,7 +22,9 @@ ACCEPTED = When("epoch accepted", within_s=5.0)
 
 def run_of(*faults: Fault, seed: int = 1, bug: str = "") -> SimulatedRun:
     """With the default simulation parameters."""
-    schedule = Schedule(seed, 3, 20.0, 1.0, 9.0, 14.0, faults)
+    schedule = Schedule(
+        seed=seed, servers=3, duration_s=20.0, warm_up_s=1.0, majority_at_s=9.0, full_recovery_at_s=14.0, faults=faults
+    )
     return simulate(seed, schedule=schedule, bug=bug, parameters=SimulationParameters())
 
 
@@ -86,8 +88,24 @@ def test_an_event_that_does_not_come_is_a_fault_that_did_not_happen() -> None:
 def test_an_armed_fault_makes_no_server_unfit() -> None:
     """A majority without a leader is accused while a fault waits."""
     waits = Fault("f2", "kill", 0.5, 1.0, "reporter", when=When("elected", nth=99, within_s=7.0))
-    schedule = Schedule(1, 3, 40.0, 0.4, 20.0, 30.0, (waits, LEADER_DIES))
-    alone = Schedule(1, 3, 40.0, 0.4, 20.0, 30.0, (LEADER_DIES,))
+    schedule = Schedule(
+        seed=1,
+        servers=3,
+        duration_s=40.0,
+        warm_up_s=0.4,
+        majority_at_s=20.0,
+        full_recovery_at_s=30.0,
+        faults=(waits, LEADER_DIES),
+    )
+    alone = Schedule(
+        seed=1,
+        servers=3,
+        duration_s=40.0,
+        warm_up_s=0.4,
+        majority_at_s=20.0,
+        full_recovery_at_s=30.0,
+        faults=(LEADER_DIES,),
+    )
     windows = [
         next(result.stats for result in simulate(1, schedule=one, parameters=SimulationParameters()).verdict.results
              if result.name == "convergence")

@@ -65,7 +65,15 @@ def test_the_simulator_injects_and_undoes_it(kind: str) -> None:
 
 
 def test_a_whole_run_with_it_keeps_its_promises_and_its_report_names_it(kind: str) -> None:
-    schedule = Schedule(7, 3, 30.0, 1.0, 20.0, 25.0, (fault_of(kind),))
+    schedule = Schedule(
+        seed=7,
+        servers=3,
+        duration_s=30.0,
+        warm_up_s=1.0,
+        majority_at_s=20.0,
+        full_recovery_at_s=25.0,
+        faults=(fault_of(kind),),
+    )
     run = simulate(7, servers=3, schedule=schedule)
     assert not run.broken
     [fault] = Timeline.of(run.ops).faults.values()
@@ -79,7 +87,19 @@ def search(case: Case, fails: Callable[[Case], bool]) -> Case:
 
 
 def test_the_shrinker_makes_it_simpler_and_keeps_it_where_it_has_to(kind: str) -> None:
-    case = Case(Schedule(7, 5, 60.0, 3.0, 36.0, 48.0, (fault_of(kind),)), (7,), SimulationParameters())
+    case = Case(
+        Schedule(
+            seed=7,
+            servers=5,
+            duration_s=60.0,
+            warm_up_s=3.0,
+            majority_at_s=36.0,
+            full_recovery_at_s=48.0,
+            faults=(fault_of(kind),),
+        ),
+        (7,),
+        SimulationParameters(),
+    )
     assert search(case, lambda case: bool(case.faults)).faults[0].kind == "kill"
     shrunk = search(case, lambda case: [fault.kind for fault in case.faults] == [kind]).faults[0]
     assert shrunk.params.keys() == PARAMS.keys(), "it needs both"
@@ -95,7 +115,19 @@ def test_a_narrative_and_the_page_on_faults_name_it(kind: str) -> None:
 def test_a_kind_without_a_fault_model_is_refused_by_the_simulator(kind: str) -> None:
     del FAULT_MODELS[kind]
     with pytest.raises(UsageError, match=f"f1: {kind} cannot be simulated"):
-        simulate(7, servers=3, schedule=Schedule(7, 3, 30.0, 1.0, 20.0, 25.0, (fault_of(kind),)))
+        simulate(
+            7,
+            servers=3,
+            schedule=Schedule(
+                seed=7,
+                servers=3,
+                duration_s=30.0,
+                warm_up_s=1.0,
+                majority_at_s=20.0,
+                full_recovery_at_s=25.0,
+                faults=(fault_of(kind),),
+            ),
+        )
 
 
 def test_a_name_is_registered_once(kind: str) -> None:

@@ -74,7 +74,13 @@ def test_each_event_of_a_follower_and_a_leader_is_in_the_log_of_zookeeper() -> N
 
 def test_each_event_is_in_what_our_own_server_reports() -> None:
     kill = Fault("f1", "kill", 2.0, 1.0, "leader")
-    run = simulate(1, schedule=Schedule(1, 3, 14.0, 1.0, 5.0, 9.0, (kill,)), parameters=SimulationParameters())
+    run = simulate(
+        1,
+        schedule=Schedule(
+            seed=1, servers=3, duration_s=14.0, warm_up_s=1.0, majority_at_s=5.0, full_recovery_at_s=9.0, faults=(kill,)
+        ),
+        parameters=SimulationParameters(),
+    )
     reports = [op.value for op in run.ops if op.f == "state"]
     lines = [json.dumps({"f": "state", "value": value}, separators=(",", ":")) for value in reports]
     events = events_of(registry.create("onethrone", None, Ensemble({})))

@@ -59,7 +59,9 @@ def test_a_kind_of_fault_that_makes_no_sense_for_it_is_never_drawn(judged: dict[
 def test_its_settings_stand_in_its_own_table_and_a_bug_that_they_make_is_found(tmp_path: Path) -> None:
     """Each server leads with its own vote alone, and all are cut off from each other."""
     cut = Fault("f1", "partition", at_s=2.0, for_s=4.0, shape="shatter")
-    Schedule(1, 3, 7.5, 1.0, 6.5, 7.0, (cut,)).save(tmp_path / "cut.json")
+    Schedule(
+        seed=1, servers=3, duration_s=7.5, warm_up_s=1.0, majority_at_s=6.5, full_recovery_at_s=7.0, faults=(cut,)
+    ).save(tmp_path / "cut.json")
     (tmp_path / "plan.toml").write_text(
         f'[system."{NAME}"]\nvotes = 1\n[time]\nstart_s = "1m"\n[nemesis]\nschedule = "cut.json"\n'
     )

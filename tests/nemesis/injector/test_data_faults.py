@@ -98,7 +98,7 @@ def test_a_wiped_server_keeps_what_was_installed_and_stays_empty_once_it_has_rej
     injector.start()
     assert injector.change("wipe")["files"] == ["wal/log"]
     assert (injector.runs(), os.listdir(injector.data), injector.copies()) == (False, ["myid"], ["good"])
-    assert injector.ask("undo", fault="f1")["on_trial"]
+    assert injector.ask("undo", fault="f1")["on_probation"]
     injector.ask("keep-data", fault="f1")
     injector.ask("repair", fault="f1")
     assert (injector.runs(), os.listdir(injector.data), injector.copies()) == (True, ["myid"], [])
@@ -108,7 +108,7 @@ def test_a_server_that_refuses_its_data_gets_the_good_data_back(injector: Inject
     injector.start(PICKY)
     injector.change("wipe")
     injector.ask("undo", fault="f1")
-    wait_for(injector.tick, "the trial is over")
+    wait_for(injector.tick, "the probation is over")
     assert injector.names() == ["stopped", "stopped", "repaired"]
     assert (injector.events[1]["code"], injector.events[2]["why"]) == (3, "exited")
     assert (injector.runs(), injector.content(), injector.copies()) == (True, LOG, [])
@@ -125,12 +125,12 @@ def test_a_repair_puts_back_the_last_data_with_which_the_server_served(
     injector.change("wipe", "f2", serves=serves)
     injector.ask("undo", fault="f2")
     injector.ask("repair", fault="f1")
-    assert not injector.log.exists(), "the first trial is over"
+    assert not injector.log.exists(), "the first probation is over"
     injector.ask("repair", fault="f2")
     assert (injector.content(), injector.runs(), injector.events[-1]["why"]) == (good, True, "absent")
 
 
-def test_a_kill_during_a_trial_is_no_refusal_and_holds_the_server_down(injector: Injector) -> None:
+def test_a_kill_during_a_probation_is_no_refusal_and_holds_the_server_down(injector: Injector) -> None:
     injector.start()
     injector.change("wipe")
     injector.ask("kill", fault="f2")

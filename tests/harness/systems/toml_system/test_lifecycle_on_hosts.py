@@ -56,7 +56,16 @@ def run(folder: Path, plan: str, *options: str) -> tuple[int, str]:
 
 
 def test_an_initialized_cluster_steps_down_fills_its_disk_and_has_its_disks_compared(tmp_path: Path) -> None:
-    Schedule(1, 3, 1.2, 0.1, 1.0, 1.1, FAULTS, until=CONVERGED).save(tmp_path / "faults.json")
+    Schedule(
+        seed=1,
+        servers=3,
+        duration_s=1.2,
+        warm_up_s=0.1,
+        majority_at_s=1.0,
+        full_recovery_at_s=1.1,
+        faults=FAULTS,
+        until=CONVERGED,
+    ).save(tmp_path / "faults.json")
     code, output = run(tmp_path, 'nemesis.schedule = "faults.json"')
     assert code == 1, output
     folder = latest_run(tmp_path / "results")

@@ -32,7 +32,7 @@ TURN = 4
 """The default time for each server in a fault of several parts, as a multiple of the system's `detect_s`."""
 
 
-class Repertoire:
+class LiveFaults:
     """What this system can do on these hosts.
 
     Attributes:
@@ -57,7 +57,7 @@ class Repertoire:
         }
         lease_s = profile.lease.duration_s if profile.lease else 0.0
         servers = max(len(self._hosts) - len(ensemble.observers), 0 if lease_s else SERVERS_MIN)
-        empty = Schedule(plan.seed, servers, 0.0, 0.0, 0.0, 0.0, (), until=CONVERGED, lease_time_s=lease_s)
+        empty = replace(Schedule.storm_only(servers=servers, seed=plan.seed), until=CONVERGED, lease_time_s=lease_s)
         self.schedule = Recording(empty).schedule(0.0)
         self.check_kinds(plan.nemesis.kinds)
 
@@ -89,8 +89,8 @@ class Repertoire:
         except FaultError as error:
             raise UsageError(str(error), where=f"{kind}: {error.field.removeprefix('params.')}") from None
         stores = len(self._hosts) - len(self.profile.candidates)
-        if problems := replace(self.schedule, faults=(fault,)).misfits(stores, len(self.profile.candidates)):
-            raise UsageError(problems[0].partition(": ")[2], where=kind)
+        for mistake in replace(self.schedule, faults=(fault,)).missing_roles(stores, len(self.profile.candidates)):
+            raise UsageError(mistake.message, where=kind)
         if len(KINDS[kind].parts(fault, self.schedule.servers)) == 1:
             return replace(fault, for_s=for_s)
         if text not in WORDS:
@@ -104,7 +104,7 @@ class Repertoire:
         """Raises UsageError unless these hosts can do a fault of this kind, after faults of those kinds."""
         by_reason: dict[str, list[str]] = {}
         for host in hosts:
-            if reason := self._obstacle(kind, host):
+            if reason := self._refusal(kind, host):
                 by_reason.setdefault(reason, []).append(host)
         if by_reason:
             announce = f"Announce it when you create the cluster: kinds={[*self.plan.nemesis.kinds, kind]}."
@@ -136,7 +136,7 @@ class Repertoire:
     def alone(self, faults: tuple[Fault, ...]) -> Schedule:
         """A schedule that ends with the last of these faults."""
         end_s = max(part.at_s + (part.for_s or 0.0) for fault in faults for part in self.parts(fault))
-        return Schedule(self.plan.seed, self.schedule.servers, end_s, 0.0, end_s, end_s, faults)
+        return Schedule.storm_only(faults, servers=self.schedule.servers, end_s=end_s, seed=self.plan.seed)
 
     def parts(self, fault: Fault) -> Sequence[Fault]:
         return KINDS[fault.kind].parts(fault, self.schedule.servers)
@@ -157,7 +157,7 @@ class Repertoire:
             )
         return target
 
-    def _obstacle(self, kind: str, host: str) -> str:
+    def _refusal(self, kind: str, host: str) -> str:
         needs = KINDS[kind].needs
         lacking = self.capabilities[host].get(needs, f"its injector knows nothing of {needs}") if needs else ""
         return self._system.unsupported_faults(host).get(kind) or lacking
@@ -166,7 +166,7 @@ class Repertoire:
         """Raises UsageError unless some host can do each of these kinds, after faults of those kinds."""
         self._check_names(kinds)
         for kind in kinds:
-            if all(self._obstacle(kind, host) for host in self._hosts):
+            if all(self._refusal(kind, host) for host in self._hosts):
                 self.check_hosts(kind, self._hosts)
             self.check_hosts(kind, (), [*kinds, *earlier_kinds])
 
