@@ -525,7 +525,7 @@ class Cluster:
         self._call("note", text=str(text))
 
     def operation(self, f: str, value: Any = None, *, server: str | None = None) -> AbstractContextManager[Operation]:
-        """Record the block as an operation of your own: `invoke` before it, and its outcome after it.
+        """RunRecord the block as an operation of your own: `invoke` before it, and its outcome after it.
 
         The outcome is `ok`, with the `value` that you have assigned to the `Operation`.  It is `fail` if the block
         raises `OperationFailed`, and `info` (unknown) for any other exception.  Exceptions propagate.
@@ -601,7 +601,7 @@ def _without_custom_code(options: Options) -> tuple[dict[str, Any], dict[str, An
 
 def _describe(run: api.Run, new: Sequence[Violation]) -> str:
     """The verdict, the story of the worst new violation, and where to go from here."""
-    from onethrone.harness.report.causes.record import Record
+    from onethrone.harness.report.causes.record import RunRecord
     from onethrone.harness.report.next_steps import needs_its_test
     from onethrone.harness.report.story import tell
 
@@ -609,7 +609,7 @@ def _describe(run: api.Run, new: Sequence[Violation]) -> str:
     worst = next(violation for violation in violations if violation in new)
     older = len(violations) - len(new)
     summary = f"{worst.promise}: {worst.message}\nEarlier checks have raised {older} more." if older else run.summary
-    story = tell(Record.of(history.read(run.folder), violations), worst)
+    story = tell(RunRecord.of(history.read(run.folder), violations), worst)
     repeat = "Repeat the faults, without your operations" if needs_its_test(run.folder, worst) else "Repeat"
     return f"{summary}\n\n{story}\n\nReport: {run.report or run.folder}\n{repeat}: {run.command}"
 

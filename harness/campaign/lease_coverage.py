@@ -11,7 +11,7 @@ from __future__ import annotations
 from onethrone.harness.campaign.coverage import LINKS, SUBSTITUTE, Coverage, count_in
 from onethrone.harness.common.lease_leaderships import SILENCE_NS
 from onethrone.harness.common.timeline import InjectedFault, Timeline
-from onethrone.harness.report.takeovers import takeovers_of
+from onethrone.harness.report.changes.takeovers import takeovers_of
 from onethrone.nemesis.targets import TARGETS
 
 
@@ -26,8 +26,8 @@ def of(timeline: Timeline) -> Coverage:
                 count_in(covered.victims, fault.kind, _state(timeline, host, fault))
         elif fault.outcome != "armed":
             covered.refused[fault.kind] = covered.refused.get(fault.kind, 0) + 1
-    for old, new, loss in takeovers_of(timeline):
-        if old.host != new.host and (cause := loss.obstacle):
+    for old, new, blame in takeovers_of(timeline):
+        if old.host != new.host and (cause := blame.disruption):
             covered.record_election(max(0, new.since - cause.since) / 1e6, cause.fault.kind, cause.since / 1e9)
     return covered
 

@@ -112,11 +112,11 @@ def _causes(path: Path, verdict: Verdict) -> Callable[[Violation], Story] | None
     """What tells the story of each violation, from one more pass over the history; None if there are none."""
     if not verdict.violations:
         return None
-    from onethrone.harness.report.causes.record import Record  # slow to import, and rarely needed
+    from onethrone.harness.report.causes.record import RunRecord  # slow to import, and rarely needed
     from onethrone.harness.report.story import tell
 
     with working("looking for causes"):
-        return partial(tell, Record.of(read(path), verdict.worst_first))
+        return partial(tell, RunRecord.of(read(path), verdict.worst_first))
 
 
 def render(verdict: Verdict, story: Callable[[Violation], Story] | None = None) -> str:

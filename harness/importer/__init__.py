@@ -2,8 +2,8 @@
 
 sources     files, folders and standard input, as streams of records
 dates       the zone and the year of timestamps that lack them
-tracks      which system and which server wrote each line; what its reader found is spooled to disk
-servers     which tracks and names stand for one server
+parts       which system and which server wrote each line; what its reader found is spooled to disk
+servers     which parts and names stand for one server
 clocks      how far the servers' clocks were apart, from cause and effect
 lineage     whether two leaders of an epoch were two servers of one cluster
 history     the history, and each server's log

@@ -11,9 +11,9 @@ from onethrone.checker.imported import Imported, ImportedFile
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness import UsageError
 from onethrone.harness.importer.dates import Calendar
+from onethrone.harness.importer.parts import UNDATED, UNDERSTOOD, FileFacts, Intake, LogPart
 from onethrone.harness.importer.servers import Ensemble
 from onethrone.harness.importer.sources import SkippedFile
-from onethrone.harness.importer.tracks import UNDATED, UNDERSTOOD, FileFacts, Intake, Track
 from onethrone.harness.systems.log_formats import LogFormat
 from onethrone.harness.systems.log_timestamps import ZONE_STEP_NS
 
@@ -21,31 +21,31 @@ UNRECOGNIZED = "of no known system"
 _ADDRESS = re.compile(r"\d{1,3}(?:\.\d{1,3}){3}")
 
 
-def _understood(track: Track) -> int:
-    return sum(counts[UNDERSTOOD] for counts in track.counts.values())
+def _understood(part: LogPart) -> int:
+    return sum(counts[UNDERSTOOD] for counts in part.counts.values())
 
 
-def choose_tracks(intake: Intake, formats: Sequence[LogFormat]) -> list[Track]:
-    """The tracks of the system that has the most states, or else the most lines.
+def choose_parts(intake: Intake, formats: Sequence[LogFormat]) -> list[LogPart]:
+    """The parts of the system that has the most states, or else the most lines.
 
     Raises:
         UsageError: No line says anything about an election.
     """
-    by_system = [[t for t in intake.tracks if t.log_format is known and _understood(t)] for known in formats]
-    tracks = max(by_system, key=lambda ts: (sum(len(t.state_times) for t in ts), sum(map(_understood, ts))))
-    if not any(track.stretches for track in tracks):
-        raise _nothing_understood(intake, formats, tracks)
-    return tracks
+    by_system = [[t for t in intake.parts if t.log_format is known and _understood(t)] for known in formats]
+    parts = max(by_system, key=lambda ts: (sum(len(t.state_times) for t in ts), sum(map(_understood, ts))))
+    if not any(part.stretches for part in parts):
+        raise _nothing_understood(intake, formats, parts)
+    return parts
 
 
-def _nothing_understood(intake: Intake, formats: Sequence[LogFormat], tracks: Sequence[Track]) -> UsageError:
-    facts = max(intake.files, key=lambda facts: (any(facts in track.counts for track in tracks), facts.records))
+def _nothing_understood(intake: Intake, formats: Sequence[LogFormat], parts: Sequence[LogPart]) -> UsageError:
+    facts = max(intake.files, key=lambda facts: (any(facts in part.counts for part in parts), facts.records))
     where = facts.file.path + (" and the other logs" if len(intake.files) > 1 else "")
     sample = f"; the first line is {facts.sample!r}" if facts.sample else ""
-    if tracks:
-        problem = f"this is a log of {tracks[0].log_format.title}, but no line is about an election"
+    if parts:
+        problem = f"this is a log of {parts[0].log_format.title}, but no line is about an election"
         return UsageError(problem, where=where, remedy="Give the logs from around the incident, at level info.")
-    if intake.undated.total() and not intake.tracks:
+    if intake.undated.total() and not intake.parts:
         remedy = "Remove what stands before the times, or get the log with them, as with `docker logs --timestamps`."
         return UsageError(f"no line has a timestamp at its start{sample}", where=where, remedy=remedy)
     systems = formats[0].title if len(formats) == 1 else "a known system"
@@ -70,18 +70,18 @@ def _encodable(path: str) -> str:
 
 
 def _file(facts: FileFacts, intake: Intake, ensemble: Ensemble) -> ImportedFile:
-    hosts = {track: server.host for server in ensemble.logged for track in server.tracks if facts in track.counts}
-    system = ensemble.logged[0].tracks[0].log_format
-    counts: Counter[str] = sum((track.counts[facts] for track in hosts), Counter())
+    hosts = {part: server.host for server in ensemble.logged for part in server.parts if facts in part.counts}
+    system = ensemble.logged[0].parts[0].log_format
+    counts: Counter[str] = sum((part.counts[facts] for part in hosts), Counter())
     counts[UNDATED] = intake.undated[system.name, facts]
     notes = list(facts.file.notes)
-    others = _other_systems(facts, intake.tracks, system, is_shared=bool(hosts))
+    others = _other_systems(facts, intake.parts, system, is_shared=bool(hosts))
     notes += [f"has lines of {other.title}; import them with --system {other.name}" for other in others]
     rest = f"of {others[0].title}" if len(others) == 1 else "of other programs" if hosts or others else UNRECOGNIZED
     counts[rest] = facts.records - counts.total()
-    for path in dict.fromkeys(better.log.files[0].path for track in hosts for better in ensemble.covered[track]):
+    for path in dict.fromkeys(better.log.files[0].path for part in hosts for better in ensemble.covered[part]):
         notes.append(f"where {path} covers the same time of the same server, that file was used")
-    if doubtful := sum(track.doubtful for track in hosts if len(hosts) > 1):
+    if doubtful := sum(part.doubtful for part in hosts if len(hosts) > 1):
         notes.append(
             f"its servers are interleaved, and {plural(doubtful, 'state')} may be the wrong server's; "
             "give a file for each server, or lines that begin with its name"
@@ -104,16 +104,14 @@ def _file(facts: FileFacts, intake: Intake, ensemble: Ensemble) -> ImportedFile:
     )
 
 
-def _other_systems(facts: FileFacts, tracks: Sequence[Track], system: LogFormat, is_shared: bool) -> list[LogFormat]:
+def _other_systems(facts: FileFacts, parts: Sequence[LogPart], system: LogFormat, is_shared: bool) -> list[LogFormat]:
     """The other systems that a file has states of.  One that only reads the same lines is left out."""
-    ours = {
-        at for track in tracks if track.log_format is system and facts in track.counts for at in track.state_times[:100]
-    }
+    ours = {at for part in parts if part.log_format is system and facts in part.counts for at in part.state_times[:100]}
     others = {
-        track.log_format.name: track.log_format
-        for track in tracks
-        if track.log_format is not system and facts in track.counts and _understood(track)
-        if not is_shared or (track.state_times and track.state_times[0] not in ours)
+        part.log_format.name: part.log_format
+        for part in parts
+        if part.log_format is not system and facts in part.counts and _understood(part)
+        if not is_shared or (part.state_times and part.state_times[0] not in ours)
     }
     return list(others.values())
 
@@ -130,10 +128,10 @@ def assumptions(
         yield f"{_subject(paths, used)} no year, so it is taken as {year}. Give --year if it is not."
     if len(ensemble.clusters) > 1:
         yield f"The logs are from {len(ensemble.clusters)} clusters, by their ids. Each is judged as its own group."
-    elif len(ensemble.logged) > 1 and not all(any(t.cluster for t in server.tracks) for server in ensemble.logged):
+    elif len(ensemble.logged) > 1 and not all(any(t.cluster for t in server.parts) for server in ensemble.logged):
         yield "All logs are taken to be from one cluster."
-    for name in dict.fromkeys(track.log.name for server in ensemble.logged for track in server.tracks):
-        hosts = [server.host for server in ensemble.logged if any(track.log.name == name for track in server.tracks)]
+    for name in dict.fromkeys(part.log.name for server in ensemble.logged for part in server.parts):
+        hosts = [server.host for server in ensemble.logged if any(part.log.name == name for part in server.parts)]
         if name and len(hosts) > 1:
             yield f"The log that you called {_encodable(name)} has lines of several servers: {join_with_and(hosts)}."
 
@@ -147,12 +145,12 @@ def doubts(imported: Imported, ensemble: Ensemble, calendar: Calendar) -> Iterat
         apart_ns = min((max(first - until, since - last) for first, last in others), default=0)
         if apart_ns > ZONE_STEP_NS and not imported.clocks[server.host].is_bounded:
             yield f"The log of {server.host} is taken to be from another time than the rest. Or is it in another zone?"
-        if step := next(filter(None, (track.went_back for track in server.tracks)), None):
+        if step := next(filter(None, (part.went_back for part in server.parts)), None):
             yield (
                 f"The log of {server.host} goes back from {calendar.format(step[0])} to {calendar.format(step[1])}, "
                 "so times and gaps around then may be wrong. If summer time ended, give --zone."
             )
-        own = (name for track in server.tracks for names, is_self in track.aliases.items() if is_self for name in names)
+        own = (name for part in server.parts for names, is_self in part.aliases.items() if is_self for name in names)
         addresses = list(dict.fromkeys(match[0] for match in map(_ADDRESS.match, own) if match))
         if len(addresses) > 1:
             yield f"{server.host} is taken to be one server that had several addresses: {join_with_and(addresses[:5])}."

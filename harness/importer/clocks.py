@@ -31,12 +31,12 @@ from itertools import islice, pairwise, product
 from typing import NamedTuple
 
 from onethrone.checker.imported import ImportedClock
+from onethrone.harness.importer.parts import Event, LogPart
 from onethrone.harness.importer.servers import Ensemble, Server
-from onethrone.harness.importer.tracks import Event, Track
 from onethrone.harness.systems.log_timestamps import MINUTE_NS, SECOND_NS
 
 EVENTS_MAX = 50_000
-"""Maximum number of a track's events that are searched for causes and effects."""
+"""Maximum number of a part's events that are searched for causes and effects."""
 MATCHED_MAX = 100
 """Maximum number of a pair's elections, and of its follower's lines, that are matched in every combination."""
 CLOCKS_MAX = 100
@@ -98,11 +98,11 @@ class Stint:
     is_restart: bool = False
     """Whether it is the first since its server started again, and so has a reason to be late."""
 
-    def may_join(self, reign: Stint) -> bool:
-        """Whether the epochs allow that this is a follower's stint in that reign."""
-        if reign.epoch is None or self.epoch is not None:
-            return reign.epoch in (None, self.epoch)
-        return self.epoch_before <= reign.epoch <= self.epoch_after
+    def may_join(self, lead: Stint) -> bool:
+        """Whether the epochs allow that this is a follower's stint under that leadership."""
+        if lead.epoch is None or self.epoch is not None:
+            return lead.epoch in (None, self.epoch)
+        return self.epoch_before <= lead.epoch <= self.epoch_after
 
 
 class _Stints:
@@ -114,8 +114,8 @@ class _Stints:
         self.votes: defaultdict[tuple[str | None, int, int], dict[Clock, int]] = defaultdict(dict)
         """By group, candidate and epoch: when each other server voted."""
         for server in ensemble.logged:
-            for track in server.tracks:
-                self._read(server, islice(ensemble.events(track), EVENTS_MAX))
+            for part in server.parts:
+                self._read(server, islice(ensemble.events(part), EVENTS_MAX))
 
     def _read(self, server: Server, events: Iterable[Event]) -> None:
         current: dict[str | None, tuple[int | None, Stint | None]] = {}
@@ -171,63 +171,63 @@ def _extend(stint: Stint, event: Event, epoch: int | None) -> None:
 
 
 class _Following(NamedTuple):
-    """One server's stints as the follower of another, in one group, and the other's reigns."""
+    """One server's stints as the follower of another, in one group, and the other's as the leader."""
 
     sid: int
     sign: int
     """1 if the follower is the first of the pair, else -1."""
     follows: list[Stint]
-    reigns: list[Stint]
+    leads: list[Stint]
 
 
 def find_lags(ensemble: Ensemble) -> list[Lag]:
     """The causes and effects between the logs of different servers."""
     stints = _Stints(ensemble)
-    stepped = {server.host for server in ensemble.logged if any(track.went_back for track in server.tracks)}
+    stepped = {server.host for server in ensemble.logged if any(part.went_back for part in server.parts)}
     lags: list[Lag] = []
     pairs: defaultdict[frozenset[int], list[_Following]] = defaultdict(list)
     for (group, sid, leader), follows in stints.by_server.items():
-        reigns = stints.by_server.get((group, leader, leader), [])
-        if sid != leader and reigns:
-            pairs[frozenset((sid, leader))].append(_Following(sid, 1 if sid < leader else -1, follows, reigns))
+        leads = stints.by_server.get((group, leader, leader), [])
+        if sid != leader and leads:
+            pairs[frozenset((sid, leader))].append(_Following(sid, 1 if sid < leader else -1, follows, leads))
         elif sid == leader and len(ensemble.logged) == len(ensemble.servers) > 2:
             lags += _needed_votes(stints, group, sid, len(ensemble.groups.get(group or "", ensemble.servers)))
     for of_pair in pairs.values():
         likeliest_ns = _likeliest_offset(of_pair)
-        for sid, sign, follows, reigns in of_pair:
+        for sid, sign, follows, leads in of_pair:
             ahead_ns = None if likeliest_ns is None else sign * likeliest_ns
-            for follow, reign in _matches(follows, reigns, ahead_ns):
+            for follow, lead in _matches(follows, leads, ahead_ns):
                 # If both clocks stepped, as at the end of summer time, a time alone does not tell on which side it is.
-                is_across = follow.clock.steps != reign.clock.steps and {follow.clock.host, reign.clock.host} <= stepped
-                if follow.may_join(reign) and not (is_across and follow.epoch is None):
-                    lags += _lags_of(follow, reign, sid, ahead_ns)
+                is_across = follow.clock.steps != lead.clock.steps and {follow.clock.host, lead.clock.host} <= stepped
+                if follow.may_join(lead) and not (is_across and follow.epoch is None):
+                    lags += _lags_of(follow, lead, sid, ahead_ns)
     return [lag for lag in lags if abs(lag.ns) < OFFSET_MAX_NS]
 
 
 def _steps(ensemble: Ensemble) -> Iterator[Lag]:
     """A log's last event before its clock stepped back precedes the first one after."""
     for server in ensemble.logged:
-        if len(server.tracks) == 1:
-            for steps, (old, new) in enumerate(pairwise(server.tracks[0].stretches)):
+        if len(server.parts) == 1:
+            for steps, (old, new) in enumerate(pairwise(server.parts[0].stretches)):
                 yield Lag(Clock(server.host, steps), Clock(server.host, steps + 1), old.last, new.first, 0)
 
 
 def _needed_votes(stints: _Stints, group: str | None, sid: int, members: int) -> Iterator[Lag]:
-    for reign in stints.by_server[group, sid, sid]:
-        votes = stints.votes.get((group, sid, -1 if reign.epoch is None else reign.epoch), {})
-        if reign.sure and reign.is_prompt and len(votes) == members // 2 and reign.sure[0] == reign.since:
-            yield from (Lag(clock, reign.clock, at, *reign.sure) for clock, at in votes.items())
+    for lead in stints.by_server[group, sid, sid]:
+        votes = stints.votes.get((group, sid, -1 if lead.epoch is None else lead.epoch), {})
+        if lead.sure and lead.is_prompt and len(votes) == members // 2 and lead.sure[0] == lead.since:
+            yield from (Lag(clock, lead.clock, at, *lead.sure) for clock, at in votes.items())
 
 
-def _lags_of(follow: Stint, reign: Stint, sid: int, ahead_ns: int | None) -> Iterator[Lag]:
-    delay_ns = follow.since - reign.since
-    if reign.is_prompt or (reign.epoch is not None and reign.epoch == follow.epoch and reign.is_election):
+def _lags_of(follow: Stint, lead: Stint, sid: int, ahead_ns: int | None) -> Iterator[Lag]:
+    delay_ns = follow.since - lead.since
+    if lead.is_prompt or (lead.epoch is not None and lead.epoch == follow.epoch and lead.is_election):
         at, slack_ns = follow.sure or (follow.since, follow.error_ns + UNNAMED_SLACK_NS)
         is_prompt = follow.is_prompt and not follow.is_restart
-        yield Lag(reign.clock, follow.clock, reign.since, at, slack_ns, delay_ns if is_prompt else None)
-    ack = reign.acks.pop(sid, None)  # it is about the follower's first stint in this reign
+        yield Lag(lead.clock, follow.clock, lead.since, at, slack_ns, delay_ns if is_prompt else None)
+    ack = lead.acks.pop(sid, None)  # it is about the follower's first stint under this leader
     if ack is not None and ahead_ns is not None and abs(delay_ns - ahead_ns) < PROMPT_NS:
-        yield Lag(follow.clock, reign.clock, follow.since, *ack)
+        yield Lag(follow.clock, lead.clock, follow.since, *ack)
 
 
 def _whole_zones(ns: int) -> int | None:
@@ -237,11 +237,11 @@ def _whole_zones(ns: int) -> int | None:
 
 
 def _fits_as_it_is(following: _Following) -> bool:
-    """Whether the follower names the leader only during its reigns, or before its log begins, if their clocks agree."""
-    reigns = following.reigns[:MATCHED_MAX]
+    """Whether the follower names the leader only while it leads, or before its log begins, if their clocks agree."""
+    leads = following.leads[:MATCHED_MAX]
     return all(
-        follow.since < reigns[0].since - MINUTE_NS
-        or any(reign.since - PROMPT_NS <= follow.since <= reign.until + PROMPT_NS for reign in reigns)
+        follow.since < leads[0].since - MINUTE_NS
+        or any(lead.since - PROMPT_NS <= follow.since <= lead.until + PROMPT_NS for lead in leads)
         for follow in following.follows[:MATCHED_MAX]
     )
 
@@ -250,11 +250,11 @@ def _likeliest_offset(of_pair: Sequence[_Following]) -> int | None:
     """Roughly how far the first server of a pair is ahead of the other.  None if no offset stands out."""
     of_pair = of_pair[:MATCHED_MAX]
     delays = sorted(
-        (sign * (follow.since - reign.since), id(follow))
-        for _, sign, follows, reigns in of_pair
-        for follow, reign in product(follows[: MATCHED_MAX // len(of_pair)], reigns[:MATCHED_MAX])
-        if reign.is_prompt and follow.may_join(reign)
-        if abs(follow.since - reign.since) < OFFSET_MAX_NS
+        (sign * (follow.since - lead.since), id(follow))
+        for _, sign, follows, leads in of_pair
+        for follow, lead in product(follows[: MATCHED_MAX // len(of_pair)], leads[:MATCHED_MAX])
+        if lead.is_prompt and follow.may_join(lead)
+        if abs(follow.since - lead.since) < OFFSET_MAX_NS
     )
 
     def rank(ns: int) -> tuple[int, bool]:
@@ -270,18 +270,18 @@ def _likeliest_offset(of_pair: Sequence[_Following]) -> int | None:
     if explained == 1 and not is_zone and all(map(_fits_as_it_is, of_pair)):
         return 0
     has_rival = any(other == ranks[best] and abs(ns - best) > PROMPT_NS for ns, other in ranks.items())
-    possible = sum(min(len(follows), len(reigns), MATCHED_MAX // len(of_pair)) for _, _, follows, reigns in of_pair)
+    possible = sum(min(len(follows), len(leads), MATCHED_MAX // len(of_pair)) for _, _, follows, leads in of_pair)
     is_likely = explained > 1 or is_zone or abs(best) < MINUTE_NS
     return best if is_likely and not has_rival and 3 * explained >= possible else None
 
 
-def _matches(follows: Sequence[Stint], reigns: Sequence[Stint], ahead_ns: int | None) -> Iterator[tuple[Stint, Stint]]:
-    """Each stint of a follower with the reign that it joined.  In doubt that is the earlier, which bounds less."""
+def _matches(follows: Sequence[Stint], leads: Sequence[Stint], ahead_ns: int | None) -> Iterator[tuple[Stint, Stint]]:
+    """Each stint of a follower with the leadership that it joined.  In doubt that is the earlier, which bounds less."""
     by_epoch: defaultdict[int | None, list[Stint]] = defaultdict(list)
-    for reign in reigns:
-        by_epoch[reign.epoch].append(reign)
-    ordered = sorted(reigns, key=lambda reign: reign.until)
-    ends = [reign.until for reign in ordered]
+    for lead in leads:
+        by_epoch[lead.epoch].append(lead)
+    ordered = sorted(leads, key=lambda lead: lead.until)
+    ends = [lead.until for lead in ordered]
     # After an epoch has gone down, the cluster may be another one.  Only the last count of epochs is matched by them.
     epochs = [(position, follow.epoch) for position, follow in enumerate(follows) if follow.epoch is not None]
     start = max((new[0] for old, new in pairwise(epochs) if new[1] < old[1]), default=0)
@@ -292,7 +292,7 @@ def _matches(follows: Sequence[Stint], reigns: Sequence[Stint], ahead_ns: int | 
         elif ahead_ns is not None:
             at = (follow.sure or (follow.since,))[0] - ahead_ns
             position = bisect_right(ends, at - PROMPT_NS)
-            yield from ((follow, reign) for reign in ordered[position : position + 1] if reign.since <= at + PROMPT_NS)
+            yield from ((follow, lead) for lead in ordered[position : position + 1] if lead.since <= at + PROMPT_NS)
 
 
 @dataclass
@@ -403,8 +403,8 @@ class Clocks:
         self._sizes: defaultdict[Clock, int] = defaultdict(int)
         for server in ensemble.logged:
             self._sizes[Clock(server.host, 0)] += 0
-            for track in server.tracks:
-                for steps, stretch in enumerate(track.stretches):
+            for part in server.parts:
+                for steps, stretch in enumerate(part.stretches):
                     self._sizes[Clock(server.host, steps)] += stretch.events
         clocks = sorted(self._sizes, key=lambda clock: -self._sizes[clock])[:CLOCKS_MAX]
         lags = [lag for lag in find_lags(ensemble) if lag.cause in clocks and lag.effect in clocks]
@@ -427,15 +427,15 @@ class Clocks:
         is_contradictory = any(self._offsets[clock].excess_ns for clock in clocks)
         return ImportedClock(offset.ns, offset.min_ns, offset.max_ns, is_contradictory, len(clocks) - 1)
 
-    def corrections(self, host: str, track: Track) -> list[tuple[int, int, int]]:
-        """For each stretch of a track: what to subtract from its times, their error, and their upper limit."""
+    def corrections(self, host: str, part: LogPart) -> list[tuple[int, int, int]]:
+        """For each stretch of a part: what to subtract from its times, their error, and their upper limit."""
         shifts: list[tuple[int, int]] = []
         limits: list[int] = []
-        for steps, stretch in enumerate(track.stretches):
+        for steps, stretch in enumerate(part.stretches):
             offset = self._offsets[Clock(host, steps)]
             ns, error_ns = offset.ns, offset.error_ns
             if steps and offset.anchor is None:  # nothing dates it, so it continues where the last one ended
-                ns = min(shifts[-1][0], stretch.first - track.stretches[steps - 1].last + shifts[-1][0])
+                ns = min(shifts[-1][0], stretch.first - part.stretches[steps - 1].last + shifts[-1][0])
                 error_ns = shifts[-1][1] + shifts[-1][0] - ns
             shifts.append((ns, error_ns))
             limits.append((stretch.first if offset.anchor is None else offset.anchor) - ns)

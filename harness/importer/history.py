@@ -1,6 +1,6 @@
-"""Merges the tracks of all servers into a history, and writes each server's log beside it.
+"""Merges the parts of all servers into a history, and writes each server's log beside it.
 
-The tracks are read from disk side by side, so memory does not grow with them.  A server's ops keep the order of its
+The parts are read from disk side by side, so memory does not grow with them.  A server's ops keep the order of its
 log.  Where that moves an op away from its corrected time, its `time_error` grows by as much.
 """
 
@@ -18,8 +18,8 @@ from onethrone.checker.history import Op
 from onethrone.checker.history.op import encode
 from onethrone.harness.importer.clocks import Clocks
 from onethrone.harness.importer.lineage import Lineage
+from onethrone.harness.importer.parts import Event, LogPart
 from onethrone.harness.importer.servers import Ensemble, Server
-from onethrone.harness.importer.tracks import Event, Track
 from onethrone.harness.results import log_index
 from onethrone.harness.results.folder import RunFolder
 
@@ -30,11 +30,11 @@ Span = tuple[int, int]
 
 
 @dataclass(eq=False)
-class PlacedTrack:
-    """A track on the reference's clock."""
+class PlacedPart:
+    """A part on the reference's clock."""
 
     server: Server
-    track: Track
+    part: LogPart
     corrections: list[tuple[int, int, int]]
     span: Span
     """From its first line to its last."""
@@ -43,10 +43,10 @@ class PlacedTrack:
     base: int = 0
     """Where they begin in that log."""
 
-    def events(self, ensemble: Ensemble) -> Iterator[tuple[int, Event, PlacedTrack]]:
+    def events(self, ensemble: Ensemble) -> Iterator[tuple[int, Event, PlacedPart]]:
         """Its events with their times, which never decrease."""
         previous = 0
-        for event in ensemble.events(self.track):
+        for event in ensemble.events(self.part):
             offset_ns, error_ns, latest = self.corrections[event.steps]
             time = max(previous, min(event.at - offset_ns, latest))
             event.error_ns += error_ns + abs(time - event.at + offset_ns)
@@ -54,46 +54,46 @@ class PlacedTrack:
             yield time, event, self
 
 
-_Entry = tuple[int, Event, PlacedTrack]
+_Entry = tuple[int, Event, PlacedPart]
 
 
-def place(ensemble: Ensemble, clocks: Clocks) -> list[PlacedTrack]:
-    """All tracks, by server and then by time."""
+def place(ensemble: Ensemble, clocks: Clocks) -> list[PlacedPart]:
+    """All parts, by server and then by time."""
     placed = []
     for server in ensemble.logged:
-        for track in server.tracks:
-            corrections = clocks.corrections(server.host, track)
-            first = min([track.first, *(stretch.first for stretch in track.stretches[:1])]) - corrections[0][0]
+        for part in server.parts:
+            corrections = clocks.corrections(server.host, part)
+            first = min([part.first, *(stretch.first for stretch in part.stretches[:1])]) - corrections[0][0]
             first = min(first, corrections[0][2])
-            last = max([track.last, *(stretch.last for stretch in track.stretches[-1:])]) - corrections[-1][0]
-            placed.append(PlacedTrack(server, track, corrections, (first, max(first, last)), (0, track.size)))
+            last = max([part.last, *(stretch.last for stretch in part.stretches[-1:])]) - corrections[-1][0]
+            placed.append(PlacedPart(server, part, corrections, (first, max(first, last)), (0, part.size)))
     return placed
 
 
-def write_logs(folder: RunFolder, ensemble: Ensemble, tracks: list[PlacedTrack], window: Span) -> None:
+def write_logs(folder: RunFolder, ensemble: Ensemble, parts: list[PlacedPart], window: Span) -> None:
     """Writes each server's lines, from its last event before the window to its first after it.  Raises OSError."""
-    for placed in tracks:
+    for placed in parts:
         if placed.span[0] < window[0] or placed.span[1] > window[1]:
             placed.kept = _bytes_in(placed, ensemble, window)
         with (
-            placed.track.lines_path.open("rb") as lines,
+            placed.part.lines_path.open("rb") as lines,
             (folder.host(placed.server.host) / LOG_NAME).open("ab") as log,
         ):
             placed.base, (start, end) = log.tell(), placed.kept
             lines.seek(start)
             while chunk := lines.read(min(1 << 20, end - lines.tell())):
                 log.write(chunk)
-        placed.track.lines_path.unlink()
+        placed.part.lines_path.unlink()
 
 
-def _bytes_in(placed: PlacedTrack, ensemble: Ensemble, window: Span) -> Span:
+def _bytes_in(placed: PlacedPart, ensemble: Ensemble, window: Span) -> Span:
     start = 0
     for time, event, _ in placed.events(ensemble):
         if time > window[1]:
             return start, event.offset
         if time < window[0]:
             start = event.offset
-    return start, placed.track.size
+    return start, placed.part.size
 
 
 class _Writer:
@@ -112,7 +112,7 @@ class _Writer:
         self._history.write(encode(op))
         self._count += 1
 
-    def report(self, time: int, event: Event, placed: PlacedTrack) -> None:
+    def report(self, time: int, event: Event, placed: PlacedPart) -> None:
         server, time = placed.server, max(0, time - self._start_ns)
         host_time = time + placed.corrections[0][0]
         host_time = self._host_times[server] = max(host_time, self._host_times.get(server, host_time))
@@ -134,7 +134,7 @@ class _Writer:
         self.note(time, "end", {"complete": True})
 
 
-def write(folder: RunFolder, run: dict[str, Any], ensemble: Ensemble, tracks: list[PlacedTrack], window: Span) -> None:
+def write(folder: RunFolder, run: dict[str, Any], ensemble: Ensemble, parts: list[PlacedPart], window: Span) -> None:
     """Writes the history of a window.  It opens with the state that each server had at its start.  Raises OSError."""
     lineage = Lineage(ensemble)
     before: dict[tuple[Server, str | None], _Entry] = {}
@@ -144,7 +144,7 @@ def write(folder: RunFolder, run: dict[str, Any], ensemble: Ensemble, tracks: li
         for group, label in ensemble.labels.items():
             if label:
                 writer.note(window[0], "label", {"group": group, "label": label})
-        for entry in heapq.merge(*(placed.events(ensemble) for placed in tracks), key=itemgetter(0)):
+        for entry in heapq.merge(*(placed.events(ensemble) for placed in parts), key=itemgetter(0)):
             time, event, placed = entry
             if time > window[1]:
                 break

@@ -22,8 +22,8 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from onethrone.harness.importer.parts import SELF, Event
 from onethrone.harness.importer.servers import Ensemble, Server
-from onethrone.harness.importer.tracks import SELF, Event
 from onethrone.harness.systems.log_timestamps import MINUTE_NS, SECOND_NS, ZONE_STEP_NS
 
 REBUILD_NS = 10 * MINUTE_NS
@@ -42,10 +42,10 @@ class _Claim(NamedTuple):
 
 @dataclass
 class _Life:
-    """A server's process, or the part of it that a track shows."""
+    """A server's process, as far as one part of its log shows it."""
 
     since: int
-    track_end: int
+    part_end: int
     has_start: bool
     offset_ns: int
     """By how much its first event was moved."""
@@ -80,19 +80,19 @@ class Lineage:
         self._claims: defaultdict[str | None, dict[int, _Claim]] = defaultdict(dict)
         self._forgot_at = 0
 
-    def feed(self, server: Server, event: Event, time: int, track_span: tuple[int, int]) -> None:
+    def feed(self, server: Server, event: Event, time: int, part_span: tuple[int, int]) -> None:
         """Records an event, and sets `recounted` in its value if it is a second leader that must not be accused.
 
-        `time` and `track_span` are nanoseconds since 1970, on the reference's clock.
+        `time` and `part_span` are nanoseconds since 1970, on the reference's clock.
         """
         life = self._lives.get(server)
         # A hole in a log would not end with the very claim, unless the log has nothing but claims.
         is_bare_claim = life is not None and life.has_other_states and event.value.get("established")
         is_late = life is not None and time - life.last > REBUILD_NS and not is_bare_claim
-        if life is None or life.track_end != track_span[1]:
-            life = self._begin(server, event, time, time if event.f == "started" else track_span[0], track_span[1])
+        if life is None or life.part_end != part_span[1]:
+            life = self._begin(server, event, time, time if event.f == "started" else part_span[0], part_span[1])
         elif event.f == "started" or (is_late and life.stopped is not None):
-            life = self._begin(server, event, time, time, track_span[1])
+            life = self._begin(server, event, time, time, part_span[1])
         elif is_late:
             life.resumed, life.has_hole = time, True
         life.last = time
@@ -104,13 +104,13 @@ class Lineage:
         elif event.f == "symptom" and event.value["kind"] == "no-data":
             self._forgot_at, life.remembers_since = time, life.earliest
 
-    def _begin(self, server: Server, event: Event, time: int, since: int, track_end: int) -> _Life:
+    def _begin(self, server: Server, event: Event, time: int, since: int, part_end: int) -> _Life:
         earliest = since if server in self._lives else since - SKEW_NS
-        life = _Life(since, track_end, event.f == "started", event.at - time, time, earliest, earliest, since)
+        life = _Life(since, part_end, event.f == "started", event.at - time, time, earliest, earliest, since)
         old, self._lives[server] = self._lives.get(server), life
         if old is not None:
             life.earlier_epochs = old.earlier_epochs | old.last_epochs
-            if life.has_start and old.track_end == track_end:
+            if life.has_start and old.part_end == part_end:
                 life.remembers_since, life.resumed = old.remembers_since, old.resumed
             for other in self._lives.values():
                 if max(old.since, old.resumed) <= other.since < old.last - SECOND_NS:
@@ -146,7 +146,7 @@ class Lineage:
         if may_be_a_copy and not all(map(_is_identified, servers)):
             return False
         moved_ns = later.offset_ns - earlier.offset_ns
-        if _beyond_zones(moved_ns) > SKEW_NS and not life.since <= earlier.time - moved_ns <= life.track_end:
+        if _beyond_zones(moved_ns) > SKEW_NS and not life.since <= earlier.time - moved_ns <= life.part_end:
             return False
         return not self._may_be_rebuilt(earlier, life, group, epoch)
 
@@ -169,7 +169,7 @@ class Lineage:
         if self._forgot_at > earlier.time:
             return True
         latest = life.since if life.has_start else life.since - REBUILD_NS
-        running = (other for other in self._lives.values() if (other.stopped or other.track_end) >= latest)
+        running = (other for other in self._lives.values() if (other.stopped or other.part_end) >= latest)
         return all(other.unbroken_since > earlier.time for other in running)
 
 
@@ -186,5 +186,5 @@ def _beyond_zones(ns: int) -> int:
 
 
 def _is_identified(server: Server) -> bool:
-    own = (names for track in server.tracks for names, is_self in track.aliases.items() if is_self)
-    return any({*names} - {SELF} for names in own) or any(track.writer is not None for track in server.tracks)
+    own = (names for part in server.parts for names, is_self in part.aliases.items() if is_self)
+    return any({*names} - {SELF} for names in own) or any(part.writer is not None for part in server.parts)

@@ -20,10 +20,10 @@ from onethrone.harness.common.progress import working
 from onethrone.harness.importer import account, guess, history
 from onethrone.harness.importer.clocks import Clocks
 from onethrone.harness.importer.dates import Calendar
-from onethrone.harness.importer.history import PlacedTrack, Span
+from onethrone.harness.importer.history import PlacedPart, Span
+from onethrone.harness.importer.parts import Intake
 from onethrone.harness.importer.servers import Ensemble
 from onethrone.harness.importer.sources import Log, Sources, open_sources
-from onethrone.harness.importer.tracks import Intake
 from onethrone.harness.report import incident, incident_file, report_run
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import verdict_file
@@ -111,17 +111,17 @@ def write_history(
             work.describe(f"reading {log.files[0].path}")
             intake.read(log)
         work.describe("writing the history")
-        ensemble = Ensemble(account.choose_tracks(intake, formats))
+        ensemble = Ensemble(account.choose_parts(intake, formats))
         clocks = Clocks(ensemble)
-        tracks = history.place(ensemble, clocks)
-        span = (min(placed.span[0] for placed in tracks), max(placed.span[1] for placed in tracks))
+        parts = history.place(ensemble, clocks)
+        span = (min(placed.span[0] for placed in parts), max(placed.span[1] for placed in parts))
         window = _checked(_window(options, calendar, span), span, calendar)
-        imported = _imported(ensemble, clocks, tracks, window)
+        imported = _imported(ensemble, clocks, parts, window)
         imported.zone, imported.files = calendar.zone_name, account.files(intake, ensemble, sources.skipped)
         imported.assumptions = list(account.assumptions(imported.files, ensemble, calendar, span[0]))
         imported.assumptions += account.doubts(imported, ensemble, calendar)
-        history.write_logs(folder, ensemble, tracks, window)
-        history.write(folder, _run_value(options.name, ensemble, imported), ensemble, tracks, window)
+        history.write_logs(folder, ensemble, parts, window)
+        history.write(folder, _run_value(options.name, ensemble, imported), ensemble, parts, window)
 
 
 def _first_dated(log: Log, calendar: Calendar) -> int | None:
@@ -146,35 +146,35 @@ def _checked(window: Span, span: Span, calendar: Calendar) -> Span:
     return window
 
 
-def _imported(ensemble: Ensemble, clocks: Clocks, tracks: Sequence[PlacedTrack], window: Span) -> Imported:
-    log_format = tracks[0].track.log_format
-    by_end = sorted(tracks, key=lambda placed: placed.span[1])
+def _imported(ensemble: Ensemble, clocks: Clocks, parts: Sequence[PlacedPart], window: Span) -> Imported:
+    log_format = parts[0].part.log_format
+    by_end = sorted(parts, key=lambda placed: placed.span[1])
     servers = {server.host: ImportedServer(server.names) for server in ensemble.servers}
     for server in ensemble.logged:
-        times = [min(max(time, window[0]), window[1]) for p in tracks if p.server is server for time in p.span]
+        times = [min(max(time, window[0]), window[1]) for p in parts if p.server is server for time in p.span]
         servers[server.host].since, servers[server.host].until = min(times) - window[0], max(times) - window[0]
     return Imported(
         log_format.name,
         window[0],
         log_format.title,
         log_format.run_as,
-        next((placed.track.version for placed in reversed(by_end) if placed.track.version), ""),
+        next((placed.part.version for placed in reversed(by_end) if placed.part.version), ""),
         servers=servers,
         reference=clocks.reference.host,
-        clocks={server.host: clocks.of_host(server.host) for server in ensemble.servers if server.tracks},
+        clocks={server.host: clocks.of_host(server.host) for server in ensemble.servers if server.parts},
         has_quorum=getattr(log_format, "has_quorum", True),
     )
 
 
 def _run_value(name: str, ensemble: Ensemble, imported: Imported) -> dict[str, Any]:
-    log_format = ensemble.logged[0].tracks[0].log_format
+    log_format = ensemble.logged[0].parts[0].log_format
     unjudged = () if log_format.has_epochs else JUDGED
     return {
         "schema": SCHEMA,
         "name": name,
         "system": log_format.name,
         "ensemble": {
-            server.host: {"sid": server.sid, "role": "participant", **({} if server.tracks else {"logged": False})}
+            server.host: {"sid": server.sid, "role": "participant", **({} if server.parts else {"logged": False})}
             for server in ensemble.servers
         },
         **({"groups": {group: list(hosts) for group, hosts in ensemble.groups.items()}} if ensemble.groups else {}),

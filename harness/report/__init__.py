@@ -5,7 +5,7 @@ template of `sections` for each section.  Styles, script and data go into the sa
 lets only our own blocks run or style, so text from a host stays text even if a template forgets to escape it.
 
     story, causes/            why a violation happened
-    falls                     why a leader fell, for stories and for the table of elections
+    losses                    why a leader fell, for stories and for the table of elections
     elections, election_*     how long each election took; `outages` has what the servers did without a leader
     takeovers, lease_view     in a run with a lease: why each holder lost it, and the overlaps that are only limits
     logs, log_*               the servers' logs on the run's clock

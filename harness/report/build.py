@@ -22,7 +22,7 @@ from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report import comparison, incident_page
-from onethrone.harness.report.causes.record import Record
+from onethrone.harness.report.causes.record import RunRecord
 from onethrone.harness.report.clients import ClientRequests
 from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.doubts import doubts_of
@@ -89,7 +89,7 @@ class _Run:
         reader = read(history)
         ops = reader if shown is None else incident_page.within(reader, shown, proof_indexes)
         self.timeline = Timeline(group)
-        self.record = Record(self.timeline, violations)
+        self.record = RunRecord(self.timeline, violations)
         for op in ordered(self._collect(ops, proof_indexes)):
             self.record.feed(op)
         self.logs.read(self.folder, self.timeline)

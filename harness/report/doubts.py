@@ -73,7 +73,7 @@ LEASE_EXPLANATIONS = {
     "lease-assumed": ("The verdict depends on the length of the lease, which was a guess.", _STATE_LEASE),
     "tenure-unclear": (
         "It is unclear whether a candidate gave up the lead in between.",
-        "Print LEAD when a tenure begins, or a token with each ACT.",
+        "Print LEAD when a leadership begins, or a token with each ACT.",
     ),
     "token-unclear": (
         "A candidate took over with a lower token. It may have won that token long before.",

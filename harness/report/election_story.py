@@ -18,9 +18,9 @@ from itertools import islice
 
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report.causes.lines import StoryLine, fault_clause
-from onethrone.harness.report.election_text import Quote, describe_activity, describe_fall, describe_leadership
-from onethrone.harness.report.elections import Election
-from onethrone.harness.report.falls import Fall
+from onethrone.harness.report.changes.elections import Election
+from onethrone.harness.report.changes.losses import Loss
+from onethrone.harness.report.election_text import Quote, describe_activity, describe_leadership, describe_loss
 from onethrone.harness.report.formatting import duration, truncate, visible
 from onethrone.harness.report.outages import Activity, Stretches
 from onethrone.harness.report.story import LINES_MAX, Story
@@ -37,31 +37,31 @@ def most_notable(elections: Sequence[Election], bound_ns: int) -> Election | Non
             before = whole.pop()
             parts = [*before.with_majority, *election.with_majority]
             whole.append(
-                election._replace(fall=before.fall, since=before.since, noticed=before.noticed, with_majority=parts)
+                election._replace(loss=before.loss, since=before.since, noticed=before.noticed, with_majority=parts)
             )
         else:
             whole.append(election)
 
     def rank(election: Election) -> tuple[bool, bool, int]:
-        returned = election.fall is not None and election.fall.returned
+        returned = election.loss is not None and election.loss.returned
         return election.leaderless_ns > bound_ns, returned, election.leaderless_ns
 
-    return max((election for election in whole if election.fall), key=rank, default=None)
+    return max((election for election in whole if election.loss), key=rank, default=None)
 
 
 def election_story(election: Election, quote: Quote | None, stretches: Stretches, words: Vocabulary) -> Story:
-    """The story of an election that follows a fall.  `quote` is what a server said about that fall."""
-    fall = election.fall
-    assert fall is not None
-    lines = [*_prelude(fall, stretches, words), _fall_line(fall, quote, words), _outcome(election, words)]
+    """The story of an election that follows a loss.  `quote` is what a server said about that loss."""
+    loss = election.loss
+    assert loss is not None
+    lines = [*_prelude(loss, stretches, words), _loss_line(loss, quote, words), _outcome(election, words)]
     lines[-1:-1] = islice(_wait(election, stretches, words), LINES_MAX - len(lines))
     lines = sorted((_as_sentence(line) for line in lines), key=lambda line: line.time)
-    why = f"The longest time without a {words.leader} after a fall was {duration(election.leaderless_ns)}."
-    if fall.returned:
-        deposed = "probably deposed" if fall.inferred else "deposed"
-        why = f"{fall.servers[0]} came back from a fault, and {deposed} a healthy {words.leader}."
-    faults = [visible(fall.fault.id)] if fall.fault else []
-    servers = [visible(host) for host in (fall.leadership.host, *fall.servers)]
+    why = f"After a {words.leader} was lost, the longest time without one was {duration(election.leaderless_ns)}."
+    if loss.returned:
+        deposed = "probably deposed" if loss.inferred else "deposed"
+        why = f"{loss.servers[0]} came back from a fault, and {deposed} a healthy {words.leader}."
+    faults = [visible(loss.fault.id)] if loss.fault else []
+    servers = [visible(host) for host in (loss.leadership.host, *loss.servers)]
     return Story(visible(why), lines, faults, servers, (lines[0].time, lines[-1].time))
 
 
@@ -69,20 +69,20 @@ def _as_sentence(line: StoryLine) -> StoryLine:
     return line._replace(text=visible(line.text), fault=line.fault and visible(line.fault))
 
 
-def _prelude(fall: Fall, stretches: Stretches, words: Vocabulary) -> Iterator[StoryLine]:
+def _prelude(loss: Loss, stretches: Stretches, words: Vocabulary) -> Iterator[StoryLine]:
     """A fault that was not enough by itself, and what the server did that came back from it."""
-    fault = fall.fault
-    if fault is None or not fall.is_suspect:
+    fault = loss.fault
+    if fault is None or not loss.is_suspect:
         return
     yield StoryLine(
-        min(fault.took_effect, fall.time),
+        min(fault.took_effect, loss.time),
         _clause(fault_clause(fault)),
         fault.op,
         fault=fault.id,
-        inferred=not fall.returned,
+        inferred=not loss.returned,
     )
-    if fall.returned:
-        host, ended = fall.servers[0], min(fault.until or fall.time, fall.time)
+    if loss.returned:
+        host, ended = loss.servers[0], min(fault.until or loss.time, loss.time)
         if activities := stretches.activities(host, fault.since, ended):
             yield _activity_line(activities, fault.since, words)
         yield StoryLine(ended, _clause(fault_clause(fault, begins=False)), host=host, fault=fault.id)
@@ -93,13 +93,13 @@ def _clause(text: str) -> str:
     return f"T{text[1:]}." if text.startswith("the ") else f"{text}."
 
 
-def _fall_line(fall: Fall, quote: Quote | None, words: Vocabulary) -> StoryLine:
-    text, host = describe_fall(fall, words, in_story=True), fall.leadership.host
-    if quote and quote.host == visible(host) and fall.is_suspect:
+def _loss_line(loss: Loss, quote: Quote | None, words: Vocabulary) -> StoryLine:
+    text, host = describe_loss(loss, words, in_story=True), loss.leadership.host
+    if quote and quote.host == visible(host) and loss.is_suspect:
         text += f' It logs: "{truncate(quote.text, QUOTE_MAX)}"'
-    fault = None if fall.is_suspect else fall.fault
-    op = fault.op if fault else fall.report.op if fall.report else None
-    return StoryLine(fall.time, text, op, host, fault.id if fault else None, fall.inferred)
+    fault = None if loss.is_suspect else loss.fault
+    op = fault.op if fault else loss.report.op if loss.report else None
+    return StoryLine(loss.time, text, op, host, fault.id if fault else None, loss.inferred)
 
 
 def _wait(election: Election, stretches: Stretches, words: Vocabulary) -> Iterator[StoryLine]:
@@ -112,9 +112,8 @@ def _wait(election: Election, stretches: Stretches, words: Vocabulary) -> Iterat
         restored = max(election.with_majority, key=lambda part: part[1] - part[0])[0]
         if 2 * (restored - election.since) > election.no_majority_ns:
             since = max(since, restored)
-            yield StoryLine(
-                restored, f"There is a healthy majority again, {duration(restored - election.since)} after the fall."
-            )
+            delay = duration(restored - election.since)
+            yield StoryLine(restored, f"There is a healthy majority again, {delay} after the {words.leader} fell.")
     hosts = [election.winner.host] if election.winner else stretches.voters
     activities = [activity for host in hosts for activity in stretches.activities(host, since, election.until)]
     telling = [a for a in activities if a.doing != "following" and 10 * a.duration_ns > election.leaderless_ns]

@@ -1,4 +1,4 @@
-"""The sentences for a leader's fall and for a server's activities, in the system's own words, and the line to quote.
+"""The sentences for a leader's loss and for a server's activities, in the system's own words, and the line to quote.
 
 They are made from the fields of `elections` and `outages`, and have no control characters.
 """
@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.timeline import InjectedFault, Leadership, Transition
-from onethrone.harness.report.falls import NO_EPOCH, Cause, Fall
+from onethrone.harness.report.changes.losses import NO_EPOCH, Cause, Loss
 from onethrone.harness.report.faults import fault_noun
 from onethrone.harness.report.formatting import duration, truncate, visible
 from onethrone.harness.report.logs import LogLine, ServerLogs
@@ -23,7 +23,7 @@ QUOTE_LENGTH_MAX = 300
 FAULTS_MAX = 3
 """Maximum number of faults that a sentence names."""
 EXPLANATION_NS = 500_000_000
-"""How long before a leader reports its fall it may have logged the reason."""
+"""How long before a leader reports its loss it may have logged the reason."""
 LINES_MAX = 2_000
 """Maximum number of lines that are searched for that reason."""
 REASON_START = 30
@@ -62,46 +62,46 @@ def describe_leadership(leadership: Leadership, words: Vocabulary) -> str:
     return f"the {words.leader}" + ("" if leadership.epoch == NO_EPOCH else f" of {words.epoch} {leadership.epoch}")
 
 
-def describe_fall(fall: Fall, words: Vocabulary, in_story: bool = False) -> str:
+def describe_loss(loss: Loss, words: Vocabulary, in_story: bool = False) -> str:
     """Such as `n1 was cut off from n2 and n3 (partition f2).`  A story is in the present, and links its faults."""
     was, had, lost, crashed, gave, stepped = (
-        ("is", "has", "loses", "crashes", "gives" if len(fall.servers) == 1 else "give", "steps")
+        ("is", "has", "loses", "crashes", "gives" if len(loss.servers) == 1 else "give", "steps")
         if in_story
         else ("was", "had", "lost", "crashed", "gave", "stepped")
     )
-    servers, leadership = join_names(list(fall.servers)), fall.leadership
-    hit = f"{had} just been" if fall.inferred else was
-    higher = f"higher {words.epoch}" + ("" if fall.epoch is None else f" {fall.epoch}")
+    servers, leadership = join_names(list(loss.servers)), loss.leadership
+    hit = f"{had} just been" if loss.inferred else was
+    higher = f"higher {words.epoch}" + ("" if loss.epoch is None else f" {loss.epoch}")
     event = {
         "killed": f"{was} killed",
         "stopped": f"{was} stopped",
         "paused": f"{hit} paused",
         "asked": f"{hit} asked to step down",
         "cut-off": f"{hit} cut off from {servers}",
-        "lost-quorum": f"{f'{had} just lost' if fall.inferred else lost} {servers}, and thus its quorum",
+        "lost-quorum": f"{f'{had} just lost' if loss.inferred else lost} {servers}, and thus its quorum",
         "crashed": f"{crashed}, although no fault {had} taken it down",
-        "deposed": f"{was} {'probably ' if fall.inferred else ''}deposed by {servers}'s {higher}",
+        "deposed": f"{was} {'probably ' if loss.inferred else ''}deposed by {servers}'s {higher}",
         "abandoned": f"{lost} its quorum when {servers} {gave} up on it",
         "resigned": f"{stepped} down by itself",
         "unknown": f"{was} replaced for no known reason",
-    }[fall.cause]
+    }[loss.cause]
     if in_story:
-        starved = _circumstances(fall) if fall.starved else ""
+        starved = _circumstances(loss) if loss.starved else ""
         return visible(f"{leadership.host}, {describe_leadership(leadership, words)}, {event}{starved}.")
-    return visible(f"{leadership.host} {event}{_circumstances(fall)}.")
+    return visible(f"{leadership.host} {event}{_circumstances(loss)}.")
 
 
-def _circumstances(fall: Fall) -> str:
-    fault = fall.fault
+def _circumstances(loss: Loss) -> str:
+    fault = loss.fault
     if fault is None:
-        return f", just after {join_names(list(fall.starved))} ran short of CPU time" if fall.starved else ""
-    if not fall.is_suspect:
+        return f", just after {join_names(list(loss.starved))} ran short of CPU time" if loss.starved else ""
+    if not loss.is_suspect:
         return f" ({_name(fault)})"
-    if fault.stop_requested is None or fault.stop_requested > fall.time:
+    if fault.stop_requested is None or fault.stop_requested > loss.time:
         return f", during {_name(fault)}"
-    if fault.until is None or fault.until >= fall.time:
+    if fault.until is None or fault.until >= loss.time:
         return f", just as {_name(fault)} ended"
-    return f", {duration(fall.time - fault.until)} after {_name(fault)} ended"
+    return f", {duration(loss.time - fault.until)} after {_name(fault)} ended"
 
 
 def _name(fault: InjectedFault) -> str:
@@ -126,14 +126,14 @@ def describe_activity(activity: Activity, words: Vocabulary, in_story: bool = Fa
         "elected": f"{was} the elected {words.leader}",
         "leading": f"act{ed} as the {words.leader}" + (f" of {words.epoch} {activity.epoch}" if activity.epoch else ""),
     }[activity.doing]
-    text = f"{action} for {duration(activity.duration_ns)}{_obstacle(activity, words)}"
+    text = f"{action} for {duration(activity.duration_ns)}{_waiting_for(activity, words)}"
     if activity.faults and not in_story:
         stopped_by_them = activity.unreachable or activity.doing in ("down", "paused")
         text += f" ({_names(activity.faults)})" if stopped_by_them else f", during {_names(activity.faults)}"
     return visible(text)
 
 
-def _obstacle(activity: Activity, words: Vocabulary) -> str:
+def _waiting_for(activity: Activity, words: Vocabulary) -> str:
     """What the server was waiting for."""
     peers, doing = join_names(list(activity.unreachable)), activity.doing
     if activity.backoff_ns:
@@ -158,9 +158,9 @@ def describe_activities(host: str, activities: Sequence[Activity], words: Vocabu
     return f"{visible(host)} {'; it '.join(clauses)}."
 
 
-def quote_of(fall: Fall, logs: ServerLogs) -> Quote | None:
-    """The line that says most about a fall; None if no server said anything."""
-    return quote_reason(fall.report, logs, fall.leadership.since) if fall.report else None
+def quote_of(loss: Loss, logs: ServerLogs) -> Quote | None:
+    """The line that says most about a loss; None if no server said anything."""
+    return quote_reason(loss.report, logs, loss.leadership.since) if loss.report else None
 
 
 def quote_reason(report: Transition, logs: ServerLogs, since: int = 0) -> Quote | None:

@@ -19,17 +19,17 @@ from onethrone.checker.schema import RunOp
 from onethrone.checker.time_account import TimeAccount
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.timeline import Timeline, shared_epochs
+from onethrone.harness.report.changes.elections import Election, elections_of
+from onethrone.harness.report.changes.losses import NO_EPOCH
 from onethrone.harness.report.election_story import election_story, most_notable
 from onethrone.harness.report.election_text import (
     Quote,
     cause_label,
     describe_activities,
-    describe_fall,
+    describe_loss,
     quote_of,
     quote_reason,
 )
-from onethrone.harness.report.elections import Election, elections_of
-from onethrone.harness.report.falls import NO_EPOCH
 from onethrone.harness.report.formatting import visible
 from onethrone.harness.report.logs import ServerLogs
 from onethrone.harness.report.outages import Stretches
@@ -90,7 +90,7 @@ class Bar(NamedTuple):
 
 
 class Spread(NamedTuple):
-    """The times without a leader after falls of one cause.  A figure is None if there are too few for it."""
+    """The times without a leader after losses of one cause.  A figure is None if there are too few for it."""
 
     label: str
     elections: int
@@ -146,15 +146,15 @@ def election_view(
 
     def importance(election: Election) -> tuple[bool, bool, int]:
         is_shared = election.winner is not None and election.winner.epoch in shared
-        return notable is not None and election.fall is notable.fall, is_shared, election.leaderless_ns
+        return notable is not None and election.loss is notable.loss, is_shared, election.leaderless_ns
 
     shown = {id(election) for election in sorted(elections, key=importance, reverse=True)[:rows_max]}
-    fall = notable.fall if notable else None
-    story = election_story(notable, quote_of(fall, logs), stretches, words) if notable and fall else NO_STORY
+    loss = notable.loss if notable else None
+    story = election_story(notable, quote_of(loss, logs), stretches, words) if notable and loss else NO_STORY
     return ElectionView(
         [_row(election, shared, logs, account.cluster.run) for election in elections if id(election) in shown],
         len(elections),
-        Counter(cause_label(election.fall.cause, words) for election in elections if election.fall).most_common(),
+        Counter(cause_label(election.loss.cause, words) for election in elections if election.loss).most_common(),
         [
             Stretch(since, until, number, _server_accounts(stretches, since, until, logs, words))
             for since, until, number in _long_stretches(account, violations, timeline.group, math.ceil(rows_max / 10))
@@ -165,12 +165,12 @@ def election_view(
 
 
 def _row(election: Election, shared: set[int], logs: ServerLogs, run: RunOp) -> ElectionRow:
-    fall, winner, words = election.fall, election.winner, run.words
+    loss, winner, words = election.loss, election.winner, run.words
     return ElectionRow(
         election,
-        describe_fall(fall, words) if fall else "",
-        quote_of(fall, logs) if fall else None,
-        visible(fall.fault.id) if fall and fall.fault else "",
+        describe_loss(loss, words) if loss else "",
+        quote_of(loss, logs) if loss else None,
+        visible(loss.fault.id) if loss and loss.fault else "",
         visible(winner.host) if winner else "",
         winner.epoch if winner and winner.epoch != NO_EPOCH else None,
         [visible(host) for host, server in run.ensemble.items() if winner and str(server.sid) in winner.votes],
@@ -223,8 +223,8 @@ def _server_accounts(
 def _chart(elections: Sequence[Election], words: Vocabulary) -> Chart | None:
     by_cause: dict[str, list[int]] = {}
     for election in elections:
-        if election.fall and election.served and election.leaderless_ns:
-            by_cause.setdefault(cause_label(election.fall.cause, words), []).append(election.leaderless_ns)
+        if election.loss and election.served and election.leaderless_ns:
+            by_cause.setdefault(cause_label(election.loss.cause, words), []).append(election.leaderless_ns)
     every = [ns for times in by_cause.values() for ns in times]
     if len(every) < CHART_MIN:
         return None

@@ -19,10 +19,10 @@ The rules:
 4.  The gap ends with the next claim.  If a follower makes it, the leader was elected earlier.
 5.  A system that elects only when it has a job for a leader has no gaps.
 6.  Some followers never name their leader.  They follow the one that leads by its own log.
-7.  Logs usually begin long after the last election.  `incident_causes` then finds out whom the first gap has lost.
+7.  Logs usually begin long after the last election.  `changes.gaps` then finds out whom the first gap has lost.
 8.  Logs may have been filtered.  A gap without an end does not last through a long time with no sign of it.
 
-`incident_causes` finds the cause of each gap.  All times are nanoseconds of the history.
+`changes.gaps` finds the cause of each gap.  All times are nanoseconds of the history.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from pathlib import Path
 
 from onethrone.checker.history import Op, ordered, read
 from onethrone.harness.common.timeline import Timeline, Transition
-from onethrone.harness.report.incident_causes import SAME_TIME_NS, Loss, Signs
+from onethrone.harness.report.changes.gaps import SAME_TIME_NS, GapReports, Signs
 from onethrone.harness.report.incident_file import Flapping, Gap, Incident, Leader
 from onethrone.harness.systems.log_timestamps import SECOND_NS
 
@@ -103,9 +103,9 @@ class _Group:
         self._leavers: dict[str, Transition] = {}
         self._first_win: tuple[Transition, Leader] | None = None
         """The first leader, if it claims the lead itself, and no gap was logged before."""
-        self._open: Loss | None = None
-        self._losses: list[Loss] = []
-        self._unheard: dict[str, Loss] = {}
+        self._open: GapReports | None = None
+        self._reports: list[GapReports] = []
+        self._unheard: dict[str, GapReports] = {}
         """By old leader, the loss about which it has not reported yet."""
         self.wins: dict[str, int] = {}
         """By server, when it last won an election that it still had to establish."""
@@ -120,8 +120,8 @@ class _Group:
             self.wins[host] = state.time
         if named != host:
             self._own.pop(host, None)
-            if loss := self._unheard.pop(host, None):
-                loss.leaders_next = state
+            if reports := self._unheard.pop(host, None):
+                reports.leaders_next = state
         leader = self._leadership(state, named) if named else None
         if leader is not None and leader is self._recent[-1]:
             self._back(state, leader)
@@ -149,14 +149,14 @@ class _Group:
                 gap.until, gap.has_unnamed_successor = min(joined), True
         self._add_unlogged_gap()
         earliest = 0
-        for loss in self._losses:
-            if loss.old is None:
-                self._signs.find_old_leader(loss, self._incident.leaders, self._rules_out_a_quorum)
-            if loss is self._open:
-                is_confirmed = loss.gap.old_leader in loss.gap.seen_by
-                loss.gap.is_partial = not is_confirmed and not self._rules_out_a_quorum(loss.gap.seen_by)
-            self._signs.explain(loss, earliest)
-            earliest = loss.gap.until
+        for reports in self._reports:
+            if reports.old is None:
+                self._signs.find_old_leader(reports, self._incident.leaders, self._rules_out_a_quorum)
+            if reports is self._open:
+                is_confirmed = reports.gap.old_leader in reports.gap.seen_by
+                reports.gap.is_partial = not is_confirmed and not self._rules_out_a_quorum(reports.gap.seen_by)
+            self._signs.explain(reports, earliest)
+            earliest = reports.gap.until
 
     def _add_unlogged_gap(self) -> None:
         """Some followers do not log that they have no leader.  The first win then ends a gap, if a sign shows one."""
@@ -166,12 +166,12 @@ class _Group:
         gap = Gap(
             leader.since, leader.since, None, leader.host, leader.epoch, leader.op, self._name, began_earlier=True
         )
-        loss = Loss(gap, state, None, None, [], state)
-        loss.note(None, state)
+        reports = GapReports(gap, state, None, None, [], state)
+        reports.note(None, state)
         gap.old_leader = self._late_riser(leader)
         if gap.old_leader or self._signs.vanished(gap):
             self._incident.gaps.append(gap)
-            self._losses.insert(0, loss)
+            self._reports.insert(0, reports)
 
     def _late_riser(self, leader: Leader) -> str | None:
         """The one server that gave up its old role only well after this leader had a follower."""
@@ -217,10 +217,10 @@ class _Group:
             leader = self._known(state, named) or self._succeed(state, named)
         leader.epoch = state.epoch if leader.epoch is None else leader.epoch
         if is_own:
-            for loss in self._losses[-1:]:
-                loss.gap.ended_earlier &= loss.gap.new_op != leader.op
+            for reports in self._reports[-1:]:
+                reports.gap.ended_earlier &= reports.gap.new_op != leader.op
             self._own[named], leader.seen_by = leader, named
-            if not self._losses and self._first_win is None and state.time - leader.since <= SAME_TIME_NS:
+            if not self._reports and self._first_win is None and state.time - leader.since <= SAME_TIME_NS:
                 self._first_win = state, leader
             leader.elected = self.wins.pop(named, leader.elected)
         else:
@@ -303,7 +303,9 @@ class _Group:
             first = min((left for left in recent if left.is_report), key=lambda left: left.time, default=state)
         gap = Gap(first.time, first.time, old.host if old else None, group=self._name)
         gap.began_earlier = not (own and own.role != "starting")
-        self._open = Loss(gap, first, old, own, [host for host, left in self._leavers.items() if not left.is_report])
+        self._open = GapReports(
+            gap, first, old, own, [host for host, left in self._leavers.items() if not left.is_report]
+        )
         for left in self._leavers.values():
             self._open.note(None, left)
         if old:
@@ -311,7 +313,7 @@ class _Group:
             if own is None:
                 self._unheard[old.host] = self._open
         self._incident.gaps.append(gap)
-        self._losses.append(self._open)
+        self._reports.append(self._open)
 
     def _end(self, state: Transition, leader: Leader) -> None:
         if self._open is None:

@@ -12,14 +12,14 @@ import msgspec
 from onethrone.checker.history import Op
 from onethrone.checker.results import seconds
 from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.changes.elections import elections_of
+from onethrone.harness.report.changes.losses import NO_EPOCH
+from onethrone.harness.report.changes.takeovers import takeovers_of
 from onethrone.harness.report.connectivity import connectivity
-from onethrone.harness.report.elections import elections_of
-from onethrone.harness.report.falls import NO_EPOCH
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.report.groups import group_of
 from onethrone.harness.report.incident import of_ops
 from onethrone.harness.report.incident_words import reigns
-from onethrone.harness.report.takeovers import takeovers_of
 
 
 @dataclass(frozen=True)
@@ -75,15 +75,15 @@ def _changes(ops: list[Op], group: str | None) -> Iterator[Election]:
         return
     _, account = connectivity(map(msgspec.structs.replace, ops), timeline)  # copies, since it parses ops in place
     for election in elections_of(timeline, account):
-        fall, winner = election.fall, election.winner
+        loss, winner = election.loss, election.winner
         yield Election(
-            fall.leadership.host if fall else None,
+            loss.leadership.host if loss else None,
             winner.host if winner else None,
             winner.epoch if winner and winner.epoch != NO_EPOCH else None,
             seconds(election.since),
             seconds(election.leaderless_ns),
-            fall.cause if fall else "",
-            fall.fault.id if fall and fall.fault else None,
+            loss.cause if loss else "",
+            loss.fault.id if loss and loss.fault else None,
             group,
         )
 
@@ -101,6 +101,9 @@ def _takeovers(timeline: Timeline) -> Iterator[Election]:
     for first in timeline.lease_leaderships.all[:1]:
         yield Election(None, first.host, first.token, seconds(first.since), 0.0)
     for takeover in takeovers_of(timeline):
-        old, new, loss = takeover
-        cause, fault = loss.cause.replace("cut off", "cut-off"), loss.obstacle.fault.id if loss.obstacle else None
+        old, new, blame = takeover
+        cause, fault = (
+            blame.cause.replace("cut off", "cut-off"),
+            blame.disruption.fault.id if blame.disruption else None,
+        )
         yield Election(old.host, new.host, new.token, seconds(old.until), seconds(takeover.gap_ns), cause, fault)

@@ -12,10 +12,10 @@ from onethrone.checker.results import Violation
 from onethrone.checker.schema import LeaseTerms
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.causes.leases import describe_loss, takeover_cause
-from onethrone.harness.report.causes.record import Record
+from onethrone.harness.report.causes.record import RunRecord
+from onethrone.harness.report.changes.takeovers import SLACK_NS, Takeover, began_together, overlapping, takeovers_of
 from onethrone.harness.report.formatting import US, visible
 from onethrone.harness.report.story import NO_STORY, Story, story_from, tell
-from onethrone.harness.report.takeovers import SLACK_NS, Takeover, began_together, overlapping, takeovers_of
 from onethrone.harness.report.violations import span_of
 
 ROWS_MAX = 100
@@ -72,7 +72,7 @@ class LeaseView(NamedTuple):
     advice: str = FENCE
 
 
-def lease_view(record: Record, violations: Sequence[Violation], limits: Sequence[Violation]) -> LeaseView | None:
+def lease_view(record: RunRecord, violations: Sequence[Violation], limits: Sequence[Violation]) -> LeaseView | None:
     """The view of a whole run; None if it has no lease.  `violations` are in the order of their numbers."""
     timeline = record.timeline
     if timeline.lease is None:
@@ -89,7 +89,7 @@ def lease_view(record: Record, violations: Sequence[Violation], limits: Sequence
         _setup(timeline, timeline.lease),
         sorted(ranked[:ROWS_MAX], key=lambda row: row.takeover.new.since),
         len(rows),
-        Counter(row.takeover.loss.cause for row in rows).most_common(),
+        Counter(row.takeover.blame.cause for row in rows).most_common(),
         limit_rows,
         len(limits),
         max(gaps_of(timeline), key=lambda gap: gap[1] - gap[0], default=None),
@@ -160,7 +160,7 @@ def _setup(timeline: Timeline, lease: LeaseTerms) -> str:
 
 
 def _row(timeline: Timeline, takeover: Takeover, overlaps: Sequence[tuple[int | None, Violation]]) -> TakeoverRow:
-    old, new, loss = takeover
+    old, new, blame = takeover
     own = (
         (number, overlap)
         for number, overlap in overlaps
@@ -174,8 +174,8 @@ def _row(timeline: Timeline, takeover: Takeover, overlaps: Sequence[tuple[int | 
         takeover,
         visible(why if why.startswith(old.host) else why[0].upper() + why[1:]),
         visible(new.host),
-        visible(loss.obstacle.fault.id) if loss.obstacle else "",
-        new.since - loss.obstacle.since if loss.obstacle else None,
+        visible(blame.disruption.fault.id) if blame.disruption else "",
+        new.since - blame.disruption.since if blame.disruption else None,
         overlap,
         number,
     )

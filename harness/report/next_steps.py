@@ -27,7 +27,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.report.causes.record import Record
+from onethrone.harness.report.causes.record import RunRecord
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.report.story import tell
 from onethrone.harness.results.verdict_file import recheck
@@ -196,7 +196,7 @@ def briefing(folder: Path, verdict: Verdict) -> str:
     Raises:
         HistoryError: The history cannot be read.
     """
-    record = Record.of(read(folder), verdict.worst_first)
+    record = RunRecord.of(read(folder), verdict.worst_first)
     finding, step = known_finding(verdict, record.timeline), next_steps(folder, verdict, record.timeline)[0]
     story = str(tell(record, verdict.worst_first[0])).replace("\n", "\n  ")
     return "\n\n".join(filter(None, [story, finding and finding.sentence, f"{step.label}:\n  {step.command}"]))
@@ -205,7 +205,7 @@ def briefing(folder: Path, verdict: Verdict) -> str:
 def story_of(folder: Path, promise: str = "") -> str:
     """For a terminal: the story of a run's worst violation, or a promise's; empty if none.  Raises HistoryError."""
     worst_first = [violation for violation in recheck(folder).worst_first if promise in ("", violation.promise)]
-    return str(tell(Record.of(read(folder), worst_first), worst_first[0])) if worst_first else ""
+    return str(tell(RunRecord.of(read(folder), worst_first), worst_first[0])) if worst_first else ""
 
 
 def is_shrunk(folder: Path) -> bool:

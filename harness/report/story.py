@@ -26,8 +26,8 @@ from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report.causes import custom, elections, leases, reads, waits, writes
-from onethrone.harness.report.causes.lines import Cause, StoryLine
-from onethrone.harness.report.causes.record import Group, Record
+from onethrone.harness.report.causes.lines import Diagnosis, StoryLine
+from onethrone.harness.report.causes.record import Group, RunRecord
 from onethrone.harness.report.formatting import timestamp, visible
 from onethrone.harness.report.narrative import describe_note, describe_op
 
@@ -37,7 +37,7 @@ NEAR_NS = 15_000_000_000
 """A fault that took effect at most this long before the harm is shown together with it."""
 MARGIN_MIN_NS = 100_000_000
 
-REASONING: dict[str, Callable[[Group, Violation, list[Op]], Cause | None]] = {
+REASONING: dict[str, Callable[[Group, Violation, list[Op]], Diagnosis | None]] = {
     "two-leaders": elections.second_leader,
     "epoch-reused": elections.second_leader,
     "epoch-decreased": elections.forgetting,
@@ -99,10 +99,10 @@ def story_of(ops: Iterable[Op], verdict: Verdict, promise: str | None = None) ->
     """
     violations = verdict.worst_first
     violation = next((violation for violation in violations if promise in (None, violation.promise)), None)
-    return None if violation is None else tell(Record.of(ops, violations), violation)
+    return None if violation is None else tell(RunRecord.of(ops, violations), violation)
 
 
-def tell(record: Record, violation: Violation) -> Story:
+def tell(record: RunRecord, violation: Violation) -> Story:
     """The story of one of the record's violations."""
     proof, reasoning = record.proof(violation), REASONING.get(violation.code)
     cause = reasoning(record.group_of(violation), violation, proof) if reasoning and proof else None
@@ -117,7 +117,7 @@ def tell(record: Record, violation: Violation) -> Story:
     return story if is_final else story._replace(why=f"{story.why} No fault is implicated.")
 
 
-def story_from(cause: Cause, record: Record) -> Story:
+def story_from(cause: Diagnosis, record: RunRecord) -> Story:
     """Cuts a cause to the size of a story."""
     lines = _most_important(cause.lines)
     faults = list(dict.fromkeys(line.fault for line in lines if line.fault is not None))
@@ -132,10 +132,10 @@ def story_from(cause: Cause, record: Record) -> Story:
     )
 
 
-def _only_the_proof(violation: Violation, proof: list[Op], words: Vocabulary) -> Cause:
+def _only_the_proof(violation: Violation, proof: list[Op], words: Vocabulary) -> Diagnosis:
     lines = [StoryLine(op.time, describe_op(op, words), op.index) for op in proof]
     since, until = (violation.time if time is None else time for time in (violation.since, violation.until))
-    return Cause("The history does not show why", lines, (since, until))
+    return Diagnosis("The history does not show why", lines, (since, until))
 
 
 def _most_important(candidates: Iterable[StoryLine | None]) -> list[StoryLine]:
@@ -155,13 +155,13 @@ def _focus(moment: tuple[int, int], lines: list[StoryLine], end: int) -> tuple[i
     return max(0, since - margin), min(max(end, until), until + margin)
 
 
-def _sentence(text: str, record: Record) -> str:
+def _sentence(text: str, record: RunRecord) -> str:
     """Begins with a capital, unless it begins with the name of a host."""
     first = text.partition(" ")[0].removesuffix("'s").rstrip(",")
     return visible(text if first in record.timeline.transitions else text[:1].upper() + text[1:])
 
 
-def _printable(line: StoryLine, record: Record) -> StoryLine:
+def _printable(line: StoryLine, record: RunRecord) -> StoryLine:
     return line._replace(text=_sentence(f"{line.text}.", record), fault=line.fault and visible(line.fault))
 
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
-from onethrone.harness.report.causes.lines import Cause, StoryLine, elected_line, fault_clause
+from onethrone.harness.report.causes.lines import Diagnosis, StoryLine, elected_line, fault_clause
 from onethrone.harness.report.causes.record import Group
 from onethrone.harness.report.narrative import describe_op
 from onethrone.nemesis.formatting import join_names
 
 
-def around(group: Group, violation: Violation, proof: list[Op]) -> Cause:
+def around(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     """What happened around the ops of a violation."""
     timeline, until = group.record.timeline, violation.time
     since = min([until, *(op.time for op in proof)])
@@ -34,4 +34,4 @@ def around(group: Group, violation: Violation, proof: list[Op]) -> Cause:
     ]
     names = join_names([f"{fault.id} ({fault.kind})" for fault in faults]) if faults and proof else ""
     when = f", {'with' if during else 'after'} {names}{' in force' * bool(during)}" if names else ""
-    return Cause(f"Your promise {violation.promise} broke{when}", lines if proof else [], (since, until))
+    return Diagnosis(f"Your promise {violation.promise} broke{when}", lines if proof else [], (since, until))

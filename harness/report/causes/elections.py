@@ -13,7 +13,7 @@ from onethrone.checker.results import Violation
 from onethrone.checker.schema import Granted
 from onethrone.harness.common.timeline import Leadership
 from onethrone.harness.report.causes.lines import (
-    Cause,
+    Diagnosis,
     StoryLine,
     departure_line,
     describe_vote,
@@ -22,7 +22,7 @@ from onethrone.harness.report.causes.lines import (
     fault_line,
     forgot,
     quote,
-    setback_lines,
+    regression_lines,
 )
 from onethrone.harness.report.causes.record import SLACK_NS, Group, settled, strongest
 from onethrone.harness.report.formatting import as_dict
@@ -31,7 +31,7 @@ from onethrone.nemesis.formatting import join_names
 # ---- a server contradicts itself -------------------------------------------------------------------------------------
 
 
-def forgetting(group: Group, violation: Violation, proof: list[Op]) -> Cause:
+def forgetting(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     """An epoch that decreased, or a vote that changed or vanished."""
     first, second = proof[0], proof[-1]
     host, moment = str(second.process), (second.time, second.time)
@@ -42,18 +42,18 @@ def forgetting(group: Group, violation: Violation, proof: list[Op]) -> Cause:
         why = f"{host} forgot its {group.words.epoch if violation.code == 'epoch-decreased' else 'vote'}"
         why += " when it restarted"
         if violation.code == "double-vote":
-            setbacks = group.setbacks(down.time, second.time)
-            has_forgotten = any(s.down and s.after.host == host and not s.is_second_vote for s in setbacks)
+            regressions = group.regressions(down.time, second.time)
+            has_forgotten = any(s.down and s.after.host == host and not s.is_second_vote for s in regressions)
             why = f"{why}, and voted again" if has_forgotten else f"{host} restarted, and then {deed}"
         if second.f == "state":
             lines[1] = lines[1]._replace(text=f"After its restart, {lines[1].text}")
-        return Cause(why, [*lines, down_line(group, down), disk], moment)
+        return Diagnosis(why, [*lines, down_line(group, down), disk], moment)
     occasion, context = _occasion(group, host, first.time, second.time)
     risk = f", so it could have voted twice in that {group.words.epoch}" if _cleared(violation, second) else ""
-    return Cause(f"{host} {deed}{occasion}{risk}", [*lines, *context, disk], moment)
+    return Diagnosis(f"{host} {deed}{occasion}{risk}", [*lines, *context, disk], moment)
 
 
-def not_stored(group: Group, violation: Violation, proof: list[Op]) -> Cause:
+def not_stored(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     """A disk that lacks what its server had reported.  The server never wrote it safely, or it overwrote it."""
     report, disk = proof[0], proof[-1]
     host, what = str(disk.process), "vote" if violation.code == "vote-not-stored" else group.words.epoch
@@ -66,18 +66,20 @@ def not_stored(group: Group, violation: Violation, proof: list[Op]) -> Cause:
             cause = forgetting(group, earlier, group.record.proof(earlier))
             return cause._replace(lines=[*lines, *cause.lines[1:]])
     why = f"{host} reported its {what} before it had stored it safely"
-    return Cause(why, [*lines, death, _disk_line(group, host, report.time, disk.time)], (disk.time, disk.time), True)
+    return Diagnosis(
+        why, [*lines, death, _disk_line(group, host, report.time, disk.time)], (disk.time, disk.time), True
+    )
 
 
-def epoch_not_accepted(group: Group, violation: Violation, proof: list[Op]) -> Cause:
+def epoch_not_accepted(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     """A current epoch above the accepted one."""
     op, numbers, epoch = proof[-1], violation.numbers, group.words.epoch
     host = str(op.process)
     text = f"{host} is in {epoch} {numbers.get('current_epoch')}, but has only accepted {numbers.get('accepted_epoch')}"
-    setbacks = [setback for setback in group.setbacks(op.time, op.time) if setback.after.host == host]
-    why = forgot(group, setbacks) if setbacks else f"{host} entered a new {epoch} before it had accepted it"
-    context = [*setback_lines(group, setbacks)] if setbacks else [departure_line(group, host, op.time)]
-    return Cause(why, [StoryLine(op.time, text, op.index, host), *context], (op.time, op.time), not setbacks)
+    regressions = [regression for regression in group.regressions(op.time, op.time) if regression.after.host == host]
+    why = forgot(group, regressions) if regressions else f"{host} entered a new {epoch} before it had accepted it"
+    context = [*regression_lines(group, regressions)] if regressions else [departure_line(group, host, op.time)]
+    return Diagnosis(why, [StoryLine(op.time, text, op.index, host), *context], (op.time, op.time), not regressions)
 
 
 def _deed(group: Group, violation: Violation, op: Op) -> str:
@@ -127,13 +129,13 @@ def _occasion(group: Group, host: str, since: int, time: int) -> tuple[str, list
     """What changed for a running server at `time`, as " when ...", and the lines that show what led to that."""
     near = time + SLACK_NS
     for leader in dict.fromkeys([host, group.leader_of(group.state_at(host, time - SLACK_NS)) or host]):
-        fall = group.departure(leader, near)
-        if fall and fall.before.role == "LEADING" and fall.after.time >= time - SLACK_NS and fall.after.is_report:
-            step = StoryLine(fall.after.time, f"{leader} steps down{quote(fall.after)}", fall.after.op, leader)
+        left = group.departure(leader, near)
+        if left and left.before.role == "LEADING" and left.after.time >= time - SLACK_NS and left.after.is_report:
+            step = StoryLine(left.after.time, f"{leader} steps down{quote(left.after)}", left.after.op, leader)
             who = "it" if leader == host else f"its {group.words.leader}, {leader},"
-            if group.is_over(fall.after.time):
+            if group.is_over(left.after.time):
                 return f" when {who} stepped down at the end of the run", [step]
-            return f" when {who} stepped down", [fault_line(group.cause_of(fall)), step]
+            return f" when {who} stepped down", [fault_line(group.cause_of(left)), step]
     earlier = group.state_at(host, since)
     lines = [None if settled(earlier) else fault_line(group.interruption(earlier), [host], "has to start over")]
     departure = group.departure(host, time)
@@ -153,7 +155,7 @@ def _occasion(group: Group, host: str, since: int, time: int) -> tuple[str, list
 # ---- a leader that should not be -------------------------------------------------------------------------------------
 
 
-def second_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+def second_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """An epoch with two leaders, or with the same one twice."""
     first, second = (_leadership(group, op) for op in (proof[0], proof[-1]))
     if first is None or second is None:
@@ -164,22 +166,22 @@ def second_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause 
     again = " again" if first.host == second.host else ", too"
     votes = f", with the {'votes' if len(backers) > 1 else 'vote'} of {join_names(backers)}" if backers else ""
     lines = [elected_line(group, second, again + votes), elected_line(group, first)]
-    setbacks = [
-        setback
-        for setback in reversed(group.setbacks(first.elected, second.since + SLACK_NS))
-        if setback.what != "log" and setback.after.host in (supporters or group.voters)
+    regressions = [
+        regression
+        for regression in reversed(group.regressions(first.elected, second.since + SLACK_NS))
+        if regression.what != "log" and regression.after.host in (supporters or group.voters)
     ]
-    if setbacks:
-        setbacks.sort(key=lambda s: (s.down is None, s.what != "epoch", s.after.time > second.since))
-        why = f"{forgot(group, setbacks)}, so {epoch} could be won a second time"
-        context = setback_lines(group, setbacks)
-        if not setbacks[0].down:
+    if regressions:
+        regressions.sort(key=lambda s: (s.down is None, s.what != "epoch", s.after.time > second.since))
+        why = f"{forgot(group, regressions)}, so {epoch} could be won a second time"
+        context = regression_lines(group, regressions)
+        if not regressions[0].down:
             context[1:1] = filter(None, _why_again(group, first, second, backers))
-        return Cause(why, [*lines, *context], moment)
+        return Diagnosis(why, [*lines, *context], moment)
     why = f"{epoch} was won a second time, although no server reported that it had forgotten the first election"
     if "no-quorum" in group.flaws(second):
         why = f"{second.host} took {epoch} without a quorum, although {first.host} had already won it"
-    return Cause(why, [*lines, *_why_again(group, first, second, backers)], moment)
+    return Diagnosis(why, [*lines, *_why_again(group, first, second, backers)], moment)
 
 
 def _why_again(group: Group, first: Leadership, second: Leadership, backers: list[str]) -> list[StoryLine | None]:
@@ -198,7 +200,7 @@ def _missed(group: Group, host: str, leadership: Leadership) -> bool:
     return group.leader_of(state) != leadership.host
 
 
-def leader_behind(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+def leader_behind(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """A leader whose log is behind those of its quorum."""
     leadership = _leadership(group, proof[-1])
     if leadership is None:
@@ -206,16 +208,16 @@ def leader_behind(group: Group, violation: Violation, proof: list[Op]) -> Cause 
     host, ahead = leadership.host, [server for server in violation.servers if server != leadership.host]
     others = join_names(ahead) if ahead else "its quorum"
     lines = [elected_line(group, leadership, f", although its log is behind that of {others}")]
-    setbacks = [s for s in group.setbacks(0, leadership.since) if s.after.host == host and s.what == "log"][-1:]
+    regressions = [s for s in group.regressions(0, leadership.since) if s.after.host == host and s.what == "log"][-1:]
     previous = group.leadership_at(leadership.since - 1)
-    setbacks = [setback for setback in setbacks if previous and setback.after.time >= previous.since]
+    regressions = [regression for regression in regressions if previous and regression.after.time >= previous.since]
     context = [departure_line(group, server, leadership.since - 1) for server in (host, *ahead)]
     why = f"{host} won an election that it should have lost to {others}, whose log was newer"
     moment = leadership.elected, leadership.since
-    return Cause(why, [*lines, *setback_lines(group, setbacks), *context], moment, servers=[host])
+    return Diagnosis(why, [*lines, *regression_lines(group, regressions), *context], moment, servers=[host])
 
 
-def without_quorum(group: Group, violation: Violation, proof: list[Op]) -> Cause:
+def without_quorum(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     """A leader that showed too few votes or acknowledgements, or none."""
     op, numbers, words = proof[-1], violation.numbers, group.words
     host = str(op.process)
@@ -227,7 +229,7 @@ def without_quorum(group: Group, violation: Violation, proof: list[Op]) -> Cause
     epoch = f" {words.epoch} {numbers['epoch']}" if "epoch" in numbers else ""
     line = StoryLine(op.time, f"{host} leads{epoch}, and shows {support}", op.index, host)
     away = [fault_line(hit) for hit in group.cut_from_quorum(host, op.time, op.time)]
-    return Cause(why, [line, *away, departure_line(group, host, op.time - 1)], (proof[0].time, op.time))
+    return Diagnosis(why, [line, *away, departure_line(group, host, op.time - 1)], (proof[0].time, op.time))
 
 
 def _leadership(group: Group, op: Op) -> Leadership | None:

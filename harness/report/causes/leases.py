@@ -6,7 +6,7 @@
     35.659 s  The partition ends after 15.99 s. [f2]
     37.911 s  n2 acts until it exits.
 
-`harness.report.takeovers` finds the fault that cost a holder its lease.  If none did, the lease may have been granted
+`changes.takeovers` finds the fault that cost a holder its lease.  If none did, the lease may have been granted
 twice.  The suspects are then the faults that outlasted a lease while one of the two waited for it, since its place in
 the queue may have expired, and the faults that may have cost the store its data.
 """
@@ -19,11 +19,19 @@ from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
 from onethrone.harness.common.lease_leaderships import SILENCE_NS, LeaseLeadership
 from onethrone.harness.common.timeline import InjectedFault, Timeline
-from onethrone.harness.report.causes.lines import Cause, StoryLine, fault_clause, subjects
+from onethrone.harness.report.causes.lines import Diagnosis, StoryLine, fault_clause, subjects
 from onethrone.harness.report.causes.record import SLACK_NS, Group
+from onethrone.harness.report.changes.takeovers import (
+    Blame,
+    Disruption,
+    Disruptions,
+    Effect,
+    Takeover,
+    began_together,
+    overlapping,
+)
 from onethrone.harness.report.faults import fault_name
 from onethrone.harness.report.formatting import duration
-from onethrone.harness.report.takeovers import Effect, Loss, Obstacle, Obstacles, Takeover, began_together, overlapping
 from onethrone.nemesis.formatting import join_names
 
 _EXCUSED: dict[str, tuple[Effect, ...]] = {
@@ -36,9 +44,9 @@ _EXCUSED: dict[str, tuple[Effect, ...]] = {
 """The effects of a fault that are behind each excuse of a limit."""
 
 
-def overlap(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+def overlap(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """Two candidates acted at once."""
-    timeline, obstacles = group.timeline, Obstacles(group.timeline, group.record.faults)
+    timeline, disruptions = group.timeline, Disruptions(group.timeline, group.record.faults)
     leaderships = overlapping(timeline, violation)
     if len(leaderships) != 2:
         return None
@@ -50,34 +58,34 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Cause | None
         if leadership.since > old.since and leadership.host != old.host
     )
     first = next(later, new) if timeline.voters else new
-    loss = obstacles.loss(old, first.since, first.host, _EXCUSED.get(violation.excuse or "", ()))
+    blame = disruptions.blame(old, first.since, first.host, _EXCUSED.get(violation.excuse or "", ()))
     last_old, last_new = (_last_in(timeline, violation, leadership) for leadership in leaderships)
     end, ending = min(last_old.until, last_new.until), _ending_line(timeline, last_old, last_new)
     both = f"{join_names(sorted([old.host, new.host]))} both acted for {_length(violation)}"
-    is_unclear = first is new and (loss.obstacle is None or loss.inferred)
-    if is_unclear and (twice := _granted_twice(timeline, obstacles, old, new, loss)):
+    is_unclear = first is new and (blame.disruption is None or blame.inferred)
+    if is_unclear and (twice := _granted_twice(timeline, disruptions, old, new, blame)):
         lines = [*twice.lines[:3], ending, *twice.lines[3:]]
         why = f"{both}, as if each had got the lease{twice.why}"
         return twice._replace(why=why, lines=lines, moment=(twice.moment[0], end))
-    obstacle = loss.obstacle
-    if obstacle is None and timeline.lease_leaderships.of(new.host)[0].since < old.since:
+    disruption = blame.disruption
+    if disruption is None and timeline.lease_leaderships.of(new.host)[0].since < old.since:
         why = f"{new.host} had led before, and acted again while {old.host} led"  # so either may be the stale one
         lines = [_first_act_line(old), _first_act_line(new, f"; {old.host} still acts")]
-        return Cause(why, lines, (new.since, end), servers=[old.host, new.host])
+        return Diagnosis(why, lines, (new.since, end), servers=[old.host, new.host])
     is_acting = any(span.since <= first.since <= span.until for span in old.spans)
     lines = [
-        _takeover_line(old, first, obstacle, f"; {old.host} still acts" if is_acting else ""),
+        _takeover_line(old, first, disruption, f"; {old.host} still acts" if is_acting else ""),
         ending,
-        obstacle_line(timeline, obstacle, loss.inferred),
+        disruption_line(timeline, disruption, blame.inferred),
         None if first is new else _first_act_line(new, f"; {old.host} has not stopped"),
-        obstacle_line(timeline, loss.earlier, inferred=True),
-        _end_line(obstacle, end + SLACK_NS),
+        disruption_line(timeline, blame.earlier, inferred=True),
+        _end_line(disruption, end + SLACK_NS),
         _first_act_line(old),
     ]
-    why = f"{_lost(timeline, old, loss)}, and {_went_on(timeline, old, new, violation)}"
+    why = f"{_lost(timeline, old, blame)}, and {_went_on(timeline, old, new, violation)}"
     if not timeline.voters:  # nothing says which of the two is the rightful leader
-        why = both + _when(timeline, "", loss)
-    return Cause(why, lines, (obstacle.since if obstacle else first.since, end), servers=[old.host, new.host])
+        why = both + _when(timeline, "", blame)
+    return Diagnosis(why, lines, (disruption.since if disruption else first.since, end), servers=[old.host, new.host])
 
 
 def _last_in(timeline: Timeline, overlap: Violation, first: LeaseLeadership) -> LeaseLeadership:
@@ -105,11 +113,11 @@ def _went_on(timeline: Timeline, old: LeaseLeadership, new: LeaseLeadership, ove
     return f"still acted {_length(overlap)} after {new.host} had taken over"
 
 
-def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """Nobody acted for longer than the bound, although a candidate could have."""
     if violation.since is None or violation.until is None:
         return None
-    timeline, obstacles = group.timeline, Obstacles(group.timeline, group.record.faults)
+    timeline, disruptions = group.timeline, Disruptions(group.timeline, group.record.faults)
     since, until = violation.since, violation.until
     before = [pair for pair in timeline.lease_leaderships.spans() if pair[0].since <= since + SLACK_NS]
     able = join_names(violation.servers) if violation.servers else "a candidate"
@@ -117,34 +125,34 @@ def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Cause | 
     bound = f"The bound of {violation.numbers.get('bound_s', 0):g} s runs out, and nobody acts"
     lines: list[StoryLine | None] = [StoryLine(violation.time, bound), _recovery_line(timeline, since, until)]
     if not before:
-        return Cause(f"No candidate began to act, although {could}", lines, (since, until))
+        return Diagnosis(f"No candidate began to act, although {could}", lines, (since, until))
     span, old = max(before, key=lambda pair: pair[0].until)
     cut_short = LeaseLeadership(old.host, old.token, [other for other in old.spans if other.since <= span.since])
-    loss = obstacles.loss(cut_short, max(since, span.until + obstacles.lease_ns))
+    blame = disruptions.blame(cut_short, max(since, span.until + disruptions.lease_ns))
     waiters = violation.servers or timeline.candidates
-    healed = [other for host in waiters for other in obstacles.of(host, span.until, since) if other.is_hard]
+    healed = [other for host in waiters for other in disruptions.of(host, span.until, since) if other.is_hard]
     last_healed = max((o for o in healed if o.until <= since + SLACK_NS), key=lambda o: o.until, default=None)
     lines += [
-        obstacle_line(timeline, loss.obstacle, loss.inferred),
+        disruption_line(timeline, blame.disruption, blame.inferred),
         _end_line(last_healed, until),
         StoryLine(span.until, f"{old.host} acts for the last time", span.last_op, old.host),
-        StoryLine(loss.exit.time, f"{old.host} exits", loss.exit.op, old.host) if loss.exit else None,
+        StoryLine(blame.exit.time, f"{old.host} exits", blame.exit.op, old.host) if blame.exit else None,
     ]
-    why = f"{old.host} stopped acting{_when(timeline, old.host, loss)}, and nobody took over in time, although {could}"
-    return Cause(why, lines, (min(span.until, since), until))
+    why = f"{old.host} stopped acting{_when(timeline, old.host, blame)}, and nobody took over in time, although {could}"
+    return Diagnosis(why, lines, (min(span.until, since), until))
 
 
-def bad_token(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+def bad_token(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """A leadership had the token of another, or a lower one."""
-    timeline, obstacles = group.timeline, Obstacles(group.timeline, group.record.faults)
+    timeline, disruptions = group.timeline, Disruptions(group.timeline, group.record.faults)
     leaderships = _leaderships_of(timeline, proof)
     if len(leaderships) < 2:
         return None
     old, new = leaderships[0], leaderships[-1]
-    loss = obstacles.loss(old, new.since, new.host)
-    lines = [_first_act_line(old), _takeover_line(old, new, None), obstacle_line(timeline, loss.obstacle, True)]
-    twice = _granted_twice(timeline, obstacles, old, new, Loss())
-    cause = twice if twice and twice.inferred else Cause("", lines, (new.since, new.since))
+    blame = disruptions.blame(old, new.since, new.host)
+    lines = [_first_act_line(old), _takeover_line(old, new, None), disruption_line(timeline, blame.disruption, True)]
+    twice = _granted_twice(timeline, disruptions, old, new, Blame())
+    cause = twice if twice and twice.inferred else Diagnosis("", lines, (new.since, new.since))
     what = f"the same token as {old.host}, {new.token}"
     if violation.code == "token-decreased":
         what = f"token {new.token}, which is lower than {old.host}'s earlier {old.token}"
@@ -152,57 +160,57 @@ def bad_token(group: Group, violation: Violation, proof: list[Op]) -> Cause | No
     return cause._replace(why=why, servers=list(dict.fromkeys([old.host, new.host])))
 
 
-def acted_after_expiry(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+def acted_after_expiry(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """A holder acted when its lease had surely ended."""
-    timeline, obstacles = group.timeline, Obstacles(group.timeline, group.record.faults)
+    timeline, disruptions = group.timeline, Disruptions(group.timeline, group.record.faults)
     leaderships = _leaderships_of(timeline, proof)
     if not leaderships or violation.until is None:
         return None
     leadership, late_ns = leaderships[-1], round(violation.numbers.get("late_s", 0) * 1e9)
     expiry = violation.until - late_ns
-    loss = obstacles.loss(leadership, expiry, effects=("cut",))
+    blame = disruptions.blame(leadership, expiry, effects=("cut",))
     rival = next((other for other in timeline.lease_leaderships.all if other.since > leadership.since), None)
     lines = [
         StoryLine(
             expiry,
-            f"{leadership.host}'s lease of {obstacles.lease_ns / 1e9:g} s has surely ended",
+            f"{leadership.host}'s lease of {disruptions.lease_ns / 1e9:g} s has surely ended",
             host=leadership.host,
         ),
         StoryLine(leadership.until, _last_act(timeline, leadership), leadership.spans[-1].last_op, leadership.host),
-        obstacle_line(timeline, loss.obstacle),
-        _takeover_line(leadership, rival, loss.obstacle) if rival and rival.since <= leadership.until else None,
+        disruption_line(timeline, blame.disruption),
+        _takeover_line(leadership, rival, blame.disruption) if rival and rival.since <= leadership.until else None,
         _first_act_line(leadership),
     ]
-    why = f"{_lost(timeline, leadership, loss)}, and still acted {duration(late_ns)} after the lease had ended"
-    return Cause(why, lines, (loss.obstacle.since if loss.obstacle else expiry, violation.until))
+    why = f"{_lost(timeline, leadership, blame)}, and still acted {duration(late_ns)} after the lease had ended"
+    return Diagnosis(why, lines, (blame.disruption.since if blame.disruption else expiry, violation.until))
 
 
-def takeover_cause(timeline: Timeline, takeover: Takeover) -> Cause:
+def takeover_cause(timeline: Timeline, takeover: Takeover) -> Diagnosis:
     """The story of a takeover that broke no promise."""
-    old, new, loss = takeover
-    obstacle, last = loss.obstacle, old.spans[-1]
-    later = f", {duration(old.until - obstacle.since)} later" if obstacle and old.until > obstacle.since else ""
+    old, new, blame = takeover
+    disruption, last = blame.disruption, old.spans[-1]
+    later = f", {duration(old.until - disruption.since)} later" if disruption and old.until > disruption.since else ""
     lines = [
         _takeover_line(old, new, None, f", after {duration(takeover.gap_ns)} in which nobody acted")
         if takeover.gap_ns > 0
-        else _takeover_line(old, new, obstacle),
-        obstacle_line(timeline, obstacle, loss.inferred),
+        else _takeover_line(old, new, disruption),
+        disruption_line(timeline, disruption, blame.inferred),
         StoryLine(old.until, f"{old.host} acts for the last time{later}", last.last_op, old.host)
-        if later or obstacle is None
+        if later or disruption is None
         else None,
-        _end_line(obstacle, new.since) if obstacle and obstacle.effect == "store" else None,
+        _end_line(disruption, new.since) if disruption and disruption.effect == "store" else None,
     ]
-    since = min(old.until, obstacle.since if obstacle else old.until, new.since)
-    return Cause("", lines, (since, max(new.since, old.until)), servers=[old.host, new.host])
+    since = min(old.until, disruption.since if disruption else old.until, new.since)
+    return Diagnosis("", lines, (since, max(new.since, old.until)), servers=[old.host, new.host])
 
 
 def describe_loss(timeline: Timeline, takeover: Takeover) -> str:
     """Why the old holder lost its lease, as a clause: "n2 was cut off from the store"."""
-    host, loss = takeover.old.host, takeover.loss
-    if loss.obstacle is not None:
-        return _state(timeline, loss.obstacle, host)
-    if loss.exit is not None:
-        return f"{host} exited by itself ({loss.exit.reason.removeprefix('stopped ')})"
+    host, blame = takeover.old.host, takeover.blame
+    if blame.disruption is not None:
+        return _state(timeline, blame.disruption, host)
+    if blame.exit is not None:
+        return f"{host} exited by itself ({blame.exit.reason.removeprefix('stopped ')})"
     return f"no fault hit {host}"
 
 
@@ -210,54 +218,54 @@ def describe_loss(timeline: Timeline, takeover: Takeover) -> str:
 
 
 def _granted_twice(
-    timeline: Timeline, obstacles: Obstacles, old: LeaseLeadership, new: LeaseLeadership, loss: Loss
-) -> Cause | None:
+    timeline: Timeline, disruptions: Disruptions, old: LeaseLeadership, new: LeaseLeadership, blame: Blame
+) -> Diagnosis | None:
     """Its `why` is only the circumstance, to follow a sentence: ". Before that, n3 was paused while it waited"."""
     begins: list[StoryLine | None] = [
         _first_act_line(old),
         _first_act_line(new, f", {duration(new.since - old.since)} after {old.host}"),
     ]
     is_sudden = began_together(timeline, old, new)
-    if loss.obstacle is not None and loss.obstacle.is_hard and not is_sudden:
+    if blame.disruption is not None and blame.disruption.is_hard and not is_sudden:
         return None
-    expired = [other for leadership in (old, new) for other in _while_waiting(timeline, obstacles, leadership)]
+    expired = [other for leadership in (old, new) for other in _while_waiting(timeline, disruptions, leadership)]
     waited = max(expired, key=lambda other: other.until, default=None)
-    restarts = obstacles.on_store(old.since, new.since)
+    restarts = disruptions.on_store(old.since, new.since)
     if restarts and not (waited and is_sudden):
         lines = [*begins, _fault_line(restarts[-1], inferred=True)]
         why = f". The {fault_name(restarts[-1])} may have cost the store its data"
-        return Cause(why, lines, (restarts[-1].took_effect, new.since), True, [old.host, new.host])
+        return Diagnosis(why, lines, (restarts[-1].took_effect, new.since), True, [old.host, new.host])
     if waited is None:
         advice = ". Check that they compete for the same one, and that only the leader acts"
-        return Cause(advice, begins, (old.since, new.since)) if is_sudden and loss.obstacle is None else None
+        return Diagnosis(advice, begins, (old.since, new.since)) if is_sudden and blame.disruption is None else None
     previous = (
         [leadership for leadership in timeline.lease_leaderships.all if leadership.since < old.since][-1:]
         if is_sudden
         else []
     )
-    handovers = [obstacles.loss(leadership, old.since, old.host).obstacle for leadership in previous]
+    handovers = [disruptions.blame(leadership, old.since, old.host).disruption for leadership in previous]
     who = "it" if subjects(waited.fault) == [waited.host] else waited.host
     held = timeline.lease_leaderships.during(waited.host, waited.since - SILENCE_NS, waited.since) is not None
     doing, did = ("holds", "held the lease") if held else ("waits for", "waited")
     line = _fault_line(waited.fault, waited.host, f" while {who} {doing} the lease", inferred=True)
-    lines = [*begins, line, *(obstacle_line(timeline, handover) for handover in handovers)]
+    lines = [*begins, line, *(disruption_line(timeline, handover) for handover in handovers)]
     waiter = waited.host if waited.effect == "store" else "it"
     why = f". Before that, {_state(timeline, waited, '')} while {waiter} {did}"
-    return Cause(why, lines, (waited.since, new.since), True, [old.host, new.host])
+    return Diagnosis(why, lines, (waited.since, new.since), True, [old.host, new.host])
 
 
-def _while_waiting(timeline: Timeline, obstacles: Obstacles, leadership: LeaseLeadership) -> list[Obstacle]:
-    """The obstacles that outlasted a lease while this leadership's process waited for it."""
+def _while_waiting(timeline: Timeline, disruptions: Disruptions, leadership: LeaseLeadership) -> list[Disruption]:
+    """The disruptions that outlasted a lease while this leadership's process waited for it."""
     starts = [state.time for state in timeline.between(leadership.host, 0, leadership.since)]
     earlier = [
         other.until for other in timeline.lease_leaderships.of(leadership.host) if other.since < leadership.since
     ]
     since = max([0, *starts, *earlier])
-    waiting = obstacles.of(leadership.host, since, leadership.since)
+    waiting = disruptions.of(leadership.host, since, leadership.since)
     return [
         o
         for o in waiting
-        if o.effect != "down" and obstacles.is_long(o._replace(since=max(o.since, since)), leadership.since)
+        if o.effect != "down" and disruptions.is_long(o._replace(since=max(o.since, since)), leadership.since)
     ]
 
 
@@ -274,9 +282,9 @@ def _leaderships_of(timeline: Timeline, proof: Sequence[Op]) -> list[LeaseLeader
     ]
 
 
-def _state(timeline: Timeline, obstacle: Obstacle, holder: str, subject: str = "") -> str:
+def _state(timeline: Timeline, disruption: Disruption, holder: str, subject: str = "") -> str:
     """Such as "n2 was cut off from the store".  `subject` replaces the holder's name."""
-    who = subject if subject and obstacle.host == holder else obstacle.host
+    who = subject if subject and disruption.host == holder else disruption.host
     store = "the store" if timeline.voters else "the other candidates"
     return {
         "killed": f"{who} was killed",
@@ -285,18 +293,18 @@ def _state(timeline: Timeline, obstacle: Obstacle, holder: str, subject: str = "
         "cut off": f"{who} was cut off from {store}",
         "refused": f"{who} was refused by {store}",
         "store unavailable": "the store was unavailable",
-    }.get(Loss(obstacle).cause, f"the {fault_name(obstacle.fault)} was in force")
+    }.get(Blame(disruption).cause, f"the {fault_name(disruption.fault)} was in force")
 
 
-def _when(timeline: Timeline, holder: str, loss: Loss) -> str:
-    if loss.obstacle is None:
-        return " when it exited" if loss.exit else ""
-    state = _state(timeline, loss.obstacle, holder, "it")
-    return f", probably because {state}" if loss.inferred else f" when {state}"
+def _when(timeline: Timeline, holder: str, blame: Blame) -> str:
+    if blame.disruption is None:
+        return " when it exited" if blame.exit else ""
+    state = _state(timeline, blame.disruption, holder, "it")
+    return f", probably because {state}" if blame.inferred else f" when {state}"
 
 
-def _lost(timeline: Timeline, leadership: LeaseLeadership, loss: Loss) -> str:
-    return f"{leadership.host} lost its lease{_when(timeline, leadership.host, loss)}"
+def _lost(timeline: Timeline, leadership: LeaseLeadership, blame: Blame) -> str:
+    return f"{leadership.host} lost its lease{_when(timeline, leadership.host, blame)}"
 
 
 def _fault_line(fault: InjectedFault, host: str | None = None, detail: str = "", inferred: bool = False) -> StoryLine:
@@ -304,24 +312,24 @@ def _fault_line(fault: InjectedFault, host: str | None = None, detail: str = "",
     return StoryLine(fault.took_effect, fault_clause(fault) + detail, fault.op, host, fault.id, inferred)
 
 
-def obstacle_line(timeline: Timeline, obstacle: Obstacle | None, inferred: bool = False) -> StoryLine | None:
+def disruption_line(timeline: Timeline, disruption: Disruption | None, inferred: bool = False) -> StoryLine | None:
     """The line for the start of a fault that was in a holder's way; None without one."""
-    if obstacle is None:
+    if disruption is None:
         return None
-    it = "it" if subjects(obstacle.fault) == [obstacle.host] else obstacle.host
+    it = "it" if subjects(disruption.fault) == [disruption.host] else disruption.host
     details = {"cut": f", so {it} cannot reach the store", "store": ", so the store is unavailable"}
-    detail = details.get(obstacle.effect, "") if timeline.voters else ""
-    return _fault_line(obstacle.fault, obstacle.host, detail, inferred)
+    detail = details.get(disruption.effect, "") if timeline.voters else ""
+    return _fault_line(disruption.fault, disruption.host, detail, inferred)
 
 
-def _end_line(obstacle: Obstacle | None, before: int) -> StoryLine | None:
+def _end_line(disruption: Disruption | None, before: int) -> StoryLine | None:
     """The line for the end of a fault, if it ended before this time."""
-    if obstacle is None or obstacle.fault.stopped is None:
+    if disruption is None or disruption.fault.stopped is None:
         return None
-    fault = obstacle.fault
-    ended = obstacle.until if fault.stop_requested is None else fault.stop_requested
-    text = f"{fault_clause(fault, begins=False)} after {duration(ended - obstacle.since)}"
-    return StoryLine(ended, text, None, obstacle.host, fault.id) if ended <= before else None
+    fault = disruption.fault
+    ended = disruption.until if fault.stop_requested is None else fault.stop_requested
+    text = f"{fault_clause(fault, begins=False)} after {duration(ended - disruption.since)}"
+    return StoryLine(ended, text, None, disruption.host, fault.id) if ended <= before else None
 
 
 def _token(leadership: LeaseLeadership) -> str:
@@ -338,9 +346,9 @@ def _first_act_line(leadership: LeaseLeadership, detail: str = "") -> StoryLine:
 
 
 def _takeover_line(
-    old: LeaseLeadership, new: LeaseLeadership, obstacle: Obstacle | None, detail: str = ""
+    old: LeaseLeadership, new: LeaseLeadership, disruption: Disruption | None, detail: str = ""
 ) -> StoryLine:
-    later = f", {duration(new.since - obstacle.since)} after the fault began" if obstacle else ""
+    later = f", {duration(new.since - disruption.since)} after the fault began" if disruption else ""
     verb = "gets the lease again" if new.host == old.host else "takes over"
     return StoryLine(new.since, f"{new.host} {verb}{_token(new)}{later}{detail}", new.spans[0].op, new.host)
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from onethrone.checker.schema import Granted
 from onethrone.harness.common.timeline import InjectedFault, Leadership, Transition
-from onethrone.harness.report.causes.record import SLACK_NS, Group, Hit, Setback
+from onethrone.harness.report.causes.record import SLACK_NS, Group, Hit, Regression
 from onethrone.harness.report.election_text import describe_leadership
 from onethrone.harness.report.fault_index import is_graceful
 from onethrone.harness.report.faults import cut_off, fault_name, fault_noun, sides, style
@@ -38,7 +38,7 @@ class StoryLine(NamedTuple):
     """Whether it is a conclusion, which the history suggests and does not show."""
 
 
-class Cause(NamedTuple):
+class Diagnosis(NamedTuple):
     """What one kind of reasoning found.  Its sentences have no period yet."""
 
     why: str
@@ -136,45 +136,45 @@ def elected_line(group: Group, leadership: Leadership, detail: str = "") -> Stor
     return StoryLine(leadership.since, text, leadership.op, leadership.host)
 
 
-def setback_lines(group: Group, setbacks: Iterable[Setback]) -> list[StoryLine]:
-    """A line for each server's first setback, in the same order.  Servers that one fault took down share a line."""
-    firsts: dict[str, Setback] = {}
-    for setback in setbacks:
-        firsts.setdefault(setback.after.host, setback)
-    together: dict[tuple[str, str], list[Setback]] = {}
-    for host, setback in firsts.items():
-        hit = group.took_down(setback.down) if setback.down else None
-        together.setdefault((hit.fault.id if hit else host, setback.what), []).append(setback)
-    return [_setback_line(group, shared) for shared in together.values()]
+def regression_lines(group: Group, regressions: Iterable[Regression]) -> list[StoryLine]:
+    """A line for each server's first regression, in the same order.  Servers that one fault took down share a line."""
+    firsts: dict[str, Regression] = {}
+    for regression in regressions:
+        firsts.setdefault(regression.after.host, regression)
+    together: dict[tuple[str, str], list[Regression]] = {}
+    for host, regression in firsts.items():
+        hit = group.took_down(regression.down) if regression.down else None
+        together.setdefault((hit.fault.id if hit else host, regression.what), []).append(regression)
+    return [_regression_line(group, shared) for shared in together.values()]
 
 
-def _setback_line(group: Group, setbacks: Sequence[Setback]) -> StoryLine:
-    (what, before, after, down), hosts = setbacks[0], sorted(setback.after.host for setback in setbacks)
+def _regression_line(group: Group, regressions: Sequence[Regression]) -> StoryLine:
+    (what, before, after, down), hosts = regressions[0], sorted(regression.after.host for regression in regressions)
     its, epoch = "their" if len(hosts) > 1 else "its", group.words.epoch
     if what == "log":
-        ends = {f" (the log ends at zxid {setback.after.last_zxid or 0:#x})" for setback in setbacks}
+        ends = {f" (the log ends at zxid {regression.after.last_zxid or 0:#x})" for regression in regressions}
         loss = f"{its} latest writes{ends.pop() if len(ends) == 1 else ''}"
     elif what == "epoch":
-        drops = {f" ({other.after.own_epoch}, down from {other.before.own_epoch})" for other in setbacks}
+        drops = {f" ({other.after.own_epoch}, down from {other.before.own_epoch})" for other in regressions}
         loss = f"{its} {epoch}{drops.pop() if len(drops) == 1 else ''}"
     else:
         loss = describe_vote(group, before.granted, its) if len(hosts) == 1 else "their votes"
     if down is None:
-        event = f"votes again, despite {loss}" if setbacks[0].is_second_vote else f"forgets {loss} while it runs"
+        event = f"votes again, despite {loss}" if regressions[0].is_second_vote else f"forgets {loss} while it runs"
         return StoryLine(after.time, f"{after.host} {event}", after.op, after.host)
     s = "" if len(hosts) > 1 else "s"
     # A second vote does not show that the restart lost the first.
-    outcome = f"later vote{s} again, despite {loss}" if setbacks[0].is_second_vote else f"restart{s} without {loss}"
+    outcome = f"later vote{s} again, despite {loss}" if regressions[0].is_second_vote else f"restart{s} without {loss}"
     return down_line(group, down, outcome, hosts)._replace(op=after.op)
 
 
-def forgot(group: Group, setbacks: Sequence[Setback]) -> str:
-    """The first setback as a cause, with the servers that had the same: "n2 forgot its term when it restarted"."""
-    what, restarted = setbacks[0].what, setbacks[0].down is not None
-    hosts = sorted({other.after.host for other in setbacks if (other.what, bool(other.down)) == (what, restarted)})
+def forgot(group: Group, regressions: Sequence[Regression]) -> str:
+    """The first regression as a cause, with the servers that had the same: "n2 forgot its term when it restarted"."""
+    what, restarted = regressions[0].what, regressions[0].down is not None
+    hosts = sorted({other.after.host for other in regressions if (other.what, bool(other.down)) == (what, restarted)})
     its, it = ("their", "they") if len(hosts) > 1 else ("its", "it")
-    if setbacks[0].is_second_vote:
-        return f"{setbacks[0].after.host} voted {'again after a restart' if restarted else 'twice'}"
+    if regressions[0].is_second_vote:
+        return f"{regressions[0].after.host} voted {'again after a restart' if restarted else 'twice'}"
     loss = {"epoch": f"forgot {its} {group.words.epoch}", "vote": f"forgot {its} vote", "log": "lost data"}
     return f"{join_names(hosts)} {loss[what]} {f'when {it} restarted' if restarted else f'while {it} ran'}"
 

@@ -14,11 +14,11 @@ from __future__ import annotations
 
 from onethrone.checker.history import Op
 from onethrone.checker.results import Violation, format_age
-from onethrone.harness.report.causes.lines import Cause, StoryLine, departure_line, elected_line, fault_line
+from onethrone.harness.report.causes.lines import Diagnosis, StoryLine, departure_line, elected_line, fault_line
 from onethrone.harness.report.causes.record import Group, settled, strongest
 
 
-def stale_read(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+def stale_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """Reads that missed a committed value.  The proof is the op that committed it, if known, and the stalest read."""
     invoke = next((op for op in proof if op.type == "invoke"), None)
     if invoke is None or invoke.server is None:
@@ -36,7 +36,7 @@ def stale_read(group: Group, violation: Violation, proof: list[Op]) -> Cause | N
         why, context, inferred = _behind(group, host, committed_at, invoke.time)
     if mode := group.run.read_mode:
         why = f"With the read mode {mode}, {why}"
-    return Cause(why, [*lines, *context], (committed_at, max(invoke.time, violation.time)), inferred)
+    return Diagnosis(why, [*lines, *context], (committed_at, max(invoke.time, violation.time)), inferred)
 
 
 def _commit_line(commit: Op, value: float | None) -> StoryLine | None:

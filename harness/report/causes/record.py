@@ -4,8 +4,8 @@ A server is *settled* while it is an established leader, or follows one and has 
 a violation to a fault:
 
 *   A *departure*: a server ceases to be settled.  Its cause is a fault that came between the server and its leader
-    within the time that the system needs to notice.  For a leader, `harness.report.falls` finds it.
-*   A *setback*: a server reports less than it did before, of what it must never forget: its epoch, its vote, or its
+    within the time that the system needs to notice.  For a leader, `harness.report.changes.losses` finds it.
+*   A *regression*: a server reports less than it did before, of what it must never forget: its epoch, its vote, or its
     log.  If it was down in between, the cause is the fault that took it down.
 
 A fault that stops a server or cuts a link is *hard*.  The others only make things slower or less reliable.  One of
@@ -28,7 +28,7 @@ from onethrone.checker.promises.votes import granted_twice, may_succeed
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import EnsembleSettings, Granted, RunOp
 from onethrone.harness.common.timeline import InjectedFault, Leadership, Timeline, Transition
-from onethrone.harness.report.falls import NO_EPOCH, Falls, group_leaderships
+from onethrone.harness.report.changes.losses import NO_EPOCH, LossFinder, group_leaderships
 from onethrone.harness.report.fault_index import FaultIndex, Impact
 from onethrone.harness.report.outages import Stretches
 
@@ -41,7 +41,7 @@ _SOFT = ("disk", "degraded", "clock")
 _STRENGTH = {effect: -position for position, effect in enumerate(_HARD + _SOFT)}
 """The effects of faults (`checker.fault_effects`).  A fault that lists none has only `asked` its servers to act."""
 _EFFECTS = {"killed": "down", "stopped": "down", "paused": "paused", "asked": "asked"}
-"""The effect behind each cause of a fall, other than lost links."""
+"""The effect behind each cause of a loss, other than lost links."""
 
 
 class Hit(NamedTuple):
@@ -59,7 +59,7 @@ class Hit(NamedTuple):
         return self.effect in _HARD
 
 
-class Setback(NamedTuple):
+class Regression(NamedTuple):
     """A server reported less than before.  `down` is when it went down in between, if it did."""
 
     what: Literal["epoch", "vote", "log"]
@@ -88,7 +88,7 @@ def settled(state: Transition | None) -> bool:
     return state.established or state.phase in ("broadcast", None)
 
 
-class Record:
+class RunRecord:
     """Collects what the causes of these violations need, while it feeds the ops of a history to `timeline`."""
 
     def __init__(self, timeline: Timeline, violations: Sequence[Violation]) -> None:
@@ -107,7 +107,7 @@ class Record:
         self._groups: dict[str | None, Group] = {}
 
     @classmethod
-    def of(cls, ops: Iterable[Op], violations: Sequence[Violation]) -> Record:
+    def of(cls, ops: Iterable[Op], violations: Sequence[Violation]) -> RunRecord:
         """The record of a whole history, whose ops may be in the order of the file."""
         record = cls(Timeline(), violations)
 
@@ -169,7 +169,7 @@ def _hits(impact: Impact, host: str) -> Iterator[Hit]:
 class Group:
     """What the servers of one group did, and which faults hit them."""
 
-    def __init__(self, record: Record, name: str | None, transitions: Iterable[Transition]) -> None:
+    def __init__(self, record: RunRecord, name: str | None, transitions: Iterable[Transition]) -> None:
         timeline = record.timeline
         self.record = record
         self.words = timeline.words
@@ -236,14 +236,16 @@ class Group:
         return departures[count - 1] if count else None
 
     @cached_property
-    def _setbacks(self) -> list[Setback]:
-        setbacks = (setback for states in self.states.values() for setback in _setbacks(states))
-        return sorted(setbacks, key=lambda setback: setback.after.time)
+    def _regressions(self) -> list[Regression]:
+        regressions = (regression for states in self.states.values() for regression in _regressions(states))
+        return sorted(regressions, key=lambda regression: regression.after.time)
 
-    def setbacks(self, since: int, until: int) -> list[Setback]:
-        """The setbacks of all servers that showed from `since` to `until`, in the order of time."""
-        first = bisect_left(self._setbacks, since, key=lambda setback: setback.after.time)
-        return self._setbacks[first : bisect_right(self._setbacks, until, key=lambda setback: setback.after.time)]
+    def regressions(self, since: int, until: int) -> list[Regression]:
+        """The regressions of all servers that showed from `since` to `until`, in the order of time."""
+        first = bisect_left(self._regressions, since, key=lambda regression: regression.after.time)
+        return self._regressions[
+            first : bisect_right(self._regressions, until, key=lambda regression: regression.after.time)
+        ]
 
     def went_down(self, host: str, since: int, until: int = FOREVER) -> Transition | None:
         """The first time from `since` to `until` that a server went down."""
@@ -298,29 +300,34 @@ class Group:
         if departure.after.role == "down":
             return self.took_down(departure.after)
         if leader == host:
-            return self._cause_of_fall(departure)
+            return self._cause_of_loss(departure)
         # An attempt may wait much longer than a settled server does.
         since = max(
             time - 2 * self.run.detection_ns if settled(departure.before) else 0, departure.before.time - SLACK_NS
         )
         hit = self.kept_apart(host, leader or host, since, time)
-        fall = self.departure(leader, time + SLACK_NS) if leader else None
-        if (hit is None or not hit.hard) and fall and fall.before.role == "LEADING" and fall.after.time >= since:
-            return self.cause_of(fall) or hit
+        its_end = self.departure(leader, time + SLACK_NS) if leader else None
+        if (
+            (hit is None or not hit.hard)
+            and its_end
+            and its_end.before.role == "LEADING"
+            and its_end.after.time >= since
+        ):
+            return self.cause_of(its_end) or hit
         return hit
 
-    def _cause_of_fall(self, departure: Departure) -> Hit | None:
-        """The fault that `falls` blames for the end of a leadership, or of an attempt to lead."""
+    def _cause_of_loss(self, departure: Departure) -> Hit | None:
+        """The fault that `losses` blames for the end of a leadership, or of an attempt to lead."""
         before, after = departure
         epoch = NO_EPOCH if before.epoch is None else before.epoch
         leadership = Leadership(before.host, before.group, epoch, before.time, before.op, before.time, ended_by=after)
-        fall = Falls(self.timeline, self.record.faults).fall(leadership, after.time, after.time, after)
-        if fall.is_suspect and not settled(before) and (lost := self._lost_supporter(departure)):
+        loss = LossFinder(self.timeline, self.record.faults).loss(leadership, after.time, after.time, after)
+        if loss.is_suspect and not settled(before) and (lost := self._lost_supporter(departure)):
             return lost
-        if fall.fault is None:
+        if loss.fault is None:
             return None
-        effect = "suspect" if fall.is_suspect else _EFFECTS.get(fall.cause, "drops")
-        return Hit(fall.fault, effect, None, fall.fault.took_effect, self.timeline.until(fall.fault))
+        effect = "suspect" if loss.is_suspect else _EFFECTS.get(loss.cause, "drops")
+        return Hit(loss.fault, effect, None, loss.fault.took_effect, self.timeline.until(loss.fault))
 
     def _lost_supporter(self, attempt: Departure) -> Hit | None:
         """The fault that cost a server a supporter while it tried to lead.  It may have had none to spare."""
@@ -361,7 +368,7 @@ def _departures(states: Sequence[Transition]) -> Iterator[Departure]:
             before = state
 
 
-def _setbacks(states: Sequence[Transition]) -> Iterator[Setback]:
+def _regressions(states: Sequence[Transition]) -> Iterator[Regression]:
     """A log may get shorter while its server runs, since a leader may truncate it.
 
     Of a server that never reports its epoch, leaderships and votes show it.  They may be reported out of order, so
@@ -384,7 +391,7 @@ def _setbacks(states: Sequence[Transition]) -> Iterator[Setback]:
             last[what] = state, value
             restart = down if down is not None and before.time <= down.time and before.op < state.op else None
             if value != old and _is_less(value, old) and (restart or what not in only_at_restart):
-                yield Setback(what, before, state, restart)
+                yield Regression(what, before, state, restart)
 
 
 def _is_less(value: int | Granted, old: int | Granted) -> bool:

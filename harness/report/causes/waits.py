@@ -13,7 +13,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation
 from onethrone.harness.common.timeline import InjectedFault, Transition
 from onethrone.harness.report.causes.lines import (
-    Cause,
+    Diagnosis,
     StoryLine,
     departure_line,
     elected_line,
@@ -124,7 +124,7 @@ class _Wait:
         return activity.doing, activity.leader, activity.epoch if activity.doing == "leading" else None
 
 
-def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """A healthy majority that had no common leader for longer than the bound."""
     if violation.since is None or violation.until is None:
         return None
@@ -148,7 +148,7 @@ def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause | No
         _ending(group, violation, until, _op_near(proof, until)),
         *known[1:],
     ]
-    return Cause(wait.why(healed), lines, (since, until), bool(wait.backoff_ns), wait.stuck)
+    return Diagnosis(wait.why(healed), lines, (since, until), bool(wait.backoff_ns), wait.stuck)
 
 
 def _bound(violation: Violation) -> str:
@@ -174,7 +174,7 @@ def _cut_short(group: Group, time: int) -> str:
     return "the run ends" if over else "the measurement ends"
 
 
-def stale_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+def stale_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """A leader that had no quorum for longer than the bound."""
     if violation.since is None or violation.until is None:
         return None
@@ -200,4 +200,4 @@ def stale_leader(group: Group, violation: Violation, proof: list[Op]) -> Cause |
         elected_line(group, leadership) if leadership else None,
     ]
     why = f"{host} went on as {words.leader} after it had lost its quorum, and did not step down in time"
-    return Cause(why, lines, (since, until))
+    return Diagnosis(why, lines, (since, until))

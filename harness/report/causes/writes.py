@@ -21,17 +21,17 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation
 from onethrone.harness.common.timeline import Leadership, Transition
 from onethrone.harness.report.causes.lines import (
-    Cause,
+    Diagnosis,
     StoryLine,
     departure_line,
     down_line,
     elected_line,
     fault_line,
     forgot,
-    setback_lines,
+    regression_lines,
 )
-from onethrone.harness.report.causes.record import SLACK_NS, Group, Setback, settled
-from onethrone.harness.report.falls import NO_EPOCH
+from onethrone.harness.report.causes.record import SLACK_NS, Group, Regression, settled
+from onethrone.harness.report.changes.losses import NO_EPOCH
 
 ELECTIONS_MAX = 200
 """Maximum number of elections after a write in which its loss is looked for."""
@@ -61,7 +61,7 @@ class _Write(NamedTuple):
         return self.committed.time if self.committed.f == "create" else self.sent
 
 
-def lost_write(group: Group, violation: Violation, proof: list[Op]) -> Cause | None:
+def lost_write(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """Committed values that a final read lacks."""
     if len(proof) < 2:
         return None
@@ -110,7 +110,7 @@ def _later_leaderships(group: Group, write: _Write) -> list[Leadership]:
 # ---- a leader without the write --------------------------------------------------------------------------------------
 
 
-def _stale_winner(group: Group, write: _Write, lacking: set[str]) -> Cause | None:
+def _stale_winner(group: Group, write: _Write, lacking: set[str]) -> Diagnosis | None:
     """The first server that became the leader without the write, why it lacked it, and what let it win."""
     for leadership in _later_leaderships(group, write):
         host = leadership.host
@@ -125,7 +125,7 @@ def _stale_winner(group: Group, write: _Write, lacking: set[str]) -> Cause | Non
         why, lines = _enabler(group, write, leadership, since)
         why = why or _overtaken(group, write, leadership) or f"{host} won an election without {write.noun}"
         moment = leadership.elected, leadership.since
-        return Cause(why, [election, *lines[:1], absence, *lines[1:]], moment, inferred, [host])
+        return Diagnosis(why, [election, *lines[:1], absence, *lines[1:]], moment, inferred, [host])
     return None
 
 
@@ -195,14 +195,14 @@ def _absence_line(group: Group, write: _Write, host: str) -> StoryLine | None:
 def _enabler(group: Group, write: _Write, winner: Leadership, since: int) -> tuple[str, list[StoryLine | None]]:
     """What let a server win without the write, as a sentence and its lines.  The sentence is empty if nothing shows."""
     host = winner.host
-    setbacks = [
-        setback
-        for setback in group.setbacks(since, winner.since)
-        if setback.what == "epoch" or (setback.down and setback.down.time >= write.done)
+    regressions = [
+        regression
+        for regression in group.regressions(since, winner.since)
+        if regression.what == "epoch" or (regression.down and regression.down.time >= write.done)
     ]
-    setbacks.sort(key=lambda setback: (setback.after.host == host, setback.what == "vote"))
-    if setbacks:
-        return _won_after(group, setbacks, host), [*setback_lines(group, setbacks)]
+    regressions.sort(key=lambda regression: (regression.after.host == host, regression.what == "vote"))
+    if regressions:
+        return _won_after(group, regressions, host), [*regression_lines(group, regressions)]
     if early := _early_epoch(group, write, winner):
         epoch = f"{group.words.epoch} {early.current_epoch}"
         hit, outcome = group.interruption(early), f"has stored {epoch}, but has not caught up"
@@ -211,16 +211,16 @@ def _enabler(group: Group, write: _Write, winner: Leadership, since: int) -> tup
         return f"{host} stored {epoch} before it had caught up, so it could {_WIN}", [line]
     holders = [voter for voter in group.voters if not _was_away(group, write, voter)]
     if restarts := _restarts_without(group, write, holders, winner.elected):
-        return _won_after(group, restarts, host), [*setback_lines(group, restarts)]
+        return _won_after(group, restarts, host), [*regression_lines(group, restarts)]
     flaw = next((f"{host} {flaw}" for code, flaw in _FLAWS.items() if code in group.flaws(winner)), "")
     return flaw, [departure_line(group, host, winner.elected)]
 
 
-def _won_after(group: Group, setbacks: list[Setback], winner: str) -> str:
+def _won_after(group: Group, regressions: list[Regression], winner: str) -> str:
     """What only the winner has lost cannot have helped it to win."""
-    if all(setback.after.host == winner for setback in setbacks):
-        return f"{forgot(group, setbacks)}, and still won an election"
-    return f"{forgot(group, setbacks)}, so {winner} could {_WIN}"
+    if all(regression.after.host == winner for regression in regressions):
+        return f"{forgot(group, regressions)}, and still won an election"
+    return f"{forgot(group, regressions)}, so {winner} could {_WIN}"
 
 
 def _early_epoch(group: Group, write: _Write, winner: Leadership) -> Transition | None:
@@ -235,7 +235,7 @@ def _early_epoch(group: Group, write: _Write, winner: Leadership) -> Transition 
     return next((state for state in states if state.current_epoch == known.current_epoch), None)
 
 
-def _restarts_without(group: Group, write: _Write, hosts: list[str], until: int) -> list[Setback]:
+def _restarts_without(group: Group, write: _Write, hosts: list[str], until: int) -> list[Regression]:
     """The restarts after which one of these servers is known to have lacked the write."""
     before = group.state_at(write.leadership.host, write.sent) if write.leadership else None
     restarts = []
@@ -244,11 +244,11 @@ def _restarts_without(group: Group, write: _Write, hosts: list[str], until: int)
         states = group.between(host, down.time, until) if down else ()
         after = next((state for state in states if state.last_zxid is not None), None)
         if before and after and (after.last_zxid or 0) <= (before.last_zxid or 0):
-            restarts.append(Setback("log", before, after, down))
+            restarts.append(Regression("log", before, after, down))
     return restarts
 
 
-def _change_of_leader(group: Group, write: _Write) -> Cause | None:
+def _change_of_leader(group: Group, write: _Write) -> Diagnosis | None:
     """Every server lacks the write, and no leader is known to have lacked it: the next one is the suspect."""
     winner = next(iter(_later_leaderships(group, write)), None)
     if winner is None or write.leadership is None:
@@ -256,28 +256,30 @@ def _change_of_leader(group: Group, write: _Write) -> Cause | None:
     old, moment = write.leadership.host, (winner.elected, winner.since)
     election = elected_line(group, winner, f", probably without {write.noun}")._replace(inferred=True)
     context = departure_line(group, winner.host, winner.elected)
-    has_fallen = write.leadership.until is not None and write.leadership.until <= winner.elected
-    fall = departure_line(group, old, winner.elected) if has_fallen else context
+    is_replaced = write.leadership.until is not None and write.leadership.until <= winner.elected
+    departure = departure_line(group, old, winner.elected) if is_replaced else context
     if winner.since < write.done and (why := _overtaken(group, write, winner)):
-        return Cause(why, [elected_line(group, winner), fall], moment, True)
+        return Diagnosis(why, [elected_line(group, winner), departure], moment, True)
     if "no-quorum" in group.flaws(write.leadership):
         why = f"{old} had taken over without a quorum, so it could commit {write.noun} on its own"
-        return Cause(why, [election, elected_line(group, write.leadership, " without a quorum"), fall], moment, True)
-    if setbacks := group.setbacks(write.done, winner.since):
-        why = f"{forgot(group, setbacks)}, and {write.noun} did not survive the next election"
-        return Cause(why, [election, *setback_lines(group, setbacks), fall], moment, True)
+        return Diagnosis(
+            why, [election, elected_line(group, write.leadership, " without a quorum"), departure], moment, True
+        )
+    if regressions := group.regressions(write.done, winner.since):
+        why = f"{forgot(group, regressions)}, and {write.noun} did not survive the next election"
+        return Diagnosis(why, [election, *regression_lines(group, regressions), departure], moment, True)
     if down := group.went_down(winner.host, write.done, winner.elected):
         why = f"{winner.host} restarted without {write.noun} on its disk, and then won an election"
-        return Cause(why, [election, down_line(group, down), fall], moment, True, [winner.host])
+        return Diagnosis(why, [election, down_line(group, down), departure], moment, True, [winner.host])
     verb = "acknowledged" if write.committed.f == "create" else "exposed"
     why = f"{old} {verb} {write.noun} before a quorum had {'them' if write.noun.endswith('s') else 'it'}"
-    return Cause(f"{why}, or {winner.host} dropped what it had", [election, context, fall], moment, True)
+    return Diagnosis(f"{why}, or {winner.host} dropped what it had", [election, context, departure], moment, True)
 
 
 # ---- other ways -----------------------------------------------------------------------------------------------------
 
 
-def _never_committed(group: Group, write: _Write) -> Cause | None:
+def _never_committed(group: Group, write: _Write) -> Diagnosis | None:
     """A write whose leader fell before anybody acknowledged or read it."""
     leadership, read = write.leadership, write.committed
     successor = next(iter(_later_leaderships(group, write)), None)
@@ -294,18 +296,21 @@ def _never_committed(group: Group, write: _Write) -> Cause | None:
         departure_line(group, successor.host, successor.elected),
         StoryLine(write.sent, f"A client sends a write while {leadership.host} leads", host=leadership.host),
     ]
-    return Cause(why, lines, (write.sent, successor.since), True, [reader])
+    return Diagnosis(why, lines, (write.sent, successor.since), True, [reader])
 
 
-def _one_server(group: Group, write: _Write, host: str) -> Cause:
+def _one_server(group: Group, write: _Write, host: str) -> Diagnosis:
     """A server lost the write in a restart, or did not get it when it caught up."""
     final = max(op.time for op in group.record.ops.values())
-    setbacks = [setback for setback in group.setbacks(write.done, final) if setback.after.host == host]
-    setbacks = setbacks or [setback for setback in group.setbacks(0, write.done) if setback.what == "epoch"][-1:]
-    if setbacks and (setbacks[0].what == "log" or not group.words.zab):
-        moment = setbacks[0].after.time, setbacks[0].after.time
-        why = f"{forgot(group, setbacks)}, and {host}'s log no longer matched those of the others"
-        return Cause(why, [*setback_lines(group, setbacks), _absence_line(group, write, host)], moment, True)
+    regressions = [regression for regression in group.regressions(write.done, final) if regression.after.host == host]
+    regressions = (
+        regressions
+        or [regression for regression in group.regressions(0, write.done) if regression.what == "epoch"][-1:]
+    )
+    if regressions and (regressions[0].what == "log" or not group.words.zab):
+        moment = regressions[0].after.time, regressions[0].after.time
+        why = f"{forgot(group, regressions)}, and {host}'s log no longer matched those of the others"
+        return Diagnosis(why, [*regression_lines(group, regressions), _absence_line(group, write, host)], moment, True)
     away = _was_away(group, write, host)
     rejoined = _rejoined(group, write, host, final)
     down = None if away else group.went_down(host, write.done, rejoined.time if rejoined else final)
@@ -318,18 +323,18 @@ def _one_server(group: Group, write: _Write, host: str) -> Cause:
         why = f"{host} was away or still catching up, and never received {write.noun}"
         if not away and rejoined.time > write.done:
             why = f"{host} lost {write.noun} when it {'restarted or ' if down else ''}synchronized again"
-        return Cause(why, [line, cause], (rejoined.time, rejoined.time), True)
+        return Diagnosis(why, [line, cause], (rejoined.time, rejoined.time), True)
     if down is not None and not group.is_over(down.time):
         why = f"{host} lost {write.noun} when it restarted"
-        return Cause(why, [down_line(group, down)], (down.time, down.time), True)
+        return Diagnosis(why, [down_line(group, down)], (down.time, down.time), True)
     why = f"{host} {'missed' if away else 'lost or never applied'} {write.noun}, and nothing shows that it caught up"
-    return Cause(why, [_absence_line(group, write, host)], (write.sent, write.done), True)
+    return Diagnosis(why, [_absence_line(group, write, host)], (write.sent, write.done), True)
 
 
 # ---- reads -----------------------------------------------------------------------------------------------------------
 
 
-def garbage_read(group: Group, violation: Violation, proof: list[Op]) -> Cause:
+def garbage_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     """A read of a value that nobody wrote."""
     read = proof[-1]
     host = read.server or "a server"
@@ -337,10 +342,10 @@ def garbage_read(group: Group, violation: Violation, proof: list[Op]) -> Cause:
     disk = [hit for hit in group.hits(host, 0, read.time) if hit.effect == "disk"][-1:]
     why = f"{host} returned data that no client of this run sent: it is corrupt, or left from an earlier run"
     lines = [StoryLine(read.time, text, read.index, read.server), *map(fault_line, disk)]
-    return Cause(why, lines, (read.time, read.time), True)
+    return Diagnosis(why, lines, (read.time, read.time), True)
 
 
-def aborted_read(group: Group, violation: Violation, proof: list[Op]) -> Cause:
+def aborted_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     """A read of a value whose write had failed.  The proof is the read or the failure, whichever came later."""
     create = group.record.writes.get(int(violation.numbers.get("first", -1)), {})
     last = proof[-1]
@@ -354,7 +359,7 @@ def aborted_read(group: Group, violation: Violation, proof: list[Op]) -> Cause:
     if (departure := group.departure(host, failed.time + SLACK_NS)) and departure.after.time >= sent:
         lines.append(departure_line(group, host, departure.after.time))
     why = "The write took effect, although its client was told that it had definitely failed"
-    return Cause(why, lines, (sent, failed.time))
+    return Diagnosis(why, lines, (sent, failed.time))
 
 
 def _value(violation: Violation) -> str:

@@ -11,7 +11,7 @@ from onethrone.checker.catalog import CODES
 from onethrone.checker.history import Op, read
 from onethrone.checker.verdict import check
 from onethrone.harness.common.timeline import InjectedFault
-from onethrone.harness.report.causes.record import Record
+from onethrone.harness.report.causes.record import RunRecord
 from onethrone.harness.report.faults import cut_off
 from onethrone.harness.report.story import REASONING, Story, story_of, tell
 from onethrone.harness.shrink.case_file import load
@@ -123,7 +123,7 @@ def test_a_vote_that_is_cleared_on_stepping_down_follows_the_request_that_was_ve
 )
 def test_every_violation_of_a_history_has_a_story(path: Path) -> None:
     violations = check(path).worst_first
-    record = Record.of(read(path), violations)
+    record = RunRecord.of(read(path), violations)
     for violation in violations:
         assert_well_formed(tell(record, violation))
 

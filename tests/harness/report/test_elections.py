@@ -155,8 +155,8 @@ def test_why_a_leader_fell(tmp_path: Path, happen: Callable[[Raft], None], why: 
     story = Raft()
     happen(story)
     _, row = elections(story, tmp_path).rows
-    assert row.election.fall
-    assert (row.why, row.election.fall.inferred) == (why, inferred)
+    assert row.election.loss
+    assert (row.why, row.election.loss.inferred) == (why, inferred)
 
 
 def returning_follower(**reason: Any) -> Raft:
@@ -175,7 +175,7 @@ def test_a_returning_follower_is_named_with_its_term_its_partition_and_the_leade
     view = view_of(returning_follower(deposed_by={"epoch": 8, "sid": 3}, reason=line), tmp_path)
     row = view["elections"].rows[1]
     assert row.why == "n1 was deposed by n3's higher term 8, 30 ms after partition a ended."
-    assert (row.fault, row.quote.text, row.election.fall.inferred) == ("a", line, False)
+    assert (row.fault, row.quote.text, row.election.loss.inferred) == ("a", line, False)
     assert [line.text for line in view["opening"].lines] == [
         "n3 is cut off from n1 and n2.",
         "n3 campaigns up to term 8 for 8.52 s, with no answers from n1 and n2.",
@@ -196,7 +196,7 @@ def test_the_phases_add_up_to_the_checkers_time_without_a_leader(tmp_path: Path)
     history = good().write(tmp_path / "history.jsonl")
     verdict = check(history)
     first, second = (row.election for row in build(history, verdict)["elections"].rows)
-    assert first.fall is None
+    assert first.loss is None
     assert (second.detection_ns, second.election_ns, second.catch_up_ns) == (280 * MS, 300 * MS, 50 * MS)
     assert second.leaderless_ns == 630 * MS == round(verdict.longest.leaderless_s * 1e9)
 
@@ -210,10 +210,12 @@ def test_time_without_a_healthy_majority_is_told_apart_from_time_with_one(tmp_pa
     election = view.rows[1].election
     assert election.with_majority == [(5_000 * MS, 6_000 * MS), (10_000 * MS, 12_000 * MS)]
     assert election.no_majority_ns == 4_000 * MS
-    assert "There is a healthy majority again, 5.00 s after the fall." in [line.text for line in view.story.lines]
+    assert "There is a healthy majority again, 5.00 s after the leader fell." in [
+        line.text for line in view.story.lines
+    ]
 
 
-def test_the_shutdown_is_no_fall_and_a_run_without_one_has_no_story(tmp_path: Path) -> None:
+def test_the_shutdown_is_no_loss_and_a_run_without_one_has_no_story(tmp_path: Path) -> None:
     story = Raft()
     story.says("n1", "LOOKING", 20.1)
     story.wins("n2", 3, at=20.2)

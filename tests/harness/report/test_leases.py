@@ -13,11 +13,11 @@ from onethrone.checker.verdict import check
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.export.perfetto import perfetto
 from onethrone.harness.report.build import build
+from onethrone.harness.report.changes.takeovers import takeovers_of
 from onethrone.harness.report.markdown import run_markdown
 from onethrone.harness.report.next_steps import story_of
 from onethrone.harness.report.page import render
 from onethrone.harness.report.story import Story
-from onethrone.harness.report.takeovers import takeovers_of
 from onethrone.harness.watch.screen import frame
 from onethrone.harness.watch.watcher import HistoryWatcher
 from tests.checker.random_leases import LeaseRun
@@ -125,8 +125,8 @@ def taken_over(stores: int = 1) -> Script:
 def test_the_fault_that_cost_the_lease(
     tmp_path: Path, script: Script, cause: str, fault: str | None, inferred: bool
 ) -> None:
-    [(_, _, loss)] = takeovers_of(timeline_of(script, tmp_path))
-    assert (loss.cause, loss.obstacle and loss.obstacle.fault.id, loss.inferred) == (cause, fault, inferred)
+    [(_, _, blame)] = takeovers_of(timeline_of(script, tmp_path))
+    assert (blame.cause, blame.disruption and blame.disruption.fault.id, blame.inferred) == (cause, fault, inferred)
 
 
 def test_the_story_of_an_overlap(tmp_path: Path) -> None:

@@ -4,11 +4,11 @@
     n2  follows --------------------| campaigns . . . . . . | leads ===================
     n3  follows ----------------------| . . . . . . . . . . . . . . . | follows -------
                         |<- detection ->|<---- election ---->|<- catching up ->|
-                       fall      the first server       n2 has won      a quorum follows n2
+                       loss      the first server       n2 has won      a quorum follows n2
                                  gives up on n1
 
-The fall and the end are those of the checker's time without a leader (`checker.time_account`), so the phases add up to
-it.  `falls` finds the cause of a fall.  All times are nanoseconds of the run.
+The loss and the end are those of the checker's time without a leader (`checker.time_account`), so the phases add up to
+it.  `losses` finds the cause of a loss.  All times are nanoseconds of the run.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from typing import NamedTuple
 
 from onethrone.checker.time_account import TimeAccount
 from onethrone.harness.common.timeline import Leadership, Timeline, Transition
-from onethrone.harness.report.falls import Fall, Falls, group_leaderships
+from onethrone.harness.report.changes.losses import Loss, LossFinder, group_leaderships
 from onethrone.harness.report.fault_index import FaultIndex
 
 
 class Election(NamedTuple):
-    """From the fall of one leader until a quorum follows the next."""
+    """From the loss of one leader until a quorum follows the next."""
 
-    fall: Fall | None
+    loss: Loss | None
     """None for the first election."""
     winner: Leadership | None
     """None if the run ended without one."""
@@ -36,7 +36,7 @@ class Election(NamedTuple):
     noticed: Transition | None
     """The first report in which a server gave up on the old leader; None if none did."""
     served: bool
-    """Whether a quorum came to follow the winner.  If not, `until` is the winner's own fall, or the end of the run."""
+    """Whether a quorum came to follow the winner.  If not, `until` is the winner's own loss, or the end of the run."""
     with_majority: Sequence[tuple[int, int]]
     """The parts of it in which there was a healthy majority."""
 
@@ -88,27 +88,27 @@ class _Group:
     def __init__(self, timeline: Timeline, account: TimeAccount) -> None:
         self._timeline = timeline
         self._account = account
-        self._falls = Falls(timeline, FaultIndex(timeline))
+        self._losses = LossFinder(timeline, FaultIndex(timeline))
         self.shutdown = timeline.shutdown
 
     def election(self, old: Leadership | None, new: Leadership | None) -> Election | None:
         """The election between two leaderships; None if `old` lasted until the end."""
-        fall = noticed = None
+        loss = noticed = None
         if old is not None:
             end = min(self._timeline.until(old), self.shutdown, new.since if new else self.shutdown)
             outage = self._outage_at(end)
             since = outage[0] if outage and outage[0] >= old.since else end
             if since >= min(self.shutdown, self._timeline.now) and new is None and not self._ended_early(old):
                 return None
-            noticed = self._falls.first_to_give_up(old, since, new.since if new else self.shutdown)
-            fall = self._falls.fall(old, since, end, noticed)
-            fall = fall if fall.fault or fall.cause == "crashed" else fall._replace(starved=self._starved(since))
+            noticed = self._losses.first_to_give_up(old, since, new.since if new else self.shutdown)
+            loss = self._losses.loss(old, since, end, noticed)
+            loss = loss if loss.fault or loss.cause == "crashed" else loss._replace(starved=self._starved(since))
         elif new is not None:
             since = (self._outage_at(new.since) or (new.since,))[0]
         else:
             return None
         until, served = self._end(since, new)
-        return Election(fall, new, since, max(since, until), noticed, served, self._with_majority(since, until))
+        return Election(loss, new, since, max(since, until), noticed, served, self._with_majority(since, until))
 
     def _ended_early(self, leadership: Leadership) -> bool:
         return leadership.until is not None and leadership.until < self.shutdown

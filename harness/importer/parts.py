@@ -1,22 +1,22 @@
 """Finds out which system and which server wrote each line, and gives the line to that server's reader.
 
 The model.  The lines of one log that have the same envelope (a pod, a container, a unit of a host) are a *channel*.  A
-channel belongs to every system that recognizes one of its lines.  Within it, the lines of one server are a *track*.
+channel belongs to every system that recognizes one of its lines.  Within it, the lines of one server are a *part*.
 
 The rules:
 
-1.  A line that names its writer belongs to that writer's track.
-2.  Any other line belongs to the track of the line before it.
+1.  A line that names its writer belongs to that writer's part.
+2.  Any other line belongs to the part of the line before it.
 3.  At the start of a channel, and where it goes back in time, lines wait for the next one that names its writer.  If
-    none does, they begin a new track if they are about as old as the last track's first lines.  Else its clock stepped.
+    none does, they begin a new part if they are about as old as the last part's first lines.  Else its clock stepped.
 4.  Where servers are interleaved, rule 2 is a guess.  A leader that rests on such a line is never accused.
-5.  Lines that a track repeats in order, as after `kubectl logs >> file`, are read once.
+5.  Lines that a part repeats in order, as after `kubectl logs >> file`, are read once.
 6.  A writer that is named by its address may have another one after a start, as a pod does.  It is the same server.
 
 Example: in `cat zk1.log zk2.log`, the time goes back where the second file begins.  Its first lines name nobody, so
 they wait until "Starting quorum peer, myid=2".
 
-A track keeps its lines and its events in files, so memory does not grow with the logs.
+A part keeps its lines and its events in files, so memory does not grow with the logs.
 """
 
 from __future__ import annotations
@@ -55,29 +55,29 @@ SELF = "this server"
 UNDERSTOOD, UNRELATED, UNREADABLE, UNDATED = "understood", "not about elections", "unreadable", "without a time"
 REPEATED = "repeated"
 
-TRACKS_MAX = 500
+PARTS_MAX = 500
 NAMES_MAX = 1_000
-"""Maximum number of names, and of groups, that a track keeps."""
+"""Maximum number of names, and of groups, that a part keeps."""
 WAITING_MAX = 1_000
 """Maximum number of lines that wait for a system to recognize one, or for one that names its writer."""
 PROBED_LINES, PROBE_EVERY = 2_000, 61
 """A channel that has a system offers its first lines to all other systems too, and after that only a sample."""
 BUFFER_MAX = 200
-"""Maximum number of lines that a track holds in memory."""
+"""Maximum number of lines that a part holds in memory."""
 BURST_NS = 5 * SECOND_NS
 """A symptom or an error that repeats within this time is counted, not recorded again."""
 STRAYS_MAX = 5
 """Up to this many lines without a zone, after one that has a zone, are taken to be in the same zone."""
 SEARCHES_MAX = 50
-"""Maximum number of times that a track looks for a line among all its earlier ones."""
+"""Maximum number of times that a part looks for a line among all its earlier ones."""
 STEPS_MAX = 8
-"""Maximum number of times that a track's clock gets a new offset."""
+"""Maximum number of times that a part's clock gets a new offset."""
 
 _TIME_OF_DAY = re.compile(r"\d\d:\d\d:\d\d")
 
 
 class Event(msgspec.Struct, array_like=True, gc=False):
-    """A future op.  Its value has the numbers of `Track.numbers` where the op will have sids."""
+    """A future op.  Its value has the numbers of `LogPart.numbers` where the op will have sids."""
 
     at: int
     """Nanoseconds since 1970, by its server's clock."""
@@ -85,7 +85,7 @@ class Event(msgspec.Struct, array_like=True, gc=False):
     steps: int
     """How often that clock had stepped back."""
     offset: int
-    """Where its line begins in the track's lines, in bytes."""
+    """Where its line begins in the part's lines, in bytes."""
     f: str
     value: dict[str, Any]
     is_doubtful: bool = False
@@ -115,7 +115,7 @@ class FileFacts:
 
 @dataclass(eq=False)
 class Stretch:
-    """A part of a track in which its clock did not step back, by the times of its first and its last event."""
+    """A stretch of a part in which its clock did not step back, by the times of its first and its last event."""
 
     first: int
     last: int
@@ -123,7 +123,7 @@ class Stretch:
 
 
 @dataclass(eq=False)
-class Track:
+class LogPart:
     """What one reader found in the lines of one server in one channel."""
 
     log_format: LogFormat
@@ -157,8 +157,8 @@ class Track:
     labels: dict[str, str] = field(default_factory=dict)
     is_starting: bool = False
     """Whether its server has started, and reported no state since."""
-    predecessor: Track | None = None
-    """The track of the same server, if that has started again under a new address."""
+    predecessor: LogPart | None = None
+    """The part of the same server, if that has started again under a new address."""
 
     def __post_init__(self) -> None:
         self.identity = SELF if self.writer is None else self.writer
@@ -342,13 +342,13 @@ def _release(text: str) -> str:
 
 
 class _Splitter:
-    """Divides one channel into the tracks of one system."""
+    """Divides one channel into the parts of one system."""
 
     def __init__(self, intake: Intake, log_format: LogFormat, log: Log, source: str) -> None:
         self.log_format = log_format
         self._intake, self._log, self._source = intake, log, source
-        self._tracks: dict[str, Track] = {}
-        self._track: Track | None = None
+        self._parts: dict[str, LogPart] = {}
+        self._part: LogPart | None = None
         self._waiting: list[tuple[Record, FileFacts, HostTime | None]] = []
         self._banner: list[tuple[Record, FileFacts]] = []
         """Lines without a time that open a log, and so belong to the line after them."""
@@ -372,16 +372,16 @@ class _Splitter:
     def _place(self, record: Record, facts: FileFacts) -> None:
         writer = self.log_format.writer(record)
         if writer is not None and self._at is not None:
-            if self._is_unsure or self._track is None or self._track.writer != writer:
-                self._switch(self._track_of(writer))
+            if self._is_unsure or self._part is None or self._part.writer != writer:
+                self._switch(self._part_of(writer))
         elif self._is_unsure:
             self._waiting.append((record, facts, self._at))
             if len(self._waiting) >= WAITING_MAX:
                 self.settle()
             return
-        assert self._track is not None
+        assert self._part is not None
         assert self._at is not None
-        self._track.feed(record, facts, self._at, self._is_interleaved and writer is None)
+        self._part.feed(record, facts, self._at, self._is_interleaved and writer is None)
 
     def _advance(self, record: Record) -> None:
         previous_ns = None if self._at is None else self._at.wall_ns
@@ -396,33 +396,33 @@ class _Splitter:
             self._is_unsure = True
         self._at = HostTime(None, ns, record.time.resolution_ns)
 
-    def _track_of(self, writer: str) -> Track:
-        track, current = self._tracks.get(writer), self._track
-        if track is None and current is not None and current.writer is None and not self._begins_again(current):
-            track, current.writer = current, writer
-        elif track is None and current is not None and current.is_starting and ":" in writer and not self._is_unsure:
-            track = self._new_track(writer)
-            track.predecessor = current
-        elif current is not None and track is not current and (track is not None or not self._is_unsure):
-            self._is_interleaved |= track is not None or self._first_time() - current.last < DISORDER_NS
-        self._tracks[writer] = track = track or self._new_track(writer)
-        return track
+    def _part_of(self, writer: str) -> LogPart:
+        part, current = self._parts.get(writer), self._part
+        if part is None and current is not None and current.writer is None and not self._begins_again(current):
+            part, current.writer = current, writer
+        elif part is None and current is not None and current.is_starting and ":" in writer and not self._is_unsure:
+            part = self._new_part(writer)
+            part.predecessor = current
+        elif current is not None and part is not current and (part is not None or not self._is_unsure):
+            self._is_interleaved |= part is not None or self._first_time() - current.last < DISORDER_NS
+        self._parts[writer] = part = part or self._new_part(writer)
+        return part
 
     def _first_time(self) -> int:
         at = next((at for _, _, at in self._waiting if at is not None), self._at)
         return (at and at.wall_ns) or 0
 
-    def _begins_again(self, track: Track) -> bool:
-        return self._is_unsure and not self._log.name and self._first_time() < (3 * track.first + track.last) // 4
+    def _begins_again(self, part: LogPart) -> bool:
+        return self._is_unsure and not self._log.name and self._first_time() < (3 * part.first + part.last) // 4
 
-    def _new_track(self, writer: str | None) -> Track:
-        return self._intake.new_track(self.log_format, self._log, self._source, writer, self._first_time())
+    def _new_part(self, writer: str | None) -> LogPart:
+        return self._intake.new_part(self.log_format, self._log, self._source, writer, self._first_time())
 
-    def _switch(self, track: Track) -> None:
+    def _switch(self, part: LogPart) -> None:
         first = HostTime(None, self._first_time(), 0 if self._at is None else self._at.error_ns)
         for record, facts, at in self._waiting:
-            track.feed(record, facts, at or first, self._is_interleaved)
-        self._track, self._waiting, self._is_unsure = track, [], False
+            part.feed(record, facts, at or first, self._is_interleaved)
+        self._part, self._waiting, self._is_unsure = part, [], False
 
     def settle(self) -> None:
         """Stops waiting for a line that names its writer."""
@@ -433,9 +433,9 @@ class _Splitter:
             self._intake.undated.update((self.log_format.name, facts) for _, facts, _ in self._waiting)
             self._waiting = []
         elif self._waiting:
-            track = self._track
-            is_new = track is None or (not self._is_interleaved and self._begins_again(track))
-            self._switch(self._new_track(None) if track is None or is_new else track)
+            part = self._part
+            is_new = part is None or (not self._is_interleaved and self._begins_again(part))
+            self._switch(self._new_part(None) if part is None or is_new else part)
 
 
 @dataclass
@@ -445,35 +445,35 @@ class _Channel:
 
 
 class Intake:
-    """Reads logs into `tracks`.
+    """Reads logs into `parts`.
 
     Args:
         formats: The systems that the logs may be of.
         calendar: It completes their timestamps.
-        spool: An empty folder for the tracks' files.
+        spool: An empty folder for the parts' files.
         is_given: Whether the user named the system.  A log without envelopes then needs no line that it recognizes.
     """
 
     def __init__(self, formats: Sequence[LogFormat], calendar: Calendar, spool: Path, is_given: bool) -> None:
         self.calendar, self._formats, self._spool, self._is_given = calendar, formats, spool, is_given
-        self.tracks: list[Track] = []
+        self.parts: list[LogPart] = []
         self.files: list[FileFacts] = []
         self.undated: Counter[tuple[str, FileFacts]] = Counter()
         """By system and file, the lines that were left out because no line before them had a time."""
 
-    def new_track(self, log_format: LogFormat, log: Log, source: str, writer: str | None, at_ns: int) -> Track:
-        """Begins a track.  Raises UsageError if there are too many."""
-        if len(self.tracks) >= TRACKS_MAX:
-            problem = f"the logs have more than {TRACKS_MAX} servers, or go back in time too often"
+    def new_part(self, log_format: LogFormat, log: Log, source: str, writer: str | None, at_ns: int) -> LogPart:
+        """Begins a part.  Raises UsageError if there are too many."""
+        if len(self.parts) >= PARTS_MAX:
+            problem = f"the logs have more than {PARTS_MAX} servers, or go back in time too often"
             raise UsageError(problem, where=log.files[0].path, remedy="Import the logs of one cluster, oldest first.")
-        self.tracks.append(Track(log_format, log, source, self._spool / str(len(self.tracks)), writer, at_ns, at_ns))
-        return self.tracks[-1]
+        self.parts.append(LogPart(log_format, log, source, self._spool / str(len(self.parts)), writer, at_ns, at_ns))
+        return self.parts[-1]
 
     def read(self, log: Log) -> None:
         """Reads all files of one log.  Raises UsageError or OSError."""
         channels: dict[tuple[str, str], _Channel] = {}
         recent: deque[tuple[Record, FileFacts]] = deque(maxlen=WAITING_MAX)
-        first_track = len(self.tracks)
+        first_part = len(self.parts)
         for file in log.files:
             self.files.append(facts := FileFacts(file))
             for record in file.records():
@@ -490,8 +490,8 @@ class Intake:
         for channel in channels.values():
             for splitter in channel.splitters:
                 splitter.settle()
-        for track in self.tracks[first_track:]:
-            track.flush()
+        for part in self.parts[first_part:]:
+            part.flush()
 
     def _probe(
         self,

@@ -8,7 +8,7 @@ that was in the way about one lease before the takeover.
     f2                                    |== n2 is cut off ==|   too late to have mattered
     n3                                       acts ----------->
 
-An *obstacle* is one fault's effect on a candidate's use of the store.  Of those that began before the holder's last
+A *disruption* is one fault's effect on a candidate's use of the store.  Of those that began before the holder's last
 act and before the takeover, the first of these rules that fits chooses:
 
 1.  It kept the holder from the store for most of a lease.  Of several, the one that fills most of the last lease.
@@ -34,13 +34,13 @@ RENEWAL_SHARE = 0.6
 """The least share of a lease that is left when a fault begins.  Clients renew about three times a lease."""
 SLACK_NS = 100_000_000
 
-Effect = Literal["down", "paused", "cut", "store", "clock", "hindered"]
+Effect = Literal["down", "paused", "cut", "store", "clock", "degraded"]
 """cut        it cannot reach a store that works
 store      the store does not work for anybody
-hindered   it may still get through"""
+degraded   it may still get through"""
 
 
-class Obstacle(NamedTuple):
+class Disruption(NamedTuple):
     """What one fault did to a candidate's use of the store."""
 
     host: str
@@ -52,25 +52,25 @@ class Obstacle(NamedTuple):
     @property
     def is_hard(self) -> bool:
         """Whether the candidate surely could not renew a lease."""
-        return self.effect not in ("clock", "hindered")
+        return self.effect not in ("clock", "degraded")
 
 
-class Loss(NamedTuple):
+class Blame(NamedTuple):
     """Why a holder lost its lease."""
 
-    obstacle: Obstacle | None = None
+    disruption: Disruption | None = None
     inferred: bool = False
-    earlier: Obstacle | None = None
-    """A short fault just before `obstacle`, which may have stopped the renewals already."""
+    earlier: Disruption | None = None
+    """A short fault just before `disruption`, which may have stopped the renewals already."""
     exit: Transition | None = None
     """The end of its process, if that ended the leadership and no fault did it."""
 
     @property
     def cause(self) -> str:
         """A few words, by which takeovers are counted."""
-        if self.obstacle is None:
+        if self.disruption is None:
             return "exited" if self.exit else "no fault"
-        effect, fault = self.obstacle.effect, self.obstacle.fault
+        effect, fault = self.disruption.effect, self.disruption.fault
         if effect == "down":
             return "stopped" if is_graceful(fault) else "killed"
         if effect == "cut":
@@ -83,7 +83,7 @@ class Takeover(NamedTuple):
 
     old: LeaseLeadership
     new: LeaseLeadership
-    loss: Loss
+    blame: Blame
 
     @property
     def gap_ns(self) -> int:
@@ -93,7 +93,7 @@ class Takeover(NamedTuple):
 
 def takeovers_of(timeline: Timeline) -> list[Takeover]:
     """The takeovers of a whole run, by time, until it began to shut down."""
-    obstacles = Obstacles(timeline)
+    disruptions = Disruptions(timeline)
     takeovers, lasting = [], None
     for previous, new in pairwise(
         leadership for leadership in timeline.lease_leaderships.all if leadership.since < timeline.shutdown
@@ -101,7 +101,7 @@ def takeovers_of(timeline: Timeline) -> list[Takeover]:
         lasting = previous if lasting is None or previous.until >= lasting.until else lasting
         # Without a store, the newer of two leaders may be the one that yields.
         old = lasting if not timeline.voters and previous.until < new.since else previous
-        takeovers.append(Takeover(old, new, obstacles.loss(old, new.since, new.host)))
+        takeovers.append(Takeover(old, new, disruptions.blame(old, new.since, new.host)))
     return takeovers
 
 
@@ -121,7 +121,7 @@ def began_together(timeline: Timeline, old: LeaseLeadership, new: LeaseLeadershi
     return timeline.lease is not None and 2 * (new.since - old.since) < timeline.lease.duration_ns
 
 
-class Obstacles:
+class Disruptions:
     """What the faults of a whole run did to its candidates."""
 
     def __init__(self, timeline: Timeline, faults: FaultIndex | None = None) -> None:
@@ -131,11 +131,11 @@ class Obstacles:
         self.lease_ns = timeline.lease.duration_ns if timeline.lease else 0
         self._takeover_ns = timeline.lease.takeover_ns if timeline.lease else 0
 
-    def of(self, host: str, since: int, until: int) -> list[Obstacle]:
-        """A candidate's obstacles at some time from `since` to `until`, by their start."""
+    def of(self, host: str, since: int, until: int) -> list[Disruption]:
+        """A candidate's disruptions at some time from `since` to `until`, by their start."""
         impacts = (impact for impact in self._faults.during(since, until) if impact.fault.took_effect <= until)
         effects = ((self._effect(impact, host), impact) for impact in impacts)
-        return [Obstacle(host, effect, i.fault, i.fault.took_effect, i.until) for effect, i in effects if effect]
+        return [Disruption(host, effect, i.fault, i.fault.took_effect, i.until) for effect, i in effects if effect]
 
     def on_store(self, since: int, until: int) -> list[InjectedFault]:
         """The faults that may have cost the store data from `since` to `until`: on its processes or its disks."""
@@ -146,34 +146,34 @@ class Obstacles:
             if not {*impact.down, *impact.fault.affected("disk")}.isdisjoint(self._stores)
         ]
 
-    def is_long(self, obstacle: Obstacle, time: int) -> bool:
+    def is_long(self, disruption: Disruption, time: int) -> bool:
         """Whether it had lasted long enough by this time to cost a lease."""
-        return obstacle.is_hard and min(obstacle.until, time) - obstacle.since >= RENEWAL_SHARE * self.lease_ns
+        return disruption.is_hard and min(disruption.until, time) - disruption.since >= RENEWAL_SHARE * self.lease_ns
 
-    def loss(
+    def blame(
         self, leadership: LeaseLeadership, time: int, rival: str | None = None, effects: tuple[Effect, ...] = ()
-    ) -> Loss:
+    ) -> Blame:
         """Why a leadership's holder had lost its lease by `time`.
 
         Args:
             leadership: The old holder's.
             time: When somebody took over, or should have.
             rival: Who took over.
-            effects: What the checker holds responsible, if it says so.  An obstacle with one of these comes first.
+            effects: What the checker holds responsible, if it says so.  A disruption with one of these comes first.
         """
         last = min(time, leadership.until + self._timeline.lease_leaderships.silence_ns(leadership.host))
         since = max(leadership.since, self._horizon(last, time, rival))
-        obstacles = [
-            obstacle for obstacle in self.of(leadership.host, since, last) if obstacle.until > leadership.since
+        disruptions = [
+            disruption for disruption in self.of(leadership.host, since, last) if disruption.until > leadership.since
         ]
-        obstacles = [other for other in obstacles if other.effect != "down" or other.since >= leadership.since]
-        obstacles += [other for other in self.of(rival, since, time) if other.effect == "clock"] if rival else []
-        obstacles = [obstacle for obstacle in obstacles if obstacle.effect in effects] or obstacles
-        blamed = max(obstacles, key=lambda obstacle: self._likelihood(obstacle, time), default=None)
+        disruptions = [other for other in disruptions if other.effect != "down" or other.since >= leadership.since]
+        disruptions += [other for other in self.of(rival, since, time) if other.effect == "clock"] if rival else []
+        disruptions = [disruption for disruption in disruptions if disruption.effect in effects] or disruptions
+        blamed = max(disruptions, key=lambda disruption: self._likelihood(disruption, time), default=None)
         is_sure = blamed is not None and (blamed.effect in ("down", *effects) or self.is_long(blamed, time))
         if blamed is None or (not blamed.is_hard and not is_sure and self._exit(leadership, time)):
-            return Loss(exit=self._exit(leadership, time))
-        return Loss(blamed, not is_sure or blamed.fault.outcome != "verified", self._just_before(blamed, obstacles))
+            return Blame(exit=self._exit(leadership, time))
+        return Blame(blamed, not is_sure or blamed.fault.outcome != "verified", self._just_before(blamed, disruptions))
 
     def _horizon(self, last_act: int, time: int, rival: str | None) -> int:
         """No fault that ended before this caused a takeover at `time`, even if the rival was held up meanwhile."""
@@ -181,17 +181,17 @@ class Obstacles:
         delays = [other.since for other in self.of(rival, horizon, time) if other.is_hard] if rival else []
         return min([horizon, *(since - self.lease_ns for since in delays)])
 
-    def _likelihood(self, obstacle: Obstacle, time: int) -> tuple[bool, bool, bool, bool, int, int]:
-        is_long, is_down = self.is_long(obstacle, time), obstacle.effect == "down"
-        is_early = time - obstacle.since >= RENEWAL_SHARE * self.lease_ns
+    def _likelihood(self, disruption: Disruption, time: int) -> tuple[bool, bool, bool, bool, int, int]:
+        is_long, is_down = self.is_long(disruption, time), disruption.effect == "down"
+        is_early = time - disruption.since >= RENEWAL_SHARE * self.lease_ns
         expiry = time - self.lease_ns
         # Its share of the last lease; for one that ended before it, how long before, as a negative number.
-        filled_ns = min(obstacle.until, time) - max(obstacle.since, expiry)
-        is_own = obstacle.effect != "store"
-        return is_long, is_down, obstacle.is_hard, is_early and (is_own or is_long), filled_ns, -obstacle.since
+        filled_ns = min(disruption.until, time) - max(disruption.since, expiry)
+        is_own = disruption.effect != "store"
+        return is_long, is_down, disruption.is_hard, is_early and (is_own or is_long), filled_ns, -disruption.since
 
-    def _just_before(self, blamed: Obstacle, obstacles: list[Obstacle]) -> Obstacle | None:
-        cuts = (other for other in obstacles if other.effect == "cut" and other.since < blamed.since)
+    def _just_before(self, blamed: Disruption, disruptions: list[Disruption]) -> Disruption | None:
+        cuts = (other for other in disruptions if other.effect == "cut" and other.since < blamed.since)
         near = [other for other in cuts if other.until > blamed.since - (1 - RENEWAL_SHARE) * self.lease_ns]
         return near[-1] if near and blamed.effect != "down" else None
 
@@ -214,7 +214,7 @@ class Obstacles:
         if host in impact.fault.affected("clock"):
             return "clock"
         on_links = any((host, peer) in impact.cut or (host, peer) in impact.degraded for peer in peers)
-        return "hindered" if on_links or host in impact.impaired or self._touches_store(impact) else None
+        return "degraded" if on_links or host in impact.impaired or self._touches_store(impact) else None
 
     def _peers(self, host: str) -> list[str]:
         """The hosts that a candidate needs: its stores, or the other candidates if there is no store."""

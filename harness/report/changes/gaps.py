@@ -55,7 +55,7 @@ LINE_MAX = 300
 
 
 @dataclass
-class Loss:
+class GapReports:
     """A gap, with the transitions that explain it."""
 
     gap: Gap
@@ -132,12 +132,14 @@ class Signs:
         """The symptoms, by their first occurrence."""
         return list(self._counts.values())
 
-    def find_old_leader(self, loss: Loss, leaders: list[Leader], are_many: Callable[[list[str]], bool]) -> None:
+    def find_old_leader(
+        self, reports: GapReports, leaders: list[Leader], are_many: Callable[[list[str]], bool]
+    ) -> None:
         """Fills in whom a gap has lost, if that server was elected before the logs begin and a sign names it.
 
         `are_many` says whether a leader has no quorum without these servers.
         """
-        gap, signs = loss.gap, self._around(loss.gap)
+        gap, signs = reports.gap, self._around(reports.gap)
         elected = {leader.host: leader.since for leader in reversed(leaders) if leader.group == gap.group}
         hosts = [c.host for c in signs if c.kind == "led-before" and c.time <= elected.get(c.host, c.time)]
         hosts += [c.peer for c in signs if c.kind == "leader-timeout" and c.peer and c.time <= gap.until]
@@ -145,13 +147,16 @@ class Signs:
         if not hosts:
             return
         gap.old_leader, after = hosts[0], self._first.get(hosts[0])
-        loss.old, loss.leaders_next = Leader(hosts[0], None, 0, None, loss.first.op, hosts[0], gap.group), after
+        reports.old, reports.leaders_next = (
+            Leader(hosts[0], None, 0, None, reports.first.op, hosts[0], gap.group),
+            after,
+        )
         if after and after.role != "starting" and gap.since - NEAR_NS <= after.time <= gap.until:
-            if not are_many([host for host, left in loss.departures.items() if left.time < after.time]):
-                loss.first, gap.since, gap.began_earlier = after, after.time, False
-                loss.attempts.clear()  # some of them were made while it still led
+            if not are_many([host for host, left in reports.departures.items() if left.time < after.time]):
+                reports.first, gap.since, gap.began_earlier = after, after.time, False
+                reports.attempts.clear()  # some of them were made while it still led
         elif after and after.time < gap.since:
-            loss.leaders_next = None
+            reports.leaders_next = None
         elif gap.new_leader == gap.old_leader and gap.ended_earlier and not are_many(gap.seen_by):
             gap.is_same_leadership = gap.is_partial = True
             gap.ended_earlier = False
@@ -165,26 +170,26 @@ class Signs:
         first = self._first.get(host := lost.pop())
         return [] if host == gap.new_leader or (first and first.is_report and first.time < gap.since) else [host]
 
-    def explain(self, loss: Loss, earliest: int) -> None:
+    def explain(self, reports: GapReports, earliest: int) -> None:
         """Fills in the gap's cause and its uncertainty.  A closed connection may date it back, up to `earliest`."""
-        gap, signs = loss.gap, self._around(loss.gap)
-        causes = _of_old_leader(loss, signs) if loss.old else _without_old_leader(gap, signs)
+        gap, signs = reports.gap, self._around(reports.gap)
+        causes = _of_old_leader(reports, signs) if reports.old else _without_old_leader(gap, signs)
         gap.cause, clues = next(((cause, clues) for cause, clues in causes if clues), ("unknown", []))
-        began = _beginning(loss, signs)
-        gap.since = min(max(began.time, earliest, loss.old.since if loss.old else 0), gap.until)
-        if loss.old and not gap.is_same_leadership:
-            loss.old.until = gap.since
+        began = _beginning(reports, signs)
+        gap.since = min(max(began.time, earliest, reports.old.since if reports.old else 0), gap.until)
+        if reports.old and not gap.is_same_leadership:
+            reports.old.until = gap.since
         stops = [clue for clue in signs if clue.kind == "down" and gap.since - SAME_TIME_NS <= clue.time <= gap.until]
         is_ordinary = gap.cause == "start" if gap.new_leader else bool(stops)
         gap.is_routine = is_ordinary and gap.length_ns < ROUTINE_NS
         gap.clues = list({clue.op: clue for clue in [*clues[: CLUES_MAX - 1], began]}.values())
-        gap.down = sorted(host for host in loss.down if host != gap.old_leader)
+        gap.down = sorted(host for host in reports.down if host != gap.old_leader)
         gap.failed_elections = max(
-            (count - (host == gap.new_leader) for host, count in loss.attempts.items() if count > 1), default=0
+            (count - (host == gap.new_leader) for host, count in reports.attempts.items() if count > 1), default=0
         )
-        gap.clocks = list(dict.fromkeys([began.host, loss.last.host if loss.last else began.host]))
-        if loss.last and len(gap.clocks) > 1:
-            gap.error_ns = loss.first.time_error + loss.last.time_error
+        gap.clocks = list(dict.fromkeys([began.host, reports.last.host if reports.last else began.host]))
+        if reports.last and len(gap.clocks) > 1:
+            gap.error_ns = reports.first.time_error + reports.last.time_error
 
     def _around(self, gap: Gap) -> list[Clue]:
         middle = bisect_left(self._signs, gap.since, key=lambda clue: clue.time)
@@ -194,17 +199,17 @@ class Signs:
         return [clue for clue in signs if clue.group in (None, gap.group)]
 
 
-def _beginning(loss: Loss, signs: list[Clue]) -> Clue:
+def _beginning(reports: GapReports, signs: list[Clue]) -> Clue:
     """The first sign of a gap.  One that is nearly as early, and on the clock of the gap's end, is better."""
-    gap, clues = loss.gap, [_clue(loss.first)]
-    if loss.old and gap.cause in ("restarted", "disconnected") and gap.began_earlier:
-        clues += _closed(loss, signs)
+    gap, clues = reports.gap, [_clue(reports.first)]
+    if reports.old and gap.cause in ("restarted", "disconnected") and gap.began_earlier:
+        clues += _closed(reports, signs)
     first = min(clues, key=lambda clue: clue.time)
-    if loss.last is None or not gap.began_earlier:
+    if reports.last is None or not gap.began_earlier:
         return first
-    clues += [_clue(state) for state in loss.departures.values() if state is not loss.last]
+    clues += [_clue(state) for state in reports.departures.values() if state is not reports.last]
     latest = first.time + (gap.until - first.time) // 10
-    on_one_clock = (clue for clue in clues if clue.host == loss.last.host and first.time <= clue.time <= latest)
+    on_one_clock = (clue for clue in clues if clue.host == reports.last.host and first.time <= clue.time <= latest)
     return min(on_one_clock, key=lambda clue: clue.time, default=first)
 
 
@@ -219,10 +224,10 @@ def _without_old_leader(gap: Gap, signs: list[Clue]) -> Iterator[tuple[Cause, li
     yield "start", starts
 
 
-def _of_old_leader(loss: Loss, signs: list[Clue]) -> Iterator[tuple[Cause, list[Clue]]]:
+def _of_old_leader(reports: GapReports, signs: list[Clue]) -> Iterator[tuple[Cause, list[Clue]]]:
     """Each cause in its order, with the clues for it; there are none if it does not fit."""
-    gap, after = loss.gap, loss.leaders_next
-    own = [clue for clue in signs if clue.host == gap.old_leader and loss.old and clue.time >= loss.old.since]
+    gap, after = reports.gap, reports.leaders_next
+    own = [clue for clue in signs if clue.host == gap.old_leader and reports.old and clue.time >= reports.old.since]
     stepped_down = after if after and after.is_report and after.time <= gap.since + NEAR_NS else None
     moment = stepped_down.time if stepped_down else gap.since
 
@@ -235,13 +240,16 @@ def _of_old_leader(loss: Loss, signs: list[Clue]) -> Iterator[tuple[Cause, list[
     yield "stalled", [clue for clue in own if clue.kind in ("stall", "slow-disk") and _covers(clue, gap.since)]
     yield "store-lost", near("store-lost")
     yield "lost-quorum", [clue for clue in near("lost-quorum") if clue.time <= gap.until + 2 * SAME_TIME_NS]
-    yield "lost-quorum", [_clue(loss.first)] if loss.first.host != gap.old_leader and not loss.first.is_report else []
+    yield (
+        "lost-quorum",
+        [_clue(reports.first)] if reports.first.host != gap.old_leader and not reports.first.is_report else [],
+    )
     if after and not gap.began_earlier:
         yield "deposed" if after.deposed_by else "resigned", [_clue(after)]
     during = [clue for clue in signs if clue.time <= min(gap.until, gap.since + NEAR_NS) + SAME_TIME_NS]
     about_it = [clue for clue in during if clue.peer in (gap.old_leader, None) and clue.host != gap.old_leader]
     timeouts = [clue for clue in about_it if clue.kind in ("leader-timeout", "peer-timeout")]
-    closed = _closed(loss, during)
+    closed = _closed(reports, during)
     yield "disconnected", closed if closed and not (timeouts and timeouts[0].time <= closed[0].time) else []
     yield "unresolved", [clue for clue in about_it if clue.kind == "peer-unresolved"]
     yield "silent", timeouts
@@ -249,15 +257,15 @@ def _of_old_leader(loss: Loss, signs: list[Clue]) -> Iterator[tuple[Cause, list[
     yield "lost-quorum", near("lost-quorum")
 
 
-def _closed(loss: Loss, signs: list[Clue]) -> list[Clue]:
+def _closed(reports: GapReports, signs: list[Clue]) -> list[Clue]:
     """The connections to the old leader that were closed or refused by the gap's beginning, and stayed so."""
     clues: list[Clue] = []
     for clue in signs:
-        if clue.time > loss.gap.since + SAME_TIME_NS or (loss.old and clue.time < loss.old.since):
+        if clue.time > reports.gap.since + SAME_TIME_NS or (reports.old and clue.time < reports.old.since):
             continue
-        if clue.peer == loss.gap.old_leader and clue.kind in CLOSED_KINDS:
+        if clue.peer == reports.gap.old_leader and clue.kind in CLOSED_KINDS:
             clues.append(clue)
-        elif clue.peer == loss.gap.old_leader and clue.kind == "peer-back" and clue.time < loss.gap.since:
+        elif clue.peer == reports.gap.old_leader and clue.kind == "peer-back" and clue.time < reports.gap.since:
             clues = [other for other in clues if other.host != clue.host]
     return clues
 

@@ -1,8 +1,8 @@
 """Why a leader fell.  The table of elections and the stories of violations both ask here, so they agree.
 
-The cause of a fall is the first of these that fits:
+The cause of a loss is the first of these that fits:
 
-1.  A fault that was in force between the fall and its detection, and that is enough by itself: it took the leader down,
+1.  A fault that was in force between the loss and its detection, and that is enough by itself: it took the leader down,
     paused it, asked it to step down, or left it without a quorum.  Of several, one that took it down as it fell, or
     else the one that began first.
 2.  The leader's process ended, although no fault took it down.
@@ -11,7 +11,7 @@ The cause of a fall is the first of these that fits:
 5.  Its followers gave up on it, or it stepped down by itself.
 
 For 4 and 5, a lesser fault at the time, such as packet loss or a skewed clock, is named as a suspect.  The shutdown at
-the end of a run is no fall.  Nothing here changes a verdict.  All times are nanoseconds of the run.
+the end of a run is no loss.  Nothing here changes a verdict.  All times are nanoseconds of the run.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from onethrone.harness.report.fault_index import FaultIndex, Impact, is_graceful
 NO_EPOCH = -1
 """The epoch of a leadership in a system that reports none."""
 SAME_TIME_NS = 10_000_000
-"""A fault that is requested this soon after a fall may still have caused it."""
+"""A fault that is requested this soon after a loss may still have caused it."""
 SUSPECT_TIMEOUTS = 2
 """A fault is a suspect for this many of the system's detection timeouts after it ended."""
 
@@ -39,7 +39,7 @@ Cause = Literal[
 ]  # fmt: skip
 
 
-class Fall(NamedTuple):
+class Loss(NamedTuple):
     """Why and when a leader lost its group."""
 
     leadership: Leadership
@@ -61,7 +61,7 @@ class Fall(NamedTuple):
 
     @property
     def is_suspect(self) -> bool:
-        """Whether the fault only accompanied the fall, as opposed to being enough to cause it."""
+        """Whether the fault only accompanied the loss, as opposed to being enough to cause it."""
         return self.cause in ("crashed", "deposed", "abandoned", "resigned", "unknown")
 
 
@@ -97,8 +97,8 @@ class _Challenge(NamedTuple):
     epoch: int | None
 
 
-class Falls:
-    """Explains the falls of the leaders of the timeline's group."""
+class LossFinder:
+    """Explains the losses of the leaders of the timeline's group."""
 
     def __init__(self, timeline: Timeline, faults: FaultIndex) -> None:
         self._timeline = timeline
@@ -144,7 +144,7 @@ class Falls:
 
     # ---- causes --------------------------------------------------------------------------------------------------
 
-    def fall(self, leadership: Leadership, time: int, end: int, noticed: Transition | None) -> Fall:
+    def loss(self, leadership: Leadership, time: int, end: int, noticed: Transition | None) -> Loss:
         """Why a leader fell at `time`.
 
         Args:
@@ -156,9 +156,9 @@ class Falls:
         decided = min(end, noticed.time) if noticed else end
         ended_by = leadership.ended_by
         own = ended_by if ended_by and ended_by.is_report and ended_by.time < self._timeline.shutdown else None
-        fall = Fall(leadership, time, "unknown", report=own or noticed)
+        loss = Loss(leadership, time, "unknown", report=own or noticed)
         impacts = self._faults.during(max(leadership.since, time - self._timeout_ns), decided)
-        by_faults = [(impact, cause) for impact in impacts if (cause := self._by_fault(fall, impact, impacts))]
+        by_faults = [(impact, cause) for impact in impacts if (cause := self._by_fault(loss, impact, impacts))]
         by_faults.sort(key=lambda pair: leadership.host not in pair[0].down or pair[0].since > time + SAME_TIME_NS)
         for still_in_force in (noticed.time if noticed else decided, time):
             for impact, cause in by_faults:
@@ -168,30 +168,30 @@ class Falls:
             takers = [i for i in self._faults.during(decided, ended_by.time) if leadership.host in i.down]
             if not takers and ended_by.time < self._timeline.shutdown:
                 faults = (impact.fault for impact in impacts if leadership.host in impact.fault.affected("disk"))
-                return fall._replace(cause="crashed", fault=next(faults, None))
+                return loss._replace(cause="crashed", fault=next(faults, None))
         challenge = self._challenge(leadership, time, end)
         for impact, cause in by_faults:
             long_enough = cause.cause == "asked" or 2 * (impact.until - impact.since) >= self._timeout_ns
             if long_enough and not (challenge and challenge.since < impact.since):
                 return cause._replace(inferred=True)
-        return self._deposed(fall, challenge) if challenge else self._given_up(fall, noticed)
+        return self._deposed(loss, challenge) if challenge else self._given_up(loss, noticed)
 
-    def _by_fault(self, fall: Fall, impact: Impact, impacts: Sequence[Impact]) -> Fall | None:
-        """The fall as this fault explains it, if it is enough, given those that had begun before it."""
-        leader, fault = fall.leadership.host, impact.fault
+    def _by_fault(self, loss: Loss, impact: Impact, impacts: Sequence[Impact]) -> Loss | None:
+        """The loss as this fault explains it, if it is enough, given those that had begun before it."""
+        leader, fault = loss.leadership.host, impact.fault
         if leader in impact.down:
-            return fall._replace(cause="stopped" if is_graceful(fault) else "killed", fault=fault)
+            return loss._replace(cause="stopped" if is_graceful(fault) else "killed", fault=fault)
         if leader in impact.paused:
-            return fall._replace(cause="paused", fault=fault)
+            return loss._replace(cause="paused", fault=fault)
         if leader in impact.asked:
-            return fall._replace(cause="asked", fault=fault)
+            return loss._replace(cause="asked", fault=fault)
         hit = {host for host in self._voters if impact.keeps_from(leader, host)}
         if not hit:
             return None
-        at = min(max(fall.time, impact.since), impact.until)
+        at = min(max(loss.time, impact.since), impact.until)
         lost = self._not_running(at)
-        if impact.since <= fall.time <= (fault.started or impact.since):  # the account of time blames it, too
-            lost |= self._not_following(fall.leadership, impact.since)
+        if impact.since <= loss.time <= (fault.started or impact.since):  # the account of time blames it, too
+            lost |= self._not_following(loss.leadership, impact.since)
         others = [other for other in impacts if other.since <= at <= other.until and other is not impact]
         for other in sorted(others, key=lambda other: -other.since):
             kept = {host for host in self._voters if other.keeps_from(leader, host)}
@@ -201,7 +201,7 @@ class Falls:
             return None
         cut_off = impact.cut and not self._is_quorum_without(hit)
         servers = self._in_order(hit if cut_off else lost | hit)
-        return fall._replace(cause="cut-off" if cut_off else "lost-quorum", fault=fault, servers=servers)
+        return loss._replace(cause="cut-off" if cut_off else "lost-quorum", fault=fault, servers=servers)
 
     def _challenge(self, leadership: Leadership, time: int, end: int) -> _Challenge | None:
         """The server whose higher epoch reached the leader or its followers."""
@@ -237,35 +237,35 @@ class Falls:
         impacts = [i for i in self._faults.during(time, time) if (i.fault.stop_requested or i.until) >= time]
         return all(any(i.keeps_from(peer, host) for i in impacts) for peer in self._voters if peer != host)
 
-    def _deposed(self, fall: Fall, challenge: _Challenge) -> Fall:
-        leader, own = fall.leadership.host, fall.leadership.ended_by
+    def _deposed(self, loss: Loss, challenge: _Challenge) -> Loss:
+        leader, own = loss.leadership.host, loss.leadership.ended_by
         seen = [epoch for epoch in (own.epoch, own.accepted_epoch) if epoch is not None] if own else []
         stated = own is not None and (own.deposed_by is not None or challenge.epoch in seen)
-        impacts = self._faults.during(challenge.since - self._timeout_ns, fall.time)
+        impacts = self._faults.during(challenge.since - self._timeout_ns, loss.time)
         parting = [impact for impact in impacts if impact.keeps_from(leader, challenge.host)]
         last = max(parting, key=lambda impact: impact.until, default=None)
         fault = last.fault if last else self._suspect([challenge.host, leader], challenge.since)
-        returned = last is not None and (last.fault.stop_requested or last.until + 1) <= fall.time
-        fall = fall._replace(cause="deposed", fault=fault, servers=(challenge.host,), epoch=challenge.epoch)
-        return fall._replace(inferred=not stated, returned=returned)
+        returned = last is not None and (last.fault.stop_requested or last.until + 1) <= loss.time
+        loss = loss._replace(cause="deposed", fault=fault, servers=(challenge.host,), epoch=challenge.epoch)
+        return loss._replace(inferred=not stated, returned=returned)
 
-    def _given_up(self, fall: Fall, noticed: Transition | None) -> Fall:
-        leader, time = fall.leadership.host, fall.time
+    def _given_up(self, loss: Loss, noticed: Transition | None) -> Loss:
+        leader, time = loss.leadership.host, loss.time
         impacts = self._faults.during(time, time)
         kept = {host for host in self._voters if any(impact.keeps_from(leader, host) for impact in impacts)}
         absent = (kept | self._not_running(time)) - {leader}
-        left = self._in_order(self._not_following(fall.leadership, time) - absent)
-        fall = fall._replace(fault=self._suspect([leader, *left], time))
+        left = self._in_order(self._not_following(loss.leadership, time) - absent)
+        loss = loss._replace(fault=self._suspect([leader, *left], time))
         if noticed is not None and noticed.host == leader and noticed.time == time:
-            return fall._replace(cause="resigned")
+            return loss._replace(cause="resigned")
         if self._is_quorum_without({*absent, *left}) or (left and noticed is None):  # it may report no followers
-            return fall
+            return loss
         if not left:
-            return fall._replace(cause="lost-quorum", fault=None, servers=self._in_order(absent))
-        return fall._replace(cause="abandoned", servers=left, report=noticed or fall.report)
+            return loss._replace(cause="lost-quorum", fault=None, servers=self._in_order(absent))
+        return loss._replace(cause="abandoned", servers=left, report=noticed or loss.report)
 
     def _suspect(self, hosts: Sequence[str], time: int) -> InjectedFault | None:
-        """The fault that most likely upset one of these servers at `time`, without being enough to cause a fall.
+        """The fault that most likely upset one of these servers at `time`, without being enough to cause a loss.
 
         A bad clock or disk comes before a bad link, and a fault in force before one that had ended.  A fault that stops
         a server or cuts a link counts only if it had just begun or ended: the group had lived with it until then.
