@@ -35,6 +35,23 @@ class Vocabulary(msgspec.Struct, frozen=True):
     looking: Word = "LOOKING"
     group: Word = "group"
 
+    @classmethod
+    def of(
+        cls, *, epoch: str = "epoch", leader: str = "leader", follower: str = "follower", group: str = "group"
+    ) -> Vocabulary:
+        """Make the vocabulary of a system that does not have ZooKeeper's states.
+
+        Args:
+            epoch: Its word for an epoch.
+            leader: Its word for a leader.
+            follower: Its word for a follower.
+            group: Its word for a group with a leader of its own.
+
+        Returns:
+            These words.  A server without a leader is "looking for" one.
+        """
+        return cls(epoch, leader, follower, f"looking for a {leader}", group)
+
     @property
     def zab(self) -> bool:
         """Whether the system has ZooKeeper's states, and with them its phases, zxids and two epochs."""

@@ -33,7 +33,7 @@ Example:
                 systems.PromiseClaim("evidence", "reported", why="a leader does not name its voters"),
                 systems.PromiseClaim("epochs", "reported", why="a server does not report its disk"),
             ]
-            return systems.Profile("thing", claims, detect_s=2, ports=[systems.ServerPort(self.port)])
+            return systems.Profile("thing", claims, systems.Timing(detect_s=2), ports=[systems.ServerPort(self.port)])
 
         def identity(self, host: str) -> str:
             return host
@@ -81,31 +81,20 @@ Example:
     ```
 """
 
-from onethrone.checker.vocabulary import Vocabulary
+from onethrone.checker.vocabulary import RAFT, Vocabulary
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer, SupportsAttach, SupportsPolling
 from onethrone.harness.systems.interface import (
-    CandidateReport,
     Command,
     Ensemble,
     EventLines,
-    GrantedEpoch,
-    GroupCreated,
-    HostTime,
+    Features,
     Lifecycle,
-    LogParser,
     Node,
     Port,
-    ProcessStarted,
-    ProcessStopped,
     Profile,
     Program,
     PromiseClaim,
-    ReportedError,
-    Role,
     ServerPort,
-    ServerReport,
-    StateReport,
-    StoredState,
     SupportsDataDir,
     SupportsInit,
     SupportsInspection,
@@ -113,16 +102,13 @@ from onethrone.harness.systems.interface import (
     SupportsPerHostTriggers,
     SupportsPrepare,
     SupportsPrograms,
-    SupportsPulses,
-    SupportsSingleGroup,
     SupportsStatus,
     SupportsStepDown,
     SupportsStoredState,
     SupportsTriggers,
-    SupportsUnwrap,
     SupportsValidation,
     System,
-    UnreadableLine,
+    Timing,
     Versioned,
     run_length_s,
 )
@@ -138,6 +124,23 @@ from onethrone.harness.systems.log_formats import (
 from onethrone.harness.systems.log_parsing import ErrorLimiter, unix_ns, without_numbers
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.pypi import PyPIArchive, fetch_release, list_releases
+from onethrone.harness.systems.reports import (
+    CandidateReport,
+    GrantedEpoch,
+    GroupCreated,
+    HostTime,
+    LogParser,
+    ProcessStarted,
+    ProcessStopped,
+    ReportedError,
+    Role,
+    ServerReport,
+    StateReport,
+    StoredState,
+    SupportsPulses,
+    SupportsUnwrap,
+    UnreadableLine,
+)
 from onethrone.harness.workloads.interface import (
     ClientError,
     ClientNotStarted,
@@ -150,6 +153,7 @@ from onethrone.harness.workloads.interface import (
 )
 
 __all__ = [
+    "RAFT",
     "CandidateReport",
     "ClientError",
     "ClientNotStarted",
@@ -160,6 +164,7 @@ __all__ = [
     "Ensemble",
     "ErrorLimiter",
     "EventLines",
+    "Features",
     "GrantedEpoch",
     "GroupCreated",
     "HostTime",
@@ -199,7 +204,6 @@ __all__ = [
     "SupportsPrepare",
     "SupportsPrograms",
     "SupportsPulses",
-    "SupportsSingleGroup",
     "SupportsStatus",
     "SupportsStepDown",
     "SupportsStoredState",
@@ -209,6 +213,7 @@ __all__ = [
     "Symptom",
     "System",
     "Timestamp",
+    "Timing",
     "UnreadableLine",
     "Versioned",
     "Vocabulary",

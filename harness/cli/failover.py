@@ -26,7 +26,7 @@ from onethrone.harness.plan.trust import Trust
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs import consent
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import Ensemble, SupportsSingleGroup
+from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.notation import EnsembleSpec
 
 if TYPE_CHECKING:
@@ -226,8 +226,9 @@ def _plan(plan: Plan, ensemble: EnsembleSpec) -> Plan:
         )
     plan = system_option.with_ensemble(plan, ensemble)
     system = registry.create(plan.system, plan.system_settings, Ensemble({}))
-    if isinstance(system, SupportsSingleGroup):
-        plan = plan.replace(system_settings=system.with_one_group())
+    if one_group := system.profile().features.one_group:
+        settings = plan.system_settings or system.Settings()
+        plan = plan.replace(system_settings=msgspec.structs.replace(settings, **one_group))
     return with_settings(plan, ensemble.default.settings, system_option.OPTION)
 
 

@@ -137,17 +137,19 @@ def prepare(plan: Plan, *, cold_start: bool) -> PreparedRun:
         if reasons or (kinds and fault.kind not in kinds):
             left_out[name] = reasons[0] if reasons else "not among the plan's kinds"
     faults = [fault for name, (_, fault) in FAULTS.items() if name not in left_out]
-    schedule = _schedule(faults, len(names), 2 * profile.detect_s + 1, generator.recovery_phase_s(run))
+    schedule = _schedule(faults, len(names), 2 * profile.timing.detect_s + 1, generator.recovery_phase_s(run))
     schedule, refused = within(schedule, limits_of(plan), names)
     if not schedule.faults:
         reasons = [f"{FAULTS[name][0]}: {reason}" for name, reason in (left_out | refused).items()]
         raise UsageError("\n".join(["none of the faults is possible here", *reasons]))
     settle_s = run["bounds"]["convergence_s"] + plan.time.start_s  # servers that were killed have to start first
     nemesis = msgspec.structs.replace(plan.nemesis, kinds=(), triggers=0.0, settle_s=settle_s)
-    if not profile.standing_leader:  # its servers would never settle
+    if not profile.features.standing_leader:  # its servers would never settle
         nemesis = msgspec.structs.replace(nemesis, settle_s=None)
     prepared = plan.replace(nemesis=nemesis, workload=workload(len(names)))
-    return PreparedRun(prepared, profile.title or profile.name, schedule, left_out | refused, profile.standing_leader)
+    return PreparedRun(
+        prepared, profile.title or profile.name, schedule, left_out | refused, profile.features.standing_leader
+    )
 
 
 def _prepare_for_lease(plan: Plan, system: System, lease: LeaseTerms) -> PreparedRun:

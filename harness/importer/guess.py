@@ -120,7 +120,7 @@ def write(folder: Path, incident: Incident) -> None:
     if not absences:
         return
     plan, remark = _plan(run)
-    detect_s = system_of(plan).profile().detect_s if plan else 0.0
+    detect_s = system_of(plan).profile().timing.detect_s if plan else 0.0
     for absence in absences:
         if absence.kind in ("partition", "pause") and not absence.moved_the_lead:
             absence.unnoticed_s = detect_s

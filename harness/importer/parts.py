@@ -36,7 +36,10 @@ from onethrone.harness import UsageError
 from onethrone.harness.importer.dates import DISORDER_NS, Calendar
 from onethrone.harness.importer.source_file import SourceFile
 from onethrone.harness.importer.sources import Log
-from onethrone.harness.systems.interface import (
+from onethrone.harness.systems.log_formats import LogFormat, Record, ServerNames, Symptom, Timestamp
+from onethrone.harness.systems.log_parsing import printable
+from onethrone.harness.systems.log_timestamps import SECOND_NS, ZONE_STEP_NS, to_datetime
+from onethrone.harness.systems.reports import (
     GroupCreated,
     HostTime,
     ProcessStarted,
@@ -46,9 +49,6 @@ from onethrone.harness.systems.interface import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.log_formats import LogFormat, Record, ServerNames, Symptom, Timestamp
-from onethrone.harness.systems.log_parsing import printable
-from onethrone.harness.systems.log_timestamps import SECOND_NS, ZONE_STEP_NS, to_datetime
 
 SELF = "this server"
 """What a reader calls a server whose lines do not name it."""

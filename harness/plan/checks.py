@@ -209,16 +209,16 @@ def in_every_role(system: System, impossible: Mapping[str, Mapping[str, str]]) -
 def _system_problems(system: System, plan: Plan) -> list[Problem]:
     """What this system cannot be or do."""
     result, profile, bug = [], system.profile(), plan.ensemble.bug
-    if plan.ensemble.observers and not profile.observers:
+    if plan.ensemble.observers and not profile.features.observers:
         result.append(Problem("ensemble", "observers", f"{profile.name} has none"))
-    if plan.ensemble.groups and not profile.groups:
+    if plan.ensemble.groups and not profile.features.groups:
         result.append(Problem("ensemble", "groups", f"{profile.name} counts majorities only"))
     refused = in_every_role(system, {host: system.unsupported_faults(host) for host in host_names(plan)})
     result += [
         Problem("nemesis", "kinds", f"{kind}: {refused[kind]}") for kind in plan.nemesis.kinds if kind in refused
     ]
-    if bug and not profile.bugs:
+    if bug and not profile.features.bugs:
         result.append(Problem("ensemble", "bug", f"no bug can be planted in {profile.name}, so not {bug} either"))
-    elif bug and bug not in profile.bugs:
-        result.append(Problem("ensemble", "bug", f"there is no {bug!r}{did_you_mean(bug, profile.bugs)}"))
+    elif bug and bug not in profile.features.bugs:
+        result.append(Problem("ensemble", "bug", f"there is no {bug!r}{did_you_mean(bug, profile.features.bugs)}"))
     return result

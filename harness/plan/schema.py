@@ -190,4 +190,4 @@ def usual_hosts(system: str, settings: msgspec.Struct | None) -> int:
 
 def time_limit_s(plan: Plan, system: System) -> float:
     """The length of a drawn schedule: the plan's, or else the system's default."""
-    return plan.time.limit_s or system.profile().run_s
+    return plan.time.limit_s or system.profile().timing.run_s

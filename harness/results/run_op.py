@@ -48,7 +48,7 @@ def run_value(
         for promise in CLIENT_PROMISES:
             reported.setdefault(promise, f"{profile.name} has no client that could write and read")
     claimed = [claim.promise for claim in profile.claims if claim.promise in OPT_IN and claim.promise not in reported]
-    timing = {"boot_s": profile.boot_bound_s, "detection_s": profile.detection_s or profile.detect_s}
+    timing = {"boot_s": profile.timing.boot_bound_s, "detection_s": profile.timing.silence_s}
     return {
         "schema": SCHEMA,
         "name": name,
@@ -58,7 +58,7 @@ def run_value(
         "bug": ensemble.bug or None,
         "ensemble": {host: _server_entry(host, ensemble, profile) for host in ensemble.nodes},
         "quorum": _quorum(ensemble),
-        **({"groups": {}} if profile.many_leaders else {}),
+        **({"groups": {}} if profile.features.many_leaders else {}),
         "settings": dict(profile.settings),
         "bounds": {bound: claim.bound_s for bound, claim in bounded.items()} | timing | overrides,
         "complete_reports": profile.complete_reports,
@@ -66,7 +66,7 @@ def run_value(
         **({} if profile.words == ZAB else {"vocabulary": _vocabulary(profile)}),
         **({"read_mode": profile.read_mode} if profile.read_mode and system.clients() and not simulated else {}),
         **({"leader_reads": True} if profile.leader_reads else {}),
-        **({} if profile.standing_leader else {"standing_leader": False}),
+        **({} if profile.features.standing_leader else {"standing_leader": False}),
         **({"lease": msgspec.to_builtins(profile.lease)} if profile.lease else {}),
         **({"libraries": dict(profile.libraries)} if profile.libraries else {}),
         "unjudged": [promise for promise in reported if promise not in OPT_IN],
@@ -105,7 +105,7 @@ def _vocabulary(profile: Profile) -> dict[str, str]:
     except msgspec.ValidationError:
         raise UsageError(
             f"{profile.name} has words that a report cannot use: {', '.join(map(repr, words.values()))}",
-            remedy="Give each `..._word` of its Profile as a few plain words, without punctuation.",
+            remedy="Give each of the `words` in its Profile as a few plain words, without punctuation.",
         ) from None
     return words
 

@@ -46,14 +46,13 @@ from onethrone.harness.systems.interface import (
     SupportsInspection,
     SupportsLiveStoredState,
     SupportsPrepare,
-    SupportsPulses,
     SupportsStepDown,
     SupportsStoredState,
-    SupportsUnwrap,
     System,
     events_of,
 )
 from onethrone.harness.systems.log_parsing import exit_reason, sample_line
+from onethrone.harness.systems.reports import SupportsPulses, SupportsUnwrap
 from onethrone.nemesis.faults import Request, When
 from onethrone.nemesis.kinds.interface import POWER_COMMAND
 

@@ -33,7 +33,8 @@ from onethrone.harness.hosts.injector_client import STALLED, Injector, Line
 from onethrone.harness.results.log_index import Batch
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import LEVELS_MAX, nests_too_deep
-from onethrone.harness.systems.interface import (
+from onethrone.harness.systems.interface import SupportsLiveStoredState, SupportsStoredState, System, reject_old_methods
+from onethrone.harness.systems.reports import (
     CandidateReport,
     GroupCreated,
     HostTime,
@@ -42,11 +43,7 @@ from onethrone.harness.systems.interface import (
     ServerReport,
     StateReport,
     StoredState,
-    SupportsLiveStoredState,
-    SupportsStoredState,
-    System,
     UnreadableLine,
-    reject_old_methods,
 )
 
 LOG = logging.getLogger(__name__)

@@ -142,7 +142,9 @@ class LiveFaults:
         return KINDS[fault.kind].parts(fault, self.schedule.servers)
 
     def _several_parts_s(self) -> float:
-        turn_s = max(TURN * self.profile.detect_s, 2 * self.profile.restart_s, 2 * self.schedule.lease_time_s)
+        turn_s = max(
+            TURN * self.profile.timing.detect_s, 2 * self.profile.timing.restart_s, 2 * self.schedule.lease_time_s
+        )
         return round(self.schedule.servers * turn_s, 3)
 
     def _target(self, target: str) -> str:

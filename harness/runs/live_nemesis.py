@@ -131,7 +131,7 @@ class LiveNemesis(NemesisDriver):
             monitor,
             progress,
             limits=run_schedule.limits_of(plan),
-            detect_s=live_faults.profile.detect_s,
+            detect_s=live_faults.profile.timing.detect_s,
             rejoin_s=plan.time.start_s,
             watch=_SharedWatch(watch),
         )

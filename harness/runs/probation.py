@@ -36,8 +36,8 @@ class Probations:
         fail: Callable[[str, str], None],
     ) -> None:
         bounds_s = [claim.bound_s for claim in profile.claims if claim.promise == "convergence"]
-        self._boot_s = profile.boot_bound_s
-        self._patience_s = profile.boot_bound_s + max(bounds_s, default=0.0)
+        self._boot_s = profile.timing.boot_bound_s
+        self._patience_s = profile.timing.boot_bound_s + max(bounds_s, default=0.0)
         self._monitor = monitor
         self._send_all = send_all
         self._fail = fail

@@ -339,14 +339,14 @@ class _Run:
         schedule = faults if isinstance(faults, Schedule) else faults.schedule
         watch: LiveWatch | LeaseWatch | None = None
         if schedule.conditional and profile.lease is None:
-            watch = LiveWatch(recorder, profile.detect_s)
+            watch = LiveWatch(recorder, profile.timing.detect_s)
         upgrades = list(releases.by_version.values())
         value = run_schedule.run_op_value(self.plan, system, ensemble, [release.system for release in upgrades])
         value |= self.describe_programs(cluster, upgrades)
         first_op = recorder.note("controller", "info", "run", value)
         run = msgspec.convert(first_op.value, RunOp)
         monitor = ClusterMonitor(
-            recorder, self.names, ensemble.observers, self.progress, profile.epoch_word, run.candidates, run.lease
+            recorder, self.names, ensemble.observers, self.progress, profile.words.epoch, run.candidates, run.lease
         )
         if schedule.conditional and run.lease is not None:
             watch = LeaseWatch(recorder, monitor, run, run.lease)
@@ -469,7 +469,7 @@ class Phases:
             self.deployment.arm,
             settle_s=self.plan.nemesis.settle_s,
             limits=run_schedule.limits_of(self.plan),
-            detect_s=self.system.profile().detect_s,
+            detect_s=self.system.profile().timing.detect_s,
             rejoin_s=self.plan.time.start_s,
             watch=watch,
         )
@@ -548,7 +548,7 @@ class Phases:
         self.progress.log(
             f"waiting until {lease.store} serves" if lease else "servers are started; waiting for a first leader"
         )
-        if self.system.profile().groups_prepared:
+        if self.system.profile().features.groups_prepared:
             self.wait_for(ClusterMonitor.all_running)
         else:
             self.wait_for_leader()
@@ -574,7 +574,9 @@ class Phases:
     def start_s(self) -> float:
         """How long the servers may take to have a first leader.  A store gets its whole bound: it is not under test."""
         profile = self.system.profile()
-        bounds_s = [profile.boot_bound_s + claim.bound_s for claim in profile.claims if claim.promise == "convergence"]
+        bounds_s = [
+            profile.timing.boot_bound_s + claim.bound_s for claim in profile.claims if claim.promise == "convergence"
+        ]
         return max([self.plan.time.start_s, *(bounds_s if profile.lease else ())])
 
     def wait_for_leader(self) -> None:
@@ -584,7 +586,7 @@ class Phases:
             return
         self.wait_for(lambda monitor, names: monitor.converged(names) or monitor.has_leader(names))
         # A first leader may be alone, until the others have joined it.
-        patience_s = min(JOIN_ROUNDS * self.system.profile().detect_s, self.start_s)
+        patience_s = min(JOIN_ROUNDS * self.system.profile().timing.detect_s, self.start_s)
         if not self.monitor.wait(lambda monitor: monitor.converged(self.servers), patience_s):
             self.progress.log(f"beginning without a common leader: {self.monitor.describe(self.servers)}")
 
@@ -679,7 +681,9 @@ class Phases:
         ):
             return {}
         silent = self.monitor.silent(self.servers)
-        if profile.groups_prepared and not self.monitor.all_running(self.servers):  # there is no group to report on yet
+        if profile.features.groups_prepared and not self.monitor.all_running(
+            self.servers
+        ):  # there is no group to report on yet
             silent = [name for name in silent if not self.monitor.all_running([name])]
         return {name: self.deployment.sample_log_line(name) for name in silent}
 
@@ -698,7 +702,7 @@ class Phases:
             rate_per_s=self.plan.workload.rate_per_s,
             deadline_s=self.plan.workload.deadline_s or 2.0,
             seed=self.plan.seed,
-            leader=(lambda: None) if self.system.profile().many_leaders else self.monitor.newest_leader,
+            leader=(lambda: None) if self.system.profile().features.many_leaders else self.monitor.newest_leader,
             is_paused=self.monitor.is_paused,
         )
 

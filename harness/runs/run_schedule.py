@@ -136,7 +136,7 @@ def _short_phases(schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
 
 def _short_faults(schedule: Schedule, profile: Profile) -> Iterator[str]:
     """A cut or a pause is noticed only by its silence.  A process that ends is noticed at once."""
-    detection_s = profile.detection_s or profile.detect_s
+    detection_s = profile.timing.silence_s
     is_silent = all(KINDS[fault.kind].effect in ("drops", "paused") and not fault.when for fault in schedule.faults)
     if is_silent and not any(fault.for_s is None or fault.until for fault in schedule.faults):
         longest_s = max(fault.for_s or 0.0 for fault in schedule.faults)
@@ -340,12 +340,12 @@ def _generate(plan: Plan, system: System, capabilities: Mapping[str, set[str]], 
     return generator.draw(
         run,
         time_limit_s(plan, system),
-        profile.detect_s,
+        profile.timing.detect_s,
         capabilities=set.intersection(*capabilities.values()),
         kinds=plan.nemesis.kinds,
         cannot={kind for name in host_names(plan) for kind in system.unsupported_faults(name)},
-        typical_boot_s=profile.typical_boot_s,
-        restart_s=profile.restart_s,
+        typical_boot_s=profile.timing.typical_boot_s,
+        restart_s=profile.timing.restart_s,
         triggers=plan.nemesis.triggers,
         events=events_of(system),
         isolate_leader=False if plan.nemesis.never else None,  # isolating a server takes rules on every host

@@ -24,7 +24,8 @@ from typing import Any
 
 from onethrone.harness import ConnectionRefused
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.systems.interface import StateReport, SupportsStatus, System, status_of
+from onethrone.harness.systems.interface import SupportsStatus, System, status_of
+from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.workloads.connections import disconnect
 from onethrone.harness.workloads.interface import SocketLike
 

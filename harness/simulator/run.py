@@ -162,7 +162,7 @@ def draw_schedule(
     return generator.draw(
         value,
         settings.duration_s,
-        system.profile().detect_s,
+        system.profile().timing.detect_s,
         capabilities=CAPABILITIES,
         kinds=parameters.kinds,
         lasting=parameters.lasting,
@@ -248,7 +248,7 @@ class _Simulation:
         observers = [name for name, e in ensemble.items() if e["role"] == "observer"]
         self.observer = ClusterMonitor(self.record, ensemble, observers, _Quiet())  # type: ignore[arg-type]
         self.clients = SimulatedClients(self.world, self.record, parameters, seed)
-        detect_s = _system(len(ensemble), "", settings)[0].profile().detect_s
+        detect_s = _system(len(ensemble), "", settings)[0].profile().timing.detect_s
         self.nemesis = SimulatedNemesis(
             self.world, schedule, parameters, self.record, self.observer, self.on_phase, EVENT_LINES, detect_s
         )

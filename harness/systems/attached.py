@@ -25,19 +25,16 @@ from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
-    GroupCreated,
-    HostTime,
     Lifecycle,
-    LogParser,
     Profile,
     Program,
     PromiseClaim,
-    StateReport,
     SupportsPrograms,
     System,
     events_of,
     status_of,
 )
+from onethrone.harness.systems.reports import GroupCreated, HostTime, LogParser, StateReport
 from onethrone.harness.workloads.interface import Connect
 from onethrone.nemesis.faults import KINDS
 

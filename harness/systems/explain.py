@@ -15,9 +15,10 @@ import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
-from onethrone.harness.systems.interface import LogParser, System
+from onethrone.harness.systems.interface import System
 from onethrone.harness.systems.lease.system import LeaseSystem
 from onethrone.harness.systems.mixed import MixedSystem
+from onethrone.harness.systems.reports import LogParser
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.log import PatternLogParser
 from onethrone.harness.systems.toml_system.patterns import Text

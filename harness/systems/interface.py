@@ -30,7 +30,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import KW_ONLY, dataclass, field
 from pathlib import Path
 from typing import Annotated, Any, Literal, Protocol, runtime_checkable
 
@@ -40,10 +40,8 @@ from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, Elect
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
+from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
 from onethrone.harness.workloads.interface import Clients, Connect
-
-Role = Literal["LOOKING", "FOLLOWING", "LEADING", "OBSERVING"]
-"""A server's role, under ZooKeeper's names.  `LOOKING` means that it has no leader, like a candidate in Raft."""
 
 Port = Annotated[int, msgspec.Meta(gt=0, le=65_535)]
 """The type of a port number in `Settings`.  A plan with a value outside 1 to 65535 is rejected."""
@@ -114,308 +112,6 @@ class Ensemble:
         return [self.nodes[host].sid for host in hosts]
 
 
-# ---- what a server reports -------------------------------------------------------------------------------------------
-
-
-@dataclass(frozen=True, slots=True)
-class HostTime:
-    """When something happened on a host.  `HostTime()` means "when the line appeared in the log".
-
-    Attributes:
-        host_ns: Nanoseconds on the host's true monotonic clock (`CLOCK_MONOTONIC`).
-        wall_ns: Nanoseconds since 1970 on the wall clock that the server sees.  A clock fault skews it.
-        error_ns: The maximum error of the time in either direction, in nanoseconds.
-    """
-
-    host_ns: int | None = None
-    wall_ns: int | None = None
-    error_ns: int = 0
-
-    def later(self, ns: int) -> HostTime:
-        """Shift a monotonic time.
-
-        Args:
-            ns: Nanoseconds to add to `host_ns`.
-
-        Returns:
-            The shifted time, or this one if it has no `host_ns`.
-        """
-        return self if self.host_ns is None or not ns else replace(self, host_ns=self.host_ns + ns)
-
-
-@dataclass(frozen=True, slots=True)
-class GrantedEpoch:
-    """A binding vote: the latest epoch that a server granted, and to whom.
-
-    In Raft this is `votedFor` in `currentTerm` (Ongaro and Ousterhout 2014, section 5.2).  In ZAB it is the
-    acknowledgement of a leader's new epoch (Junqueira, Reed and Serafini 2011, phase 1).  Report it only if the server
-    says whom it voted for.
-
-    Attributes:
-        epoch: The epoch, or term.
-        leader: The `identity` of the server that received the vote.  None if the server voted for nobody.
-    """
-
-    epoch: int
-    leader: str | None
-
-    def value(self, sid_of: Mapping[str, int]) -> dict[str, Any] | None:
-        """Build the `granted` field of an op.
-
-        Args:
-            sid_of: The sid of every server, by `identity`.
-
-        Returns:
-            `{"epoch": 3, "to": 2}`, or None if the vote went to an unknown server.
-        """
-        to = "nobody" if self.leader is None else sid_of.get(self.leader)
-        return None if to is None else {"epoch": self.epoch, "to": to}
-
-
-@dataclass(frozen=True, slots=True)
-class StateReport:
-    """A server's role, leader and epoch at one instant.  It becomes a `state` op (docs/history.md).
-
-    Attributes:
-        at: When the server was in this state.
-        role: Its role.
-        leader: The `identity` of its leader, which is its own if it leads.  None if unknown.
-        epoch: The epoch, or term, in which it leads or follows.  None if unknown.
-        established: True if it leads and a quorum has acknowledged its epoch.  None if it leads, and does not report
-            whether that still holds.
-        serving: Whether it has synchronized with its leader, or leads servers that have.  None if unknown.
-        extra: More fields for the op, such as `round`, `vote` and `accepted_epoch`.
-        granted: Its latest vote, once that is on its disk.
-        group: In a system with many leaders, the stream, queue or shard that the report is about.
-        deposed_by: For a leader that steps down, the higher epoch that it saw, and the `identity` of the sender.
-    """
-
-    at: HostTime
-    role: Role
-    leader: str | None = None
-    epoch: int | None = None
-    established: bool | None = False
-    serving: bool | None = None
-    extra: Mapping[str, Any] = field(default_factory=dict)
-    granted: GrantedEpoch | None = None
-    group: str | None = None
-    deposed_by: tuple[int, str] | None = None
-
-    def value(self, sid: int, sid_of: Mapping[str, int]) -> dict[str, Any]:
-        """Build the value of the `state` op.
-
-        Args:
-            sid: The sid of the server that reported.
-            sid_of: The sid of every server, by `identity`.
-
-        Returns:
-            The op's value.  A leader that is not in `sid_of` counts as unknown, and its id is stored under `stranger`.
-        """
-        higher = self.deposed_by
-        return {
-            "sid": sid,
-            "role": self.role,
-            "phase": "broadcast" if self.serving else None,
-            "leader": None if self.leader is None else sid_of.get(self.leader),
-            **({} if self.leader is None or self.leader in sid_of else {"stranger": self.leader}),
-            "epoch": self.epoch,
-            "established": self.established,
-            **({} if self.group is None else {"group": self.group}),
-            **({} if self.granted is None else {"granted": self.granted.value(sid_of)}),
-            **({} if higher is None else {"deposed_by": {"epoch": higher[0], "sid": sid_of.get(higher[1])}}),
-            **self.extra,
-        }
-
-
-@dataclass(frozen=True, slots=True)
-class StoredState:
-    """The epochs and the vote on a server's disk.  It becomes a `stored` op (docs/history.md).
-
-    Leave a field None if it is unknown.  An unknown field never causes a violation.
-
-    Attributes:
-        accepted_epoch: The highest epoch that the server has promised to honor.  In Raft, `currentTerm`.
-        current_epoch: In ZAB, the epoch of the leader whose history the server has.
-        granted: Its latest vote.
-        group: In a system with many leaders, the group that the state belongs to.
-    """
-
-    accepted_epoch: int | None = None
-    current_epoch: int | None = None
-    granted: GrantedEpoch | None = None
-    group: str | None = None
-
-    def value(self, sid_of: Mapping[str, int]) -> dict[str, Any]:
-        """Build the value of the `stored` op.
-
-        Args:
-            sid_of: The sid of every server, by `identity`.
-
-        Returns:
-            The fields that are known.
-        """
-        fields = {
-            "group": self.group,
-            "accepted_epoch": self.accepted_epoch,
-            "current_epoch": self.current_epoch,
-            "granted": None if self.granted is None else self.granted.value(sid_of),
-        }
-        return {name: value for name, value in fields.items() if value is not None}
-
-
-@dataclass(frozen=True, slots=True)
-class ProcessStarted:
-    """A new process of the server has started.
-
-    Attributes:
-        at: When it started.
-        extra: Fields for the `started` op, such as `pid` or `version`.
-    """
-
-    at: HostTime
-    extra: Mapping[str, Any] = field(default_factory=dict)
-
-
-@dataclass(frozen=True, slots=True)
-class ProcessStopped:
-    """The server reports that it is shutting down.
-
-    Attributes:
-        at: When it reported that.
-        extra: Fields for the `stopped` op.
-    """
-
-    at: HostTime
-    extra: Mapping[str, Any] = field(default_factory=dict)
-
-
-@dataclass(frozen=True, slots=True)
-class UnreadableLine:
-    """A line that should have been a report, but could not be parsed.  A run with such a line is unknown at best.
-
-    Attributes:
-        line: The line.  Truncate it if it may be long.
-        why: Why it could not be parsed.
-        remedy: What the user should do, if the line shows that no run of this program can be judged.
-    """
-
-    line: str
-    why: str
-    remedy: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class ReportedError:
-    """An error that the system itself logged or left on its disk.  It is always shown, and never affects the verdict.
-
-    Attributes:
-        at: When it was logged.  None if it was found after the servers had stopped.
-        signature: A text without numbers that groups errors of the same kind.  Prefer a singular noun such as "digest
-            mismatch", which reports turn into "3 digest mismatches".
-        line: The line as the server wrote it.  Truncate it if it may be long.
-        count: How many times it occurred.
-    """
-
-    at: HostTime | None
-    signature: str
-    line: str
-    count: int = 1
-
-
-@dataclass(frozen=True, slots=True)
-class GroupCreated:
-    """A group with its own leader exists, such as a stream or a shard.
-
-    Yield it before any other report about the group.  Every server may report it, any number of times.
-
-    Attributes:
-        group: The group's name.
-        members: The `identity` of each server in the group.
-        label: What people call it, such as "stream orders", if its name says little.  A later report may add this.
-    """
-
-    group: str
-    members: Sequence[str]
-    label: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class CandidateReport:
-    """What a candidate for a lease did.  It becomes an op (docs/history.md, "Leases").
-
-    Attributes:
-        at: The latest time at which it may have happened.
-        f: `act` if it did the leader's work, `lead` if it began a leadership, or `want` if it began to compete.
-            `ready` says that it can now take over, or no longer can.
-        fields: The op's value, such as `window_ns` and `token`.
-        process_ns: If it happened before a process exited, the `host_ns` at which that process started.
-    """
-
-    at: HostTime
-    f: Literal["act", "lead", "want", "ready"]
-    fields: Mapping[str, Any] = field(default_factory=dict)
-    process_ns: int | None = None
-
-
-ServerReport = (
-    StateReport
-    | ProcessStarted
-    | ProcessStopped
-    | ReportedError
-    | UnreadableLine
-    | GroupCreated
-    | StoredState
-    | CandidateReport
-)
-"""Anything that a `LogParser` can find in a log.  A `StoredState` must come after one process and before the next."""
-
-
-class LogParser(Protocol):
-    """Parses one server's log while the run is in progress.  The same parser sees every restart of the server."""
-
-    @property
-    def path(self) -> str:
-        """The file that the server writes, relative to `Node.directory`."""
-
-    def parse(self, line: str) -> Iterable[ServerReport]:
-        """Parse the next line of the log.
-
-        Args:
-            line: One line, without its newline.
-
-        Returns:
-            The reports that this line completes.  Most lines have none.
-        """
-
-
-@runtime_checkable
-class SupportsUnwrap(Protocol):
-    """A `LogParser` whose file wraps the server's own text, for example in JSON."""
-
-    def unwrap(self, line: str) -> str:
-        """Extract the server's own text.  The harness quotes it when nothing in a log could be parsed.
-
-        Args:
-            line: One line of the file.
-
-        Returns:
-            The text in which the parser searches for a state, or "" if the line has none.
-        """
-
-
-@runtime_checkable
-class SupportsPulses(Protocol):
-    """The `LogParser` of a candidate for a lease.  Its log has only some of its acts."""
-
-    @property
-    def pulses_path(self) -> str:
-        """A file that grows by a line several times a second while it acts, relative to `Node.directory`."""
-
-    @property
-    def flush_path(self) -> str:
-        """A file that the controller creates there.  The host then logs the latest act, and removes the file."""
-
-
 # ---- what a system promises ------------------------------------------------------------------------------------------
 
 
@@ -464,11 +160,11 @@ BOOT_BOUND_S = 15.0
 
 
 def run_length_s(claims: Iterable[PromiseClaim], detect_s: float) -> float:
-    """Suggest a value for `Profile.run_s`, for a system whose bounds depend on its settings.
+    """Suggest a value for `Timing.run_s`, for a system whose bounds depend on its settings.
 
     Args:
         claims: The system's claims.  Each of a run's two recovery phases may take a third longer than their bounds.
-        detect_s: See `Profile.detect_s`.  The faults get twelve times as long.
+        detect_s: See `Timing.detect_s`.  The faults get twelve times as long.
 
     Returns:
         Seconds, rounded up to half a minute, and at least `RUN_S`.
@@ -477,97 +173,120 @@ def run_length_s(claims: Iterable[PromiseClaim], detect_s: float) -> float:
     return max(RUN_S, 30.0 * math.ceil((2 * recovery_s + 12 * detect_s) / 30))
 
 
-@dataclass(frozen=True)
-class Profile:
-    """What the harness needs to know about a system, for one ensemble and one set of settings.
+@dataclass(frozen=True, kw_only=True)
+class Timing:
+    """How long a system takes, in seconds.  The lengths of faults and of runs follow from this.
 
     Attributes:
-        name: One word.  Runs are named after it.
-        claims: The promises that have a bound or that the system does not make, and `linearizable-reads` if it does.
-        detect_s: Seconds until the whole ensemble has noticed that its leader is gone.  Faults that are meant to force
-            an election last longer than this.
-        epoch_word: What the system calls an epoch, such as "term".  Reports use this word.
+        detect_s: Until the whole ensemble has noticed that its leader is gone.  Faults that are meant to force an
+            election last longer than this.
+        detection_s: The shortest silence that can trip the failure detector.  Defaults to `detect_s`.
+        typical_boot_s: How long a server typically takes to start, if that is long.  A time limit has to leave room
+            for that after a burst.
+        boot_bound_s: The maximum from a server's start to its first `StateReport`, even on a busy host with no peer in
+            reach.  A run in which a server takes longer is not valid.
+        restart_s: From a cold start of all servers until clients can write.  If it is not 0, storms include a cold
+            start that one server misses.  That server then votes with a stale disk.
+        run_s: The length of a run that has no time limit.  Slow elections need longer runs: see `run_length_s`.
+    """
+
+    detect_s: float
+    detection_s: float | None = None
+    typical_boot_s: float = 0.0
+    boot_bound_s: float = BOOT_BOUND_S
+    restart_s: float = 0.0
+    run_s: float = RUN_S
+
+    @property
+    def silence_s(self) -> float:
+        """`detection_s`, or its default."""
+        return self.detection_s or self.detect_s
+
+
+@dataclass(frozen=True, kw_only=True)
+class Features:
+    """How a system differs from one in which a majority of equal voters keeps one leader.
+
+    Attributes:
         observers: Whether a server may take part without a vote.
         groups: Whether quorums may be hierarchical.
         many_leaders: Whether it elects a leader for each of many groups.  The log parser announces each group with
             `GroupCreated`.
-        groups_prepared: Whether it has no group, and so no leader, until `SupportsPrepare.prepare` has created one.
-        typical_boot_s: Seconds that a server typically takes to start, if that is long.  A time limit has to leave
-            room for that after a burst.
-        restart_s: Seconds from a cold start of all servers until clients can write.  If it is not 0, storms include a
-            cold start that one server misses.  That server then votes with a stale disk.
+        groups_prepared: Whether it has no group, and so no leader, until `ServerSpec.prepare` has created one.
+        one_group: With many leaders, the settings that leave one group for clients, such as `{"streams": 1}`.
+            `failover` uses them, because it needs a fault to affect every write.
+        standing_leader: False if it elects a leader only for one job, as Redis Sentinel does for a failover.  Time
+            without a leader is then not measured, unless a claim bounds it.
+        protocol: The name of its wire protocol.  Systems with the same protocol, ports and settings can share an
+            ensemble.  Empty if it can only be tested alone.
         bugs: The names of the bugs that can be planted.
         simulated: Whether the simulator runs this system's protocol core.
+    """
+
+    observers: bool = False
+    groups: bool = False
+    many_leaders: bool = False
+    groups_prepared: bool = False
+    one_group: Mapping[str, Any] = field(default_factory=dict)
+    standing_leader: bool = True
+    protocol: str = ""
+    bugs: Collection[str] = ()
+    simulated: bool = False
+
+
+@dataclass(frozen=True)
+class Profile:
+    """What a system promises, and what else holds for all its servers.  It depends on the ensemble and the settings.
+
+    Attributes:
+        name: One word.  Runs are named after it.
+        claims: The promises that have a bound or that the system does not make, and `linearizable-reads` if it does.
+        timing: How long it takes to notice a failure, and to start.
+        title: The name that reports show, such as "Apache ZooKeeper".  Defaults to `name`.
+        words: Its own words, which reports use: `RAFT`, or for example `Vocabulary.of(leader="primary")`.
+        features: What is unusual about its elections.
         settings: Settings to record in the `run` op.
         ports: Before a run, the harness checks that they are free on every host, and that peers can reach them.
-        title: The name that reports show, such as "Apache ZooKeeper".  Defaults to `name`.
-        protocol: The name of its wire protocol.  Systems with the same protocol, ports and `settings` can share an
-            ensemble.  Empty if it can only be tested alone.
-        systems: In a mixed ensemble, the title of each host's system.
-        run_s: The length in seconds of a run that has no time limit.  Slow elections need longer runs.
-        boot_bound_s: Maximum seconds from a server's start to its first `StateReport`, even on a busy host with no
-            peer in reach.  A run in which a server takes longer is not valid.
-        detection_s: The shortest silence, in seconds, that can trip the failure detector.  Defaults to `detect_s`.
+        client_port: The port to which endpoints lead.  Default: the first TCP port of `ports` that peers do not use.
         complete_reports: Whether a server reports every change of its state.  Logs and polls do not, so their silence
             is not evidence.
         reports_from: What the user should check when reports are missing or contradicted, as a noun phrase such as
             "the level of the log".
-        leader_word: What the system calls a leader, such as "primary".
-        follower_word: What it calls a follower, such as "secondary".
-        looking_word: Its name for the state without a leader, to follow "is".  Default: "looking for a leader".
-        group_word: What it calls a group that has a leader of its own, such as "stream".
         read_mode: What it calls the way in which clients read, such as "serializable".  Reports show it.
         leader_reads: Whether followers may refuse `read_all` with `OperationFailed`.  If they all do, the
             leader's final read is enough for `durability`.
-        standing_leader: False if it elects a leader only for one job, as Redis Sentinel does for a failover.  Time
-            without a leader is then not measured, unless `claims` bounds it.
+        systems: In a mixed ensemble, the title of each host's system.
         lease: The lease for which `candidates` compete.  None if the servers elect a leader among themselves.
         candidates: By the host of each candidate, the hosts of the store whose addresses it has.
         first_act_s: Maximum seconds from the start of the candidates to the first act.
         prints_acts: Whether they print the word ACT.  If not, a pattern or a probe finds their acts.
         libraries: The candidates' programs and packages, each with its release or "".
         usual_hosts: The number of hosts for the store and the candidates, if the user names none.
-        client_port: The port to which endpoints lead.  Default: the first TCP port of `ports` that peers do not use.
         client_ports: By host, a port that takes the place of `client_port`.
         own_user: The user that runs the server and the commands that poll it.  `cut-clients` spares its connections.
     """
 
     name: str
     claims: Sequence[PromiseClaim]
-    detect_s: float
-    epoch_word: str = "epoch"
-    observers: bool = False
-    groups: bool = False
-    many_leaders: bool = False
-    groups_prepared: bool = False
-    typical_boot_s: float = 0.0
-    restart_s: float = 0.0
-    bugs: Collection[str] = ()
-    simulated: bool = False
+    timing: Timing
+    _: KW_ONLY
+    title: str = ""
+    words: Vocabulary = field(default_factory=Vocabulary.of)
+    features: Features = field(default_factory=Features)
     settings: Mapping[str, Any] = field(default_factory=dict)
     ports: Sequence[ServerPort] = ()
-    title: str = ""
-    protocol: str = ""
-    systems: Mapping[str, str] = field(default_factory=dict)
-    run_s: float = RUN_S
-    boot_bound_s: float = BOOT_BOUND_S
-    detection_s: float | None = None
+    client_port: int | None = None
     complete_reports: bool = False
     reports_from: str = ""
-    leader_word: str = "leader"
-    follower_word: str = "follower"
-    looking_word: str = ""
-    group_word: str = "group"
     read_mode: str = ""
     leader_reads: bool = False
-    standing_leader: bool = True
+    systems: Mapping[str, str] = field(default_factory=dict)
     lease: LeaseTerms | None = None
     candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
     first_act_s: float = 0.0
     prints_acts: bool = True
     libraries: Mapping[str, str] = field(default_factory=dict)
     usual_hosts: int = 0
-    client_port: int | None = None
     client_ports: Mapping[str, int] = field(default_factory=dict)
     own_user: str = ""
 
@@ -581,12 +300,6 @@ class Profile:
         """`client_port`, or its default; 0 if there is none."""
         for_clients = (port.number for port in self.ports if port.protocol == "tcp" and not port.peers)
         return next(for_clients, 0) if self.client_port is None else self.client_port
-
-    @property
-    def words(self) -> Vocabulary:
-        """The system's own words, as the history records them."""
-        looking = self.looking_word or f"looking for a {self.leader_word}"
-        return Vocabulary(self.epoch_word, self.leader_word, self.follower_word, looking, self.group_word)
 
 
 # ---- how a server runs -----------------------------------------------------------------------------------------------
@@ -769,7 +482,7 @@ class SupportsPrepare(Protocol):
     def prepare(self, host: str) -> Sequence[str]:
         """Describe the setup command.  It runs once, as soon as all servers follow one leader.
 
-        With `Profile.groups_prepared` it runs as soon as all servers have started, and must wait until they are ready.
+        With `Features.groups_prepared` it runs as soon as all servers have started, and must wait until they are ready.
 
         Args:
             host: The first host, on which the command runs.
@@ -972,18 +685,6 @@ class SupportsValidation(Protocol):
 
         Returns:
             One sentence for each problem, starting with the name of the key.  Empty if the settings are valid.
-        """
-
-
-@runtime_checkable
-class SupportsSingleGroup(Protocol):
-    """A `System` with many leaders that can run with one group.  `failover` needs a fault to affect every write."""
-
-    def with_one_group(self) -> msgspec.Struct:
-        """Reduce the system to one group for clients.
-
-        Returns:
-            A copy of its `Settings`.
         """
 
 

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, Protocol, runtime_checkable
 
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.systems.interface import HostTime, ServerReport
+from onethrone.harness.systems.reports import HostTime, ServerReport
 
 Level = Literal["error", "warn", "info", "debug"]
 
@@ -159,7 +159,7 @@ class LogFormat(Protocol):
         title: What reports call it.
         words: The system's words for a leader, an epoch and so on.
         has_epochs: Whether its default level shows the epoch of a leader.  If not, `unique-leader` is not judged.
-        standing_leader: See `Profile.standing_leader`.
+        standing_leader: See `Features.standing_leader`.
         run_as: The system that a run can start to repeat an incident, or "" if there is none.
 
     It may also have `has_quorum = False`, if a leader needs no followers.

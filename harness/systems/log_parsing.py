@@ -13,8 +13,8 @@ from dataclasses import replace
 from datetime import datetime
 
 from onethrone.harness import UsageError
-from onethrone.harness.systems.interface import HostTime, ReportedError
 from onethrone.harness.systems.log_formats import Symptom, SymptomKind
+from onethrone.harness.systems.reports import HostTime, ReportedError
 
 PER_SIGNATURE_MAX = 1000
 """Maximum number of errors with the same signature that are reported for one server."""

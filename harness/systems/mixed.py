@@ -31,13 +31,9 @@ from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
-    LogParser,
     Profile,
     Program,
     PromiseClaim,
-    ReportedError,
-    StateReport,
-    StoredState,
     SupportsDataDir,
     SupportsInit,
     SupportsInspection,
@@ -52,6 +48,7 @@ from onethrone.harness.systems.interface import (
     reject_old_methods,
     status_of,
 )
+from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
 from onethrone.harness.workloads.interface import Clients, Connect
 
 _STRENGTH = ("always", "within", "reported")
@@ -88,7 +85,7 @@ def _create_one(text: str, settings: msgspec.Struct | None, ensemble: Ensemble) 
         for problem in settings.problems() if isinstance(settings, SupportsValidation) else ():
             raise UsageError(problem, where=text)
     system = registry.create(name, settings, ensemble)
-    if ensemble.bug and ensemble.bug not in system.profile().bugs:
+    if ensemble.bug and ensemble.bug not in system.profile().features.bugs:
         return registry.create(name, settings, dataclasses.replace(ensemble, bug=""))
     return system
 
@@ -108,19 +105,26 @@ class MixedSystem:
                 _check_compatible(self._profiles[0], profile)
 
     def profile(self) -> Profile:
-        profiles = self._profiles
+        profiles, weakest = self._profiles, weakest_of(self._profiles)
+        timings, features = [profile.timing for profile in profiles], [profile.features for profile in profiles]
         return dataclasses.replace(
-            weakest_of(profiles),
+            weakest,
             name=name(profile.name for profile in profiles),
             title="",
-            detect_s=max(profile.detect_s for profile in profiles),
-            simulated=False,
-            observers=all(profile.observers for profile in profiles),
-            groups=all(profile.groups for profile in profiles),
-            typical_boot_s=max(profile.typical_boot_s for profile in profiles),
-            restart_s=max(profile.restart_s for profile in profiles),
-            run_s=max(profile.run_s for profile in profiles),
-            bugs=tuple(dict.fromkeys(bug for profile in profiles for bug in profile.bugs)),
+            timing=dataclasses.replace(
+                weakest.timing,
+                detect_s=max(timing.detect_s for timing in timings),
+                typical_boot_s=max(timing.typical_boot_s for timing in timings),
+                restart_s=max(timing.restart_s for timing in timings),
+                run_s=max(timing.run_s for timing in timings),
+            ),
+            features=dataclasses.replace(
+                weakest.features,
+                simulated=False,
+                observers=all(one.observers for one in features),
+                groups=all(one.groups for one in features),
+                bugs=tuple(dict.fromkeys(bug for one in features for bug in one.bugs)),
+            ),
             reports_from=" and ".join(dict.fromkeys(filter(None, (profile.reports_from for profile in profiles)))),
             systems={host: _title(system.profile()) for host, system in self._systems.items()},
         )
@@ -223,8 +227,11 @@ def weakest_of(profiles: Sequence[Profile]) -> Profile:
     return dataclasses.replace(
         profiles[0],
         claims=_weakest([profile.claims for profile in profiles]),
-        boot_bound_s=max(profile.boot_bound_s for profile in profiles),
-        detection_s=min(profile.detection_s or profile.detect_s for profile in profiles),
+        timing=dataclasses.replace(
+            profiles[0].timing,
+            boot_bound_s=max(profile.timing.boot_bound_s for profile in profiles),
+            detection_s=min(profile.timing.silence_s for profile in profiles),
+        ),
         complete_reports=all(profile.complete_reports for profile in profiles),
     )
 
@@ -245,11 +252,11 @@ def _title(profile: Profile) -> str:
 def _check_compatible(one: Profile, other: Profile) -> None:
     """Raise UsageError if the two systems cannot share an ensemble."""
     names = f"{one.name} and {other.name} cannot share an ensemble"
-    solitary = [profile.name for profile in (one, other) if not profile.protocol]
+    solitary = [profile.name for profile in (one, other) if not profile.features.protocol]
     if solitary:
         raise UsageError(f"{names}: {' and '.join(solitary)} can only be tested alone")
     for difference, ours, theirs in (
-        ("speak different protocols", one.protocol, other.protocol),
+        ("speak different protocols", one.features.protocol, other.features.protocol),
         ("listen on different ports", set(one.ports), set(other.ports)),
         ("have different settings", *_common(one.settings, other.settings)),
     ):

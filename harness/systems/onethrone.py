@@ -8,22 +8,20 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.vocabulary import ZAB
 from onethrone.harness.common import pyz
-from onethrone.harness.systems.interface import (
-    Command,
-    Ensemble,
-    EventLines,
+from onethrone.harness.systems.interface import Command, Ensemble, EventLines, Features, Profile, Timing
+from onethrone.harness.systems.log_parsing import LINE_MAX
+from onethrone.harness.systems.reports import (
     HostTime,
     ProcessStarted,
     ProcessStopped,
-    Profile,
     Role,
     ServerReport,
     StateReport,
     StoredState,
     UnreadableLine,
 )
-from onethrone.harness.systems.log_parsing import LINE_MAX
 from onethrone.harness.systems.zookeeper import epoch_files
 from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
 from onethrone.harness.workloads.zookeeper import ZooKeeperClients
@@ -70,19 +68,14 @@ class Onethrone:
         return Profile(
             "onethrone",
             self._settings.bounds(),
-            self._settings.detect_s,
-            observers=True,
-            groups=True,
-            bugs=_BUGS,
-            simulated=True,
+            Timing(detect_s=self._settings.detect_s, detection_s=self._settings.detection_s),
+            words=ZAB,
+            features=Features(observers=True, groups=True, protocol=PROTOCOL, bugs=_BUGS, simulated=True),
             settings=self._settings.timing,
             ports=self._settings.ports,
             read_mode=self._settings.reads,
             title="Onethrone",
-            protocol=PROTOCOL,
-            detection_s=self._settings.detection_s,
             complete_reports=True,
-            looking_word="LOOKING",
         )
 
     def identity(self, host: str) -> str:

@@ -198,7 +198,7 @@ def is_simulated(name: str) -> bool:
     The name may come from an untrusted run, so only installed systems are loaded.
     """
     try:
-        return name in _entry_points() and create(name, None, Ensemble({})).profile().simulated
+        return name in _entry_points() and create(name, None, Ensemble({})).profile().features.simulated
     except UsageError:
         return False
 

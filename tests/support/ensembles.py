@@ -23,15 +23,8 @@ from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.etcd.settings import EtcdSettings
-from onethrone.harness.systems.interface import (
-    Command,
-    Ensemble,
-    Node,
-    ProcessStarted,
-    ProcessStopped,
-    StateReport,
-    System,
-)
+from onethrone.harness.systems.interface import Command, Ensemble, Node, System
+from onethrone.harness.systems.reports import ProcessStarted, ProcessStopped, StateReport
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.workloads.interface import ClientError, SocketLike
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient, four_letter_word

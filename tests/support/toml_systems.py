@@ -10,7 +10,8 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import Ensemble, LogParser, Node, ServerReport, System
+from onethrone.harness.systems.interface import Ensemble, Node, System
+from onethrone.harness.systems.reports import LogParser, ServerReport
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 
 NODES = {f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run/7") for sid in (1, 2, 3)}

@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.systems import (
+    RAFT,
     Command,
     Ensemble,
     HostTime,
@@ -22,6 +23,7 @@ from onethrone.systems import (
     ServerPort,
     ServerReport,
     StateReport,
+    Timing,
     UnreadableLine,
 )
 
@@ -51,8 +53,8 @@ class Claimant:
                 PromiseClaim("evidence", "reported", why="it does not name its voters"),
                 PromiseClaim("epochs", "reported", why="it does not report what is on its disk"),
             ),
-            detect_s=1.2,
-            epoch_word="term",
+            Timing(detect_s=1.2),
+            words=RAFT,
             ports=(ServerPort(self._settings.port, "udp"),),
         )
 

@@ -21,7 +21,17 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from onethrone.systems import Command, Ensemble, EventLines, Profile, PromiseClaim, ServerPort
+from onethrone.systems import (
+    Command,
+    Ensemble,
+    EventLines,
+    Features,
+    Profile,
+    PromiseClaim,
+    ServerPort,
+    Timing,
+    Vocabulary,
+)
 from onethrone_rabbitmq.log import LOG, RabbitLog
 
 PROGRAMS = "/usr/lib/rabbitmq/bin"
@@ -98,14 +108,11 @@ class RabbitMQ:
                     "leader-history", "reported", why="its log does not say how long the voters' histories are"
                 ),
             ),
-            detect_s=tick_s,
-            typical_boot_s=BOOT_S,
-            boot_bound_s=6 * BOOT_S,  # it reports no queue before it has reached a peer, which it tries every 30 s
+            # A server reports no queue before it has reached a peer, which it tries every 30 s.
+            Timing(detect_s=tick_s, typical_boot_s=BOOT_S, boot_bound_s=6 * BOOT_S),
             reports_from="RabbitMQ's debug log, whose wording may differ in this release",
-            epoch_word="term",
-            group_word="queue",
-            many_leaders=True,
-            groups_prepared=True,
+            words=Vocabulary.of(epoch="term", group="queue"),
+            features=Features(many_leaders=True, groups_prepared=True, one_group={"queues": 1}),
             settings={"queues": self._settings.queues, "net_ticktime_s": tick_s},
             ports=(ServerPort(EPMD_PORT), ServerPort(PEER_PORT), ServerPort(CLIENT_PORT, peers=False)),
             title="RabbitMQ",
@@ -122,10 +129,6 @@ class RabbitMQ:
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
         return {}
-
-    def with_one_group(self) -> RabbitSettings:
-        """Implements `SupportsSingleGroup`."""
-        return msgspec.structs.replace(self._settings, queues=1)
 
     def events(self) -> Mapping[str, EventLines]:
         """Implements `SupportsTriggers`."""

@@ -62,7 +62,7 @@ def faults() -> Mapping[str, Fault]:
 
 def check_faults(plan: Plan, names: Sequence[str]) -> None:
     """Refuse faults that do not exist, make no sense for the system, or exceed the limits.  Raises UsageError."""
-    if not (profile := system_of(plan).profile()).standing_leader and not profile.lease:
+    if not (profile := system_of(plan).profile()).features.standing_leader and not profile.lease:
         raise UsageError(f"{profile.name} has no standing leader, so there is no time without one to measure")
     for name in names:
         if name not in faults():
@@ -86,7 +86,7 @@ def run_of(plan: Plan, rounds: Mapping[str, int], number: int) -> tuple[Plan, Sc
         return plan.replace(seed=number), _lease_schedule(_next_rounds(rounds), number, servers, lease)
     bound_s = run_op_value(plan, system, ensemble_of(plan))["bounds"]["convergence_s"]
     nemesis = msgspec.structs.replace(plan.nemesis, settle_s=bound_s + 1)
-    schedule = _schedule(_next_rounds(rounds), number, servers, for_s=2 * system.profile().detect_s + 1)
+    schedule = _schedule(_next_rounds(rounds), number, servers, for_s=2 * system.profile().timing.detect_s + 1)
     return plan.replace(seed=number, workload=workload(servers), nemesis=nemesis), schedule
 
 

@@ -18,16 +18,15 @@ from onethrone.checker.plural import plural
 from onethrone.harness import describe_unexpected
 from onethrone.harness.experiments.system_check.findings import QUOTE_MAX, Finding, Level, shorten
 from onethrone.harness.systems import explain
-from onethrone.harness.systems.interface import (
+from onethrone.harness.systems.interface import System, events_of
+from onethrone.harness.systems.reports import (
     GrantedEpoch,
     ReportedError,
     ServerReport,
     StateReport,
     StoredState,
     SupportsUnwrap,
-    System,
     UnreadableLine,
-    events_of,
 )
 from onethrone.nemesis.formatting import join_names
 
@@ -187,7 +186,7 @@ class LogCheck:
             return f"error: {report.signature}"
         if isinstance(report, UnreadableLine):
             return f"cannot be read: {report.why}"
-        word = self._profile.epoch_word
+        word = self._profile.words.epoch
         if isinstance(report, StoredState):
             epoch = f"no {word}" if report.accepted_epoch is None else f"{word} {report.accepted_epoch}"
             return f"had {epoch} on its disk{self._describe_vote(report.granted)}"
@@ -206,7 +205,7 @@ class LogCheck:
     def _describe_vote(self, vote: GrantedEpoch | None) -> str:
         if vote is None:
             return ""
-        return f", voted for {self._name(vote.leader, 'nobody')} in {self._profile.epoch_word} {vote.epoch}"
+        return f", voted for {self._name(vote.leader, 'nobody')} in {self._profile.words.epoch} {vote.epoch}"
 
     def _name(self, name: str | None, default: str) -> str:
         return default if name is None else self._hosts.get(name, repr(name))
@@ -318,7 +317,7 @@ class LogCheck:
             return
         leading = [(host, state) for host, log in self.logs.items() for state in log.states if state.role == "LEADING"]
         led = {(host, state.group, state.epoch) for host, state in leading}
-        word = self._profile.epoch_word
+        word = self._profile.words.epoch
         for log in self.logs.values():
             for line in log.lines:
                 for state in (one for one in line.reports if isinstance(one, StateReport) and one.role == "FOLLOWING"):
@@ -334,7 +333,7 @@ class LogCheck:
     def _check_inferred_epochs(self) -> Iterator[Finding]:
         states = [state for log in self.logs.values() for state in log.states if state.established]
         if inferred := sum(bool(state.extra.get("epoch_inferred")) for state in states):
-            word = self._profile.epoch_word
+            word = self._profile.words.epoch
             message = f"the {word} of {plural(inferred, 'leader')} is a guess, so a clash would be unknown, not invalid"
             remedy = f"Capture the {word} in `leads` itself, or with a pattern of two lines."
             yield Finding("Patterns", "note", "epoch-inferred", "leads", message, remedy)

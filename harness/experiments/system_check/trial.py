@@ -70,7 +70,15 @@ def schedule_for(system: System, hosts: Sequence[str]) -> Schedule:
     """The faults that apply to this system, each aimed at the leader."""
     faults = [
         Fault(KILL, "kill", 0, for_s=1.0, targets="leader", until=CONVERGED),
-        Fault(CUT, "partition", 0, for_s=system.profile().detect_s, targets="leader", shape="isolate", until=CONVERGED),
+        Fault(
+            CUT,
+            "partition",
+            0,
+            for_s=system.profile().timing.detect_s,
+            targets="leader",
+            shape="isolate",
+            until=CONVERGED,
+        ),
     ]
     if system.profile().lease:  # a cut is the test itself, and no part of a description
         del faults[1:]
@@ -213,7 +221,7 @@ def check_commands(ops: Sequence[Op], system: System) -> Iterator[Finding]:
     if any(op.f == "stored" for op in ops) or (
         isinstance(lifecycle, SupportsStoredState) and any(map(lifecycle.state_files, ops[0].value["ensemble"]))
     ):
-        yield _check_stored(ops, system.profile().epoch_word)
+        yield _check_stored(ops, system.profile().words.epoch)
 
 
 def fault_op(ops: Sequence[Op], fault: str, step: str, *, invoke: bool = False) -> Op | None:
@@ -263,11 +271,11 @@ def _check_stored(ops: Sequence[Op], epoch_word: str) -> Finding:
 
 def check_times(ops: Sequence[Op], rounds: Sequence[Round], verdict: Verdict, profile: Profile) -> Iterator[Finding]:
     """The measured times, beside those that the system states."""
-    for round_ in rounds if profile.standing_leader else ():
+    for round_ in rounds if profile.features.standing_leader else ():
         if round_.fault in (KILL, CUT) and round_.without_leader_ms != 0:  # 0: it hit another group's leader
-            yield _check_failover(round_, profile.detect_s)
+            yield _check_failover(round_, profile.timing.detect_s)
     if (boot_s := _boot_s(ops)) is not None:
-        yield against_bound("boot", boot_s, profile.boot_bound_s, "boot_s")
+        yield against_bound("boot", boot_s, profile.timing.boot_bound_s, "boot_s")
     for result in verdict.results:
         if result.judged and (took_s := _measured_s(result)):
             yield against_bound(result.name, took_s, result.stats["bound_s"], "the bound")

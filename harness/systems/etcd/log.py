@@ -34,17 +34,10 @@ import re
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from onethrone.harness.systems.interface import (
-    HostTime,
-    ProcessStarted,
-    Role,
-    ServerReport,
-    StateReport,
-    UnreadableLine,
-)
 from onethrone.harness.systems.log_envelopes import parse_record
 from onethrone.harness.systems.log_formats import Record
 from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
+from onethrone.harness.systems.reports import HostTime, ProcessStarted, Role, ServerReport, StateReport, UnreadableLine
 
 LOG = "server.log"
 

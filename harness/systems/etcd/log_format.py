@@ -25,16 +25,6 @@ from dataclasses import replace
 
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.systems.etcd.log import BECAME, ID, LOST, EtcdReader, text_field
-from onethrone.harness.systems.interface import (
-    GrantedEpoch,
-    HostTime,
-    ProcessStarted,
-    ProcessStopped,
-    ReportedError,
-    ServerReport,
-    StateReport,
-    UnreadableLine,
-)
 from onethrone.harness.systems.log_formats import Record, ServerNames, Symptom, SymptomKind
 from onethrone.harness.systems.log_parsing import (
     LINE_MAX,
@@ -43,6 +33,16 @@ from onethrone.harness.systems.log_parsing import (
     failure_kind,
     go_duration_s,
     signature_of,
+)
+from onethrone.harness.systems.reports import (
+    GrantedEpoch,
+    HostTime,
+    ProcessStarted,
+    ProcessStopped,
+    ReportedError,
+    ServerReport,
+    StateReport,
+    UnreadableLine,
 )
 
 SHUTDOWN_NS = 30 * 10**9

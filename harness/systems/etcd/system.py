@@ -16,6 +16,7 @@ import json
 import shlex
 from collections.abc import Mapping
 
+from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.systems import extra_options, queries
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.etcd import attach
@@ -26,15 +27,17 @@ from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
+    Features,
     Node,
     Profile,
     Program,
     PromiseClaim,
     ServerPort,
-    StateReport,
+    Timing,
     run_length_s,
 )
 from onethrone.harness.systems.programs import releases_of
+from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.workloads.etcd import EtcdClients
 from onethrone.harness.workloads.interface import Connect
 
@@ -100,8 +103,13 @@ class Etcd:
         return Profile(
             "etcd",
             claims,
-            detect_s=2 * election_s,
-            epoch_word="term",
+            Timing(
+                detect_s=2 * election_s,
+                detection_s=election_s,
+                boot_bound_s=BOOT_BOUND_S,
+                run_s=run_length_s(claims, 2 * election_s),
+            ),
+            words=RAFT,
             read_mode=settings.reads,
             settings={
                 "heartbeat_ms": settings.heartbeat_ms,
@@ -111,10 +119,7 @@ class Etcd:
             },
             ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),
             title=f"etcd {version}" if version else "",
-            observers=bool(self._members),  # a running cluster may have learners
-            run_s=run_length_s(claims, 2 * election_s),
-            boot_bound_s=BOOT_BOUND_S,
-            detection_s=election_s,
+            features=Features(observers=bool(self._members)),  # a running cluster may have learners
             reports_from="etcd's log, which has to be at level info",
         )
 

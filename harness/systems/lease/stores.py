@@ -155,7 +155,7 @@ def create(text: str, ensemble: Ensemble) -> Store:
         )
     settings = _settings(name, spec, table.settings)
     system = registry.create(name, settings, dataclasses.replace(ensemble, is_store=True))
-    if system.profile().many_leaders:
+    if system.profile().features.many_leaders:
         raise UsageError(
             f"{spec.name} cannot be a store, because it has many leaders",
             remedy="Describe it in a system file, with the leader of the one group that holds the lease.",

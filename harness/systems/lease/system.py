@@ -22,23 +22,24 @@ import msgspec
 
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import LeaseTerms
+from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
 from onethrone.harness.systems.interface import (
     BOOT_BOUND_S,
     Command,
     Ensemble,
     EventLines,
-    LogParser,
+    Features,
     Profile,
     Program,
     PromiseClaim,
     ServerPort,
-    StateReport,
     SupportsDataDir,
     SupportsInit,
     SupportsPrepare,
     SupportsStepDown,
     System,
+    Timing,
     programs_of,
     status_of,
 )
@@ -46,6 +47,7 @@ from onethrone.harness.systems.lease import stores
 from onethrone.harness.systems.lease.candidate import Candidate, CandidateSpec
 from onethrone.harness.systems.lease.file import CANDIDATES, CANDIDATES_MIN, CLAIMS, LeaseFile, parse
 from onethrone.harness.systems.programs import releases_of
+from onethrone.harness.systems.reports import LogParser, StateReport
 from onethrone.harness.systems.toml_system import patterns, programs
 from onethrone.harness.systems.toml_system.claims import BOUNDED
 from onethrone.harness.systems.toml_system.placeholders import fill
@@ -111,25 +113,27 @@ class LeaseSystem:
 
     def profile(self) -> Profile:
         file, (terms, formula) = self.file, self._terms()
-        store = self.store.system.profile() if self.store.system else Profile("", (), terms.duration_s)
+        store = self.store.system.profile() if self.store.system else Profile("", (), Timing(detect_s=terms.duration_s))
         boot_s = file.boot_s or BOOT_BOUND_S
         return Profile(
             file.name,
             (*self._claims(terms, formula), *_store_bounds(store, terms.takeover_s, boot_s)),
-            detect_s=terms.duration_s,
-            detection_s=store.detection_s or store.detect_s,
-            epoch_word=store.epoch_word,
-            typical_boot_s=store.typical_boot_s,
-            boot_bound_s=boot_s,
+            Timing(
+                detect_s=terms.duration_s,
+                detection_s=store.timing.silence_s,
+                typical_boot_s=store.timing.typical_boot_s,
+                boot_bound_s=boot_s,
+                run_s=lease_storm.default_s(terms.duration_s, file.store_count),
+            ),
+            words=Vocabulary.of(epoch=store.words.epoch),
             complete_reports=store.complete_reports,
             reports_from=store.reports_from,
-            standing_leader=store.standing_leader,
+            features=Features(standing_leader=store.features.standing_leader),
             settings=file.settings,
             ports=tuple(dict.fromkeys([*self.store.ports, *map(ServerPort, file.ports)])),
             client_port=self.store.table.port or 0,
             own_user=store.own_user,
             title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
-            run_s=lease_storm.default_s(terms.duration_s, file.store_count),
             lease=terms,
             libraries={
                 program.pypi.partition("[")[0].lower() or program.name: program.version
@@ -313,5 +317,5 @@ def _store_bounds(store: Profile, default_s: float, boot_s: float) -> Iterable[P
     claims = {claim.promise: claim for claim in store.claims if claim.bound_s}
     for promise in BOUNDED:
         claim = claims.get(promise, PromiseClaim(promise, bound_s=default_s))
-        bound_s = claim.bound_s + (max(0.0, store.boot_bound_s - boot_s) if promise == "convergence" else 0.0)
+        bound_s = claim.bound_s + (max(0.0, store.timing.boot_bound_s - boot_s) if promise == "convergence" else 0.0)
         yield PromiseClaim(promise, "reported", bound_s, why="the candidates are under test, not their store")

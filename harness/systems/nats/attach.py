@@ -16,10 +16,10 @@ from msgspec import Meta
 from onethrone.harness import UsageError
 from onethrone.harness.systems import queries
 from onethrone.harness.systems.attached import WHERE, ConfiguredServers, RunningServer
-from onethrone.harness.systems.interface import GroupCreated, HostTime, StateReport
 from onethrone.harness.systems.log_parsing import UnreadableLog, sample_line
 from onethrone.harness.systems.nats.log import META, is_debug_line
 from onethrone.harness.systems.nats.settings import NatsSettings
+from onethrone.harness.systems.reports import GroupCreated, HostTime, StateReport
 
 MONITORING_PORT = 8222
 STREAMS_MAX = 500

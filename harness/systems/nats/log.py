@@ -35,7 +35,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from onethrone.harness.systems.interface import (
+from onethrone.harness.systems.log_envelopes import parse_record
+from onethrone.harness.systems.log_formats import Record
+from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
+from onethrone.harness.systems.reports import (
     GrantedEpoch,
     GroupCreated,
     HostTime,
@@ -45,9 +48,6 @@ from onethrone.harness.systems.interface import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.log_envelopes import parse_record
-from onethrone.harness.systems.log_formats import Record
-from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
 
 LOG = "server.log"
 META = "_meta_"

@@ -21,7 +21,10 @@ import re
 from collections.abc import Iterator
 
 from onethrone.checker.vocabulary import RAFT as RAFT_WORDS
-from onethrone.harness.systems.interface import (
+from onethrone.harness.systems.log_formats import Record, ServerNames, Symptom
+from onethrone.harness.systems.log_parsing import LINE_MAX, SUBJECTS_MAX, SymptomLimiter, failure_kind, go_duration_s
+from onethrone.harness.systems.nats.log import META, RAFT, NatsReader, node_id
+from onethrone.harness.systems.reports import (
     GroupCreated,
     HostTime,
     ProcessStarted,
@@ -30,9 +33,6 @@ from onethrone.harness.systems.interface import (
     ServerReport,
     StateReport,
 )
-from onethrone.harness.systems.log_formats import Record, ServerNames, Symptom
-from onethrone.harness.systems.log_parsing import LINE_MAX, SUBJECTS_MAX, SymptomLimiter, failure_kind, go_duration_s
-from onethrone.harness.systems.nats.log import META, RAFT, NatsReader, node_id
 
 HANDSHAKE_NS = 10**9
 """Two servers that dial each other close one of the two routes.  One that closes this soon is such a duplicate."""

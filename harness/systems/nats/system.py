@@ -29,8 +29,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from types import ModuleType
 
-import msgspec
-
+from onethrone.checker.vocabulary import RAFT
 from onethrone.harness import UsageError
 from onethrone.harness.systems import extra_options, pypi, queries
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
@@ -38,20 +37,18 @@ from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
-    HostTime,
+    Features,
     Profile,
     PromiseClaim,
-    ReportedError,
-    Role,
     ServerPort,
-    StateReport,
-    StoredState,
+    Timing,
     run_length_s,
 )
 from onethrone.harness.systems.nats import attach, on_host, release, tap, vote_files
 from onethrone.harness.systems.nats.log import LOG, META, NatsLog, node_id
 from onethrone.harness.systems.nats.log_format import NatsFormat
 from onethrone.harness.systems.nats.settings import DATA, NatsSettings, nats_conf
+from onethrone.harness.systems.reports import HostTime, ReportedError, Role, StateReport, StoredState
 from onethrone.harness.workloads import nats_session
 from onethrone.harness.workloads.interface import Connect
 from onethrone.harness.workloads.nats import NatsClients
@@ -121,10 +118,14 @@ class Nats:
         return Profile(
             "nats",
             claims,
-            detect_s=ELECTION_S,
-            run_s=run_length_s(claims, ELECTION_S),
-            epoch_word="term",
-            many_leaders=True,
+            Timing(
+                detect_s=ELECTION_S,
+                detection_s=ELECTION_MIN_S,
+                boot_bound_s=BOOT_BOUND_S + settings.reconnect_s,
+                run_s=run_length_s(claims, ELECTION_S),
+            ),
+            words=RAFT,
+            features=Features(many_leaders=True, one_group={"streams": 1}),
             read_mode="leader",
             settings={
                 "streams": settings.streams,
@@ -134,8 +135,6 @@ class Nats:
             },
             ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),
             title=f"NATS {settings.version}",
-            boot_bound_s=BOOT_BOUND_S + settings.reconnect_s,
-            detection_s=ELECTION_MIN_S,
             reports_from="the debug log of NATS, whose wording may differ in this release",
         )
 
@@ -179,10 +178,6 @@ class Nats:
     def releases(self) -> tuple[str, ...]:
         """Implements `Versioned`."""
         return (release.DEBIAN_VERSION, *pypi.list_releases(release.PROJECT))
-
-    def with_one_group(self) -> NatsSettings:
-        """Implements `SupportsSingleGroup`."""
-        return msgspec.structs.replace(self._settings, streams=1)
 
     def events(self) -> Mapping[str, EventLines]:
         """Implements `SupportsTriggers`."""

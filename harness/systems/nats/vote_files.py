@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from onethrone.harness.systems.interface import GrantedEpoch, StoredState
+from onethrone.harness.systems.reports import GrantedEpoch, StoredState
 
 FOLDER = "jetstream/$SYS/_js_"
 """Below the server's data."""

@@ -15,7 +15,8 @@ from typing import Literal
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.systems.interface import (
+from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
+from onethrone.harness.systems.reports import (
     GrantedEpoch,
     HostTime,
     ProcessStarted,
@@ -24,7 +25,6 @@ from onethrone.harness.systems.interface import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
 
 EVENTS = "events.jsonl"
 FOLLOWER, CANDIDATE, LEADER = 0, 1, 2

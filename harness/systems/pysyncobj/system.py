@@ -18,6 +18,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
+from onethrone.checker.vocabulary import RAFT
 from onethrone.harness import UsageError
 from onethrone.harness.systems import extra_options, pypi
 from onethrone.harness.systems.extra_options import NOT_IN_BOUNDS, SET_BY_RUN, use
@@ -30,11 +31,12 @@ from onethrone.harness.systems.interface import (
     Profile,
     PromiseClaim,
     ServerPort,
-    StoredState,
+    Timing,
     run_length_s,
 )
 from onethrone.harness.systems.pysyncobj import journal_meta, release
 from onethrone.harness.systems.pysyncobj.events import EVENTS, PySyncObjEvents
+from onethrone.harness.systems.reports import StoredState
 from onethrone.harness.workloads.json_lines import JsonLinesClients
 
 SERVER, CONFIG, OUTPUT = "server.pyz", "server.json", "server.log"
@@ -124,15 +126,17 @@ class PySyncObj:
         return Profile(
             "pysyncobj",
             claims,
-            run_s=run_length_s(claims, timeout_s),
-            detect_s=timeout_s,
-            restart_s=BOOT_S + settings.connection_retry_s + timeout_s,
-            epoch_word="term",
+            Timing(
+                detect_s=timeout_s,
+                detection_s=settings.raft_min_timeout_s,
+                restart_s=BOOT_S + settings.connection_retry_s + timeout_s,
+                run_s=run_length_s(claims, timeout_s),
+            ),
+            words=RAFT,
             read_mode="local",
             settings={"version": settings.version, "sha256": release.sha256(settings.version), **timing},
             ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),
             title=f"pysyncobj {settings.version}",
-            detection_s=settings.raft_min_timeout_s,
         )
 
     def identity(self, host: str) -> str:

@@ -26,7 +26,8 @@ from typing import Annotated, TypedDict
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.systems.interface import (
+from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, signature_of
+from onethrone.harness.systems.reports import (
     HostTime,
     ProcessStarted,
     ReportedError,
@@ -34,7 +35,6 @@ from onethrone.harness.systems.interface import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, signature_of
 from onethrone.harness.systems.toml_system.commands_on_host import POLL_DEADLINE_S, PREFIX, TICKS_S
 from onethrone.harness.systems.toml_system.names import ServerNames
 from onethrone.harness.systems.toml_system.patterns import PatternSet

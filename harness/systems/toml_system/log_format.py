@@ -37,7 +37,9 @@ from typing import cast
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common import toml
 from onethrone.harness.systems import log_formats
-from onethrone.harness.systems.interface import (
+from onethrone.harness.systems.log_formats import Record, Symptom, SymptomKind
+from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, signature_of
+from onethrone.harness.systems.reports import (
     GroupCreated,
     HostTime,
     ProcessStarted,
@@ -46,8 +48,6 @@ from onethrone.harness.systems.interface import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.log_formats import Record, Symptom, SymptomKind
-from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, signature_of
 from onethrone.harness.systems.toml_system import patterns, placeholders, schema
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.log import PatternLogParser

@@ -30,7 +30,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from onethrone.harness.systems.interface import GrantedEpoch, HostTime, StateReport, StoredState
+from onethrone.harness.systems.reports import GrantedEpoch, HostTime, StateReport, StoredState
 from onethrone.harness.systems.toml_system.patterns import INTERRUPTED, Captures, PatternSet, Text, integer
 
 ROLE_KEYS = ("leads", "follows", "no_leader", "steps_down")

@@ -12,6 +12,7 @@ from typing import Any, Protocol, TypeVar
 import msgspec
 
 from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
+from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
@@ -20,10 +21,12 @@ from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
+    Features,
     Profile,
     Program,
     ServerPort,
     System,
+    Timing,
 )
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.toml_system import claims, clients_on_host, commands_on_host, programs, steps_on_host
@@ -146,23 +149,20 @@ class TomlSystem:
         if file.clients is not None:
             ports.append(ServerPort(file.clients.port, peers=False))
         recovery_s = claims.claim_of(file, "convergence").bound_s or 0.0
+        run_s = max(RUN_S, round(3 * (recovery_s + file.detect_s)))  # room for a storm and two recovery phases
         return Profile(
             file.name,
             tuple(claims.claim_of(file, promise) for promise in PROMISE_NAMES if promise not in MEASURED_ONLY),
-            detect_s=file.detect_s,
-            epoch_word=file.epoch_word,
-            leader_word=file.leader_word,
-            follower_word=file.follower_word,
+            Timing(detect_s=file.detect_s, boot_bound_s=file.boot_s, run_s=run_s),
+            words=Vocabulary.of(epoch=file.epoch_word, leader=file.leader_word, follower=file.follower_word),
             settings=settings,
             ports=tuple(ports),
             own_user=file.user,
             client_port=file.as_store.port or next(iter(file.ports), 0),
             title=f"{file.title or file.name} {settings.get('version', '')}".strip(),
-            boot_bound_s=file.boot_s,
-            run_s=max(RUN_S, round(3 * (recovery_s + file.detect_s))),  # room for a storm and two recovery phases
             read_mode=file.clients.read_mode if file.clients else "",
             leader_reads=file.clients is not None,
-            standing_leader=file.standing_leader,
+            features=Features(standing_leader=file.standing_leader),
             reports_from=f"{'the command under [poll] and ' if self.polls else ''}the patterns under [patterns]",
         )
 

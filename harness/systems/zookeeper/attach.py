@@ -11,8 +11,8 @@ from collections.abc import Mapping
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems.attached import WHERE, ConfiguredServers, RunningServer
-from onethrone.harness.systems.interface import StateReport
 from onethrone.harness.systems.log_parsing import UnreadableLog
+from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.systems.zookeeper import srvr
 from onethrone.harness.systems.zookeeper.log import DEFAULT_LAYOUT, unknown_layout
 from onethrone.harness.systems.zookeeper.release import NOTIFICATION_KEY, ReleaseSettings

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from onethrone.harness.systems.interface import StoredState
+from onethrone.harness.systems.reports import StoredState
 
 ACCEPTED, CURRENT = "data/version-2/acceptedEpoch", "data/version-2/currentEpoch"
 

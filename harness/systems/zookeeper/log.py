@@ -63,8 +63,11 @@ from functools import lru_cache
 from typing import Any
 
 from onethrone.checker.quorums import Quorum
-from onethrone.harness.systems.interface import (
-    Ensemble,
+from onethrone.harness.systems.interface import Ensemble
+from onethrone.harness.systems.log_envelopes import parse_record
+from onethrone.harness.systems.log_formats import Record
+from onethrone.harness.systems.log_parsing import ErrorLimiter, sample_line, without_numbers
+from onethrone.harness.systems.reports import (
     GrantedEpoch,
     HostTime,
     ProcessStarted,
@@ -74,9 +77,6 @@ from onethrone.harness.systems.interface import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.log_envelopes import parse_record
-from onethrone.harness.systems.log_formats import Record
-from onethrone.harness.systems.log_parsing import ErrorLimiter, sample_line, without_numbers
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 
 LOG = "server.log"

@@ -9,20 +9,21 @@ from pathlib import Path
 
 import msgspec
 
+from onethrone.checker.vocabulary import ZAB
 from onethrone.harness.systems import extra_options, queries
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     EventLines,
+    Features,
     Profile,
     Program,
     PromiseClaim,
-    ReportedError,
-    StateReport,
-    StoredState,
+    Timing,
     run_length_s,
 )
+from onethrone.harness.systems.reports import ReportedError, StateReport, StoredState
 from onethrone.harness.systems.zookeeper import attach, epoch_files, srvr, txn_log
 from onethrone.harness.systems.zookeeper.log import LOG, ZooKeeperLog
 from onethrone.harness.systems.zookeeper.log_format import ZooKeeperFormat
@@ -102,18 +103,18 @@ class ZooKeeper:
                     "evidence", "reported", why="ZooKeeper's log does not say which epoch a follower acknowledged with"
                 ),
             ),
-            self._settings.detect_s,
-            observers=True,
-            groups=True,
+            Timing(
+                detect_s=self._settings.detect_s,
+                detection_s=self._settings.detection_s,
+                boot_bound_s=BOOT_BOUND_S,
+                run_s=run_length_s(self._settings.bounds(), self._settings.detect_s),
+            ),
+            words=ZAB,
+            features=Features(observers=True, groups=True, protocol=PROTOCOL),
             settings=self._settings.timing | self._version | self._options,
-            run_s=run_length_s(self._settings.bounds(), self._settings.detect_s),
             ports=self._settings.ports,
             read_mode=self._settings.reads,
             title=f"ZooKeeper {self._version.get('version', DEBIAN_VERSION)}",
-            protocol=PROTOCOL,
-            looking_word="LOOKING",
-            boot_bound_s=BOOT_BOUND_S,
-            detection_s=self._settings.detection_s,
             reports_from="the layout and the level of ZooKeeper's log",
         )
 

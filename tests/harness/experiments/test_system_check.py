@@ -16,7 +16,7 @@ from onethrone.harness.experiments.failover.rounds import Round
 from onethrone.harness.experiments.system_check import trial
 from onethrone.harness.experiments.system_check.findings import Finding
 from onethrone.harness.systems import explain, registry
-from onethrone.harness.systems.interface import Ensemble, Node, Profile, System
+from onethrone.harness.systems.interface import Ensemble, Node, Profile, System, Timing
 from onethrone.nemesis import schedule as schedules
 from tests.journeys.command import CommandResult, onethrone
 
@@ -274,7 +274,7 @@ def test_each_promise_is_judged_or_says_why_not() -> None:
 )
 def test_a_first_failover_that_fails_points_to_learners(fault: str, outcome: Any, code: str) -> None:
     rounds, verdict = [Round(outcome, "run", 2.0, 20_000, fault=fault)], Verdict(True, "", [], [], [], {}, {})
-    (finding,) = trial.check_times([], rounds, verdict, Profile("thing", (), detect_s=1))
+    (finding,) = trial.check_times([], rounds, verdict, Profile("thing", (), Timing(detect_s=1)))
     assert (finding.code, "learner" in finding.remedy) == (code, code == "no-failover")
 
 

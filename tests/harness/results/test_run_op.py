@@ -13,7 +13,7 @@ from onethrone.checker.schema import RunOp
 from onethrone.harness import UsageError
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems import mixed
-from onethrone.harness.systems.interface import Ensemble, Node, Profile, PromiseClaim
+from onethrone.harness.systems.interface import Ensemble, Node, Profile, PromiseClaim, Timing
 from onethrone.harness.systems.onethrone import Onethrone
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.systems.zookeeper.system import ZooKeeper
@@ -27,7 +27,7 @@ class Claimless(Onethrone):
     claims: Sequence[PromiseClaim] = ()
 
     def profile(self) -> Profile:
-        return Profile("claimless", self.claims, 1.0)
+        return Profile("claimless", self.claims, Timing(detect_s=1.0))
 
     def clients(self) -> Any:
         return None

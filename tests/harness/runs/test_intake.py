@@ -34,7 +34,8 @@ from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.intake import EVENTS
 from onethrone.harness.systems import mixed
-from onethrone.harness.systems.interface import Ensemble, HostTime, Node, ProcessStarted, ServerReport, StateReport
+from onethrone.harness.systems.interface import Ensemble, Node
+from onethrone.harness.systems.reports import HostTime, ProcessStarted, ServerReport, StateReport
 from onethrone.nemesis.faults import When
 from onethrone.nemesis.injector.daemon import timestamps
 from onethrone.nemesis.injector.file_streams import LINE_MAX_BYTES, FileStream

@@ -20,7 +20,7 @@ from onethrone.harness.runs.probation import Probations
 from onethrone.harness.runs.run_schedule import usable_capabilities
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.attached import AttachedSystem, RunningServer
-from onethrone.harness.systems.interface import Ensemble, Node, Profile
+from onethrone.harness.systems.interface import Ensemble, Node, Profile, Timing
 from onethrone.nemesis.faults import KINDS, Request
 from tests.support.injectors import wait_for
 
@@ -40,7 +40,9 @@ def test_a_server_that_serves_keeps_its_data_and_an_absent_one_is_repaired_after
         leads = {"sid": 1, "role": "LEADING", "leader": 1, "epoch": 1, "established": True}
         monitor.report("n1", "state", leads, controller_ns=recorder.origin_ns)
         monitor.faults_in_force = True
-        probations = Probations(Profile("toy", (), 1.0, boot_bound_s=0.01), monitor, send_all, decisions.__setitem__)
+        probations = Probations(
+            Profile("toy", (), Timing(detect_s=1.0, boot_bound_s=0.01)), monitor, send_all, decisions.__setitem__
+        )
         for host in ("n2", "n1"):
             probations.begin(host, "f1")
         assert wait_for(decisions.copy, "a decision") == {"n1": "keep-data"}

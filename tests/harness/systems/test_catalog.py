@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import Ensemble, Node, StateReport, SupportsTriggers, System, UnreadableLine
+from onethrone.harness.systems.interface import Ensemble, Node, SupportsTriggers, System
+from onethrone.harness.systems.reports import StateReport, UnreadableLine
 from onethrone.harness.systems.toml_system import schema
 
 FILES = sorted(registry.CATALOG.glob("*.toml"))

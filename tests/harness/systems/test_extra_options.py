@@ -112,7 +112,7 @@ def test_bounds_and_the_length_of_a_run_follow_from_the_timeouts(
     name: str, changes: tuple[str, ...], convergence_s: float, run_s: float
 ) -> None:
     configured = system(name, *changes)
-    assert (bound_s(configured), configured.profile().run_s) == (convergence_s, run_s)
+    assert (bound_s(configured), configured.profile().timing.run_s) == (convergence_s, run_s)
 
 
 def test_each_host_runs_its_own_release_of_etcd() -> None:

@@ -20,9 +20,18 @@ from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan, system_name, system_of
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems import mixed, registry
-from onethrone.harness.systems.interface import Ensemble, Node, Profile, PromiseClaim, ServerPort, events_of
+from onethrone.harness.systems.interface import (
+    Ensemble,
+    Features,
+    Node,
+    Profile,
+    PromiseClaim,
+    ServerPort,
+    Timing,
+    events_of,
+)
 from onethrone.harness.systems.onethrone import Onethrone
-from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings
 from onethrone.harness.systems.zookeeper.system import ZooKeeper
 from tests.support.paths import HISTORIES
 
@@ -55,7 +64,7 @@ def test_each_host_is_answered_for_by_its_own_system() -> None:
         assert system.identity(host) == own.identity(host)
     profile = system.profile()
     assert profile.name == "onethrone-zookeeper"
-    assert not profile.simulated
+    assert not profile.features.simulated
     assert profile.systems == {"n1": "ZooKeeper 3.8.0", "n2": "Onethrone", "n3": "ZooKeeper 3.8.0"}
     assert profile.settings["tick_ms"] == 300
     assert system.clients() is not None
@@ -81,14 +90,15 @@ def test_the_weakest_claim_counts_with_the_longest_bound(monkeypatch: pytest.Mon
         PromiseClaim("convergence", "within", 2.0, "short"),
         PromiseClaim("stepping-down", "reported", 90.0, "long", why="it never does"),
     )
-    monkeypatch.setattr(Other, "changes", {"claims": claims, "detect_s": 7.0, "observers": False})
+    features = Features(groups=True, protocol=PROTOCOL)
+    monkeypatch.setattr(Other, "changes", {"claims": claims, "timing": Timing(detect_s=7.0), "features": features})
     profile = mixed.create("zookeeper", {"n1": OTHER}, ZooKeeperSettings(), THREE).profile()
     actual = {claim.promise: claim for claim in profile.claims}
     ours = {claim.promise: claim for claim in ZooKeeperSettings().bounds()}
     assert actual["convergence"] == ours["convergence"], "9 s are weaker than 2 s"
     assert actual["stepping-down"] == claims[1]
     assert actual["evidence"].kind == "reported", "what one system is silent about is judged, unless another reports it"
-    assert (profile.detect_s, profile.observers, profile.groups) == (7.0, False, True)
+    assert (profile.timing.detect_s, profile.features.observers, profile.features.groups) == (7.0, False, True)
 
 
 def test_a_system_that_only_reports_takes_the_longest_bound_of_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -105,8 +115,11 @@ def test_a_system_that_only_reports_takes_the_longest_bound_of_the_others(monkey
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
-        ({"protocol": ""}, "zookeeper and other cannot share an ensemble: other can only be tested alone"),
-        ({"protocol": "Raft"}, "zookeeper and other cannot share an ensemble: they speak different protocols"),
+        ({"features": Features()}, "zookeeper and other cannot share an ensemble: other can only be tested alone"),
+        (
+            {"features": Features(protocol="Raft")},
+            "zookeeper and other cannot share an ensemble: they speak different protocols",
+        ),
         ({"ports": (ServerPort(1),)}, "zookeeper and other cannot share an ensemble: they listen on different ports"),
         ({"settings": {"tick_ms": 1}}, "zookeeper and other cannot share an ensemble: they have different settings"),
     ],
@@ -121,10 +134,10 @@ def test_systems_that_cannot_share_an_ensemble_are_refused_in_one_sentence(
 
 
 def test_a_planted_bug_is_in_the_servers_that_can_have_it_alone(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Other, "changes", {"bugs": ()})
+    monkeypatch.setattr(Other, "changes", {"features": Features(protocol=PROTOCOL)})
     planted = replace(THREE, bug="half-quorum")
     system = mixed.create("onethrone", {"n1": OTHER}, None, planted)
-    assert "half-quorum" in system.profile().bugs
+    assert "half-quorum" in system.profile().features.bugs
     assert "half-quorum" in system.lifecycle().command("n2").argv
     assert "half-quorum" not in system.lifecycle().command("n1").argv
 

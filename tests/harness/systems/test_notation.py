@@ -102,7 +102,7 @@ def test_releases_of_one_system_share_an_ensemble(monkeypatch: pytest.MonkeyPatc
     plan = from_option("nats@2.12.4,n3=nats@2.15.1")
     system = system_of(plan)
     profile, lifecycle = system.profile(), system.lifecycle()
-    assert (system_name(plan), profile.many_leaders) == ("nats", True)
+    assert (system_name(plan), profile.features.many_leaders) == ("nats", True)
     assert profile.systems == {"n1": "NATS 2.12.4", "n2": "NATS 2.12.4", "n3": "NATS 2.15.1"}
     assert [lifecycle.files(host)["nats-server"] for host in ("n1", "n3")] == [b"2.12.4", b"2.15.1"]
     assert isinstance(lifecycle, SupportsLiveStoredState)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.harness.systems.interface import (
+from onethrone.harness.systems.reports import (
     GrantedEpoch,
     GroupCreated,
     ProcessStarted,

@@ -14,16 +14,9 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.runs import run_schedule
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import (
-    Ensemble,
-    HostTime,
-    Node,
-    ProcessStarted,
-    ProcessStopped,
-    StateReport,
-    UnreadableLine,
-)
+from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.onethrone import Onethrone, OnethroneEvents
+from onethrone.harness.systems.reports import HostTime, ProcessStarted, ProcessStopped, StateReport, UnreadableLine
 from onethrone.harness.systems.zookeeper.system import ZooKeeper
 from tests.support.paths import ROOT
 from tests.toys.claimant import Claimant

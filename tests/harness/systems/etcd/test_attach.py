@@ -12,7 +12,8 @@ from onethrone.harness import UsageError
 from onethrone.harness.systems.attached import RunningServer
 from onethrone.harness.systems.etcd.attach import configured
 from onethrone.harness.systems.etcd.system import Etcd
-from onethrone.harness.systems.interface import Ensemble, Node, StateReport
+from onethrone.harness.systems.interface import Ensemble, Node
+from onethrone.harness.systems.reports import StateReport
 
 IDS = {"n1": "a1", "n2": "b2", "n3": "c3"}
 OK = "HTTP/1.0 200 OK\r\nContent-Type: application/json\r\n\r\n"

@@ -10,15 +10,8 @@ import pytest
 from onethrone.harness.systems.etcd.log import EtcdLog
 from onethrone.harness.systems.etcd.settings import EtcdSettings
 from onethrone.harness.systems.etcd.system import Etcd
-from onethrone.harness.systems.interface import (
-    Ensemble,
-    Node,
-    ProcessStarted,
-    ReportedError,
-    ServerReport,
-    StateReport,
-    UnreadableLine,
-)
+from onethrone.harness.systems.interface import Ensemble, Node
+from onethrone.harness.systems.reports import ProcessStarted, ReportedError, ServerReport, StateReport, UnreadableLine
 
 N1, N2 = "be19309e40994e9a", "8b54340dcad5306"
 

@@ -18,7 +18,8 @@ from onethrone.checker.verdict import check
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems.etcd.settings import EtcdSettings
 from onethrone.harness.systems.etcd.system import Etcd
-from onethrone.harness.systems.interface import Ensemble, HostTime, Node, StateReport
+from onethrone.harness.systems.interface import Ensemble, Node
+from onethrone.harness.systems.reports import HostTime, StateReport
 
 RECORDED = Path(__file__).with_name("etcd_polls")
 THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid, f"127.203.0.{sid}") for sid in (1, 2, 3)})

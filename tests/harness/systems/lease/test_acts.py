@@ -11,9 +11,9 @@ import pytest
 
 from onethrone.checker.history.op import Op, encode
 from onethrone.harness.runs.intake import BEFORE_STOP_NS, ReportOrder
-from onethrone.harness.systems.interface import CandidateReport, ReportedError, UnreadableLine
 from onethrone.harness.systems.lease import acts
 from onethrone.harness.systems.lease.acts_on_host import SECOND, WORDS, Contract, Dater, Event, Folder, plain
+from onethrone.harness.systems.reports import CandidateReport, ReportedError, UnreadableLine
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 
 MS = 1_000_000

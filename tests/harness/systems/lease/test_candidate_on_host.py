@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 
-from onethrone.harness.systems.interface import CandidateReport, Node, ProcessStarted, ServerReport, UnreadableLine
+from onethrone.harness.systems.interface import Node
 from onethrone.harness.systems.lease.candidate import Candidate, CandidateSpec
+from onethrone.harness.systems.reports import CandidateReport, ProcessStarted, ServerReport, UnreadableLine
 from tests.support.injectors import DIRECTORY, Ensemble, ensemble, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]

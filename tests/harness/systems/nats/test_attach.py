@@ -9,9 +9,10 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems.attached import RunningServer
-from onethrone.harness.systems.interface import Ensemble, Node, StateReport, UnreadableLine
+from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.nats.attach import configured
 from onethrone.harness.systems.nats.system import Nats
+from onethrone.harness.systems.reports import StateReport, UnreadableLine
 
 IDS = {"n1": "k2My6qdB", "n2": "noC8kOtg", "n3": "3ahZoO2Q"}
 STREAM, CONSUMER = "S-R3F-D5uJhfJ1", "C-R3F-a21hSQ05"

@@ -16,25 +16,23 @@ import pytest
 from onethrone.checker.reported_errors import describe_count
 from onethrone.harness import UsageError
 from onethrone.harness.systems import pypi, registry
-from onethrone.harness.systems.interface import (
-    Ensemble,
-    GrantedEpoch,
-    GroupCreated,
-    HostTime,
-    Node,
-    ProcessStarted,
-    ReportedError,
-    ServerReport,
-    StateReport,
-    StoredState,
-    SupportsInspection,
-    UnreadableLine,
-)
+from onethrone.harness.systems.interface import Ensemble, Node, SupportsInspection
 from onethrone.harness.systems.nats import release, tap
 from onethrone.harness.systems.nats.log import NatsLog
 from onethrone.harness.systems.nats.settings import NatsSettings
 from onethrone.harness.systems.nats.system import Nats, host_modules
 from onethrone.harness.systems.nats.vote_files import VoteFiles
+from onethrone.harness.systems.reports import (
+    GrantedEpoch,
+    GroupCreated,
+    HostTime,
+    ProcessStarted,
+    ReportedError,
+    ServerReport,
+    StateReport,
+    StoredState,
+    UnreadableLine,
+)
 
 N1, N2, N3 = "fjFyEjc1", "44jzkV9D", "BXScrY9i"
 SIDS = {N1: 1, N2: 2, N3: 3}

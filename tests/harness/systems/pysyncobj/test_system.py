@@ -19,7 +19,10 @@ from onethrone.harness import UsageError
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.systems import pypi
-from onethrone.harness.systems.interface import (
+from onethrone.harness.systems.pysyncobj import journal_meta, release
+from onethrone.harness.systems.pysyncobj.events import PySyncObjEvents
+from onethrone.harness.systems.pysyncobj.system import PySyncObjSettings
+from onethrone.harness.systems.reports import (
     GrantedEpoch,
     ProcessStarted,
     ReportedError,
@@ -28,9 +31,6 @@ from onethrone.harness.systems.interface import (
     StoredState,
     UnreadableLine,
 )
-from onethrone.harness.systems.pysyncobj import journal_meta, release
-from onethrone.harness.systems.pysyncobj.events import PySyncObjEvents
-from onethrone.harness.systems.pysyncobj.system import PySyncObjSettings
 from onethrone.harness.workloads.json_lines import JsonLinesClients
 from tests.support.addresses import network
 

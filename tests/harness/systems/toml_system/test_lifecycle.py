@@ -16,16 +16,14 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.runs import run_schedule
-from onethrone.harness.systems.interface import (
-    Ensemble,
+from onethrone.harness.systems.interface import Ensemble, Node, events_of
+from onethrone.harness.systems.reports import (
     GrantedEpoch,
-    Node,
     ProcessStarted,
     ReportedError,
     ServerReport,
     StateReport,
     StoredState,
-    events_of,
 )
 from onethrone.harness.systems.toml_system.schema import read
 from onethrone.harness.systems.toml_system.system import TomlSystem

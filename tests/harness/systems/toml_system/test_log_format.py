@@ -11,7 +11,9 @@ from hypothesis import strategies as st
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import (
+from onethrone.harness.systems.log_envelopes import parse_record
+from onethrone.harness.systems.log_formats import LogFormat, ServerNames, Symptom
+from onethrone.harness.systems.reports import (
     GroupCreated,
     HostTime,
     ProcessStarted,
@@ -20,8 +22,6 @@ from onethrone.harness.systems.interface import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.log_envelopes import parse_record
-from onethrone.harness.systems.log_formats import LogFormat, ServerNames, Symptom
 from onethrone.harness.systems.toml_system import log_format, schema
 from onethrone.harness.systems.toml_system.patterns import JsonPattern, PatternSet, Text
 

@@ -77,7 +77,7 @@ def test_set_changes_commands_numbers_and_the_profile(thing: Path) -> None:
     plan = with_settings(system_option.apply(HOSTS, str(thing)), changes)
     profile = system_of(plan).profile()
     assert commands(plan)["start"] == """thingd 1/3 '{"w": 1}' ${w} ${host} true --me n2"""
-    assert (profile.title, profile.detect_s, profile.ports[0].number) == ("thing 1.10", 2, 7001)
+    assert (profile.title, profile.timing.detect_s, profile.ports[0].number) == ("thing 1.10", 2, 7001)
     assert profile.settings["w"] == "1"
 
 

@@ -15,16 +15,9 @@ from onethrone.checker.reported_errors import ReportedErrors
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.results.run_op import run_value
-from onethrone.harness.systems.interface import (
-    Ensemble,
-    LogParser,
-    ReportedError,
-    StateReport,
-    StoredState,
-    System,
-    UnreadableLine,
-)
+from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.log_parsing import signature_of
+from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState, UnreadableLine
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.names import ServerNames
 from onethrone.harness.systems.toml_system.patterns import PatternSet, problems

@@ -12,14 +12,8 @@ from onethrone.harness.plan import system_option, toml_document
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.run_op import run_value
-from onethrone.harness.systems.interface import (
-    Ensemble,
-    LogParser,
-    ProcessStarted,
-    ReportedError,
-    StateReport,
-    UnreadableLine,
-)
+from onethrone.harness.systems.interface import Ensemble
+from onethrone.harness.systems.reports import LogParser, ProcessStarted, ReportedError, StateReport, UnreadableLine
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.patterns import PatternSet
 from onethrone.harness.systems.toml_system.schema import read

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from onethrone.harness.systems.interface import Ensemble, Node, ServerReport, StateReport
+from onethrone.harness.systems.interface import Ensemble, Node
+from onethrone.harness.systems.reports import ServerReport, StateReport
 from onethrone.harness.systems.zookeeper.log import ZooKeeperLog
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.systems.interface import ProcessStarted, ReportedError, StateReport, UnreadableLine
+from onethrone.harness.systems.reports import ProcessStarted, ReportedError, StateReport, UnreadableLine
 from tests.harness.systems.zookeeper.log_lines import (
     LEADER,
     LEARNER,

@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from onethrone.harness.systems.interface import Ensemble, Node, StateReport, status_of
+from onethrone.harness.systems.interface import Ensemble, Node, status_of
+from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.systems.zookeeper.log import ZooKeeperLog
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.systems.zookeeper.system import ZooKeeper
