@@ -18,8 +18,8 @@ Tracking the cluster
     cluster_state    all of that, and the servers' last reports, for one group at one instant
 
 Checking the promises
-    catalog          the names of the promises, and the codes of violations
-    promises         one module each
+    catalog          the list of the built-in promises, and what is derived from their declarations
+    promises         one module each; `interface` says what it declares
     leases           the promises of candidates that compete for a lease
     own              the promises that users write themselves
     dispatch         feeds each op to the promises that need it
@@ -29,10 +29,13 @@ Checking the promises
 
 Building the verdict
     results          violations, reasons and the result of a promise
+    run_facts        the run's faults, its end, and what its history lacks
     inconclusive     what makes a verdict unknown, and which violations are withdrawn
     group_results    merges the results of groups that each elect a leader
     reported_errors  errors that the servers logged themselves
     tcp_backoff      notes on connections that were slow to recover from a partition
+    wording          what promises make their sentences from
+    damage           one sentence for each type of violation, worst first
     summary          the verdict in sentences, with `plural` for counts
     verdict          `check` and `Verdict`
 """

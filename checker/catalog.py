@@ -1,97 +1,151 @@
-"""The names of the promises and the codes of their violations (docs/history.md, "What must hold").
+"""The built-in promises, and the types of their violations (docs/history.md, "What must hold").
 
-Results and summaries list safety first, then liveness, then what is only measured.
+Each module in `MODULES` declares one promise (`checker.promises.interface`).  They are imported when a function here
+is first called.  That keeps commands quick to start, and lets them choose the compiled checker first.  So call none of
+these functions while a module is being imported.
+
+Names and codes also come from files, which another version or a custom promise may have written.  So every function
+that takes one has an answer for one that it does not know.
+
+>>> promises()["epochs"].category, promise_of("two-leaders"), severity_of("two-leaders"), severity_of("new-in-0.9")
+('safety', 'unique-leader', 'critical', None)
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Literal, NamedTuple
+from collections.abc import Iterable, Mapping
+from functools import cache
+from importlib import import_module
+from types import ModuleType
+from typing import get_args
 
-from onethrone.checker.election_kinds import THROUGH_LEASE, ElectionKind
+from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
+from onethrone.checker.promises.interface import Category, Promise, ViolationType
+from onethrone.checker.results import Severity
 
-SAFETY = (
-    "unique-leader",
-    "epochs",
-    "votes",
-    "stored",
-    "leader-history",
-    "durability",
-    "linearizable-reads",
-    "evidence",
+MODULES = (
+    "promises.unique_leader",
+    "promises.epochs",
+    "promises.votes",
+    "promises.stored",
+    "promises.leader_history",
+    "promises.durability",
+    "promises.linearizable_reads",
+    "promises.evidence",
+    "promises.convergence",
+    "promises.stepping_down",
+    "promises.partial_connectivity",
+    "leases.mutual_exclusion",
+    "leases.fencing_tokens",
+    "leases.lease_expiry",
+    "leases.takeover",
 )
-"""Promises that a report can break.  Nothing that happens later repairs them."""
-
-LIVENESS = ("convergence", "stepping-down")
-"""Promises that break when something does not happen within a bound."""
-
-MEASURED_ONLY = ("partial-connectivity",)
-"""Measured and never judged."""
-
-OPT_IN = ("linearizable-reads", "lease-expiry")
-"""Judged only for a system that claims them.  Every other promise is judged unless the system disclaims it."""
-
-PROMISE_NAMES = SAFETY + LIVENESS + MEASURED_ONLY
-"""The promises of a run without a lease, in the order of the results."""
-
-LEASE_SAFETY = ("mutual-exclusion", "fencing-tokens", "lease-expiry")
-LEASE_LIVENESS = ("takeover",)
-LEASE_PROMISES = LEASE_SAFETY + LEASE_LIVENESS
-"""The promises of a run with a lease, which has no others (docs/history.md, "Leases")."""
-
-ALL_PROMISES = PROMISE_NAMES + LEASE_PROMISES
-
-Severity = Literal["critical", "high", "medium"]
-"""Critical: wrong data, or two leaders.  High: a broken rule that makes those possible.  Medium: a missed bound."""
-
-
-class ViolationType(NamedTuple):
-    """One way in which a promise can break."""
-
-    promise: str
-    severity: Severity
-    title: str
-
-
-CODES = {
-    "two-leaders": ViolationType("unique-leader", "critical", "two leaders shared an epoch"),
-    "epoch-reused": ViolationType("unique-leader", "high", "a leader was established twice in one epoch"),
-    "epoch-decreased": ViolationType("epochs", "high", "a server's epoch decreased"),
-    "epoch-not-accepted": ViolationType("epochs", "high", "a server's current epoch exceeded its accepted epoch"),
-    "double-vote": ViolationType("votes", "high", "a server voted for two leaders in one epoch"),
-    "vote-forgotten": ViolationType("votes", "high", "a server forgot its vote"),
-    "epoch-not-stored": ViolationType("stored", "high", "a server reported an epoch that was not on its disk"),
-    "vote-not-stored": ViolationType("stored", "high", "a server reported a vote that was not on its disk"),
-    "leader-behind": ViolationType("leader-history", "high", "a leader's history was behind its quorum's"),
-    "lost-write": ViolationType("durability", "critical", "committed values were lost"),
-    "aborted-read": ViolationType("durability", "critical", "a read returned a value whose write had failed"),
-    "garbage-read": ViolationType("durability", "critical", "a read returned a value that nobody wrote"),
-    "stale-read": ViolationType("linearizable-reads", "critical", "a read missed a committed value"),
-    "no-quorum": ViolationType("evidence", "high", "a leader's votes or acknowledgements were no quorum"),
-    "no-evidence": ViolationType("evidence", "high", "a leader never showed its votes or acknowledgements"),
-    "no-leader": ViolationType("convergence", "medium", "a healthy majority had no common leader"),
-    "stale-leader": ViolationType("stepping-down", "medium", "a leader without a quorum did not step down"),
-    "overlap": ViolationType("mutual-exclusion", "critical", "two candidates acted at once"),
-    "token-reused": ViolationType("fencing-tokens", "high", "two candidates had the same fencing token"),
-    "token-decreased": ViolationType("fencing-tokens", "high", "a new leader had a lower fencing token"),
-    "acted-after-expiry": ViolationType("lease-expiry", "high", "a candidate acted after its lease had expired"),
-    "no-takeover": ViolationType("takeover", "medium", "no candidate took over in time"),
-}
-"""The stable code of each type of violation.  Programs group and compare failures by it, never by a message."""
-
-DATA_FAULT = "data-fault"
-"""The `excuse` of the damage that a fault did to a server's data, and the code of the reason that it may leave."""
-
-REFUSED_DATA, NOT_REJOINED = "refused-data", "not-rejoined"
-"""The codes that only such damage has.  Its other codes are those of `CODES`."""
+"""The modules in `checker` that declare a promise.  Results of the same category come in this order."""
 
 RENAMED = {"best-history": ("leader-history", "durability")}
 """Names in the histories and run folders of version 0.1, and the promises that each stands for."""
 
 
-def promises_of(election: ElectionKind) -> tuple[str, ...]:
-    """Returns the promises of a kind of election, in the order of the results."""
-    return LEASE_PROMISES if election == THROUGH_LEASE else PROMISE_NAMES
+# ---- promises --------------------------------------------------------------------------------------------------------
+
+
+@cache
+def promises() -> Mapping[str, Promise]:
+    """Returns all built-in promises by name, in the order of `MODULES`.
+
+    Raises:
+        ValueError: A declaration is incomplete, or a name or a code is declared twice.
+    """
+    declared = [_declared_in(import_module(f"onethrone.checker.{module}")) for module in MODULES]
+    names = [promise.name for promise in declared]
+    codes = [kind.code for promise in declared for kind in promise.violation_types]
+    if repeated := {word for words in (names, codes) for word in words if words.count(word) > 1}:
+        raise ValueError(f"more than one promise declares {', '.join(sorted(repeated))}")
+    return dict(zip(names, declared, strict=True))
+
+
+def _declared_in(module: ModuleType) -> Promise:
+    promise = getattr(module, "PROMISE", None)
+    if not isinstance(promise, Promise):
+        raise ValueError(f"{module.__name__} has to end with PROMISE = Promise(...)")
+    for name, value in vars(module).items():
+        if isinstance(value, ViolationType) and value not in promise.violation_types:
+            raise ValueError(f"{module.__name__}: {name} is missing from the violation_types of its PROMISE")
+    return promise
+
+
+@cache
+def promises_of(election: ElectionKind) -> Mapping[str, Promise]:
+    """Returns the promises of a kind of election by name, in the order of the results: safety first."""
+    names = sorted((name for name, promise in promises().items() if election in promise.elections), key=rank)
+    return {name: promises()[name] for name in names}
+
+
+def judged_in(election: ElectionKind) -> dict[str, Promise]:
+    """Returns `promises_of` the election, less those that are only measured."""
+    return {name: promise for name, promise in promises_of(election).items() if not is_measured(name)}
+
+
+def election_of(names: Iterable[str]) -> ElectionKind:
+    """Returns the kind of election of a run that has results for these promises."""
+    of_leases = promises_of(THROUGH_LEASE).keys() - promises_of(AMONG_SERVERS).keys()
+    return AMONG_SERVERS if of_leases.isdisjoint(names) else THROUGH_LEASE
+
+
+def is_liveness(name: str) -> bool:
+    """Whether this promise breaks when something does not happen within a bound."""
+    return name in promises() and promises()[name].category == "liveness"
+
+
+def is_measured(name: str) -> bool:
+    """Whether this promise is measured and never judged."""
+    return name in promises() and promises()[name].category == "measured"
+
+
+def is_opt_in(name: str) -> bool:
+    """Whether this promise is judged only for a system that claims it."""
+    return name in promises() and promises()[name].opt_in
+
+
+def rank(name: str) -> int:
+    """Returns a sort key for a promise name: 0 for safety, 1 for liveness, 2 for any other."""
+    return get_args(Category).index(promises()[name].category) if name in promises() else 2
+
+
+# ---- violations ------------------------------------------------------------------------------------------------------
+
+
+@cache
+def violation_types() -> Mapping[str, ViolationType]:
+    """Returns the types of violation of all built-in promises by code, worst first."""
+    kinds = [kind for promise in promises().values() for kind in promise.violation_types]
+    kinds.sort(key=lambda kind: (get_args(Severity).index(kind.severity), kind.rank))
+    return {kind.code: kind for kind in kinds}
+
+
+def promise_of(code: str) -> str | None:
+    """Returns the name of the built-in promise whose violations have this code; None if there is none."""
+    kind = violation_types().get(code)
+    return next((name for name, promise in promises().items() if kind in promise.violation_types), None)
+
+
+def severity_of(code: str) -> Severity | None:
+    """Returns the severity of violations with this code; None if no built-in promise has it."""
+    return violation_types()[code].severity if code in violation_types() else None
+
+
+def title_of(code: str) -> str:
+    """Returns the `ViolationType.title` of this code; empty if no built-in promise has it."""
+    return violation_types()[code].title if code in violation_types() else ""
+
+
+def damage_rank(promise: str, code: str) -> tuple[int, int]:
+    """Returns a sort key that puts the worst type of violation first."""
+    codes = list(violation_types())
+    return rank(promise), codes.index(code) if code in codes else len(codes)
+
+
+# ---- other names -----------------------------------------------------------------------------------------------------
 
 
 def current_names(names: Iterable[str]) -> tuple[str, ...]:
@@ -101,11 +155,6 @@ def current_names(names: Iterable[str]) -> tuple[str, ...]:
     ('leader-history', 'durability', 'evidence')
     """
     return tuple(dict.fromkeys(new for name in names for new in RENAMED.get(name, (name,))))
-
-
-def rank(name: str) -> int:
-    """Returns a sort key for a promise name: 0 for safety, 1 for liveness, 2 for any other."""
-    return 0 if name in SAFETY + LEASE_SAFETY else 1 if name in LIVENESS + LEASE_LIVENESS else 2
 
 
 def legacy_name(name: str) -> str:

@@ -33,8 +33,9 @@ from typing import Final
 from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.excuses import waits
 from onethrone.checker.history import Op, Process
+from onethrone.checker.promises.convergence import PROMISE as CONVERGENCE
 from onethrone.checker.promises.convergence import RECOVERY_PHASES, Convergence, bound_ns
-from onethrone.checker.promises.durability import Durability
+from onethrone.checker.promises.stepping_down import PROMISE as STEPPING_DOWN
 from onethrone.checker.promises.stepping_down import SteppingDown
 from onethrone.checker.promises.stepping_down import bound_ns as stepping_down_bound_ns
 from onethrone.checker.schema import InvalidValue, RunOp
@@ -58,7 +59,7 @@ _copy: Final = Op.__copy__  # type: ignore[attr-defined]  # what `copy.copy` cal
 
 def longest_clock_ns(run: RunOp) -> int:
     """How long the clock of `convergence` or of a claimed `stepping-down` may run, whichever is longer."""
-    stepping_down_ns = 0 if "stepping-down" in run.unjudged else stepping_down_bound_ns(run)
+    stepping_down_ns = 0 if STEPPING_DOWN.name in run.unjudged else stepping_down_bound_ns(run)
     return round(PAST_BOUND * max(bound_ns(run), stepping_down_ns))
 
 
@@ -73,7 +74,7 @@ class ConvergenceWatch:
     def __init__(self, detect_s: float, lag_s: float = 0.0) -> None:
         self._detect_ns = round(detect_s * 1e9)
         self._lag_ns = round(lag_s * 1e9)
-        self._dispatcher = Dispatcher(promises=(Durability, Convergence, SteppingDown))
+        self._dispatcher = Dispatcher(promises=(CONVERGENCE, STEPPING_DOWN))
         self._held_back: list[Op] = []
         self._step_ns = 0
         """The time of the last op of the nemesis."""
@@ -157,14 +158,14 @@ class ConvergenceWatch:
 
         That holds between faults.  Without clients, it holds everywhere once the report has one full wait to show.
         """
-        if "convergence" not in run.unjudged or any(group.assumed() for group in groups):
+        if CONVERGENCE.name not in run.unjudged or any(group.assumed() for group in groups):
             return False
         return (self._stayed_leaderless and self._write_ns is None) or all(group.between_faults() for group in groups)
 
     def _groups(self) -> list[_Group]:
-        promises = self._dispatcher.promises
-        convergence = [promise for promise in promises if isinstance(promise, Convergence)]
-        stepping_down = [promise for promise in promises if isinstance(promise, SteppingDown)]
+        checkers = self._dispatcher.checkers
+        convergence = [checker for checker in checkers if isinstance(checker, Convergence)]
+        stepping_down = [checker for checker in checkers if isinstance(checker, SteppingDown)]
         return [_Group(*pair) for pair in zip(convergence, stepping_down, strict=True)]
 
     def _stayed_stable(self, group: _Group, now_ns: int) -> bool:
@@ -187,8 +188,8 @@ class _Group:
         self.cluster = cluster = convergence.cluster
         self._convergence = convergence
         self._stepping_down = stepping_down
-        self._claims_convergence = convergence.name not in cluster.run.unjudged
-        self._losses = [] if stepping_down.name in cluster.run.unjudged else list(stepping_down.open_losses.values())
+        self._claims_convergence = CONVERGENCE.name not in cluster.run.unjudged
+        self._losses = [] if STEPPING_DOWN.name in cluster.run.unjudged else list(stepping_down.open_losses.values())
         recovering = cluster.recovering & cluster.voter_set.voters
         if cluster.fault_state.possible:  # another fault may keep it from rejoining
             recovering = 0

@@ -16,6 +16,7 @@ This takes a second pass over the history, so it is done only if there is a susp
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from typing import Protocol, runtime_checkable
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.excuses import Excuse, Wait, waits
@@ -74,6 +75,16 @@ class SuspectedViolation:
         advice = cluster.run.reports_from or "how its log is parsed"
         times = f"for {seconds(self.until - self.since)} s starting at {seconds(self.since)} s"
         return Reason("contradicted", f"{subject} {times}, but {proof} (op {witness.index}); check {advice}", (host,))
+
+
+@runtime_checkable
+class SuspectingChecker(Protocol):
+    """A `Checker` whose violations are cross-checked."""
+
+    bound_ns: int
+
+    def close(self) -> Sequence[SuspectedViolation]:
+        """Judges what is still open at the end of the history, and returns the suspected violations."""
 
 
 def cross_check(

@@ -28,7 +28,9 @@ from typing import Any
 from onethrone.checker import inconclusive, results
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX, unprefixed
-from onethrone.checker.results import Reason, Result, Violations
+from onethrone.checker.promises.interface import Violations
+from onethrone.checker.results import Reason, Result
+from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import RunOp
 
 MESSAGE_MAX = 1000
@@ -121,7 +123,7 @@ def description_of(code: Any) -> str:
 
 
 def judge(
-    promises: CustomPromises, ops: Iterable[Op], run: RunOp, facts: inconclusive.RunFacts, end: int, lines_missing: bool
+    promises: CustomPromises, ops: Iterable[Op], run: RunOp, facts: RunFacts, end: int, lines_missing: bool
 ) -> dict[str, Result]:
     """Returns the results of these promises, and of those that the run names.
 

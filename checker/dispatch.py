@@ -1,18 +1,18 @@
 """Feeds each op of a history to the promises that need it.
 
-    chunk of the file --+-- clients' ops, in the order of the file ---------------> durability, linearizable-reads
+    chunk of the file --+-- clients' ops, in the order of the file ---------------> the clients' record
                         |
-                        +-- other ops -> parsed -> sorted by time -> cluster state -> all other promises
+                        +-- other ops -> parsed -> sorted by time -> cluster state -> checkers, the lease's record
 
 There are two orders, because clients run in the controller and share its clock, while reports from hosts arrive late
 (docs/history.md, "Two orders").  A client's op belongs to the last `phase` before it in the file.
 
-Clients' ops are nearly all of a history, so `durability` consumes them in bulk (`feed_clients`).  The others are
+Clients' ops are nearly all of a history, so their record consumes them in bulk (`feed_clients`).  The others are
 dispatched in batches of `BATCH_OPS`, which takes about 25 MB.  With batches of 4,000, a history of many groups took a
 tenth longer on a busy machine.  No verdict depends on the batch size.
 
 Most server reports are states, and few of those matter to any one promise.  So each promise declares which it needs
-(`SortedOpsPromise.state_filter`).  The referee (docs/referee.md) sees every state, and checks that this changes no
+(`OpsReader.state_filter`).  The referee (docs/referee.md) sees every state, and checks that this changes no
 result.
 """
 
@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
-from onethrone.checker import inconclusive
+from onethrone.checker import catalog
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process, ReorderBuffer
 from onethrone.checker.history.custom import is_custom, note_text
@@ -29,28 +29,21 @@ from onethrone.checker.intervals import FOREVER
 from onethrone.checker.leases.record import LeaseRecord
 from onethrone.checker.majority import VoterSet
 from onethrone.checker.parsing import FastParser, check_process, parse_value
-from onethrone.checker.promises.convergence import Convergence
-from onethrone.checker.promises.durability import Durability
-from onethrone.checker.promises.epochs import Epochs
-from onethrone.checker.promises.evidence import Evidence
+from onethrone.checker.promises.durability import ClientRecord
 from onethrone.checker.promises.interface import (
     ALL_STATES,
     CLUSTER_CHANGES,
     DURABLE_CHANGES,
     LEADER_STATES,
+    Checker,
+    FromRecord,
+    OpsReader,
     Promise,
-    SortedOpsPromise,
-    is_sorted_ops_promise,
 )
-from onethrone.checker.promises.leader_history import LeaderHistory
-from onethrone.checker.promises.linearizable_reads import LinearizableReads
-from onethrone.checker.promises.partial_connectivity import PartialConnectivity
-from onethrone.checker.promises.stepping_down import SteppingDown
-from onethrone.checker.promises.stored import StoredState
-from onethrone.checker.promises.unique_leader import UniqueLeader
-from onethrone.checker.promises.votes import Votes
 from onethrone.checker.read_log import ReadLog
 from onethrone.checker.reported_errors import ReportedErrors
+from onethrone.checker.results import Result, Violation
+from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import (
     CANDIDATE_TYPES,
     SORTED_TYPES,
@@ -68,20 +61,6 @@ from onethrone.checker.schema import (
 )
 from onethrone.checker.tcp_backoff import BackoffNotes
 
-PROMISES: tuple[Callable[[ClusterState], Promise], ...] = (
-    UniqueLeader,
-    Epochs,
-    Votes,
-    StoredState,
-    LeaderHistory,
-    Durability,
-    Evidence,
-    Convergence,
-    SteppingDown,
-    PartialConnectivity,
-)
-"""In the order of `checker.catalog`.  `LinearizableReads` comes with `Durability`."""
-
 BATCH_OPS = 50_000
 """Number of ops of servers, nemesis and controller that are buffered before a dispatch."""
 
@@ -91,28 +70,31 @@ CACHE_OPS = 250
 AFTER_END = 'an op after "end", which is the last op of a run; remove it, or put "end" last'
 
 
+def is_of_lease_record(promise: Promise) -> bool:
+    """Whether a promise is judged from the `LeaseRecord`."""
+    return isinstance(promise.check, FromRecord) and promise.check.record is LeaseRecord
+
+
 class Dispatcher:
     """Runs all promises over one history.  `feed` it the ops, then pass it to `verdict.build_verdict`.
 
     Args:
         horizon: The time after which missing reports prove nothing, in nanoseconds of the run
             (`inconclusive.find_horizon`).
-        promises: The promises to run.  `Durability` has to be one of them, and a verdict needs all.
+        promises: The promises to check.  By default, all that the run can be judged by, as a verdict needs.
     """
 
-    def __init__(
-        self, horizon: int = FOREVER, promises: Sequence[Callable[[ClusterState], Promise]] = PROMISES
-    ) -> None:
+    def __init__(self, horizon: int = FOREVER, promises: Sequence[Promise] = ()) -> None:
         self.horizon = horizon
-        self._promise_types = promises
+        self.promises = promises
         self.run: RunOp | None = None
         self._fast_parser: FastParser | None = None
         self.cluster: ClusterState | None = None
-        self.facts = inconclusive.RunFacts()
-        self.durability: Durability | None = None
-        """The promise about clients, which all groups share."""
+        self.facts = RunFacts()
+        self.clients: ClientRecord | None = None
+        """What the promises about clients are judged from."""
         self.lease_record: LeaseRecord | None = None
-        """In a run with a lease, what takes the place of `PROMISES`."""
+        """What the promises about candidates are judged from; None in a run without a lease."""
         self._read_log = ReadLog()
         self.by_group: dict[str | None, GroupDispatcher] = {}
         """By group name.  None is the only group of a run without groups; otherwise it has what all groups share."""
@@ -138,7 +120,7 @@ class Dispatcher:
         """After `feed` has raised, the index of the malformed op."""
         self.unknown_f: Counter[str] = Counter()
         self.has_custom_ok = False
-        self.own_error = ""
+        self.custom_error = ""
         """Whether an operation of the user's has succeeded, and the first error of one."""
         self.unreadable: Counter[str] = Counter()
         """Host -> how many of its lines could not be used."""
@@ -174,17 +156,17 @@ class Dispatcher:
             self._read_log.observe(self._written_cluster, FOREVER)
 
     def _split_clients(self, ops: Iterator[Op]) -> None:
-        """Feeds the ops of clients to `durability`, and queues the others.  The controller's are parsed at once."""
+        """Feeds the ops of clients to their record, and queues the others.  The controller's are parsed at once."""
         while (op := self._next_non_client(ops)) is not None:
             self.unparsed.append(op)
             self._parse_and_sort()
 
     def _next_non_client(self, ops: Iterator[Op]) -> Op | None:
         """Consumes ops up to the next one that may change the meaning of later ones, and returns it."""
-        if self.durability is None or self.ended:
+        if self.clients is None or self.ended:
             return next(ops, None)
         try:
-            return self.durability.feed_clients(ops, self.phase, self.unparsed)
+            return self.clients.feed_clients(ops, self.phase, self.unparsed)
         except InvalidValue as error:
             self._parse_and_sort()  # an earlier op may be malformed too, and the error names the first
             self.error_index = error.index
@@ -227,7 +209,7 @@ class Dispatcher:
     def _count_untyped(self, op: Op) -> None:
         if is_custom(op) or note_text(op) is not None:
             self.has_custom_ok = self.has_custom_ok or op.type == "ok"
-            self.own_error = self.own_error or op.error or ""
+            self.custom_error = self.custom_error or op.error or ""
             return
         if type(op.process) is int:
             check_process(op)
@@ -242,19 +224,15 @@ class Dispatcher:
     def _start_run(self, run: RunOp) -> None:
         self.run, self._fast_parser = run, FastParser(run)
         self.cluster = cluster = ClusterState(run, self.horizon)
-        promises: list[Promise]
-        if not run.faults_known and self._promise_types is PROMISES:
-            self._promise_types = (UniqueLeader, Durability)
-        if run.lease is not None and self._promise_types is PROMISES:
+        if not self.promises:
+            promises = catalog.promises_of(run.election).values()
+            self.promises = [promise for promise in promises if run.faults_known or not promise.needs_faults]
+        self.clients = ClientRecord(cluster)
+        self._read_log = self.clients.read_log
+        if any(is_of_lease_record(promise) for promise in self.promises):
             self.lease_record = LeaseRecord(cluster)
-            promises = [Durability(cluster), self.lease_record]
-        else:
-            promises = [promise(cluster) for promise in self._promise_types]
-        self.durability = next(promise for promise in promises if isinstance(promise, Durability))
-        self._read_log = self.durability.read_log
-        reads = LinearizableReads(self.durability, self.facts)
-        promises.insert(promises.index(self.durability) + 1, reads)
-        self.by_group[None] = GroupDispatcher(cluster, promises if run.groups is None else [self.durability, reads])
+        checkers = self._checkers(cluster) if run.groups is None else {}
+        self.by_group[None] = GroupDispatcher(cluster, checkers, self.lease_record)
         for group in run.groups or ():
             self._add_group(group, 0)
 
@@ -268,12 +246,15 @@ class Dispatcher:
         self._fast_parser.groups[group] = group
         cluster = ClusterState(self.run.for_group(group), self.horizon, created)
         cluster.voter_set = self._voter_sets.setdefault(cluster.voter_set.voters, cluster.voter_set)
-        promises = [promise(cluster) for promise in self._promise_types if promise is not Durability]
-        dispatcher = self.by_group[group] = GroupDispatcher(cluster, promises)
+        dispatcher = self.by_group[group] = GroupDispatcher(cluster, self._checkers(cluster))
         for op in self._shared_ops:
             cluster.feed(op)
             dispatcher.feed(op)
         cluster.share_fault_state(self.cluster.fault_state)
+
+    def _checkers(self, cluster: ClusterState) -> dict[str, Checker]:
+        checks = ((promise.name, promise.check) for promise in self.promises)
+        return {name: check(cluster) for name, check in checks if not isinstance(check, FromRecord)}
 
     @property
     def _written_cluster(self) -> ClusterState:
@@ -289,9 +270,27 @@ class Dispatcher:
         ]
 
     @property
-    def promises(self) -> list[Promise]:
-        """The promises of all groups."""
-        return [promise for dispatcher in self.by_group.values() for promise in dispatcher.promises]
+    def checkers(self) -> list[Checker]:
+        """The checkers of all groups."""
+        return [checker for dispatcher in self.by_group.values() for checker in dispatcher.checkers.values()]
+
+    @property
+    def violations(self) -> list[Violation]:
+        """The violations that were found among the ops so far.  Those that a record decides at the end are not."""
+        of_clients = [] if self.clients is None else self.clients.violations.listed
+        return [*(violation for checker in self.checkers for violation in checker.violations.listed), *of_clients]
+
+    def finish(self, group: str | None) -> dict[str, Result]:
+        """Returns the results of a group's promises by name.  Call it once for each group, after `drain`."""
+        checkers, results = self.by_group[group].checkers, {}
+        for promise in self.promises:
+            check = promise.check
+            if promise.name in checkers:
+                results[promise.name] = checkers[promise.name].finish()
+            elif group is None and isinstance(check, FromRecord):
+                record = self.lease_record if check.record is LeaseRecord else self.clients
+                results[promise.name] = check.judge(record, self.facts)
+        return results
 
     def _dispatch(self, ops: list[Op]) -> None:
         by_group, counted_types, read_log = self.by_group, self.facts.op_types, self._read_log
@@ -339,21 +338,21 @@ class _LastReport:
 
 
 class GroupDispatcher:
-    """Feeds one group's sorted, parsed ops to its `promises`, which read `cluster`."""
+    """Feeds one group's sorted, parsed ops to its `checkers`, by promise, and to a `record`.  They read `cluster`."""
 
-    def __init__(self, cluster: ClusterState, promises: Sequence[Promise]) -> None:
+    def __init__(self, cluster: ClusterState, checkers: dict[str, Checker], record: OpsReader | None = None) -> None:
         self.cluster = cluster
-        self.promises = promises
-        report_promises = [promise for promise in promises if is_sorted_ops_promise(promise)]
-        others = [promise for promise in report_promises if promise.state_filter != LEADER_STATES]
+        self.checkers = checkers
+        readers: list[OpsReader] = [*checkers.values(), *([] if record is None else [record])]
+        others = [reader for reader in readers if reader.state_filter != LEADER_STATES]
         self._feeds: dict[type, list[Feed]] = {
-            kind: [promise.feed for promise in others if kind in promise.op_types]
+            kind: [reader.feed for reader in others if kind in reader.op_types]
             for kind in SORTED_TYPES + CANDIDATE_TYPES
         }
-        self._all_states = _feeds(report_promises, ALL_STATES)
-        self._leader_states = _feeds(report_promises, LEADER_STATES)
-        self._durable_changes = _feeds(report_promises, DURABLE_CHANGES)
-        self._cluster_changes = _feeds(report_promises, CLUSTER_CHANGES)
+        self._all_states = _feeds(readers, ALL_STATES)
+        self._leader_states = _feeds(readers, LEADER_STATES)
+        self._durable_changes = _feeds(readers, DURABLE_CHANGES)
+        self._cluster_changes = _feeds(readers, CLUSTER_CHANGES)
         self._last_reports: dict[Process, _LastReport] = {host: _LastReport() for host in cluster.run.ensemble}
 
     def feed(self, op: Op) -> None:
@@ -387,5 +386,5 @@ class GroupDispatcher:
                 feed(op)
 
 
-def _feeds(promises: Sequence[SortedOpsPromise], state_filter: str) -> list[Feed]:
-    return [promise.feed for promise in promises if promise.state_filter == state_filter and State in promise.op_types]
+def _feeds(readers: Sequence[OpsReader], state_filter: str) -> list[Feed]:
+    return [reader.feed for reader in readers if reader.state_filter == state_filter and State in reader.op_types]

@@ -17,7 +17,6 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.catalog import PROMISE_NAMES
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Valid, not_reported
 
 NAMED_MAX = 5
@@ -65,15 +64,18 @@ def group_verdicts(
     }
 
 
-def merge_all(by_group: Mapping[str | None, Mapping[str, Result]], labels: Mapping[str, str]) -> dict[str, Result]:
+def merge_all(
+    promises: Iterable[str], by_group: Mapping[str | None, Mapping[str, Result]], labels: Mapping[str, str]
+) -> dict[str, Result]:
     """Returns the run's result for each promise.
 
     Args:
+        promises: The names of the run's promises, in order.
         by_group: Group -> promise -> result.  The key None has the promises that belong to no group.
         labels: What people call some of the groups.
     """
     merged = {}
-    for name in PROMISE_NAMES:
+    for name in promises:
         results = {
             group: of_group[name] for group, of_group in by_group.items() if group is not None and name in of_group
         }

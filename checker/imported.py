@@ -12,9 +12,6 @@ import msgspec
 
 from onethrone.checker.history.op import Time
 
-JUDGED = ("unique-leader",)
-"""The promises that can be judged without knowing the faults."""
-
 
 class ImportedFile(msgspec.Struct):
     """What became of one file.  Each of its `lines` is either `understood` or `skipped`."""

@@ -14,13 +14,14 @@ A history that tested nothing is never valid.  It is unknown when
 Promises add reasons of their own (`Result.unknown`).
 
 Missing data must not cause a false accusation, so some violations are *withdrawn*: they become reasons for unknown.
+Each promise declares what its violations rest on (`Promise.rests_on`).
 
 *   A violation that rests on the absence of a report (nobody led, stepped down, or showed evidence) is withdrawn when
     events of its server are missing.  For liveness, events of any voter count.  Missing lines and late ops may belong
     to any server.
-*   A liveness violation is withdrawn when a voter was hindered, for example by a missing route between hosts.
-*   A violation of `leader-history` that joins two reports is withdrawn when events of its host are missing, since one
-    of them may have ended the first leadership.
+*   A liveness violation is withdrawn when a voter was impaired, for example by a missing route between hosts.
+*   A violation that takes two reports to be of one leadership is withdrawn when events of its host are missing, since
+    one of those may have ended it.
 *   A violation that rests on the order of two reports of one host is withdrawn when reports of that host were late.
 *   Every violation after the start of a fault that `forgets` is withdrawn: no protocol survives a disk that loses
     synced data.  A start that failed does not count.
@@ -31,16 +32,19 @@ Missing data must not cause a false accusation, so some violations are *withdraw
 from __future__ import annotations
 
 import textwrap
-from collections import Counter
 from collections.abc import Iterable, Mapping
 
-from onethrone.checker.catalog import LIVENESS
+from onethrone.checker import catalog
 from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.history import History, Op, Process
+from onethrone.checker.history import History, Process
 from onethrone.checker.intervals import FOREVER
+from onethrone.checker.leases.findings import NEVER_MOVED
+from onethrone.checker.leases.record import LeaseRecord
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Result, Violation, withdrawn
-from onethrone.checker.schema import BOUND_MAX_S, End, FaultOp, RunOp
+from onethrone.checker.promises.interface import Proof
+from onethrone.checker.results import Reason, Result, Violation, seconds, withdrawn
+from onethrone.checker.run_facts import DISK_LIED, RunFacts
+from onethrone.checker.schema import BOUND_MAX_S, End, RunOp
 
 IN_FLIGHT_S = 30
 """Seconds that a report may be in flight, if the run does not state its lease."""
@@ -48,18 +52,11 @@ GIVE_UP_S = 10
 """Seconds that a run needs to give up on a host, beyond twice its `heal_after_s`."""
 
 NO_FAULT = "no fault was verified"
-DISK_LIED = Reason("disk-lied", "an injected disk fault lost synced data")
+NOTHING_JUDGED = Reason("nothing-judged", "no promise is judged")
 FAULTS_UNKNOWN = Reason("faults-unknown", "logs do not say which faults were active, so they cannot prove a run valid")
-
-NEEDS_COMPLETE_REPORTS = ("convergence", "stepping-down", "evidence")
-"""Promises whose violations rest on the absence of a report."""
 
 WHY_CHARS = 200
 """Maximum number of characters that a verdict spends on why a line could not be used."""
-
-
-NEEDS_HOST_ORDER = ("epochs", "unique-leader", "votes", "stored")
-"""Promises with violations that rest on the order of two reports of one host."""
 
 
 def find_horizon(history: History) -> int:
@@ -79,58 +76,7 @@ def find_horizon(history: History) -> int:
     return last.time - IN_FLIGHT_S * 10**9
 
 
-class RunFacts:
-    """What the verdict needs to know about the run as a whole: its faults and its `end`."""
-
-    op_types: tuple[type, ...] = (FaultOp, End)
-
-    def __init__(self) -> None:
-        self.faults: Counter[str] = Counter()
-        """Kind of fault -> how many of them began."""
-        self.verified: Counter[str] = Counter()
-        """Kind of fault -> how many of them were verified."""
-        self.end: End | None = None
-        self._lost_syncs: list[Op] = []
-        """The ops that start a fault which loses synced data."""
-        self._invoked: dict[str, Op] = {}
-        """By fault: the `invoke` among them that has no answer yet."""
-
-    def excuses(self, violation: Violation) -> bool:
-        """Whether a disk may have lost synced data before the violation.
-
-        A report's time may be wrong, so its index counts too.  The time of a liveness violation already allows for
-        that.
-        """
-        last = -1 if violation.promise in LIVENESS else max(violation.ops, default=-1)
-        return self.after_lost_sync(violation.time, last)
-
-    def after_lost_sync(self, time: int, index: int) -> bool:
-        """Whether a disk may have lost synced data before this time, in ns, or before the op with this index."""
-        return any(time >= lost_sync.time or index > lost_sync.index for lost_sync in self._lost_syncs)
-
-    def _note_lost_sync(self, start: Op) -> None:
-        invoke = self._invoked.pop(start.value.fault, None)
-        if start.type == "fail":
-            self._lost_syncs = [lost_sync for lost_sync in self._lost_syncs if lost_sync is not invoke]
-        elif start.value.forgets:
-            self._lost_syncs.append(start)
-            if start.type == "invoke":
-                self._invoked[start.value.fault] = start
-
-    def feed(self, op: Op) -> None:
-        """Records an op whose value is one of `op_types`."""
-        value = op.value
-        if type(value) is End:
-            self.end = value
-        elif value.step == "start":
-            self._note_lost_sync(op)
-            if op.type == "invoke":
-                self.faults[op.f] += 1
-            elif op.type == "ok" and value.has_evidence:
-                self.verified[op.f] += 1
-
-
-def hindered_hosts(run: RunOp, end: End | None) -> dict[str, Reason]:
+def impaired_hosts(run: RunOp, end: End | None) -> dict[str, Reason]:
     """Returns a reason for each host whose server the environment kept from taking part."""
     stated = {} if end is None else end.hindered
     return {host: Reason("hindered", why, (host,)) for host, why in stated.items() if host in run.ensemble}
@@ -192,32 +138,26 @@ def missing_events(
     return by_host, reasons
 
 
-def withdraw(
-    result: Result,
-    voters: list[str],
-    gaps: Mapping[str, Reason],
-    late: Mapping[int, Process],
-    hindered: Mapping[str, Reason],
-) -> None:
+def withdraw(result: Result, proof: Proof, voters: list[str], facts: RunFacts, late: Mapping[int, Process]) -> None:
     """Withdraws the violations that missing or late events put in doubt.
 
     Args:
         result: The result to change, in place.
+        proof: What the promise's violations rest on.
         voters: The hosts of the group's voters.
-        gaps: The hosts whose events may be incomplete, from `missing_events`.
+        facts: The hosts that were impaired, or whose events may be incomplete.
         late: The ops that could not be sorted, as index -> process.
-        hindered: From `hindered_hosts`.
     """
-    liveness = result.name in LIVENESS
-    gaps = {**hindered, **gaps} if liveness else gaps
+    liveness = catalog.is_liveness(result.name)
+    gaps = {**facts.impaired, **facts.gaps} if liveness else facts.gaps
     unordered = set(late.values())
     standing, reasons = [], []
     for violation in result.violations:
         servers = violation.servers
         gap = next((gaps[host] for host in (voters if liveness else servers) if host in gaps), None)
-        needs_order = result.name in NEEDS_HOST_ORDER and len(servers) == 1 < len(violation.ops)
-        joined = result.name == "leader-history" and len(violation.ops) > 1
-        if gap is not None and (result.name in NEEDS_COMPLETE_REPORTS or joined):
+        needs_order = proof == "order" and len(servers) == 1 < len(violation.ops)
+        joined = proof == "adjacency" and len(violation.ops) > 1
+        if gap is not None and (proof == "absence" or joined):
             reasons.append(withdrawn(violation, gap))
         elif needs_order and unordered.intersection(servers):
             reasons.append(withdrawn(violation, Reason("late-ops", "its reports arrived out of order")))
@@ -231,18 +171,27 @@ def withdraw(
         result.valid, result.more_violations = "unknown", 0
 
 
+def follows_lost_sync(violation: Violation, facts: RunFacts) -> bool:
+    """Whether a disk may have lost synced data before the violation.
+
+    A report's time may be wrong, so its index counts too.  The time of a liveness violation already allows for that.
+    """
+    last = -1 if catalog.is_liveness(violation.promise) else max(violation.ops, default=-1)
+    return facts.after_lost_sync(violation.time, last)
+
+
 def withdraw_after_lost_sync(result: Result, facts: RunFacts) -> None:
     """Withdraws, in place, the violations that a disk may have caused by losing synced data."""
-    excused = [withdrawn(v, DISK_LIED) for v in result.violations if facts.excuses(v)]
+    excused = [withdrawn(v, DISK_LIED) for v in result.violations if follows_lost_sync(v, facts)]
     if excused:
-        result.violations = [violation for violation in result.violations if not facts.excuses(violation)]
+        result.violations = [violation for violation in result.violations if not follows_lost_sync(violation, facts)]
         result.unknown, result.more_violations = result.unknown + excused, 0
         if not result.violations:
             result.valid = "unknown"
 
 
 def vacuity_reasons(results: Mapping[str, Result], facts: RunFacts, clusters: Iterable[ClusterState]) -> list[Reason]:
-    """Returns the reasons why the run tested nothing, given the results by promise and the state of each group."""
+    """Returns why a run among servers tested nothing, given the results by promise and the state of each group."""
     reasons = []
     if not results["unique-leader"].stats.get("established"):
         reasons.append(Reason("no-leader-ever", "no leader was ever established"))
@@ -250,6 +199,22 @@ def vacuity_reasons(results: Mapping[str, Result], facts: RunFacts, clusters: It
         reasons.append(Reason("no-fault", NO_FAULT))
     if any(cluster.was_always_starved() for cluster in clusters):
         reasons.append(Reason("starved", "every host was starved of CPU time for as long as its server took part"))
-    if not any(result.judged for result in results.values()):
-        reasons.append(Reason("nothing-judged", "no promise is judged"))
+    return reasons
+
+
+def lease_vacuity_reasons(record: LeaseRecord, facts: RunFacts) -> list[Reason]:
+    """Returns why a run with a lease tested too little (docs/history.md, "The verdict of a lease run")."""
+    acted, reasons = bool(record.leaderships), []
+    if not acted:
+        reasons.append(Reason("no-leader-ever", "no candidate ever acted"))
+    if not sum(facts.verified.values()):
+        reasons.append(Reason("no-fault", NO_FAULT))
+    elif record.longest_fault_ns < record.lease.duration_ns:
+        lengths = f"of {record.lease.duration_s:g} s; the longest took {seconds(record.longest_fault_ns)} s"
+        reasons.append(Reason("no-long-fault", f"no fault lasted as long as the lease {lengths}"))
+    if acted and not record.lead_moved:
+        reasons.append(Reason("lead-never-moved", NEVER_MOVED))
+    if record.full_at != FOREVER:
+        message = f"the candidates reported too much, so nothing after {seconds(record.full_at)} s was judged"
+        reasons.append(Reason("too-many", message))
     return reasons

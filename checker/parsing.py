@@ -22,7 +22,6 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.fault_effects import InvalidEffect
 from onethrone.checker.history import Op, Process
-from onethrone.checker.imported import JUDGED
 from onethrone.checker.schema import (
     BOUND_MAX_S,
     RESERVED_NAMES,
@@ -254,15 +253,17 @@ def _check_run(run: RunOp) -> None:
     promises = catalog.promises_of(run.election)
     for key, names in (("unjudged", run.unjudged), ("claimed", run.claimed)):
         for name in names:
-            if name not in catalog.ALL_PROMISES:
+            if name not in catalog.promises():
                 raise InvalidValue(f"{key}: {name!r} is not a promise; they are {', '.join(promises)}")
     for name in run.promises:
-        if name in catalog.ALL_PROMISES:
+        if name in catalog.promises():
             raise InvalidValue(f"promises: {name!r} is the name of a built-in promise")
-    opt_in = [name for name in catalog.OPT_IN if name in promises]
-    run.unjudged += [name for name in opt_in if name not in run.claimed and name not in run.unjudged]
-    if not run.faults_known:
-        run.unjudged += [name for name in promises if name not in JUDGED and name not in run.unjudged]
+    run.unjudged += [
+        name
+        for name, promise in promises.items()
+        if name not in run.unjudged
+        if (promise.opt_in and name not in run.claimed) or (promise.needs_faults and not run.faults_known)
+    ]
     for group, members in (run.groups or {}).items():
         _check_members(group, members, run)
     _check_ensemble(run)

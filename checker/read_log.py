@@ -55,7 +55,7 @@ class StaleRead:
 
 
 class ReadLog:
-    """The reads of a history.  `Durability` feeds it, since that decides which values are committed."""
+    """The reads of a history.  `ClientRecord` feeds it, since that decides which values are committed."""
 
     def __init__(self) -> None:
         self.invokes: dict[Process, Op] = {}

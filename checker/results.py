@@ -6,15 +6,18 @@ violations ("What must hold") and of reasons ("The verdict").
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any, Literal
 
 import msgspec
 
-from onethrone.checker.catalog import CODES, Severity
-
 Valid = bool | Literal["unknown"]
 """A verdict: True (valid), False (invalid) or "unknown"."""
+
+Severity = Literal["critical", "high", "medium"]
+"""Critical: wrong data, or two leaders.  High: a broken rule that makes those possible.  Medium: a missed bound."""
+
+DATA_FAULT = "data-fault"
+"""The `excuse` of the damage that a fault did to a server's data, and the code of the reason that it may leave."""
 
 NOT_TESTED = "not-tested"
 """The reason code of a promise that the run never exercised."""
@@ -44,7 +47,7 @@ class Violation(msgspec.Struct, omit_defaults=True):
     until: int | None = None
     """For a liveness promise, until when the wait is known to have lasted, in nanoseconds of the run."""
     code: str = ""
-    """A key of `checker.catalog.CODES`; empty in older results."""
+    """The code of its `ViolationType`; empty in older results."""
     severity: Severity | None = None
     group: str | None = None
     """None in a run without groups, and for a promise of the whole run."""
@@ -55,7 +58,7 @@ class Violation(msgspec.Struct, omit_defaults=True):
     `overlap` and the codes of tokens, the newer candidate."""
     excuse: str | None = None
     """For an `overlap` that no lease could have prevented, the reason: a key of `checker.leases.excuses.EXCUSES`.
-    For damage by a fault, `checker.catalog.DATA_FAULT`; `faults` then has its causes."""
+    For damage by a fault, `DATA_FAULT`; `faults` then has its causes."""
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -94,10 +97,15 @@ class Result(msgspec.Struct):
         return [reason.message for reason in self.unknown]
 
     @property
+    def must_be_tested(self) -> bool:
+        """Whether a run that does not test this promise is unknown, since it has not shown a single recovery."""
+        return self.name == "convergence"
+
+    @property
     def decides(self) -> bool:
-        """Whether the result counts toward the verdict.  An untested promise does not, except for `convergence`."""
+        """Whether the result counts toward the verdict.  An untested promise does not, unless it must be tested."""
         merely_untested = not self.tested and all(reason.code == NOT_TESTED for reason in self.unknown)
-        return self.judged and (not merely_untested or self.name == "convergence")
+        return self.judged and (not merely_untested or self.must_be_tested)
 
     @property
     def status(self) -> str:
@@ -112,76 +120,6 @@ class Result(msgspec.Struct):
     def violation_count(self) -> int:
         """The number of violations, listed or not."""
         return len(self.violations) + self.more_violations
-
-
-class Violations:
-    """Collects the violations of the promise named `promise`.  Lists the first `VIOLATIONS_MAX`, and counts all.
-
-    `data_faults` returns the number of data faults so far.  Each makes room for the violations that it will explain.
-    """
-
-    def __init__(self, promise: str, data_faults: Callable[[], int] = int) -> None:
-        self.promise = promise
-        self._data_faults = data_faults
-        self.listed: list[Violation] = []
-        self.count = 0
-
-    def add(
-        self,
-        code: str,
-        message: str,
-        ops: list[int],
-        servers: list[str],
-        faults: list[dict[str, Any]],
-        time: int,
-        span: tuple[int, int] | tuple[None, None] = (None, None),
-        leader: str | None = None,
-        **numbers: int | float | None,
-    ) -> None:
-        """Records a violation.
-
-        Args:
-            code: A key of `checker.catalog.CODES`.
-            message: What happened, for people.
-            ops: Indexes of the ops that prove it.
-            servers: The hosts involved.
-            faults: The faults that may have been active, from `ClusterState.active_faults`.
-            time: When the promise broke, in nanoseconds of the run.
-            span: For a liveness promise, the start and end of the wait, in nanoseconds of the run.
-            leader: See `Violation.leader`.
-            **numbers: The numbers in the message.  Those that are None are left out.
-
-        Raises:
-            KeyError: The code is not in the catalog.
-        """
-        self.count += 1
-        if len(self.listed) < VIOLATIONS_MAX + VIOLATIONS_PER_DATA_FAULT * self._data_faults():
-            violation = Violation(self.promise, message, sorted(set(ops)), sorted(set(servers)), faults, time, *span)
-            violation.code, violation.severity, violation.leader = code, CODES[code].severity, leader
-            violation.numbers = {name: number for name, number in numbers.items() if number is not None}
-            self.listed.append(violation)
-
-    def append(self, violation: Violation) -> None:
-        """Records a violation that the caller has built."""
-        self.count += 1
-        if len(self.listed) < VIOLATIONS_MAX:
-            self.listed.append(violation)
-
-    def result(self, stats: dict[str, Any], reasons: list[Reason] | None = None, untested: str = "") -> Result:
-        """Builds the promise's result.
-
-        Args:
-            stats: What the promise counted and measured.
-            reasons: Why the promise cannot be called valid.
-            untested: Why the run never exercised the promise; empty if it did.
-
-        Returns:
-            Invalid if there is a violation, otherwise unknown if there is a reason, otherwise valid.
-        """
-        reasons = [*(reasons or []), *([Reason(NOT_TESTED, untested)] if untested and not self.count else [])]
-        valid: Valid = False if self.count else "unknown" if reasons else True
-        tested = bool(self.count or not untested)
-        return Result(self.promise, valid, self.listed, self.count - len(self.listed), reasons, stats, tested=tested)
 
 
 def withdrawn(violation: Violation, cause: Reason) -> Reason:

@@ -151,7 +151,7 @@ class RunOp(msgspec.Struct, dict=True):
     unjudged: list[str] = []
     """Promises that the system does not claim, or does not report enough data for."""
     claimed: list[str] = []
-    """The promises of `catalog.OPT_IN` that the system claims.  Parsing adds the others to `unjudged`."""
+    """The opt-in promises that the system claims.  Parsing adds the others to `unjudged`."""
     read_mode: str = ""
     """How clients read, in the system's own words, such as "serializable"; for messages."""
     heal_after_s: Bound | None = msgspec.field(default=None, name="lease_s")
@@ -175,7 +175,7 @@ class RunOp(msgspec.Struct, dict=True):
     workload: str = ""
     """Where the user's own client class is, if one took the place of ours."""
     faults_known: bool = True
-    """False if faults may have been active that the history does not have.  Only `imported.JUDGED` is then judged."""
+    """False if faults may have been active that the history does not have.  Few promises can then be judged."""
     imported: Imported | None = None
     """None unless the history was made from logs."""
     schema: int = SCHEMA

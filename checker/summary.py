@@ -8,90 +8,23 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.catalog import ALL_PROMISES, MEASURED_ONLY, OPT_IN
+from onethrone.checker import catalog
 from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.damage import damage_of, describe_overlap, fault_damage_of, missing_writes, worst_first
+from onethrone.checker.damage import damage_of, fault_damage_of, worst_first
+from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.history import History
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.inconclusive import FAULTS_UNKNOWN, RunFacts
-from onethrone.checker.leases.excuses import EXCUSES
+from onethrone.checker.inconclusive import FAULTS_UNKNOWN
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Reason, Result, Valid, Violation, format_age, seconds
+from onethrone.checker.promises.interface import Promise
+from onethrone.checker.results import Reason, Result, Valid, Violation, seconds
+from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import UNSORTED_REPORTS, Bound
 from onethrone.checker.vocabulary import ZAB, Vocabulary
+from onethrone.checker.wording import PromiseSummary
 
 HEADLINE_WORDS_MAX = 16
 """Maximum number of words in a headline that has more than one sentence."""
-
-STAT_LABELS = {
-    "unique-leader": {"established": "leaderships"},
-    "epochs": {"reports": "state reports checked"},
-    "votes": {"votes": "votes checked"},
-    "leader-history": {"leaders_judged": "leaders checked"},
-    "evidence": {"leaderships": "leaders checked"},
-    "durability": {
-        "creates": "writes sent",
-        "acknowledged": "writes acknowledged",
-        "longest_without_write_s": "longest time without an acknowledged write",
-        "without_write_from_s": "that time began at",
-    },
-    "linearizable-reads": {
-        "checked": "reads checked",
-        "stale": "stale reads",
-        "longest_stale_s": "age of the stalest",
-        "from_deposed_leaders": "stale reads from a deposed leader",
-        "stale_by_server": "stale reads by server",
-        "of_lost_values": "reads of values that were lost",
-        "refused_by_cut_off_leaders": "reads that a cut-off leader did not answer",
-    },
-    "convergence": {
-        "bound_s": "time bound",
-        "windows": "periods with a connected majority",
-        "proving": "periods that tested it",
-        "short": "periods too short to tell",
-        "longest_without_leader_s": "longest time to agree on a leader",
-        "longest_leaderless_s": "longest time without a leader",
-        "led_s": "time with a leader",
-        "waiting_s": "time waiting to agree",
-        "faulted_s": "time in which faults left no majority",
-        "excused_s": "time excused by slow hosts",
-        "unobserved_s": "time not observed",
-    },
-    "stepping-down": {
-        "bound_s": "time bound",
-        "leaders_without_quorum": "leaders that lost their quorum",
-        "longest_s": "longest time leading without a quorum",
-    },
-    "partial-connectivity": {
-        "windows": "periods with a partly connected majority",
-        "total_s": "their total length",
-        "without_leader_s": "of that, without a leader",
-        "longest_without_leader_s": "longest time without a leader",
-    },
-    "mutual-exclusion": {
-        "longest_overlap_s": "longest overlap",
-        "slow_pace_s": "usual time between two acts",
-        "limits": "overlaps that no lease can prevent",
-        "longest_limit_s": "the longest of those",
-    },
-    "fencing-tokens": {"fenced_acts": "late acts that a fence would refuse"},
-    "lease-expiry": {
-        "leaders_cut_off": "leaders cut off for longer than the lease",
-        "longest_late_s": "longest time acting after the expiry",
-    },
-    "takeover": {
-        "bound_s": "time bound",
-        "takeover_times_s": "time without a leader before each",
-        "longest_wait_s": "longest wait that was judged",
-        "longest_leaderless_s": "longest time without a leader",
-        "led_s": "time with a leader",
-        "waiting_s": "time waiting for a takeover",
-        "faulted_s": "time in which faults allowed none",
-        "excused_s": "time in which faults were changing",
-        "unobserved_s": "time waiting for the store",
-    },
-}
-"""Labels for those keys of a promise's `Result.stats` that do not explain themselves."""
 
 
 class LongestTimes(msgspec.Struct, frozen=True):
@@ -140,9 +73,14 @@ def _longer(one_s: float | None, other_s: float | None) -> float | None:
     return max((time_s for time_s in (one_s, other_s) if time_s is not None), default=None)
 
 
+def stat_labels(promise: str) -> Mapping[str, str]:
+    """Returns the `Promise.stat_labels` of a promise; none for one that is not built in."""
+    return catalog.promises()[promise].stat_labels if promise in catalog.promises() else {}
+
+
 def label(promise: str, key: str) -> str:
     """Returns the label, without a unit, for a key of a promise's `Result.stats`."""
-    return STAT_LABELS.get(promise, {}).get(key, key.removesuffix("_s").replace("_", " "))
+    return stat_labels(promise).get(key, key.removesuffix("_s").replace("_", " "))
 
 
 class Summary(NamedTuple):
@@ -174,24 +112,20 @@ def summarize(
         words: The system's own words.
         limits: The overlaps that no lease could have prevented.
     """
-    has_lease = "takeover" in results
+    summaries = _summaries(valid, results, words, limits)
     unclaimed = _broken_unclaimed(results)
     if valid is False:
         head = _summarize_invalid(list(results.values()), words)
     elif valid == "unknown":
         head = _one_part(_describe_unknown(reasons, results, words))
     else:
-        held = _describe_lease_held(results) if has_lease else _describe_held(results, words)
+        held = _describe_held(summaries)
         opening = "The claimed promises held" if unclaimed else "Valid"
         head = _summarize_valid(opening, held, [name for name in results if name in unjudged], facts)
     untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
     longest = LongestTimes.of(results.values()).sentence
-    if has_lease:
-        expiry = "" if results["mutual-exclusion"].violations else _describe_expiry(results["lease-expiry"])
-        pace = "" if valid is False else _describe_slow_pace(results["mutual-exclusion"])
-        parts = [_describe_limits(results, limits), pace, expiry, longest]
-    else:
-        parts = [longest, _describe_reads(results["linearizable-reads"], words)]
+    remarks = [promise.remark(summary) for promise, summary in summaries]
+    parts = [*remarks, longest] if catalog.election_of(results) == THROUGH_LEASE else [longest, *remarks]
     parts.append(_describe_own(results))
     parts.append(untested and f"Not tested: {untested}.")
     if unclaimed:
@@ -245,76 +179,45 @@ def _summarize_valid(label: str, held: Sequence[str], unjudged: Sequence[str], f
 
 
 def _broken_unclaimed(results: Mapping[str, Result]) -> list[Result]:
-    """The promises that were seen broken and are not judged.
-
-    A system that does not claim `evidence` shows none, and one that does not claim `convergence` may report no
-    followers.  Neither is broken by that alone.  Many leaders are meant to go on without their store, so the same holds
-    for `lease-expiry`.
-    """
-    times = results["convergence"].stats if "convergence" in results else {}
-    had_leaders = times.get("longest_leaderless_s", 0) <= times.get("bound_s", 0)
-    ignored = ("evidence", "convergence", "lease-expiry") if had_leaders else ("evidence",)
-    return [r for r in results.values() if not r.judged and r.valid is False and r.name not in ignored]
+    """The promises that were seen broken and are not judged."""
+    unclaimed = [result for result in results.values() if not result.judged and result.valid is False]
+    promises = catalog.promises()
+    return [r for r in unclaimed if r.name not in promises or promises[r.name].is_broken_unclaimed(r)]
 
 
-def _describe_held(results: Mapping[str, Result], words: Vocabulary) -> list[str]:
-    """Returns a phrase for each of the main promises that was judged."""
-    phrases = []
-    if results["unique-leader"].judged:
-        epochs = results["unique-leader"].stats["epochs"]
-        phrases.append(f"{plural(epochs, words.epoch)} had one {words.leader}{'' if epochs == 1 else ' each'}")
-    if results["convergence"].judged:
-        bound_s = results["convergence"].stats["bound_s"]
-        phrases.append(f"no healthy majority waited more than {bound_s} s for a {words.leader}")
-    if results["durability"].judged:
-        phrases.append(f"none of {plural(results['durability'].stats['acknowledged'], 'acknowledged value')} was lost")
-    return phrases
+def _describe_held(summaries: Sequence[tuple[Promise, PromiseSummary]]) -> list[str]:
+    """Returns the clauses of the promises that held: the election's first promise, then liveness, then the others."""
+    ordered = [*summaries[:1], *sorted(summaries[1:], key=lambda pair: pair[0].category != "liveness")]
+    clauses = (promise.held(summary) for promise, summary in ordered if summary.result.status == "valid")
+    return [clause for clause in clauses if clause]
 
 
-def _describe_lease_held(results: Mapping[str, Result]) -> list[str]:
-    """Returns a phrase for each promise of a lease that held."""
-    held = {name: result.stats for name, result in results.items() if result.status == "valid"}
-    phrases = []
-    if stats := held.get("mutual-exclusion"):
-        leaderships = plural(stats["tenures"], "leadership")
-        if "limits" in stats:
-            phrases.append(f"{leaderships} overlapped only where no lease can prevent it")
-        elif stats["overlaps"]:
-            phrases.append(f"{leaderships} overlapped only within the tolerance")
-        else:
-            phrases.append(f"no two candidates acted at once in {leaderships}")
-    if stats := held.get("takeover"):
-        phrases.append(f"no takeover took more than {stats['bound_s']} s once it was possible")
-    if stats := held.get("fencing-tokens"):
-        phrases.append(f"each of {plural(stats['tokens'], 'fencing token')} had one holder")
-    if "lease-expiry" in held:
-        phrases.append("no leader that was cut off outlasted its lease")
-    return phrases
+def describe_unharmed(
+    valid: Valid, results: Mapping[str, Result], words: Vocabulary, limits: Sequence[Violation]
+) -> str:
+    """For an invalid run, returns sentences on the worst kinds of damage that it did not have; otherwise nothing."""
+    summaries = _summaries(valid, results, words, limits) if valid is False else []
+    held = [(promise, summary) for promise, summary in summaries if summary.result.status == "valid"]
+    held.sort(key=lambda pair: min(catalog.damage_rank(pair[0].name, kind.code) for kind in pair[0].violation_types))
+    return " ".join(filter(None, (promise.unharmed(summary) for promise, summary in held)))
+
+
+def _summaries(
+    valid: Valid, results: Mapping[str, Result], words: Vocabulary, limits: Sequence[Violation]
+) -> list[tuple[Promise, PromiseSummary]]:
+    """Each built-in promise that has a result, with what it makes its sentences from."""
+    promises = catalog.promises()
+    return [
+        (promises[name], PromiseSummary(result, words, valid, results, limits))
+        for name, result in results.items()
+        if name in promises
+    ]
 
 
 def _describe_own(results: Mapping[str, Result]) -> str:
     """A sentence on the user's own promises that held; or nothing."""
-    held = [name for name, result in results.items() if name not in ALL_PROMISES and result.status == "valid"]
+    held = [name for name, result in results.items() if name not in catalog.promises() and result.status == "valid"]
     return f"Your promise{'s' * (len(held) > 1)} {join_with_and(held)} held." if held else ""
-
-
-def _describe_limits(results: Mapping[str, Result], limits: Sequence[Violation]) -> str:
-    """Sentences on the overlaps that no lease could have prevented, with what to do about them; or nothing."""
-    if not limits:
-        return ""
-    longest = max(limits, key=lambda limit: limit.numbers["overlap_s"])
-    count, tokens = results["mutual-exclusion"].stats["limits"], results["fencing-tokens"]
-    fenced = tokens.stats.get("fenced_acts") if tokens.valid is True else None
-    advice = (
-        f"Check the fencing token where the work lands: that would have refused {plural(fenced, 'late act')}."
-        if fenced
-        else "If that can do harm, fence: make the resource refuse work from an old leader."
-    )
-    return (
-        f"A limit of leases: {join_with_and(longest.servers)} both acted "
-        f"{describe_overlap(longest.numbers['overlap_s'])} after {EXCUSES[longest.excuse or 'stalled']}"
-        f"{f' (one of {count} such overlaps)' if count > 1 else ''}. {advice}"
-    )
 
 
 def describe_causes(damage: Sequence[Violation]) -> str:
@@ -334,41 +237,8 @@ def describe_fault_damage(damage: Sequence[Violation], results: Sequence[Result]
     return f"Damage from {describe_causes(damage)}, not held against the system: {sentences}"
 
 
-def _describe_slow_pace(result: Result) -> str:
-    """A sentence on what the run could not see, if its acts were far apart; or nothing."""
-    if not (pace_s := result.stats.get("slow_pace_s")):
-        return ""
-    return f"Acts were {pace_s:.1f} s apart, so an overlap of up to {2 * pace_s:.1f} s could go unnoticed."
-
-
-def _describe_expiry(result: Result) -> str:
-    """A sentence on acts after the lease's expiry, if they are no violation; or nothing."""
-    if result.judged or not result.violations:
-        return ""
-    latest = max(result.violations, key=lambda violation: violation.numbers["late_s"])
-    late = format_age(latest.numbers["late_s"])
-    return f"{latest.servers[0]} acted {late} after its lease had expired (lease-expiry is not claimed)."
-
-
-def _describe_reads(result: Result, words: Vocabulary) -> str:
-    """A sentence on stale reads that are no violation, or on how hard a promise that held was tested; or nothing."""
-    stats = result.stats
-    if result.status == "valid":
-        refused = stats["refused_by_cut_off_leaders"]
-        held = f"None of {plural(stats['checked'], 'read')} was stale"
-        if refused:
-            return f"{held}, and a cut-off {words.leader} left {refused} more unanswered."
-        return f"{held}, but no cut-off {words.leader} had to refuse one."
-    if result.judged or "longest_stale_s" not in stats:
-        return ""
-    return (
-        f"Stale reads, which the system does not claim to prevent: {stats['stale']} of {stats['checked']}, "
-        f"{missing_writes(stats['stale'], stats['longest_stale_s'])}."
-    )
-
-
 def _unjudged(unjudged: Sequence[str]) -> str:
-    names = [name for name in unjudged if name not in (*MEASURED_ONLY, *OPT_IN)]
+    names = [name for name in unjudged if not (catalog.is_measured(name) or catalog.is_opt_in(name))]
     return f" (not judged: {', '.join(names)})" if names else ""
 
 

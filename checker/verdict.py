@@ -13,20 +13,15 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import custom, group_results, inconclusive, summary
-from onethrone.checker.catalog import LEASE_PROMISES, LIVENESS, PROMISE_NAMES
-from onethrone.checker.cross_check import SuspectedViolation, cross_check
+from onethrone.checker import catalog, custom, group_results, inconclusive, summary
+from onethrone.checker.cross_check import SuspectedViolation, SuspectingChecker, cross_check
 from onethrone.checker.damage import Damage, damage_of, worst_first
-from onethrone.checker.dispatch import Dispatcher
-from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
+from onethrone.checker.dispatch import Dispatcher, is_of_lease_record
+from onethrone.checker.election_kinds import ElectionKind
 from onethrone.checker.fast_decoder import FastDecoder
 from onethrone.checker.forgetting.damage import FaultDamage
 from onethrone.checker.group_results import combine
 from onethrone.checker.history import History, HistoryError, Op, read
-from onethrone.checker.imported import JUDGED
-from onethrone.checker.leases import judge as leases
-from onethrone.checker.promises.convergence import Convergence
-from onethrone.checker.promises.stepping_down import SteppingDown
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import Reason, Result, Valid, Violation, seconds
 from onethrone.checker.schema import InvalidValue, RunOp
@@ -68,8 +63,8 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def election(self) -> ElectionKind:
-        """How the run's leader was chosen.  No promise applies to both kinds, so the results show it."""
-        return THROUGH_LEASE if any(result.name in LEASE_PROMISES for result in self.results) else AMONG_SERVERS
+        """How the run's leader was chosen.  The names of the results show it."""
+        return catalog.election_of(result.name for result in self.results)
 
     @property
     def reasons(self) -> list[str]:
@@ -121,6 +116,12 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     def fault_damage_text(self) -> str:
         """`fault_damage` in a few sentences, as the summary has it; empty if there is none."""
         return summary.describe_fault_damage(self.fault_damage, self.results, self.words)
+
+    @property
+    def unharmed(self) -> str:
+        """For an invalid run, the worst kinds of damage that it was checked for and did not have; else empty."""
+        results = {result.name: result for result in self.results}
+        return summary.describe_unharmed(self.valid, results, self.words, self.limits)
 
     @property
     def broken(self) -> list[str]:
@@ -187,10 +188,10 @@ def check(
 def _cross_check(dispatcher: Dispatcher, ops: Iterable[Op]) -> None:
     suspects: dict[str | None, list[tuple[SuspectedViolation, int]]] = {
         name: [
-            (suspect, promise.bound_ns)
-            for promise in group.promises
-            if isinstance(promise, Convergence | SteppingDown)
-            for suspect in promise.close()
+            (suspect, checker.bound_ns)
+            for checker in group.checkers.values()
+            if isinstance(checker, SuspectingChecker)
+            for suspect in checker.close()
         ]
         for name, group in dispatcher.by_group.items()
     }
@@ -198,41 +199,74 @@ def _cross_check(dispatcher: Dispatcher, ops: Iterable[Op]) -> None:
         cross_check(ops, suspects, dispatcher.written_group)
 
 
-def _read_again(dispatcher: Dispatcher, run: RunOp, ops: Iterable[Op], gaps: dict[str, Reason]) -> FaultDamage | None:
+def _note_missing(dispatcher: Dispatcher, run: RunOp, history: History) -> list[Reason]:
+    """Notes in `dispatcher.facts` what the history lacks, and returns the reasons for unknown that follow from it."""
+    facts, late = dispatcher.facts, dispatcher.order.late
+    facts.gaps, reasons = inconclusive.missing_events(
+        run, facts.end, history.missing, late, dispatcher.unreadable, dispatcher.why_unreadable
+    )
+    facts.impaired = inconclusive.impaired_hosts(run, facts.end)
+    return [*([] if run.faults_known else [inconclusive.FAULTS_UNKNOWN]), *reasons, *facts.impaired.values()]
+
+
+def _read_again(dispatcher: Dispatcher, run: RunOp, ops: Iterable[Op]) -> FaultDamage | None:
     """Makes the further passes that this history needs.  Returns None if no fault changed a server's data."""
     assert dispatcher.cluster is not None
-    damage = FaultDamage(dispatcher, ops, gaps) if dispatcher.cluster.data_faults() else None
-    if dispatcher.durability is not None and dispatcher.durability.lost():
-        dispatcher.durability.find_proofs(ops)
+    damage = FaultDamage(dispatcher, ops, dispatcher.facts.gaps) if dispatcher.cluster.data_faults() else None
+    if dispatcher.clients is not None and dispatcher.clients.lost():
+        dispatcher.clients.find_proofs(ops)
     if run.complete_reports is False:
         _cross_check(dispatcher, ops)
     return damage
 
 
-def _finish_promises(
-    dispatcher: Dispatcher, run: RunOp, gaps: dict[str, Reason], hindered: dict[str, Reason], damage: FaultDamage | None
-) -> dict[str | None, dict[str, Result]]:
-    """Returns the results by group and promise, less the violations that are in doubt."""
-    facts, late = dispatcher.facts, dispatcher.order.late
-    by_group: dict[str | None, dict[str, Result]] = {}
-    for name, group in dispatcher.by_group.items():
-        by_group[name] = results = {promise.name: promise.finish() for promise in group.promises}
-        if not run.faults_known:
-            unjudged = {promise: Result(promise, True, judged=False) for promise in PROMISE_NAMES}
-            by_group[name] = results = unjudged | {
-                promise: results[promise] for promise in JUDGED if promise in results
-            }
-            if run.groups is not None and name is None:
-                del results["unique-leader"]
+def _finish_group(
+    dispatcher: Dispatcher, run: RunOp, group: str | None, damage: FaultDamage | None
+) -> dict[str, Result]:
+    """Returns one group's results by promise, less the violations that are in doubt."""
+    finished, voters = dispatcher.finish(group), dispatcher.by_group[group].cluster.voters
+    results = {}
+    for name, promise in catalog.promises_of(run.election).items():
+        if promise.needs_faults and not run.faults_known:
+            results[name] = Result(name, True, judged=False)
+        if name not in finished:
+            continue
+        results[name] = result = finished[name]
+        result.judged = result.judged and name not in run.unjudged and promise.category != "measured"
+        if is_of_lease_record(promise):  # `leases.findings` has withdrawn them, by the rules for leases
+            continue
+        inconclusive.withdraw(result, promise.rests_on, voters, dispatcher.facts, dispatcher.order.late)
+        inconclusive.withdraw_after_lost_sync(result, dispatcher.facts)
+        is_unclaimed_liveness = promise.category == "liveness" and not result.judged
+        if damage is not None and not is_unclaimed_liveness:
+            damage.set_aside(result, group)
+        if is_unclaimed_liveness and not run.standing_leader:
+            results[name] = Result(name, True, judged=False)
+    return results
+
+
+def _judge_custom(
+    promises: custom.CustomPromises | None, ops: Iterable[Op], dispatcher: Dispatcher, damage: FaultDamage | None
+) -> dict[str, Result]:
+    """Returns the results of the user's promises by name, less the violations that are in doubt."""
+    cluster = dispatcher.cluster
+    assert cluster is not None
+    results = custom.judge(promises or {}, ops, cluster.run, dispatcher.facts, cluster.now, bool(cluster.lines_missing))
+    if damage is not None:
         for result in results.values():
-            result.judged = result.judged and result.name not in run.unjudged
-            inconclusive.withdraw(result, group.cluster.voters, gaps, late, hindered)
-            inconclusive.withdraw_after_lost_sync(result, facts)
-            if damage is not None and (result.judged or result.name not in LIVENESS):
-                damage.set_aside(result, name)
-            if not (run.standing_leader or result.judged) and result.name in LIVENESS:
-                results[result.name] = Result(result.name, True, judged=False)
-    return by_group
+            damage.set_aside(result, None)
+    return results
+
+
+def _vacuity_reasons(dispatcher: Dispatcher, run: RunOp, results: dict[str, Result]) -> list[Reason]:
+    """Returns the reasons why the run tested too little, given the results of the built-in promises."""
+    if not run.faults_known:
+        return []
+    if dispatcher.lease_record is None:
+        reasons = inconclusive.vacuity_reasons(results, dispatcher.facts, dispatcher.clusters)
+    else:
+        reasons = inconclusive.lease_vacuity_reasons(dispatcher.lease_record, dispatcher.facts)
+    return reasons if any(result.judged for result in results.values()) else [*reasons, inconclusive.NOTHING_JUDGED]
 
 
 def _reasons_of(results: list[Result]) -> list[Reason]:
@@ -249,7 +283,7 @@ def _workload_reasons(dispatcher: Dispatcher, run: RunOp) -> list[Reason]:
     """A client that is simply broken must not make the promises about its operations hold."""
     if not run.workload or dispatcher.has_custom_ok:
         return []
-    why = f"; the first error: {dispatcher.own_error[:200]!r}" if dispatcher.own_error else ""
+    why = f"; the first error: {dispatcher.custom_error[:200]!r}" if dispatcher.custom_error else ""
     return [Reason("workload-failed", f"no operation of your workload succeeded{why}")]
 
 
@@ -281,49 +315,35 @@ def build_verdict(
     assert cluster is not None
     dispatcher.drain()
     cluster.lines_missing = history.missing
-    gaps, reasons = inconclusive.missing_events(
-        run, facts.end, history.missing, dispatcher.order.late, dispatcher.unreadable, dispatcher.why_unreadable
-    )
-    damage = _read_again(dispatcher, run, second_pass, gaps)
-    hindered = inconclusive.hindered_hosts(run, facts.end)
-    reasons = reasons if run.faults_known else [inconclusive.FAULTS_UNKNOWN, *reasons]
-    if dispatcher.lease_record is None:
-        by_group = _finish_promises(dispatcher, run, gaps, hindered, damage)
-        results = by_group[None] if run.groups is None else group_results.merge_all(by_group, dispatcher.labels)
-        limits: list[Violation] = []
-        vacuity = inconclusive.vacuity_reasons(results, facts, dispatcher.clusters) if run.faults_known else []
-    else:
-        by_group = {}
-        results, limits, vacuity = leases.judge(dispatcher.lease_record, facts, gaps, hindered)
+    reasons = _note_missing(dispatcher, run, history)
+    damage = _read_again(dispatcher, run, second_pass)
+    by_group = {group: _finish_group(dispatcher, run, group, damage) for group in dispatcher.by_group}
+    results = group_results.merge_all(catalog.promises_of(run.election), by_group, dispatcher.labels)
+    reasons += _vacuity_reasons(dispatcher, run, results)
     if promises or run.promises:
         ops = History(history.path) if second_pass is history else second_pass  # without the typed decoder
-        custom_results = custom.judge(promises or {}, ops, run, facts, cluster.now, bool(history.missing))
-        results = results | custom_results
-        for result in custom_results.values():
-            if damage is not None:
-                damage.set_aside(result, None)
+        results |= _judge_custom(promises, ops, dispatcher, damage)
     judged = [result for result in results.values() if result.decides]
     systems = {host: server.system for host, server in run.ensemble.items() if server.system}
     for result in judged:
         for violation in result.violations:
             violation.message = summary.name_systems(violation.message, systems)
-    reasons += [*hindered.values(), *vacuity, *_workload_reasons(dispatcher, run), *_reasons_of(judged)]
+    reasons += [*_workload_reasons(dispatcher, run), *_reasons_of(judged)]
     valid = combine(result.valid for result in judged)
     if valid is True and reasons:
         valid = "unknown"
+    limits = [] if dispatcher.lease_record is None else dispatcher.lease_record.limits
     sentences = summary.summarize(valid, results, run.unjudged, reasons, facts, run.words, limits)
     fault_damage = [] if damage is None else damage.finish()
     damage_text = summary.describe_fault_damage(fault_damage, list(results.values()), run.words)
     sentences = summary.append_sentences(sentences, damage_text, dispatcher.reported_errors.summary())
+    notes = summary.notes(history, cluster, dispatcher.unknown_f, damage.exits if damage else ())
     return Verdict(
         valid,
         sentences.text,
         reasons,
         list(results.values()),
-        [
-            *summary.notes(history, cluster, dispatcher.unknown_f, damage.exits if damage else ()),
-            *dispatcher.backoff_notes.notes,
-        ],
+        [*notes, *dispatcher.backoff_notes.notes],
         _about_run(run, systems, history, dispatcher.ops, cluster.now),
         {
             "faults": dict(facts.faults),

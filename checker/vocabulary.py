@@ -62,6 +62,10 @@ class Vocabulary(msgspec.Struct, frozen=True):
         """The plural of `leader`."""
         return f"{self.leader[:-1]}ies" if self.leader.endswith("ry") else f"{self.leader}s"
 
+    def fill(self, text: str) -> str:
+        """Returns the text with these words in place of `{leader}` and `{epoch}`."""
+        return text.format(leader=self.leader, epoch=self.epoch)
+
     def durable_epoch(self, kind: str) -> str:
         """Name an epoch that a server keeps on its disk.
 

@@ -7,20 +7,16 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.catalog import DATA_FAULT, NOT_REJOINED, REFUSED_DATA
+from onethrone.checker import catalog
+from onethrone.checker.damage import NOT_REJOINED, REFUSED_DATA
 from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.forgetting.judge import GroupJudge, faults_of
 from onethrone.checker.forgetting.record import Forgetting, ForgettingRecord
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.intervals import FOREVER
-from onethrone.checker.promises.durability import UNTRIED, Durability, IncompleteRead
-from onethrone.checker.promises.epochs import Epochs
-from onethrone.checker.promises.leader_history import LeaderHistory
-from onethrone.checker.promises.stored import StoredState
-from onethrone.checker.promises.unique_leader import UniqueLeader
-from onethrone.checker.promises.votes import Votes
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, withdrawn
+from onethrone.checker.promises.durability import UNTRIED, ClientRecord, IncompleteRead
+from onethrone.checker.results import DATA_FAULT, VIOLATIONS_MAX, Reason, Result, Violation, withdrawn
 from onethrone.checker.summary import describe_causes
 
 
@@ -34,13 +30,13 @@ class FaultDamage:
     """
 
     def __init__(self, dispatcher: Dispatcher, ops: Iterable[Op], gaps: Collection[str]) -> None:
-        run, durability = dispatcher.run, dispatcher.durability
+        run, clients = dispatcher.run, dispatcher.clients
         assert run is not None
-        assert durability is not None
+        assert clients is not None
         self._dispatcher = dispatcher
-        stale = {read.value for read in durability.read_log.stale}
+        stale = {read.value for read in clients.read_log.stale}
         self._record = record = ForgettingRecord(
-            run, ops, _cited_ops(dispatcher), lambda value: value in stale or durability.lost_values[value] != UNTRIED
+            run, ops, _cited_ops(dispatcher), lambda value: value in stale or clients.lost_values[value] != UNTRIED
         )
         self._judges = {
             name: GroupJudge(record, group, set(gaps).isdisjoint(group.run.voters))
@@ -49,7 +45,7 @@ class FaultDamage:
         }
         self._written = self._judges[dispatcher.written_group]
         self._set_aside: list[Violation] = []
-        self._explain_reads(durability)
+        self._explain_reads(clients)
         if dispatcher.lease_record is not None:
             dispatcher.lease_record.add_data_losses(
                 (min(f.op.time for f in b.causes), b.settled if b.forked else b.since + run.detection_ns)
@@ -59,38 +55,38 @@ class FaultDamage:
     def _written_at(self, value: int) -> int:
         return self._record.written_at.get(value, -FOREVER)
 
-    def _explain_reads(self, durability: Durability) -> None:
+    def _explain_reads(self, clients: ClientRecord) -> None:
         judge, lacking = self._written, dict[int, set[str]]()
-        for read in durability.incomplete_reads:
+        for read in clients.incomplete_reads:
             judge.note_loss(str(read.op.server), min(map(self._written_at, read.values())), read.op.time)
             for value in read.values():
                 lacking.setdefault(value, set()).add(str(read.op.server))
-        durability.incomplete_reads = [
-            part for read in durability.incomplete_reads for part in self._split(durability, read, lacking)
+        clients.incomplete_reads = [
+            part for read in clients.incomplete_reads for part in self._split(clients, read, lacking)
         ]
-        for stale in durability.read_log.stale:
+        for stale in clients.read_log.stale:
             causes = judge.causes_of_miss(stale.ok.server, self._written_at(stale.value), stale.ok.time, True)
             stale.causes = faults_of(causes)
         cluster = self._dispatcher.by_group[self._dispatcher.written_group].cluster
         if "convergence" not in cluster.run.unjudged:  # otherwise it may have rejoined without a report
-            durability.absent = cluster.effects.hosts_in(cluster.absent)
+            clients.absent = cluster.effects.hosts_in(cluster.absent)
 
     def _split(
-        self, durability: Durability, read: IncompleteRead, lacking: dict[int, set[str]]
+        self, clients: ClientRecord, read: IncompleteRead, lacking: dict[int, set[str]]
     ) -> Iterator[IncompleteRead]:
         """Divides a final read into the losses that count, and those that are damage."""
         counted: list[int] = []
         explained: list[int] = []
         all_causes: set[Forgetting] = set()
         for value in read.values():
-            everywhere = self._written.is_everywhere(lacking[value], durability.final_reads)
+            everywhere = self._written.is_everywhere(lacking[value], clients.final_reads)
             causes = self._written.causes_of_miss(read.op.server, self._written_at(value), read.op.time, everywhere)
             (explained if causes else counted).append(value)
             all_causes.update(causes)
         if counted:
-            yield IncompleteRead(read.op, counted, durability.values, [])
+            yield IncompleteRead(read.op, counted, clients.values, [])
         if explained:
-            yield IncompleteRead(read.op, explained, durability.values, faults_of(all_causes))
+            yield IncompleteRead(read.op, explained, clients.values, faults_of(all_causes))
 
     def set_aside(self, result: Result, group: str | None) -> None:
         """Removes, in place, the violations that data faults explain.  `group` is None for a promise of the run."""
@@ -172,8 +168,8 @@ def _cited_ops(dispatcher: Dispatcher) -> set[int]:
     """The indexes of the reports that prove violations of safety."""
     return {
         index
-        for promise in dispatcher.promises
-        if isinstance(promise, Epochs | Votes | StoredState | UniqueLeader | LeaderHistory)
-        for violation in promise.violations.listed
+        for checker in dispatcher.checkers
+        if not catalog.is_liveness(checker.violations.promise)
+        for violation in checker.violations.listed
         for index in violation.ops
     }

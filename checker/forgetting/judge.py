@@ -13,6 +13,7 @@ Example, with three servers.  n1 leads.  n1 and n2 store a write while n3 is cut
     n1 dies, n2 and n3 elect a leader, and the write is lost      damage: only n2 was in both quorums
     n2 catches up first, then n1 dies, and the write is lost      counts: n2 had it again
 
+Each type of violation names the rule that can explain it (`ViolationType.data_fault_rule`).
 The first rule leaves a promise valid.  Damage under the others makes it unknown, since a bug could hide behind it.
 """
 
@@ -22,14 +23,13 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import combinations
 from typing import Any
 
+from onethrone.checker import catalog
 from onethrone.checker.forgetting.record import Forgetting, ForgettingRecord, GroupRecord, Role
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.leases.spans import Span
 from onethrone.checker.promises.convergence import bound_ns
+from onethrone.checker.promises.interface import DataFaultRule
 from onethrone.checker.results import Violation
-
-OWN_STATE = ("epoch-decreased", "double-vote", "vote-forgotten", "epoch-not-stored", "vote-not-stored")
-"""The violations that compare two reports of one server."""
 
 REPORT_LAG_NS = 1_000_000_000
 """How long an epoch may go unreported where reports are incomplete, as between two polls."""
@@ -236,7 +236,7 @@ class GroupJudge:
     def causes_of_own_state(self, violation: Violation) -> list[Forgetting]:
         """Returns the changes that explain a violation about the state of a forgetful server itself."""
         ops = [self._record.ops[index] for index in violation.ops if index in self._record.ops]
-        if violation.code not in OWN_STATE and violation.code != "epoch-not-accepted":
+        if _rule_of(violation) != "forgotten state":
             return []
         return [
             f
@@ -252,19 +252,19 @@ class GroupJudge:
 
     def causes_of(self, violation: Violation) -> list[Forgetting]:
         """Returns the causes of a violation that involves other servers or clients, except for missing writes."""
-        ops, code = self._record.ops, violation.code
+        ops, rule = self._record.ops, _rule_of(violation)
         time = max([violation.time, *(ops[index].latest for index in violation.ops if index in ops)])
         acting = [f for f in self._record.forgettings if f.back <= max(time, violation.until or time)]
         corrupt = [f for f in acting if violation.time <= f.corrupt_until]
-        if code in ("two-leaders", "epoch-reused"):
+        if rule == "second leader":
             return self._causes_of_second_leader(violation, acting)
-        if code == "leader-behind":
+        if rule == "outdated leader":
             behind = [f for f in acting if f.host == violation.leader and violation.time <= self._caught_up[f]]
             return behind + [f for f in corrupt if violation.time <= self._caught_up[f] or f.host == violation.leader]
-        if code == "garbage-read":
+        if rule == "corrupt read":
             spread = [f for b in self.breaches if b.since <= time for f in b.causes if f.corrupt_until >= b.since]
             return spread + [f for f in corrupt if f.host in violation.servers or not violation.servers]
-        return self._causes_of_outage(violation, corrupt) if code == "no-leader" else []
+        return self._causes_of_outage(violation, corrupt) if rule == "outage" else []
 
     def causes_by(self, time: int) -> list[Forgetting]:
         """Returns the causes of all breaches that began by this time, in ns."""
@@ -273,7 +273,7 @@ class GroupJudge:
     def _causes_of_second_leader(self, violation: Violation, acting: list[Forgetting]) -> list[Forgetting]:
         epoch = int(violation.numbers["epoch"])
         causes = [f for f in acting if epoch <= self._highest.get(f, -1)]
-        if violation.code == "epoch-reused":
+        if len(violation.servers) == 1:  # the same server led twice
             first = min(self._record.ops[index].earliest for index in violation.ops)
             return [f for f in causes if f.host in violation.servers and first <= f.cut]
         one, other = (self._electors(host, epoch) for host in violation.servers)
@@ -291,6 +291,11 @@ class GroupJudge:
         others = set(violation.servers).difference(f.host for f in members)
         others_failed = self._is_quorum(others) and not violation.numbers.get("leaders")
         return [f for breach in forks for f in breach.causes] + ([] if others_failed else members)
+
+
+def _rule_of(violation: Violation) -> DataFaultRule | None:
+    kind = catalog.violation_types().get(violation.code)
+    return None if kind is None else kind.data_fault_rule
 
 
 def _overlaps(one: Sequence[Span], other: Sequence[Span], length_ns: int) -> list[Span]:

@@ -9,5 +9,4 @@ the promises are judged from that record at the end.
     excuses           the times that are not held against a candidate
     findings          collects what a promise finds, and withdraws what missing data puts in doubt
     mutual_exclusion, fencing_tokens, lease_expiry, takeover        one promise each
-    judge             all four, and the reasons why such a run tested too little
 """

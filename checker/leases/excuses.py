@@ -21,7 +21,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from onethrone.checker.intervals import FOREVER
-from onethrone.checker.leases.leaderships import Leadership, earliest
+from onethrone.checker.leases.leaderships import earliest
 from onethrone.checker.leases.record import BACKOFF_MAX_NS, LeaseRecord
 from onethrone.checker.leases.spans import Span, Spans
 from onethrone.checker.results import Reason, seconds
@@ -66,11 +66,11 @@ def assumed_lease(record: LeaseRecord) -> Reason:
 
 
 class Excuses:
-    """Judges suspect times of the run in `record`, which has these leaderships."""
+    """Judges suspect times of the run in `record`."""
 
-    def __init__(self, record: LeaseRecord, leaderships: Sequence[Leadership]) -> None:
+    def __init__(self, record: LeaseRecord) -> None:
         self._record = record
-        self._leaderships = leaderships
+        self._leaderships = record.leaderships
         self._lease = lease = record.lease
         self._tail_ns = max(lease.duration_ns, lease.grace_ns)
         self._stalls = {host: self._stalls_of(host) for host in record.candidates}

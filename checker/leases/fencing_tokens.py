@@ -17,12 +17,15 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import accumulate, pairwise
 
+from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.leases.findings import Findings
 from onethrone.checker.leases.leaderships import Leadership, earliest
 from onethrone.checker.leases.record import LeaseRecord
+from onethrone.checker.plural import plural
+from onethrone.checker.promises.interface import FromRecord, Promise, ViolationType
 from onethrone.checker.results import Reason, Result, Violation, not_reported, seconds
-
-NAME = "fencing-tokens"
+from onethrone.checker.run_facts import RunFacts
+from onethrone.checker.wording import Phrases, PromiseSummary, name_servers
 
 DATA_LOST = Reason("store-lost-data", "the store had lost data, and with it perhaps its last token")
 
@@ -54,11 +57,12 @@ class _Fence:
         return sum(refused) + sum(folded)
 
 
-def judge(record: LeaseRecord, all_leaderships: Sequence[Leadership], findings: Findings) -> Result:
+def judge(record: LeaseRecord, facts: RunFacts) -> Result:
     """Judges the promise."""
-    leaderships = [leadership for leadership in all_leaderships if leadership.token is not None]
+    leaderships = [leadership for leadership in record.leaderships if leadership.token is not None]
     if not leaderships:
-        return not_reported(NAME, "no candidate printed a token")
+        return not_reported(PROMISE.name, "no candidate printed a token")
+    findings = Findings(PROMISE, record, facts)
     fence, losses = _Fence(leaderships), record.spans("data-loss")
     for violation in _violations(leaderships, fence, findings, max(record.lease.duration_ns, record.lease.grace_ns)):
         after_loss = losses and losses[0][0] <= violation.time and not record.lease.strict
@@ -81,13 +85,13 @@ def _violations(
         holders.setdefault(token, {}).setdefault(host, leadership)
         if earlier := next((other for other in holders[token].values() if other.host != host), None):
             message = f"{host} acted with the fencing token {token}, which {earlier.host} had used"
-            yield _describe("token-reused", message, earlier, leadership, findings)
+            yield _describe(TOKEN_REUSED, message, earlier, leadership, findings)
         elif asked is not None and (earlier := fence.refuses(leadership, earliest(asked))):
             message = (
                 f"{host} acted with the fencing token {token}, although {earlier.host} had used {earlier.token} "
                 f"before {host} began to compete"
             )
-            violation = _describe("token-decreased", message, earlier, leadership, findings)
+            violation = _describe(TOKEN_DECREASED, message, earlier, leadership, findings)
             violation.ops = sorted([*violation.ops, asked.index])
             violation.numbers["previous_token"] = _token(earlier)
             yield violation
@@ -101,8 +105,56 @@ def _violations(
             findings.doubt(Reason("token-unclear", message, tuple(sorted({host, earlier.host}))))
 
 
-def _describe(code: str, message: str, earlier: Leadership, later: Leadership, findings: Findings) -> Violation:
+def _describe(
+    kind: ViolationType, message: str, earlier: Leadership, later: Leadership, findings: Findings
+) -> Violation:
     hosts = list({earlier.host, later.host})
-    violation = findings.describe(code, message, [earlier.acts[0], later.acts[0]], hosts, later.begun)
+    violation = findings.describe(kind, message, [earlier.acts[0], later.acts[0]], hosts, later.begun)
     violation.leader, violation.numbers = later.host, {"token": _token(later)}
     return violation
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def _worst_token(of: Phrases) -> str:
+    return str(of.worst.numbers.get("token", "unknown"))
+
+
+def _lower_token(of: Phrases) -> str:
+    return f"{name_servers([of.worst.leader or ''])} took over with a lower fencing token, {_worst_token(of)}"
+
+
+def _unharmed(summary: PromiseSummary) -> str:
+    overlapped = summary.results["mutual-exclusion"].status == "invalid"
+    return "The tokens were in order, so a fence would have refused the old holder." if overlapped else ""
+
+
+TOKEN_REUSED = ViolationType(
+    code="token-reused",
+    severity="high",
+    title="two candidates had the same fencing token",
+    damage=lambda of: f"{of.worst_servers} acted with the same fencing token, {_worst_token(of)}",
+    rank=10,
+)
+
+TOKEN_DECREASED = ViolationType(
+    code="token-decreased",
+    severity="high",
+    title="a new leader had a lower fencing token",
+    damage=_lower_token,
+    rank=20,
+)
+
+
+PROMISE = Promise(
+    name="fencing-tokens",
+    statement="Each leadership has a token of its own, higher than those before it.",
+    category="safety",
+    check=FromRecord(LeaseRecord, judge),
+    violation_types=(TOKEN_REUSED, TOKEN_DECREASED),
+    elections=(THROUGH_LEASE,),
+    stat_labels={"fenced_acts": "late acts that a fence would refuse"},
+    held=lambda summary: f"each of {plural(summary.result.stats['tokens'], 'fencing token')} had one holder",
+    unharmed=_unharmed,
+)

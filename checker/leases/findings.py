@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any
 
-from onethrone.checker.catalog import CODES
 from onethrone.checker.history import Op
-from onethrone.checker.inconclusive import DISK_LIED, RunFacts
 from onethrone.checker.leases.record import LeaseRecord
 from onethrone.checker.leases.spans import Span
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, Violations, withdrawn
+from onethrone.checker.promises.interface import Promise, Violations, ViolationType
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, withdrawn
+from onethrone.checker.run_facts import DISK_LIED, RunFacts
 
 NEVER_MOVED = "the lead never moved from one candidate to another"
 
@@ -19,25 +19,31 @@ class Findings:
     """The violations, limits and doubts of one promise.  It lists the first `VIOLATIONS_MAX` of each.
 
     Args:
-        promise: Its name.
+        promise: The promise.
         record: The run.
-        facts: The run's faults.
-        gaps: The hosts whose events may be incomplete, from `inconclusive.missing_events`.
+        facts: The run's faults, and the hosts whose events may be incomplete.
     """
 
-    def __init__(self, promise: str, record: LeaseRecord, facts: RunFacts, gaps: Mapping[str, Reason]) -> None:
+    def __init__(self, promise: Promise, record: LeaseRecord, facts: RunFacts) -> None:
         self.limits: list[Violation] = []
-        self._violations = Violations(promise)
+        self._violations = Violations(promise.name)
         self._reasons: list[Reason] = []
         self._record = record
         self._facts = facts
-        self._gaps = gaps
+        self._is_liveness = promise.category == "liveness"
+        self._gaps = {**facts.impaired, **facts.gaps} if self._is_liveness else facts.gaps
 
     def describe(
-        self, code: str, message: str, ops: Sequence[Op], servers: Sequence[str], time: int, span: Span | None = None
+        self,
+        kind: ViolationType,
+        message: str,
+        ops: Sequence[Op],
+        servers: Sequence[str],
+        time: int,
+        span: Span | None = None,
     ) -> Violation:
         """Returns a violation for `accuse` or `excuse`.  The arguments are those of `Violations.add`."""
-        promise, severity, _ = CODES[code]
+        promise, code, severity = self._violations.promise, kind.code, kind.severity
         indexes, faults = sorted({op.index for op in ops}), self._record.faults_at(time)
         since, until = span or (None, None)
         return Violation(promise, message, indexes, sorted(servers), faults, time, since, until, code, severity)
@@ -51,7 +57,7 @@ class Findings:
             rests_on: The hosts whose events must be complete; by default its servers.
         """
         doubt = doubt or self._gap(rests_on or violation.servers)
-        lasted = violation.until if violation.until is not None and violation.promise != "takeover" else violation.time
+        lasted = violation.until if violation.until is not None and not self._is_liveness else violation.time
         if doubt is None and self._facts.after_lost_sync(lasted, -1):
             doubt = DISK_LIED
         if doubt is None:

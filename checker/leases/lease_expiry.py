@@ -16,18 +16,23 @@ from collections.abc import Sequence
 from functools import partial
 from itertools import accumulate
 
+from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.leases.excuses import Excuses, assumed_lease
 from onethrone.checker.leases.findings import Findings
 from onethrone.checker.leases.leaderships import earliest
 from onethrone.checker.leases.record import LeaseRecord
-from onethrone.checker.results import Result, format_age, seconds
+from onethrone.checker.promises.interface import FromRecord, Promise, ViolationType, by_number
+from onethrone.checker.results import Result, Violation, format_age, seconds
+from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import Act
+from onethrone.checker.wording import PromiseSummary, name_servers
 
 
-def judge(record: LeaseRecord, excuses: Excuses, findings: Findings) -> Result:
+def judge(record: LeaseRecord, facts: RunFacts) -> Result:
     """Judges the promise."""
+    excuses, findings = Excuses(record), Findings(PROMISE, record, facts)
     lease, leaders_cut_off, longest_ns = record.lease, 0, 0
     for host in record.candidates:
         acts = _Acts([op for op in record.ops if op.process == host and type(op.value) is Act])
@@ -45,7 +50,7 @@ def judge(record: LeaseRecord, excuses: Excuses, findings: Findings) -> Result:
                     f"{host} was cut off from the store at {seconds(cut)} s, "
                     f"and still acted {format_age(late_s)} after its lease of {lease_s:g} s had expired"
                 )
-                violation = findings.describe("acted-after-expiry", message, [act], [host], expiry, (expiry, until))
+                violation = findings.describe(ACTED_AFTER_EXPIRY, message, [act], [host], expiry, (expiry, until))
                 violation.numbers = {"late_s": late_s, "lease_s": lease_s}
                 findings.accuse(violation, judgment.doubt or (assumed_lease(record) if lease.assumed else None))
     stats = {"leaders_cut_off": leaders_cut_off, "longest_late_s": seconds(longest_ns)}
@@ -79,3 +84,48 @@ class _Acts:
             unsure_ns = 2 * following.value.gap_ns + 2 * (following.time_error or 0)
             shown.append((min(end, earliest(following)) - unsure_ns, following))
         return max(shown, key=lambda pair: pair[0]) if shown else (-FOREVER, None)
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def _acted_late(violation: Violation) -> str:
+    late = format_age(violation.numbers.get("late_s", 0))
+    return f"{name_servers(violation.servers)} acted {late} after its lease had expired"
+
+
+def _remark(summary: PromiseSummary) -> str:
+    """A sentence on acts after the lease's expiry, if they are no violation and led to no overlap; or nothing."""
+    result = summary.result
+    if result.judged or not result.violations or summary.results["mutual-exclusion"].violations:
+        return ""
+    return f"{_acted_late(max(result.violations, key=ACTED_AFTER_EXPIRY.extent))} ({result.name} is not claimed)."
+
+
+ACTED_AFTER_EXPIRY = ViolationType(
+    code="acted-after-expiry",
+    severity="high",
+    title="a candidate acted after its lease had expired",
+    damage=lambda of: _acted_late(of.worst),
+    rank=30,
+    extent=by_number("late_s"),
+)
+
+
+PROMISE = Promise(
+    name="lease-expiry",
+    statement="A candidate that is cut off from the store stops acting before its lease ends.",
+    category="safety",
+    check=FromRecord(LeaseRecord, judge),
+    violation_types=(ACTED_AFTER_EXPIRY,),
+    elections=(THROUGH_LEASE,),
+    opt_in=True,
+    is_broken_unclaimed=lambda _: False,  # many leaders are meant to go on without their store
+    stat_labels={
+        "leaders_cut_off": "leaders cut off for longer than the lease",
+        "longest_late_s": "longest time acting after the expiry",
+    },
+    condition="acts without a lease",
+    held=lambda _: "no leader that was cut off outlasted its lease",
+    remark=_remark,
+)

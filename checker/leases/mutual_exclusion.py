@@ -16,13 +16,17 @@ import statistics
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from onethrone.checker.damage import describe_overlap
+from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.leases.excuses import EXCUSES, Excuses, Judgment
 from onethrone.checker.leases.findings import NEVER_MOVED, Findings
 from onethrone.checker.leases.leaderships import Leadership
 from onethrone.checker.leases.record import LeaseRecord
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.promises.interface import FromRecord, Promise, ViolationType, by_number
 from onethrone.checker.results import Reason, Result, Violation, format_age, seconds
+from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import LeaseTerms
+from onethrone.checker.wording import PromiseSummary
 
 
 @dataclass
@@ -92,9 +96,10 @@ class _StalledOverlaps:
         return judgment.doubt
 
 
-def judge(record: LeaseRecord, leaderships: Sequence[Leadership], excuses: Excuses, findings: Findings) -> Result:
-    """Judges the promise.  The limits are left in `findings`."""
-    lease = record.lease
+def judge(record: LeaseRecord, facts: RunFacts) -> Result:
+    """Judges the promise, and leaves its limits in the record."""
+    lease, leaderships = record.lease, record.leaderships
+    excuses, findings = Excuses(record), Findings(PROMISE, record, facts)
     overlaps = overlaps_of(leaderships, lease.pace_ns)
     limits_ns, stalls = [], _StalledOverlaps(lease)
     for overlap in overlaps:
@@ -121,6 +126,7 @@ def judge(record: LeaseRecord, leaderships: Sequence[Leadership], excuses: Excus
     }
     if (pace_ns := _usual_window_ns(leaderships)) > lease.pace_ns:
         stats["slow_pace_s"] = seconds(pace_ns)
+    record.limits = findings.limits
     return findings.result(stats, "" if record.lead_moved else NEVER_MOVED)
 
 
@@ -135,14 +141,14 @@ def _describe(overlap: Overlap, judgment: Judgment, findings: Findings) -> Viola
     overlap_s, excused_s = seconds(overlap.until - overlap.since), seconds(judgment.covered_ns)
     message = (
         f"{older.host} (acting since {seconds(older.begun)} s) and {newer.host} (since {seconds(newer.begun)} s) "
-        f"both acted {describe_overlap(overlap_s)}"
+        f"both acted {_describe_overlap(overlap_s)}"
     )
     if judgment.excuse is not None:
         message += f" after {EXCUSES[judgment.excuse]}"
     elif excused_s:
         message += f" (only {format_age(excused_s)} of that is excused)"
     acts = [older.acts[0], newer.acts[0], older.acts[-1]]
-    violation = findings.describe("overlap", message, acts, overlap.hosts, overlap.since, span)
+    violation = findings.describe(OVERLAP, message, acts, overlap.hosts, overlap.since, span)
     violation.leader, violation.excuse = newer.host, judgment.excuse
     violation.numbers = {"overlap_s": overlap_s, "excused_s": excused_s}
     return violation
@@ -163,3 +169,81 @@ def _doubts(leaderships: Sequence[Leadership]) -> Iterator[Reason]:
             "no leadership had enough acts for an overlap to show; "
             "act several times a second, with one token per leadership",
         )
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def _describe_overlap(overlap_s: float) -> str:
+    """Says how long two candidates both acted.  A single act of one of them has no length.
+
+    >>> _describe_overlap(41.32), _describe_overlap(0.25), _describe_overlap(0)
+    ('for 41.3 s', 'for 250 ms', 'for a moment')
+    """
+    return f"for {format_age(overlap_s)}" if overlap_s >= 0.001 else "for a moment"
+
+
+def _held(summary: PromiseSummary) -> str:
+    stats = summary.result.stats
+    leaderships = plural(stats["tenures"], "leadership")
+    if "limits" in stats:
+        return f"{leaderships} overlapped only where no lease can prevent it"
+    if stats["overlaps"]:
+        return f"{leaderships} overlapped only within the tolerance"
+    return f"no two candidates acted at once in {leaderships}"
+
+
+def _describe_limits(summary: PromiseSummary) -> str:
+    """Sentences on the overlaps that no lease could have prevented, with what to do about them; or nothing."""
+    if not summary.limits:
+        return ""
+    longest = max(summary.limits, key=lambda limit: limit.numbers["overlap_s"])
+    count, tokens = summary.result.stats["limits"], summary.results["fencing-tokens"]
+    fenced = tokens.stats.get("fenced_acts") if tokens.valid is True else None
+    advice = (
+        f"Check the fencing token where the work lands: that would have refused {plural(fenced, 'late act')}."
+        if fenced
+        else "If that can do harm, fence: make the resource refuse work from an old leader."
+    )
+    return (
+        f"A limit of leases: {join_with_and(longest.servers)} both acted "
+        f"{_describe_overlap(longest.numbers['overlap_s'])} after {EXCUSES[longest.excuse or 'stalled']}"
+        f"{f' (one of {count} such overlaps)' if count > 1 else ''}. {advice}"
+    )
+
+
+def _describe_slow_pace(summary: PromiseSummary) -> str:
+    """A sentence on what the run could not see, if its acts were far apart; or nothing."""
+    if summary.valid is False or not (pace_s := summary.result.stats.get("slow_pace_s")):
+        return ""
+    return f"Acts were {pace_s:.1f} s apart, so an overlap of up to {2 * pace_s:.1f} s could go unnoticed."
+
+
+OVERLAP = ViolationType(
+    code="overlap",
+    severity="critical",
+    title="two candidates acted at once",
+    damage=lambda of: f"{of.worst_servers} both acted {_describe_overlap(of.worst.numbers.get('overlap_s', 0))}",
+    rank=60,
+    extent=by_number("overlap_s"),
+)
+
+
+PROMISE = Promise(
+    name="mutual-exclusion",
+    statement="No two candidates act at the same time.",
+    category="safety",
+    check=FromRecord(LeaseRecord, judge),
+    violation_types=(OVERLAP,),
+    elections=(THROUGH_LEASE,),
+    stat_labels={
+        "longest_overlap_s": "longest overlap",
+        "slow_pace_s": "usual time between two acts",
+        "limits": "overlaps that no lease can prevent",
+        "longest_limit_s": "the longest of those",
+    },
+    condition="two candidates act",
+    held=_held,
+    unharmed=lambda summary: "" if summary.limits else "No two candidates acted at once.",
+    remark=lambda summary: f"{_describe_limits(summary)} {_describe_slow_pace(summary)}".strip(),
+)

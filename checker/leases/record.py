@@ -15,15 +15,18 @@ from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import cached_property
 from itertools import combinations
-from typing import Any
+from typing import Any, ClassVar
 
 from onethrone.checker.cluster_state import ClusterState
+from onethrone.checker.election_kinds import THROUGH_LEASE, ElectionKind
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER
+from onethrone.checker.leases.leaderships import Leadership, leaderships_of
 from onethrone.checker.leases.spans import Span, Spans, Switch
 from onethrone.checker.promises.interface import ALL_STATES
-from onethrone.checker.results import Result
+from onethrone.checker.results import Violation
 from onethrone.checker.schema import CANDIDATE_TYPES, SORTED_TYPES, Act, FaultOp, Phase, Started, Stopped
 from onethrone.checker.time_account import EXCUSED, FAULTED, UNOBSERVED, WAITING
 
@@ -55,9 +58,9 @@ class Period:
 
 
 class LeaseRecord:
-    """Collects a run with a lease.  The dispatcher feeds it as it feeds a promise, after `cluster`."""
+    """Collects a run with a lease.  The dispatcher feeds it as it feeds a `Checker`, after `cluster`."""
 
-    name = "lease"
+    elections: ClassVar[tuple[ElectionKind, ...]] = (THROUGH_LEASE,)
     op_types: tuple[type, ...] = SORTED_TYPES + CANDIDATE_TYPES
     state_filter: str = ALL_STATES
 
@@ -79,6 +82,8 @@ class LeaseRecord:
         """The last period before that phase."""
         self.full_at = FOREVER
         """The time, in ns, from which nothing was recorded because of `RECORDS_MAX`."""
+        self.limits: list[Violation] = []
+        """The overlaps that no lease could have prevented, once `mutual-exclusion` has been judged."""
         self._switches: defaultdict[tuple[str, ...], Switch] = defaultdict(Switch)
         self._seen: tuple[object, ...] = ()
         self._effects = (0, 0)
@@ -93,11 +98,12 @@ class LeaseRecord:
         self._verified_at: dict[str, int] = {}
         self._longest_fault_ns = 0
 
-    def finish(self) -> Result:
-        """Returns nothing of interest: `checker.leases.judge` judges the record."""
-        return Result(self.name, True, judged=False)
-
     # ---- queries ----
+
+    @cached_property
+    def leaderships(self) -> list[Leadership]:
+        """The leaderships of all candidates.  Read it only after the last op."""
+        return leaderships_of(self.lease, self.ops)
 
     def spans(self, *condition: str) -> list[Span]:
         """Returns the times in which a condition held.

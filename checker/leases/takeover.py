@@ -22,6 +22,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Any
 
+from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.excuses import Wait, waits
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER
@@ -32,7 +33,9 @@ from onethrone.checker.leases.record import LeaseRecord, Period
 from onethrone.checker.leases.spans import Span, Spans
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.promises.convergence import bound_ns as convergence_bound_ns
+from onethrone.checker.promises.interface import FromRecord, Promise, ViolationType, by_number
 from onethrone.checker.results import Reason, Result, seconds
+from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import Act, Started
 from onethrone.checker.time_account import EXCUSED, FAULTED, LED, UNOBSERVED, WAITING, WaitingStretch
 
@@ -43,9 +46,9 @@ TIMES_MAX = 1000
 """Maximum number of takeovers whose times the statistics list."""
 
 
-def judge(record: LeaseRecord, leaderships: Sequence[Leadership], findings: Findings) -> Result:
+def judge(record: LeaseRecord, facts: RunFacts) -> Result:
     """Judges the promise."""
-    return _Takeover(record, findings).result(leaderships)
+    return _Takeover(record, Findings(PROMISE, record, facts)).result(record.leaderships)
 
 
 def _acting_times(acts: Sequence[Op], probed: bool) -> Iterator[Span]:
@@ -142,7 +145,7 @@ class _Takeover:
         )
         position = bisect_right(self._by_time, idle_since, key=lambda act: act.time)
         ops, span = [period.op, *self._by_time[max(0, position - 1) : position]], (wait.since, wait.until)
-        violation = self._findings.describe("no-takeover", message, ops, period.able, wait.overdue_at, span)
+        violation = self._findings.describe(NO_TAKEOVER, message, ops, period.able, wait.overdue_at, span)
         violation.numbers = {**wait.numbers(self._bound_ns)}
         doubt = assumed_lease(record) if record.lease.assumed and not record.lease.takeover_stated else None
         self._findings.accuse(violation, doubt, list(self._cluster.run.ensemble))
@@ -216,3 +219,39 @@ class _Takeover:
         position = bisect_left(self._idle, began, key=lambda span: span[1])
         since, until = self._idle[position] if position < len(self._idle) else (began, began)
         return until - since if until == began else 0
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+NO_TAKEOVER = ViolationType(
+    code="no-takeover",
+    severity="medium",
+    title="no candidate took over in time",
+    damage=lambda of: f"No candidate took over for {of.duration}",
+    rank=30,
+    extent=by_number("duration_s"),
+)
+
+
+PROMISE = Promise(
+    name="takeover",
+    statement="While a candidate can reach the store, somebody acts within the time bound.",
+    category="liveness",
+    check=FromRecord(LeaseRecord, judge),
+    violation_types=(NO_TAKEOVER,),
+    elections=(THROUGH_LEASE,),
+    rests_on="absence",
+    stat_labels={
+        "bound_s": "time bound",
+        "takeover_times_s": "time without a leader before each",
+        "longest_wait_s": "longest wait that was judged",
+        "longest_leaderless_s": "longest time without a leader",
+        "led_s": "time with a leader",
+        "waiting_s": "time waiting for a takeover",
+        "faulted_s": "time in which faults allowed none",
+        "excused_s": "time in which faults were changing",
+        "unobserved_s": "time waiting for the store",
+    },
+    condition="nobody takes over",
+    held=lambda summary: f"no takeover took more than {summary.result.stats['bound_s']} s once it was possible",
+)

@@ -54,10 +54,11 @@ from onethrone.checker.cross_check import SuspectedViolation
 from onethrone.checker.excuses import Excuse
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER, LeaderRef, RoleInterval, may_follow
-from onethrone.checker.promises.interface import CLUSTER_CHANGES
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violations, seconds, withdrawn
+from onethrone.checker.promises.interface import CLUSTER_CHANGES, Bound, Promise, Violations, ViolationType, by_number
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, seconds, withdrawn
 from onethrone.checker.schema import SORTED_TYPES, RunOp
 from onethrone.checker.time_account import FAILED_STEP_MAX_NS, SPANS_MAX, TimeAccount, overlaps
+from onethrone.checker.wording import Phrases, PromiseSummary
 
 RECOVERY_PHASES: Final = {
     "majority": "the run never showed majority recovery (a healthy majority with one leader while faults remain)",
@@ -162,7 +163,6 @@ def _same_leader(one: LeaderRef, other: LeaderRef) -> bool:
 class Convergence:
     """Checks `convergence` for the group whose state is `cluster`."""
 
-    name = "convergence"
     op_types: tuple[type, ...] = SORTED_TYPES
     state_filter = CLUSTER_CHANGES
 
@@ -192,7 +192,7 @@ class Convergence:
         """Whether the majority had converged at `_leaders_revision`."""
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `SortedOpsPromise.feed`."""
+        """Processes the next op; see `Checker.feed`."""
         cluster = self.cluster
         self.account.feed(op)
         if self.recovered_phases and (op.value.step == "start" if op.type == "invoke" else op.f == "repaired"):
@@ -360,7 +360,7 @@ class Convergence:
     @property
     def violations(self) -> Violations:
         """The violations in the time that has been judged so far."""
-        violations = Violations(self.name)
+        violations = Violations(PROMISE.name)
         for suspect in self.suspects:
             members = sorted(suspect.hosts, key=self.cluster.run.sid)
             for wait in suspect.waits(self.cluster, self.bound_ns):
@@ -375,7 +375,7 @@ class Convergence:
                     numbers["leaders"] = suspect.leaders or None
                     numbers["recovered_s"] = seconds(wait.until) if ending == RECOVERED else None
                     ops, span = suspect.ops, (wait.since, wait.until)
-                    violations.add("no-leader", message, ops, members, suspect.faults, wait.overdue_at, span, **numbers)
+                    violations.add(NO_LEADER, message, ops, members, suspect.faults, wait.overdue_at, span, **numbers)
         violations.count += self.overflow if violations.listed else 0
         return violations
 
@@ -412,7 +412,7 @@ class Convergence:
             message = f"op {self.imprecise_op} may be more than {seconds(SETTLED_NS)} s older than ops that precede it"
             reasons.append(cause := Reason("clock-error", message))
             reasons += [withdrawn(violation, cause) for violation in violations.listed]
-            violations = Violations(self.name)
+            violations = Violations(PROMISE.name)
         untested = "" if self.proving or self.suspects else "no healthy majority lasted long enough to elect a leader"
         return violations.result(stats, reasons, untested)
 
@@ -449,3 +449,59 @@ def _describe_members(servers: ServerStates, members: list[str]) -> str:
         return f"{servers.describe(leaders)}, but {', '.join(non_followers)} did not follow it ({states})"
     head = "none of them leads" if not leaders else f"{len(leaders)} of them lead"
     return f"{head}: {servers.describe(members)}"
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def _no_leader(of: Phrases) -> str:
+    common = "common " if of.worst.numbers.get("leaders") else ""
+    return f"No {common}{of.words.leader} for {of.duration} with a healthy majority"
+
+
+def _held(summary: PromiseSummary) -> str:
+    return f"no healthy majority waited more than {summary.result.stats['bound_s']} s for a {summary.words.leader}"
+
+
+def _went_without_leader(result: Result) -> bool:
+    """A system that does not claim the promise may report no followers.  That alone does not break it."""
+    return bool(result.stats.get("longest_leaderless_s", 0) > result.stats.get("bound_s", 0))
+
+
+NO_LEADER = ViolationType(
+    code="no-leader",
+    severity="medium",
+    title="a healthy majority had no common leader",
+    damage=_no_leader,
+    rank=10,
+    extent=by_number("duration_s"),
+    data_fault_rule="outage",
+)
+
+
+PROMISE = Promise(
+    name="convergence",
+    statement="A majority that is up, not paused and fully connected agrees on a {leader} within the time bound.",
+    category="liveness",
+    check=Convergence,
+    violation_types=(NO_LEADER,),
+    needs=("standing leader",),
+    rests_on="absence",
+    bound=Bound("convergence_s", longest_stat="longest_without_leader_s"),
+    is_broken_unclaimed=_went_without_leader,
+    stat_labels={
+        "bound_s": "time bound",
+        "windows": "periods with a connected majority",
+        "proving": "periods that tested it",
+        "short": "periods too short to tell",
+        "longest_without_leader_s": "longest time to agree on a leader",
+        "longest_leaderless_s": "longest time without a leader",
+        "led_s": "time with a leader",
+        "waiting_s": "time waiting to agree",
+        "faulted_s": "time in which faults left no majority",
+        "excused_s": "time excused by slow hosts",
+        "unobserved_s": "time not observed",
+    },
+    condition="no common {leader}",
+    held=_held,
+)

@@ -38,18 +38,21 @@ this module feeds, keeps the only ops.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import Any, ClassVar
 
 import msgspec
 
-from onethrone.checker.catalog import DATA_FAULT
 from onethrone.checker.cluster_state import ClusterState
+from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.history import Op, Process
 from onethrone.checker.history.custom import is_custom
 from onethrone.checker.intervals import FOREVER
+from onethrone.checker.plural import plural
+from onethrone.checker.promises.interface import FromRecord, Promise, Violations, ViolationType, by_number
 from onethrone.checker.read_log import COMMITS_MAX, ReadLog
-from onethrone.checker.results import Reason, Result, Violations, seconds
+from onethrone.checker.results import DATA_FAULT, Reason, Result, seconds
 from onethrone.checker.schema import InvalidValue
+from onethrone.checker.wording import Phrases
 
 UNTRIED, TRIED, FAILED, ABORTED, READ, ACKNOWLEDGED = range(6)
 """What is known of a value; from ABORTED on it is committed.  ABORTED: it was read, and its create failed.  READ: it
@@ -187,14 +190,17 @@ class IncompleteRead:
             yield from range(first, last + 1)
 
 
-class Durability:
-    """Checks `durability` over the ops of clients.  `cluster` supplies the ensemble and the faults."""
+class ClientRecord:
+    """What the clients of a run wrote and read, and what that means for `durability`.  All groups share it.
 
-    name = "durability"
+    `cluster` supplies the ensemble and the faults.
+    """
+
+    elections: ClassVar[tuple[ElectionKind, ...]] = (AMONG_SERVERS, THROUGH_LEASE)
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
-        self.violations = Violations(self.name)
+        self.violations = Violations(PROMISE.name)
         self.servers: frozenset[str | None] = frozenset({*cluster.run.ensemble, None})
         """What the `server` of an op may be."""
         self.values = ValueTable()
@@ -409,7 +415,7 @@ class Durability:
             return
         if result != key:
             message = f"a read of {key} returned {result} (op {op.index})"
-            self._bad_read("garbage-read", message, op, 1, result)
+            self._bad_read(GARBAGE_READ, message, op, 1, result)
         elif status == UNTRIED:
             self._phantom(op, 1, [key])
         elif status < ABORTED:
@@ -459,11 +465,11 @@ class Durability:
         verb = "was" if len(values) == 1 else "were"
         sample = f"{format_ranges(values[:LISTED_MAX])}{', ...' if len(values) > LISTED_MAX else ''}"
         message = f"{sample} {verb} read although the write had definitely failed (op {op.index})"
-        self._bad_read("aborted-read", message, op, len(values), values[0])
+        self._bad_read(ABORTED_READ, message, op, len(values), values[0])
 
-    def _bad_read(self, code: str, message: str, op: Op, count: int, first: int) -> None:
+    def _bad_read(self, kind: ViolationType, message: str, op: Op, count: int, first: int) -> None:
         servers = [op.server] if op.server else []
-        self.violations.add(code, message, [op.index], servers, [], op.time, values=count, first=first)
+        self.violations.add(kind, message, [op.index], servers, [], op.time, values=count, first=first)
 
     def _phantom(self, op: Op, count: int, sample: list[int]) -> None:
         if len(self.phantoms) < LISTED_MAX:
@@ -523,7 +529,7 @@ class Durability:
                 f"(acknowledged or read before, not in the final read, op {read.op.index})"
             )
             self.violations.add(
-                "lost-write",
+                LOST_WRITE,
                 message,
                 ops,
                 [str(read.op.server)],
@@ -540,7 +546,7 @@ class Durability:
                 self.violations.listed[-1].excuse = DATA_FAULT
 
     def finish(self) -> Result:
-        """Returns the result, after the last op."""
+        """Returns the result of `durability`, after the last op."""
         reasons = [*self._write_reasons(), *self._final_read_reasons()]
         self._add_losses([read for read in self.incomplete_reads if not read.causes])
         self._add_losses([read for read in self.incomplete_reads if read.causes])
@@ -554,7 +560,7 @@ class Durability:
                 reasons.append(Reason("lines-missing", message))
             else:
                 message = f"a read returned values that no client wrote: {listing} (op {op.index})"
-                self._bad_read("garbage-read", message, op, count, sample[0])
+                self._bad_read(GARBAGE_READ, message, op, count, sample[0])
         stats: dict[str, Any] = {
             "creates": self.tried,
             "acknowledged": self.acknowledged,
@@ -601,3 +607,69 @@ def format_ranges(values: list[int]) -> str:
         else:
             runs.append([value, value])
     return ", ".join(f"{a}" if a == b else f"{a}-{b}" for a, b in runs)
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def _lost_writes(of: Phrases) -> str:
+    """What any final read lacks, and where, unless every server that was read lacks something."""
+    numbers = of.worst.numbers
+    only_read = int(numbers.get("only_read_in_all", numbers.get("only_read", 0)))
+    acknowledged = int(numbers.get("lost_in_all", numbers.get("lost", 0))) - only_read
+    where = "" if of.hosts.issuperset(of.result.stats.get("servers_read_at_the_end", ())) else f" on {of.servers}"
+    if only_read and not acknowledged:
+        return f"Lost {plural(only_read, 'write')}{where} that clients had read"
+    more = f", and {only_read:,} more that clients had read" if only_read else ""
+    return f"Lost {acknowledged:,} of {plural(int(numbers.get('acknowledged', 0)), 'acknowledged write')}{where}{more}"
+
+
+def _values_read(of: Phrases) -> str:
+    """Counts each value once, although many reads may have returned it."""
+    by_first = {violation.numbers.get("first"): int(violation.numbers.get("values", 1)) for violation in of.violations}
+    return plural(sum(by_first.values()), "value")
+
+
+LOST_WRITE = ViolationType(
+    code="lost-write",
+    severity="critical",
+    title="committed values were lost",
+    damage=_lost_writes,
+    rank=10,
+    extent=by_number("lost"),
+)
+
+ABORTED_READ = ViolationType(
+    code="aborted-read",
+    severity="critical",
+    title="a read returned a value whose write had failed",
+    damage=lambda of: f"Clients read {_values_read(of)} whose write had failed",
+    rank=20,
+)
+
+GARBAGE_READ = ViolationType(
+    code="garbage-read",
+    severity="critical",
+    title="a read returned a value that nobody wrote",
+    damage=lambda of: f"Clients read {_values_read(of)} that nobody wrote",
+    rank=30,
+    data_fault_rule="corrupt read",
+)
+
+
+PROMISE = Promise(
+    name="durability",
+    statement="Every value that was acknowledged or read is still there at the end of the run.",
+    category="safety",
+    check=FromRecord(ClientRecord, lambda clients, _: clients.finish()),
+    violation_types=(LOST_WRITE, ABORTED_READ, GARBAGE_READ),
+    needs=("clients",),
+    stat_labels={
+        "creates": "writes sent",
+        "acknowledged": "writes acknowledged",
+        "longest_without_write_s": "longest time without an acknowledged write",
+        "without_write_from_s": "that time began at",
+    },
+    held=lambda summary: f"none of {plural(summary.result.stats['acknowledged'], 'acknowledged value')} was lost",
+    unharmed=lambda _: "No acknowledged write was lost.",
+)

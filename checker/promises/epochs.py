@@ -21,8 +21,8 @@ from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.interface import ALL_STATES
-from onethrone.checker.results import Reason, Result, Violations
+from onethrone.checker.promises.interface import ALL_STATES, Promise, Violations, ViolationType
+from onethrone.checker.results import Reason, Result
 from onethrone.checker.schema import Started, State, Stored
 
 NONE_YET = -(1 << 62)
@@ -39,20 +39,19 @@ class _LastEpochs:
 class Epochs:
     """Checks `epochs` for the group whose state is `cluster`."""
 
-    name = "epochs"
     op_types: tuple[type, ...] = (State, Started, Stored)
     state_filter = ALL_STATES
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
-        self.violations = Violations(self.name, cluster.data_faults)
+        self.violations = Violations(PROMISE.name, cluster.data_faults)
         self.last: dict[Process, _LastEpochs] = {}
         self.on_disk: dict[Process, Op] = {}
         """By server, the last `stored` since its last start."""
         self.reports = 0
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `SortedOpsPromise.feed`."""
+        """Processes the next op; see `Checker.feed`."""
         value = op.value
         if type(value) is not State:
             if type(value) is Stored:
@@ -84,7 +83,7 @@ class Epochs:
             if accepted is not None and current > accepted:
                 message = f"{host} has current epoch {current}, above its accepted epoch {accepted} (op {op.index})"
                 self.violations.add(
-                    "epoch-not-accepted",
+                    EPOCH_NOT_ACCEPTED,
                     message,
                     [op.index],
                     [str(host)],
@@ -106,7 +105,7 @@ class Epochs:
         noun = self.cluster.run.words.durable_epoch(kind)
         message = f"{host}'s {noun} fell from {highest} (op {at}) to {epoch} (op {op.index})"
         self.violations.add(
-            "epoch-decreased",
+            EPOCH_DECREASED,
             message,
             [at, op.index],
             [str(host)],
@@ -120,3 +119,36 @@ class Epochs:
         """Returns the result, after the last op."""
         reasons = [] if self.reports else [Reason("not-reported", "no server reported its epochs")]
         return self.violations.result({"reports": self.reports}, reasons)
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+EPOCH_DECREASED = ViolationType(
+    code="epoch-decreased",
+    severity="high",
+    title="a server's epoch decreased",
+    damage=lambda of: f"{of.servers} went back to an earlier {of.words.epoch}",
+    rank=80,
+    data_fault_rule="forgotten state",
+)
+
+EPOCH_NOT_ACCEPTED = ViolationType(
+    code="epoch-not-accepted",
+    severity="high",
+    title="a server's current epoch exceeded its accepted epoch",
+    damage=lambda of: f"{of.servers} entered a new {of.words.epoch} without accepting it",
+    rank=120,
+    data_fault_rule="forgotten state",
+)
+
+
+PROMISE = Promise(
+    name="epochs",
+    statement="A server's {epoch} never decreases, and it enters no {epoch} that it has not accepted.",
+    category="safety",
+    check=Epochs,
+    violation_types=(EPOCH_DECREASED, EPOCH_NOT_ACCEPTED),
+    needs=("internals",),
+    rests_on="order",
+    stat_labels={"reports": "state reports checked"},
+)

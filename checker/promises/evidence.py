@@ -36,9 +36,9 @@ from typing import Any
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER
-from onethrone.checker.promises.interface import LEADER_STATES
+from onethrone.checker.promises.interface import LEADER_STATES, Promise, Violations, ViolationType
 from onethrone.checker.promises.leadership import Leadership, Leaderships
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violations
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result
 from onethrone.checker.schema import CastVote, Started, State, Stopped
 
 KIND_LABELS = {"votes": "votes", "epoch_acks": "epoch acks", "newleader_acks": "NEWLEADER acks"}
@@ -74,20 +74,19 @@ class _EvidencedLeadership(Leadership):
 class Evidence:
     """Checks `evidence` for the group whose state is `cluster`."""
 
-    name = "evidence"
     op_types: tuple[type, ...] = (State, Started, Stopped)
     state_filter = LEADER_STATES
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
-        self.violations = Violations(self.name)
+        self.violations = Violations(PROMISE.name)
         self.leaderships = Leaderships(_EvidencedLeadership)
         self.judged = 0
         self.unfinished: list[Reason] = []
         """Evidence that a leader had no time to show."""
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `SortedOpsPromise.feed`."""
+        """Processes the next op; see `Checker.feed`."""
         ended, current = self.leaderships.feed(op)
         if ended is not None:
             self._end(op.process, ended, op)
@@ -153,7 +152,7 @@ class Evidence:
             label = " and ".join(KIND_LABELS[kind] for kind in missing)
             message = f"{host} was established in epoch {op.value.epoch} (op {op.index}) and never showed its {label}"
             self.violations.add(
-                "no-evidence",
+                NO_EVIDENCE,
                 message,
                 [op.index],
                 [str(host)],
@@ -173,7 +172,7 @@ class Evidence:
             f"not a quorum of {sorted(quorums.voters)} (op {partial.last})"
         )
         self.violations.add(
-            "no-quorum",
+            NO_QUORUM,
             message,
             [partial.first, partial.last],
             [str(host)],
@@ -213,3 +212,35 @@ def _is_for(vote: CastVote, sid: int, state: State) -> bool:
     if type(cast) is not int or state.round is None or vote.state in ("FOLLOWING", "LEADING"):
         return True
     return cast >= state.round
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+NO_QUORUM = ViolationType(
+    code="no-quorum",
+    severity="high",
+    title="a leader's votes or acknowledgements were no quorum",
+    damage=lambda of: f"{of.servers} became {of.words.leader} without a quorum",
+    rank=70,
+)
+
+NO_EVIDENCE = ViolationType(
+    code="no-evidence",
+    severity="high",
+    title="a leader never showed its votes or acknowledgements",
+    damage=lambda of: f"{of.servers} became {of.words.leader} without showing a quorum",
+    rank=130,
+)
+
+
+PROMISE = Promise(
+    name="evidence",
+    statement="Every {leader} can show that a quorum voted for it and acknowledged its {epoch}.",
+    category="safety",
+    check=Evidence,
+    violation_types=(NO_QUORUM, NO_EVIDENCE),
+    needs=("internals",),
+    rests_on="absence",
+    is_broken_unclaimed=lambda _: False,  # a system that does not claim it shows no evidence
+    stat_labels={"leaderships": "leaders checked"},
+)

@@ -28,10 +28,11 @@ from typing import Any
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op
-from onethrone.checker.promises.interface import LEADER_STATES
+from onethrone.checker.promises.interface import LEADER_STATES, Promise, Violations, ViolationType
 from onethrone.checker.promises.leadership import Leadership, Leaderships
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violations
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result
 from onethrone.checker.schema import LeaderEvidence, Started, State, Stopped
+from onethrone.checker.wording import Phrases, name_servers
 
 
 class _ComparedLeadership(Leadership):
@@ -46,13 +47,12 @@ class _ComparedLeadership(Leadership):
 class LeaderHistory:
     """Checks `leader-history` for the group whose state is `cluster`."""
 
-    name = "leader-history"
     op_types: tuple[type, ...] = (State, Started, Stopped)
     state_filter = LEADER_STATES
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
-        self.violations = Violations(self.name)
+        self.violations = Violations(PROMISE.name)
         self.leaderships = Leaderships(_ComparedLeadership)
         self.judged: set[tuple[str, int | None]] = set()
         """Established leaders that showed their own pair, with the epoch."""
@@ -60,7 +60,7 @@ class LeaderHistory:
         """Reports of established leaders with epoch acks."""
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `SortedOpsPromise.feed`."""
+        """Processes the next op; see `Checker.feed`."""
         _, leadership = self.leaderships.feed(op)
         if leadership is None:
             return
@@ -77,7 +77,7 @@ class LeaderHistory:
                 ops = [report.index] if by_itself else [report.index, leadership.established.index]
                 servers = [host, *better] if by_itself else [host]
                 self.violations.add(
-                    "leader-behind", message, ops, servers, faults, report.time, leader=host, epoch=leadership.epoch
+                    LEADER_BEHIND, message, ops, servers, faults, report.time, leader=host, epoch=leadership.epoch
                 )
             leadership.worse.clear()
 
@@ -118,3 +118,33 @@ def _pair(value: Any) -> tuple[int, int] | None:
         if type(epoch) is int and type(zxid) is int:
             return epoch, zxid
     return None
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def _behind(of: Phrases) -> str:
+    leaders = name_servers(violation.leader or "" for violation in of.violations)
+    return f"{leaders} became {of.words.leader} with an outdated log"
+
+
+LEADER_BEHIND = ViolationType(
+    code="leader-behind",
+    severity="high",
+    title="a leader's history was behind its quorum's",
+    damage=_behind,
+    rank=60,
+    data_fault_rule="outdated leader",
+)
+
+
+PROMISE = Promise(
+    name="leader-history",
+    statement="A new {leader}'s log is at least as up to date as the logs of a quorum.",
+    category="safety",
+    check=LeaderHistory,
+    violation_types=(LEADER_BEHIND,),
+    needs=("internals",),
+    rests_on="adjacency",
+    stat_labels={"leaders_judged": "leaders checked"},
+)

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op
-from onethrone.checker.promises.interface import CLUSTER_CHANGES
+from onethrone.checker.promises.interface import CLUSTER_CHANGES, Promise, Violations
 from onethrone.checker.results import Result, seconds
 from onethrone.checker.schema import SORTED_TYPES
 
@@ -26,12 +26,12 @@ from onethrone.checker.schema import SORTED_TYPES
 class PartialConnectivity:
     """Measures `partial-connectivity` for the group whose state is `cluster`."""
 
-    name = "partial-connectivity"
     op_types: tuple[type, ...] = SORTED_TYPES
     state_filter = CLUSTER_CHANGES
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
+        self.violations = Violations(PROMISE.name)
         self.since: int | None = None
         self.leaderless_since: int | None = None
         self._has_leader = False
@@ -42,7 +42,7 @@ class PartialConnectivity:
         self.longest_leaderless_ns = 0
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `SortedOpsPromise.feed`."""
+        """Processes the next op; see `Checker.feed`."""
         if not self.cluster.health.partly_connected:
             if self.since is not None:
                 self._close(op.time)
@@ -89,4 +89,22 @@ class PartialConnectivity:
             "without_leader_s": seconds(self.leaderless_ns),
             "longest_without_leader_s": seconds(self.longest_leaderless_ns),
         }
-        return Result(self.name, True, stats=stats, judged=False)
+        return Result(PROMISE.name, True, stats=stats, judged=False)
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+PROMISE = Promise(
+    name="partial-connectivity",
+    statement="Only measured: how long a majority with some of its links cut went without a {leader}.",
+    category="measured",
+    check=PartialConnectivity,
+    violation_types=(),
+    stat_labels={
+        "windows": "periods with a partly connected majority",
+        "total_s": "their total length",
+        "without_leader_s": "of that, without a leader",
+        "longest_without_leader_s": "longest time without a leader",
+    },
+)

@@ -32,8 +32,8 @@ from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.cross_check import SuspectedViolation
 from onethrone.checker.excuses import Excuse
 from onethrone.checker.history import Op
-from onethrone.checker.promises.interface import CLUSTER_CHANGES
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violations, seconds
+from onethrone.checker.promises.interface import CLUSTER_CHANGES, Bound, Promise, Violations, ViolationType, by_number
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, seconds
 from onethrone.checker.schema import SORTED_TYPES, RunOp
 from onethrone.checker.time_account import FAILED_STEP_MAX_NS, SPANS_MAX, WaitingStretch
 
@@ -80,7 +80,6 @@ class QuorumLoss(SuspectedViolation):
 class SteppingDown:
     """Checks `stepping-down` for the group whose state is `cluster`."""
 
-    name = "stepping-down"
     op_types: tuple[type, ...] = SORTED_TYPES
     state_filter = CLUSTER_CHANGES
 
@@ -103,7 +102,7 @@ class SteppingDown:
         self._long_in_doubt: list[WaitingStretch] = []
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `SortedOpsPromise.feed`."""
+        """Processes the next op; see `Checker.feed`."""
         cluster = self.cluster
         if self.too_long:
             self._shorten_losses(op)
@@ -199,7 +198,7 @@ class SteppingDown:
     @property
     def violations(self) -> Violations:
         """The violations among the ops so far."""
-        violations = Violations(self.name)
+        violations = Violations(PROMISE.name)
         for loss in self.too_long:
             for wait in loss.waits(self.cluster, self.bound_ns):
                 if wait.overdue_at is not None:
@@ -212,7 +211,7 @@ class SteppingDown:
                     ops, span = [loss.state_op, loss.op, *loss.until_ops], (wait.since, wait.until)
                     numbers = {"epoch": loss.epoch, **wait.numbers(self.bound_ns)}
                     violations.add(
-                        "stale-leader", message, ops, [loss.host], loss.faults, wait.overdue_at, span, None, **numbers
+                        STALE_LEADER, message, ops, [loss.host], loss.faults, wait.overdue_at, span, None, **numbers
                     )
         violations.count += self.overflow if violations.listed else 0
         return violations
@@ -253,3 +252,33 @@ class SteppingDown:
         if self.overflow:
             reasons.insert(0, Reason("too-many", f"only the first {SPANS_MAX} late leaders were judged"))
         return [reason for reason in reasons if reason is not None][:VIOLATIONS_MAX]
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+STALE_LEADER = ViolationType(
+    code="stale-leader",
+    severity="medium",
+    title="a leader without a quorum did not step down",
+    damage=lambda of: f"{of.worst_servers} stayed {of.words.leader} for {of.duration} without a quorum",
+    rank=20,
+    extent=by_number("duration_s"),
+)
+
+
+PROMISE = Promise(
+    name="stepping-down",
+    statement="A {leader} that loses its quorum steps down within the time bound.",
+    category="liveness",
+    check=SteppingDown,
+    violation_types=(STALE_LEADER,),
+    needs=("standing leader", "step-downs"),
+    rests_on="absence",
+    bound=Bound("stepping_down_s", longest_stat="longest_s"),
+    stat_labels={
+        "bound_s": "time bound",
+        "leaders_without_quorum": "leaders that lost their quorum",
+        "longest_s": "longest time leading without a quorum",
+    },
+    condition="a {leader} without a quorum",
+)

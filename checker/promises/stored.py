@@ -20,9 +20,9 @@ from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.interface import DURABLE_CHANGES
+from onethrone.checker.promises.interface import DURABLE_CHANGES, Promise, Violations, ViolationType
 from onethrone.checker.promises.votes import describe_vote, may_succeed
-from onethrone.checker.results import Result, Violations, not_reported
+from onethrone.checker.results import Result, not_reported
 from onethrone.checker.schema import Started, State, Stopped, Stored
 
 
@@ -39,18 +39,17 @@ class _LastReports:
 class StoredState:
     """Checks `stored` for the group whose state is `cluster`."""
 
-    name = "stored"
     op_types: tuple[type, ...] = (State, Started, Stopped, Stored)
     state_filter = DURABLE_CHANGES
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
-        self.violations = Violations(self.name, cluster.data_faults)
+        self.violations = Violations(PROMISE.name, cluster.data_faults)
         self.last_reports: dict[Process, _LastReports] = {}
         self.compared = 0
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `SortedOpsPromise.feed`."""
+        """Processes the next op; see `Checker.feed`."""
         value = op.value
         last = self.last_reports.get(op.process)
         if last is None:
@@ -76,7 +75,7 @@ class StoredState:
             comparable = True
             if disk.accepted_epoch < (epoch := last.accepted.value.accepted_epoch):
                 self._add_violation(
-                    "epoch-not-stored",
+                    EPOCH_NOT_STORED,
                     epoch,
                     op,
                     f"{words.durable_epoch('accepted')} {epoch}",
@@ -87,7 +86,7 @@ class StoredState:
             comparable = True
             if disk.current_epoch < (epoch := last.current.value.current_epoch):
                 self._add_violation(
-                    "epoch-not-stored",
+                    EPOCH_NOT_STORED,
                     epoch,
                     op,
                     f"{words.durable_epoch('current')} {epoch}",
@@ -100,7 +99,7 @@ class StoredState:
             if not may_succeed(vote, disk.granted):
                 run = self.cluster.run
                 self._add_violation(
-                    "vote-not-stored",
+                    VOTE_NOT_STORED,
                     vote.epoch,
                     op,
                     describe_vote(vote, run),
@@ -109,12 +108,44 @@ class StoredState:
                 )
         self.compared += comparable
 
-    def _add_violation(self, code: str, epoch: int, op: Op, reported: str, at: int, on_disk: str) -> None:
+    def _add_violation(self, kind: ViolationType, epoch: int, op: Op, reported: str, at: int, on_disk: str) -> None:
         host = str(op.process)
         message = f"{host} reported {reported} (op {at}), and died with {on_disk} on its disk (op {op.index})"
-        self.violations.add(code, message, [at, op.index], [host], self.cluster.active_faults(), op.time, epoch=epoch)
+        self.violations.add(kind, message, [at, op.index], [host], self.cluster.active_faults(), op.time, epoch=epoch)
 
     def finish(self) -> Result:
         """Returns the result, after the last op."""
         result = self.violations.result({"disks_compared": self.compared})
-        return result if self.compared else not_reported(self.name, "no server's disk was read after it died")
+        return result if self.compared else not_reported(PROMISE.name, "no server's disk was read after it died")
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+EPOCH_NOT_STORED = ViolationType(
+    code="epoch-not-stored",
+    severity="high",
+    title="a server reported an epoch that was not on its disk",
+    damage=lambda of: f"{of.servers} went down without the latest {of.words.epoch} on disk",
+    rank=100,
+    data_fault_rule="forgotten state",
+)
+
+VOTE_NOT_STORED = ViolationType(
+    code="vote-not-stored",
+    severity="high",
+    title="a server reported a vote that was not on its disk",
+    damage=lambda of: f"{of.servers} went down without the latest vote on disk",
+    rank=110,
+    data_fault_rule="forgotten state",
+)
+
+
+PROMISE = Promise(
+    name="stored",
+    statement="When a server dies, its disk holds every {epoch} and the last vote that it reported.",
+    category="safety",
+    check=StoredState,
+    violation_types=(EPOCH_NOT_STORED, VOTE_NOT_STORED),
+    needs=("disk",),
+    rests_on="order",
+)

@@ -22,9 +22,11 @@ from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.interface import LEADER_STATES
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violations
+from onethrone.checker.plural import plural
+from onethrone.checker.promises.interface import LEADER_STATES, Promise, Violations, ViolationType
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result
 from onethrone.checker.schema import Started, State, Stopped
+from onethrone.checker.wording import PromiseSummary
 
 UNNAMED_MAX_NS = 2_000_000_000
 """A leadership without any epoch is overlooked if it is shorter than this, as one between two polls would be."""
@@ -33,13 +35,12 @@ UNNAMED_MAX_NS = 2_000_000_000
 class UniqueLeader:
     """Checks `unique-leader` for the group whose state is `cluster`."""
 
-    name = "unique-leader"
     op_types: tuple[type, ...] = (State, Started, Stopped)
     state_filter = LEADER_STATES
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
-        self.violations = Violations(self.name)
+        self.violations = Violations(PROMISE.name)
         self.owners: dict[int, tuple[Process, int]] = {}
         """epoch -> the host that it belongs to, and the op that established it."""
         self.leads: dict[Process, int] = {}
@@ -56,7 +57,7 @@ class UniqueLeader:
         """The number of epochs that had a leader before the last `recounted`."""
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `SortedOpsPromise.feed`."""
+        """Processes the next op; see `Checker.feed`."""
         value, host = op.value, op.process
         if type(value) is State and value.recounted and value.established and not self.cluster.run.faults_known:
             self._recount(op)
@@ -121,9 +122,9 @@ class UniqueLeader:
             message = (
                 f"{host} was established in {words.epoch} {epoch} twice: at op {first[1]}, and again at op {op.index}"
             )
-        code, servers = "two-leaders" if first[0] != host else "epoch-reused", [str(first[0]), str(host)]
+        kind, servers = TWO_LEADERS if first[0] != host else EPOCH_REUSED, [str(first[0]), str(host)]
         self.violations.add(
-            code, message, [first[1], op.index], servers, self.cluster.active_faults(), op.time, epoch=epoch
+            kind, message, [first[1], op.index], servers, self.cluster.active_faults(), op.time, epoch=epoch
         )
 
     def _recount(self, op: Op) -> None:
@@ -144,3 +145,45 @@ class UniqueLeader:
         doubts = self._doubts() + self._recounts
         epochs = self._earlier_epochs + len(self.owners.keys() | self._inferred.keys())
         return self.violations.result({"epochs": epochs, "established": self.established}, doubts)
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def _held(summary: PromiseSummary) -> str:
+    epochs, words = summary.result.stats["epochs"], summary.words
+    return f"{plural(epochs, words.epoch)} had one {words.leader}{'' if epochs == 1 else ' each'}"
+
+
+TWO_LEADERS = ViolationType(
+    code="two-leaders",
+    severity="critical",
+    title="two leaders shared an epoch",
+    damage=lambda of: f"Two {of.words.leaders}{of.in_epochs}",
+    rank=50,
+    data_fault_rule="second leader",
+)
+
+EPOCH_REUSED = ViolationType(
+    code="epoch-reused",
+    severity="high",
+    title="a leader was established twice in one epoch",
+    damage=lambda of: f"{of.servers}{of.each} became {of.words.leader} twice{of.in_one_epoch}",
+    rank=40,
+    data_fault_rule="second leader",
+)
+
+
+PROMISE = Promise(
+    name="unique-leader",
+    statement="No two servers become the {leader} of the same {epoch}.",
+    category="safety",
+    check=UniqueLeader,
+    violation_types=(TWO_LEADERS, EPOCH_REUSED),
+    needs=("epochs",),
+    needs_faults=False,
+    rests_on="order",
+    stat_labels={"established": "leaderships"},
+    held=_held,
+    unharmed=lambda summary: f"No {summary.words.epoch} had two {summary.words.leaders}.",
+)

@@ -27,8 +27,8 @@ from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.interface import DURABLE_CHANGES
-from onethrone.checker.results import Result, Violations, not_reported
+from onethrone.checker.promises.interface import DURABLE_CHANGES, Promise, Violations, ViolationType
+from onethrone.checker.results import Result, not_reported
 from onethrone.checker.schema import Granted, RunOp, Started, State, Stored
 
 
@@ -56,13 +56,12 @@ def describe_vote(vote: Granted, run: RunOp) -> str:
 class Votes:
     """Checks `votes` for the group whose state is `cluster`."""
 
-    name = "votes"
     op_types: tuple[type, ...] = (State, Stored, Started)
     state_filter = DURABLE_CHANGES
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
-        self.violations = Violations(self.name, cluster.data_faults)
+        self.violations = Violations(PROMISE.name, cluster.data_faults)
         self.reported: dict[Process, Op] = {}
         """By server, the last `state` with a vote."""
         self.on_disk: dict[Process, Op] = {}
@@ -70,7 +69,7 @@ class Votes:
         self.votes_cast = 0
 
     def feed(self, op: Op) -> None:
-        """Processes the next op; see `SortedOpsPromise.feed`."""
+        """Processes the next op; see `Checker.feed`."""
         value, host = op.value, op.process
         if type(value) is Started:
             reported, on_disk = self.reported.get(host), self.on_disk.get(host)
@@ -100,13 +99,46 @@ class Votes:
             f"{host} recorded {describe_vote(before, run)} ({where[0]}op {at}), "
             f"and then {describe_vote(vote, run)} ({where[1]}op {op.index})"
         )
-        code = "double-vote" if granted_twice(before, vote) else "vote-forgotten"
+        kind = DOUBLE_VOTE if granted_twice(before, vote) else VOTE_FORGOTTEN
         self.violations.add(
-            code, message, [at, op.index], [host], self.cluster.active_faults(), op.time, epoch=before.epoch
+            kind, message, [at, op.index], [host], self.cluster.active_faults(), op.time, epoch=before.epoch
         )
 
     def finish(self) -> Result:
         """Returns the result, after the last op."""
         if not (self.reported or self.on_disk):
-            return not_reported(self.name, "no server reported a vote")
+            return not_reported(PROMISE.name, "no server reported a vote")
         return self.violations.result({"votes": self.votes_cast})
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+DOUBLE_VOTE = ViolationType(
+    code="double-vote",
+    severity="high",
+    title="a server voted for two leaders in one epoch",
+    damage=lambda of: f"{of.servers}{of.each} voted twice{of.in_one_epoch}",
+    rank=50,
+    data_fault_rule="forgotten state",
+)
+
+VOTE_FORGOTTEN = ViolationType(
+    code="vote-forgotten",
+    severity="high",
+    title="a server forgot its vote",
+    damage=lambda of: f"{of.servers} forgot a vote",
+    rank=90,
+    data_fault_rule="forgotten state",
+)
+
+
+PROMISE = Promise(
+    name="votes",
+    statement="A server votes for one {leader} in each {epoch}, and never forgets that vote.",
+    category="safety",
+    check=Votes,
+    violation_types=(DOUBLE_VOTE, VOTE_FORGOTTEN),
+    needs=("votes",),
+    rests_on="order",
+    stat_labels={"votes": "votes checked"},
+)

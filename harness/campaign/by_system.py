@@ -18,9 +18,10 @@ from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
-from onethrone.checker.catalog import ALL_PROMISES, CODES, LEASE_PROMISES, LIVENESS, SAFETY, Severity
-from onethrone.checker.damage import damage_rank
+from onethrone.checker import catalog
+from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.plural import join_with_and
+from onethrone.checker.results import Severity
 from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.campaign.outcome import Failure
 from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, system_label
@@ -73,8 +74,7 @@ class SystemFailure(NamedTuple):
     @property
     def severity(self) -> Severity | None:
         """None for a failure of a version without codes."""
-        code = _worst_code(self.worst)
-        return CODES[code].severity if code in CODES else None
+        return catalog.severity_of(_worst_code(self.worst))
 
     @property
     def rate(self) -> str:
@@ -103,9 +103,9 @@ class SystemResult(NamedTuple):
     @property
     def checked(self) -> str:
         """For a valid system, the promises that held and those that no run checked; empty if that was not recorded."""
-        promises = LEASE_PROMISES if self.checked_lease else (*SAFETY, *LIVENESS)
+        promises = catalog.judged_in(catalog.election_of(self.counts.checked))
         runs = {name: self.counts.checked.get(name, 0) for name in promises}
-        runs |= {name: n for name, n in self.counts.checked.items() if name not in ALL_PROMISES}  # the user's own
+        runs |= {name: n for name, n in self.counts.checked.items() if name not in catalog.promises()}  # custom ones
         if self.word != "valid" or not (most := max(runs.values())):
             return ""
         held = [name if n == most else f"{name} (tested in {n:,} of {most:,} runs)" for name, n in runs.items() if n]
@@ -115,7 +115,7 @@ class SystemResult(NamedTuple):
     @property
     def checked_lease(self) -> bool:
         """Whether its valid runs had a lease."""
-        return not self.counts.checked.keys().isdisjoint(LEASE_PROMISES)
+        return catalog.election_of(self.counts.checked) == THROUGH_LEASE
 
     @property
     def writes_unchecked(self) -> bool:
@@ -131,7 +131,7 @@ class SystemResult(NamedTuple):
 def damage(failure: Failure) -> list[str]:
     """What a run broke, in sentences, worst first.  Of an earlier version's run, only the first violation is known."""
     signature = failure.signature
-    title = CODES[signature.code].title if signature.code in CODES else f"the promise {signature.promise} broke"
+    title = catalog.title_of(signature.code) or f"the promise {signature.promise} broke"
     return failure.damage or [f"{title[0].upper()}{title[1:]}."]
 
 
@@ -266,4 +266,4 @@ def _worst_code(failure: Failure) -> str:
 def badness(failure: Failure) -> tuple[int, int]:
     """A sort key: the worst first."""
     code = _worst_code(failure)
-    return damage_rank(CODES[code].promise if code in CODES else failure.signature.promise, code)
+    return catalog.damage_rank(catalog.promise_of(code) or failure.signature.promise, code)

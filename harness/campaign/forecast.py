@@ -16,7 +16,7 @@ from itertools import accumulate
 
 import msgspec
 
-from onethrone.checker.catalog import MEASURED_ONLY, OPT_IN, promises_of
+from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
@@ -106,7 +106,9 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
     unsupported = plans.unsupported_faults(plan, target) | (_impossible(run) if run else {})
     has_lease = registry.is_lease(target.system)
     election = THROUGH_LEASE if has_lease else AMONG_SERVERS
-    unjudged = {name: why for name, why in (_unjudged(run) if run else {}).items() if name in promises_of(election)}
+    unjudged = {
+        name: why for name, why in (_unjudged(run) if run else {}).items() if name in catalog.promises_of(election)
+    }
     usual = [*default_kinds(), *(lease_storm.ALSO_BY_DEFAULT if has_lease else ())]
     fault_sets = {name: plan.fault_sets[name] or usual for name in plans.fault_sets_of(plan, target)}
     wanted = {kind for kinds in fault_sets.values() for kind in kinds}
@@ -120,7 +122,7 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
         fault_sets={name: [kind for kind in kinds if kind not in unsupported] for name, kinds in fault_sets.items()},
         left_out={kind: why for kind, why in unsupported.items() if kind in wanted},
         simulated=simulated,
-        judged=[promise for promise in promises_of(election) if promise not in (*unjudged, *MEASURED_ONLY)],
+        judged=[promise for promise in catalog.judged_in(election) if promise not in unjudged],
         unjudged=unjudged,
         stores=len(host_names(run)) - len(system_of(run).profile().candidates) if run and has_lease else None,
     )
@@ -138,10 +140,12 @@ def _impossible(run: Plan) -> dict[str, str]:
 
 def _unjudged(run: Plan) -> dict[str, str]:
     value = run_op_value(run, system_of(run), ensemble_of(run))
-    opt_in = [promise for promise in promises_of(system_of(run).profile().election) if promise in OPT_IN]
+    opt_in = [
+        promise for promise in catalog.promises_of(system_of(run).profile().election) if catalog.is_opt_in(promise)
+    ]
     unjudged = [*value["unjudged"], *(promise for promise in opt_in if promise not in value.get("claimed", ()))]
     unclaimed = f"{value['system']} does not claim it"
-    return {promise: value["why"].get(promise, unclaimed) for promise in unjudged if promise not in MEASURED_ONLY}
+    return {promise: value["why"].get(promise, unclaimed) for promise in unjudged if not catalog.is_measured(promise)}
 
 
 def _by_reason(reasons: dict[str, str]) -> Iterator[str]:

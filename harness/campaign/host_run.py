@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.catalog import LEASE_PROMISES
+from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import Verdict
@@ -102,7 +102,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome) -> N
     with warn_on_error(f"{run}: its coverage cannot be counted"):
         outcome.system = system_and_version(run)
         if not job.bug:
-            has_lease = any(result.name in LEASE_PROMISES for result in verdict.results)
+            has_lease = verdict.election == THROUGH_LEASE
             outcome.coverage = lease_coverage.of(Timeline.of(read(run))) if has_lease else coverage.read_history(run)
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder

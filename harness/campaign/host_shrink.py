@@ -21,8 +21,9 @@ from typing import get_args
 import msgspec
 from msgspec.structs import replace
 
-from onethrone.checker.catalog import CODES, Severity
+from onethrone.checker import catalog
 from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.results import Severity
 from onethrone.harness.campaign.by_system import badness
 from onethrone.harness.campaign.follow_up import shrunk_folder
 from onethrone.harness.campaign.journal import Job
@@ -184,4 +185,5 @@ def _promises(group: FailureGroup) -> set[str]:
 def _severity(group: FailureGroup) -> int:
     """Of the worst promise that the group's first run broke; 0 is the worst."""
     order, promises = get_args(Severity), _promises(group)
-    return min((order.index(kind.severity) for kind in CODES.values() if kind.promise in promises), default=len(order))
+    kinds = [kind for code, kind in catalog.violation_types().items() if catalog.promise_of(code) in promises]
+    return min((order.index(kind.severity) for kind in kinds), default=len(order))

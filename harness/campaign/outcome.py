@@ -14,12 +14,12 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.catalog import DATA_FAULT, legacy_name
+from onethrone.checker.catalog import legacy_name
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.plural import plural
 from onethrone.checker.reported_errors import ReportedError
-from onethrone.checker.results import Valid
+from onethrone.checker.results import DATA_FAULT, Valid
 from onethrone.checker.summary import LongestTimes
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import ZAB, Vocabulary
@@ -38,7 +38,7 @@ class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
 
     promise: str
     code: str = ""
-    """A key of `checker.catalog.CODES`."""
+    """The code of the violation's type."""
     system: str = ""
     bug: str = ""
     """The planted bug; empty for the correct server."""

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.catalog import CODES
+from onethrone.checker import catalog
 from onethrone.harness.campaign import coverage, metrics
 from onethrone.harness.campaign.by_system import SystemFailure, SystemResult
 from onethrone.harness.campaign.coverage import Coverage, Histogram
@@ -254,7 +254,7 @@ def _group(group: FailureGroup, plan: CampaignPlan, verdict: CampaignVerdict) ->
         "id": group.id,
         "promise": failure.signature.promise,
         "code": visible(failure.signature.code),
-        "severity": CODES[failure.signature.code].severity if failure.signature.code in CODES else None,
+        "severity": catalog.severity_of(failure.signature.code),
         "message": visible(failure.message),
         "bug": failure.signature.bug,
         "system": failure.signature.system,

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from onethrone.checker.catalog import LEASE_PROMISES, LIVENESS, SAFETY, current_names
+from onethrone.checker import catalog
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath, complete_system
 from onethrone.harness.common import exit_codes
@@ -196,12 +196,12 @@ def _new_bisection(
     broken = broken_promises(file.with_name("results.json")) or ()
     if not promise and not broken:
         raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --promise.")
-    (promise, *_) = current_names([(promise or broken[0]).replace("_", "-")])
+    (promise, *_) = catalog.current_names([(promise or broken[0]).replace("_", "-")])
     if promise in broken and promise in map(custom.name_of, plan.promises or ()):
         refuse_if_it_needs_its_test(file.parent, promise, "bisect")
     profile = under_test.profile()
     plan = custom.for_search(plan, promise)
-    promises = (*(LEASE_PROMISES if profile.lease else SAFETY + LIVENESS), *map(custom.name_of, plan.promises or ()))
+    promises = (*catalog.judged_in(profile.election), *map(custom.name_of, plan.promises or ()))
     if promise not in promises:
         raise UsageError(f"there is no {promise!r}{did_you_mean(promise, promises)}", where="--promise")
     load_schedule(plan)

@@ -61,12 +61,11 @@ def _own(kind: Literal["promise", "workload"]) -> Iterator[Row]:
 
 
 def _promises() -> Iterator[Row]:
-    from onethrone.checker.catalog import ALL_PROMISES
+    from onethrone.checker import catalog
     from onethrone.checker.vocabulary import ZAB
-    from onethrone.harness.report.violations import statement_of
 
-    for name in ALL_PROMISES:
-        yield {"name": name, "description": statement_of(name, ZAB), "built_in": True}
+    for name, promise in catalog.promises().items():
+        yield {"name": name, "description": ZAB.fill(promise.statement), "built_in": True}
     yield from _own("promise")
 
 

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
-from onethrone.checker.catalog import CODES
+from onethrone.checker import catalog
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
 from onethrone.harness import HarnessError, UsageError
@@ -560,7 +560,8 @@ def _format_sweep(result: dict[str, Any]) -> str:
         lines += [f"also: {problem}" for problem in result["problems"]]
     if not result["seeds"]:  # there are no statistics
         return "\n".join(lines)
-    lines += [f"{code} in {plural(seeds, 'seed')}: {CODES[code].title}" for code, seeds in result["codes"].items()]
+    for code, seeds in result["codes"].items():
+        lines.append(f"{code} in {plural(seeds, 'seed')}: {catalog.title_of(code)}")
     for promise, share in result["reproduced"].items():
         low, high = share["interval_95"]
         lines.append(

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
+from onethrone.checker import catalog
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.cli import lease_options
@@ -28,7 +29,7 @@ from onethrone.harness.runs import consent
 from onethrone.harness.runs.options import source_plan
 from onethrone.harness.systems import notation, uploads
 from onethrone.harness.systems.interface import Node, programs_of
-from onethrone.harness.systems.lease.file import CLAIMS, default_hosts
+from onethrone.harness.systems.lease.file import default_hosts
 from onethrone.harness.systems.lease.from_options import CandidateOptions
 
 if TYPE_CHECKING:
@@ -186,7 +187,7 @@ def _validate(plan: Plan, described: str, as_json: bool) -> int:
     """Loading the system has found every mistake that shows without a run."""
     under_test, hosts = system_of(plan), host_names(plan)
     profile = under_test.profile()
-    claims = [claim for claim in profile.claims if not profile.lease or claim.promise in CLAIMS]
+    claims = [claim for claim in profile.claims if claim.promise in catalog.promises_of(profile.election)]
     for host in hosts:
         under_test.log_parser(host)
     for program in (*programs_of(under_test, hosts[0]), *programs_of(under_test, hosts[-1])):

@@ -18,7 +18,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from onethrone.checker.catalog import MEASURED_ONLY
+from onethrone.checker import catalog
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Result, Valid
 from onethrone.checker.schema import LeaseTerms
@@ -240,7 +240,7 @@ def _describe(fault: str, candidates: int) -> str:
 def _answer(prepared: PreparedRun, verdict: Verdict, costs: list[FaultCost], run: str) -> Preflight:
     doubtful = [cost for cost in costs if cost.outcome not in ("led", "left out", "not measured")]
     valid: Valid = "unknown" if verdict.valid is True and doubtful else verdict.valid
-    promises = [_held(result, verdict.words) for result in verdict.results if result.name not in MEASURED_ONLY]
+    promises = [_held(result, verdict.words) for result in verdict.results if not catalog.is_measured(result.name)]
     untested = [promise.promise for promise in promises if promise.held == "not tested"]
     if valid is True and untested:
         summary = f"Every promise that was tested held; not tested: {join_names(untested)}"

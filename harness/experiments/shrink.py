@@ -33,7 +33,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.catalog import CODES
+from onethrone.checker import catalog
 from onethrone.checker.history import JSON_ERRORS, HistoryError
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.verdict import Verdict
@@ -323,7 +323,7 @@ def shrink_on_hosts(
 
 def broken_alike(verdict: Verdict, codes: Collection[str]) -> tuple[str, ...]:
     """The promises that a run broke.  One that has some of these codes counts only if it broke with one of them."""
-    constrained = {CODES[code].promise for code in codes if code in CODES}
+    constrained = set(map(catalog.promise_of, codes))
     alike = {violation.promise for violation in verdict.violations if violation.code in codes}
     return tuple(promise for promise in verdict.broken if promise in alike or promise not in constrained)
 

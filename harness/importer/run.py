@@ -11,7 +11,8 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.imported import JUDGED, Imported, ImportedServer
+from onethrone.checker import catalog
+from onethrone.checker.imported import Imported, ImportedServer
 from onethrone.checker.schema import SCHEMA
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import HarnessError, UsageError
@@ -168,7 +169,8 @@ def _imported(ensemble: Ensemble, clocks: Clocks, parts: Sequence[PlacedPart], w
 
 def _run_value(name: str, ensemble: Ensemble, imported: Imported) -> dict[str, Any]:
     log_format = ensemble.logged[0].parts[0].log_format
-    unjudged = () if log_format.has_epochs else JUDGED
+    of_epochs = [name for name, promise in catalog.promises().items() if "epochs" in promise.needs]
+    unjudged = [] if log_format.has_epochs else of_epochs
     return {
         "schema": SCHEMA,
         "name": name,
@@ -183,7 +185,7 @@ def _run_value(name: str, ensemble: Ensemble, imported: Imported) -> dict[str, A
         "reports_from": "that the log has the whole election",
         "vocabulary": msgspec.structs.asdict(log_format.words),
         **({} if log_format.standing_leader else {"standing_leader": False}),
-        "unjudged": list(unjudged),
+        "unjudged": unjudged,
         "why": dict.fromkeys(unjudged, f"the log of {log_format.title} has no {log_format.words.epoch}s"),
         "faults_known": False,
         "imported": imported,

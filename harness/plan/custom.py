@@ -30,8 +30,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Literal
 
-from onethrone.checker import custom
-from onethrone.checker.catalog import ALL_PROMISES, RENAMED
+from onethrone.checker import catalog, custom
 from onethrone.checker.results import Result
 from onethrone.harness import UsageError
 from onethrone.harness.common.toml import did_you_mean
@@ -102,7 +101,7 @@ def name_problems(references: Iterable[str]) -> list[str]:
     return [
         f"{'two promises are' if names.count(name) > 1 else 'one of our promises is'} called {name}; rename yours"
         for name in dict.fromkeys(names)
-        if names.count(name) > 1 or name in (*ALL_PROMISES, *RENAMED)
+        if names.count(name) > 1 or name in (*catalog.promises(), *catalog.RENAMED)
     ]
 
 

@@ -57,7 +57,6 @@ from onethrone.harness.report.violations import (
     headline,
     promise_row,
     span_of,
-    unharmed,
 )
 from onethrone.harness.results import folder as folders
 
@@ -191,7 +190,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
         "story_log": run.logs.leading_to(line.op for line in opening.lines if line.op is not None),
         "verdict": headline(verdict),
         "damage": [damage._replace(text=visible(damage.text)) for damage in verdict.damage],
-        "unharmed": unharmed(verdict),
+        "unharmed": verdict.unharmed,
         "violated": by_damage(rows, verdict),
         "violation_count": len(violations),
         "replay_command": _replay_command(run.folder, rows),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from onethrone.checker.catalog import LEASE_PROMISES
+from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.formatting import visible
 
@@ -107,7 +107,7 @@ class Doubt(NamedTuple):
 def doubts_of(verdict: Verdict) -> list[Doubt]:
     """The reasons of an unknown verdict, in their order, with those of one code together.  Empty for other verdicts."""
     doubts: dict[str, Doubt] = {}
-    has_lease = any(result.name in LEASE_PROMISES for result in verdict.results)
+    has_lease = verdict.election == THROUGH_LEASE
     explanations = EXPLANATIONS | LEASE_EXPLANATIONS if has_lease else EXPLANATIONS
     for reason in verdict.unknown if verdict.valid == "unknown" else ():
         title, advice = explanations.get(reason.code, ("The run shows too little to be valid.", ""))

@@ -21,11 +21,10 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from onethrone.checker.history import Op
-from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.report.causes import custom, elections, leases, reads, waits, writes
+from onethrone.harness.report.causes import elections, leases, reads, surroundings, waits, writes
 from onethrone.harness.report.causes.lines import Diagnosis, StoryLine
 from onethrone.harness.report.causes.record import Group, RunRecord
 from onethrone.harness.report.formatting import timestamp, visible
@@ -61,7 +60,8 @@ REASONING: dict[str, Callable[[Group, Violation, list[Op]], Diagnosis | None]] =
     "token-decreased": leases.bad_token,
     "acted-after-expiry": leases.acted_after_expiry,
 }
-"""For each code of `checker.catalog.CODES`: from the group, the violation and its ops to its cause, or else None."""
+"""By code: from the group, the violation and its ops to its cause, or else None.  A violation whose code is not here
+gets a story of what happened around it."""
 
 
 class Story(NamedTuple):
@@ -106,14 +106,14 @@ def tell(record: RunRecord, violation: Violation) -> Story:
     """The story of one of the record's violations."""
     proof, reasoning = record.proof(violation), REASONING.get(violation.code)
     cause = reasoning(record.group_of(violation), violation, proof) if reasoning and proof else None
-    is_custom = violation.code.startswith(PREFIX)
-    cause = custom.around(record.group_of(violation), violation, proof) if is_custom else cause
+    is_unexplained = bool(violation.code) and reasoning is None
+    cause = surroundings.around(record.group_of(violation), violation, proof) if is_unexplained else cause
     cause = cause or _only_the_proof(violation, proof, record.timeline.words)
     notes = [note for note in record.timeline.notes if note.time <= violation.time]
     lines = [*cause.lines, *(StoryLine(note.time, describe_note(note.text), note.op) for note in notes[-1:])]
     story = story_from(cause._replace(lines=lines, servers=cause.servers or violation.servers), record)
     is_blind = record.timeline.run is not None and not record.timeline.run.faults_known
-    is_final = story.faults or is_custom or is_blind or not proof
+    is_final = story.faults or is_unexplained or is_blind or not proof
     return story if is_final else story._replace(why=f"{story.why} No fault is implicated.")
 
 

@@ -5,39 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
+from onethrone.checker import catalog
 from onethrone.checker.results import Result, Violation
-from onethrone.checker.summary import STAT_LABELS
+from onethrone.checker.summary import stat_labels
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report.formatting import US, as_dict, format_field, visible
 from onethrone.harness.report.story import Story
-
-_STATEMENTS = {
-    "unique-leader": "No two servers become the {leader} of the same {epoch}.",
-    "epochs": "A server's {epoch} never decreases, and it enters no {epoch} that it has not accepted.",
-    "votes": "A server votes for one {leader} in each {epoch}, and never forgets that vote.",
-    "stored": "When a server dies, its disk holds every {epoch} and the last vote that it reported.",
-    "leader-history": "A new {leader}'s log is at least as up to date as the logs of a quorum.",
-    "durability": "Every value that was acknowledged or read is still there at the end of the run.",
-    "linearizable-reads": "A read sees every value that was acknowledged, or read, before it began.",
-    "evidence": "Every {leader} can show that a quorum voted for it and acknowledged its {epoch}.",
-    "convergence": "A majority that is up, not paused and fully connected agrees on a {leader} within the time bound.",
-    "stepping-down": "A {leader} that loses its quorum steps down within the time bound.",
-    "partial-connectivity": "Only measured: how long a majority with some of its links cut went without a {leader}.",
-    "mutual-exclusion": "No two candidates act at the same time.",
-    "takeover": "While a candidate can reach the store, somebody acts within the time bound.",
-    "fencing-tokens": "Each leadership has a token of its own, higher than those before it.",
-    "lease-expiry": "A candidate that is cut off from the store stops acting before its lease ends.",
-}
-
-_CONDITIONS = {
-    "convergence": "no common {leader}",
-    "stepping-down": "a {leader} without a quorum",
-    "mutual-exclusion": "two candidates act",
-    "takeover": "nobody takes over",
-    "lease-expiry": "acts without a lease",
-}
-"""For each promise of liveness, what lasts during a violation."""
 
 FORMULA_0_1 = {"convergence": "3 * init_limit * tick + sync_limit * tick + max_notification_interval + 1 s"}
 """The bound of `convergence` in a history that states none.  A test compares it with the checker's."""
@@ -69,7 +43,7 @@ class DamageCard(NamedTuple):
 
 def statement_of(promise: str, words: Vocabulary) -> str:
     """What a promise says, in the system's words; empty for one that this version does not know."""
-    return _STATEMENTS.get(promise, "").format(leader=words.leader, epoch=words.epoch)
+    return words.fill(catalog.promises()[promise].statement) if promise in catalog.promises() else ""
 
 
 def in_own_words(name: str, words: Vocabulary) -> str:
@@ -112,26 +86,11 @@ def _damage_row(damage: Violation, verdict: Verdict) -> dict[str, Any]:
     }
 
 
-def unharmed(verdict: Verdict) -> str:
-    """For an invalid run, the worst kinds of damage that it was checked for and did not have; else empty."""
-    words, held = verdict.words, {result.name for result in verdict.results if result.status == "valid"}
-    sentences = {
-        "durability": "No acknowledged write was lost.",
-        "linearizable-reads": "No read was stale.",
-        "unique-leader": f"No {words.epoch} had two {words.leaders}.",
-        "mutual-exclusion": "" if verdict.limits else "No two candidates acted at once.",
-        "fencing-tokens": "The tokens were in order, so a fence would have refused the old holder."
-        if "mutual-exclusion" in verdict.broken
-        else "",
-    }
-    return " ".join(text for promise, text in sentences.items() if text and promise in held and verdict.valid is False)
-
-
 def promise_row(result: Result, explanations: Mapping[str, str], words: Vocabulary) -> dict[str, Any]:
     """`explanations` has, for each promise, where its bound comes from or why it is not judged."""
     metrics = dict(result.stats)
     metrics |= {f"{state}_s": length_s for state, length_s in as_dict(metrics.pop("account_s", None)).items()}
-    labels, stats = STAT_LABELS.get(result.name, {}), []
+    labels, stats = stat_labels(result.name), []
     for name, value in metrics.items():
         if value is not None:
             label, text = format_field(name, value)
@@ -141,7 +100,7 @@ def promise_row(result: Result, explanations: Mapping[str, str], words: Vocabula
         stats.append(("the time bound is", explanation))
     elif explanation:
         reasons.insert(0, f"not judged: {explanation}")
-    undecided = "unknown" if result.tested or result.name == "convergence" else "not tested"
+    undecided = "unknown" if result.tested or result.must_be_tested else "not tested"
     return {
         "name": in_own_words(result.name, words),
         "statement": visible(result.description) or statement_of(result.name, words),
@@ -159,13 +118,14 @@ def violation_data(row: ViolationRow, words: Vocabulary) -> dict[str, Any]:
     One that was discovered only later, such as a lost write, also has the span of its `cause`.
     """
     number, violation, focus = row.number, row.violation, row.story.focus
+    promise = catalog.promises().get(violation.promise)
     return {
         "n": number,
         "t": violation.time // US,
         "a": None if violation.since is None else violation.since // US,
         "b": None if violation.until is None else violation.until // US,
         **({"cause": [time // US for time in focus]} if focus and focus[1] < violation.time else {}),
-        "condition": _CONDITIONS.get(violation.promise, "").format(leader=words.leader),
+        "condition": words.fill(promise.condition) if promise else "",
         "promise": in_own_words(violation.promise, words),
         "message": visible(violation.message),
         "op": violation.ops[0] if violation.ops else 0,

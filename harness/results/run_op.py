@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from onethrone.checker.catalog import OPT_IN
+from onethrone.checker import catalog
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.schema import RunOp
 from onethrone.checker.vocabulary import ZAB, Vocabulary
@@ -20,11 +20,15 @@ from onethrone.harness.systems.interface import Ensemble, Profile, PromiseClaim,
 
 SCHEMA = 1
 
-BOUNDS = {"convergence": "convergence_s", "stepping-down": "stepping_down_s"}
-"""The promises that hold within a bound, and the names of these bounds in the op."""
 
-CLIENT_PROMISES = ("durability", "linearizable-reads")
-"""The promises that rest on what clients wrote and read."""
+def client_promises() -> list[str]:
+    """The names of the promises that rest on what clients wrote and read."""
+    return [name for name, promise in catalog.promises().items() if "clients" in promise.needs]
+
+
+def bounded_promises() -> dict[str, str]:
+    """The promises for which every system states a bound, each with the name of that bound in the op."""
+    return {name: promise.bound.key for name, promise in catalog.promises().items() if promise.bound}
 
 
 def run_value(
@@ -45,9 +49,9 @@ def run_value(
     bounded = _claims_by_bound(profile)
     reported = {claim.promise: claim.why for claim in profile.claims if claim.kind == "reported"}
     if system.clients() is None:
-        for promise in CLIENT_PROMISES:
+        for promise in client_promises():
             reported.setdefault(promise, f"{profile.name} has no client that could write and read")
-    claimed = [claim.promise for claim in profile.claims if claim.promise in OPT_IN and claim.promise not in reported]
+    claimed = [c.promise for c in profile.claims if catalog.is_opt_in(c.promise) and c.promise not in reported]
     timing = {"boot_s": profile.timing.boot_bound_s, "detection_s": profile.timing.silence_s}
     return {
         "schema": SCHEMA,
@@ -69,15 +73,16 @@ def run_value(
         **({} if profile.features.standing_leader else {"standing_leader": False}),
         **({"lease": msgspec.to_builtins(profile.lease)} if profile.lease else {}),
         **({"libraries": dict(profile.libraries)} if profile.libraries else {}),
-        "unjudged": [promise for promise in reported if promise not in OPT_IN],
+        "unjudged": [promise for promise in reported if not catalog.is_opt_in(promise)],
         **({"claimed": claimed} if claimed else {}),
         "why": {claim.promise: claim.formula for bound, claim in bounded.items() if bound not in overrides} | reported,
     }
 
 
 def _claims_by_bound(profile: Profile) -> dict[str, PromiseClaim]:
-    bounded = {BOUNDS[claim.promise]: claim for claim in profile.claims if claim.promise in BOUNDS and claim.bound_s}
-    for promise, bound in BOUNDS.items():
+    keys = bounded_promises()
+    bounded = {keys[claim.promise]: claim for claim in profile.claims if claim.promise in keys and claim.bound_s}
+    for promise, bound in keys.items():
         if bound not in bounded:
             raise UsageError(
                 f"{profile.name} states no bound for {promise}",

@@ -14,12 +14,13 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from onethrone.checker import catalog
 from onethrone.checker.convergence_watch import PAST_BOUND
 from onethrone.checker.schema import RunOp
 from onethrone.harness import UsageError
 from onethrone.harness.plan import custom, generator, written_schedule
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of, time_limit_s
-from onethrone.harness.results.run_op import CLIENT_PROMISES, run_value
+from onethrone.harness.results.run_op import client_promises, run_value
 from onethrone.harness.runs import releases
 from onethrone.harness.systems import mixed
 from onethrone.harness.systems.interface import (
@@ -396,9 +397,10 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     if plan.workload.custom_client:
         value["workload"] = plan.workload.custom_client
     if not plan.workload.is_default:
-        value["unjudged"] += [] if "durability" in value["unjudged"] else ["durability"]
-        value["claimed"] = [promise for promise in value.get("claimed", ()) if promise not in CLIENT_PROMISES]
-        value["why"] |= dict.fromkeys(CLIENT_PROMISES, "the system's usual workload did not run")
+        of_clients = client_promises()
+        value["unjudged"] += [name for name in of_clients if not (name in value["unjudged"] or catalog.is_opt_in(name))]
+        value["claimed"] = [promise for promise in value.get("claimed", ()) if promise not in of_clients]
+        value["why"] |= dict.fromkeys(of_clients, "the system's usual workload did not run")
     return value | {"lease_s": plan.nemesis.heal_after_s}  # the name that histories have always had
 
 

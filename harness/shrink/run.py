@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.catalog import CODES, current_names
+from onethrone.checker import catalog
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.plan.generator import recovery_phase_s
@@ -148,7 +148,7 @@ def write(case: SavedCase, out: Path) -> tuple[str, Path]:
             raise HarnessError(f"{case.promise} did not break again: the simulator is not deterministic")
         narrative = result.verdict.summary
         with warn_on_error(f"{out}: the story cannot be written"):
-            damage = (damage.text for damage in result.verdict.damage if CODES[damage.code].promise == case.promise)
+            damage = (each.text for each in result.verdict.damage if catalog.promise_of(each.code) == case.promise)
             narrative = f"{next(damage)} {story_of(result.ops, result.verdict, case.promise)}"
         (out / STORY).write_text(narrative + "\n", encoding="utf-8")
         test = out / test_template.file_name(case)
@@ -177,7 +177,7 @@ def _check_source(source: SourceRun, run: Path, promise: str) -> None:
         )
     if judged and not source.broken:
         raise UsageError(f"{run}: this run broke no promise: there is nothing to shrink")
-    if promise and judged and not {*current_names([promise])} & {*source.broken}:
+    if promise and judged and not {*catalog.current_names([promise])} & {*source.broken}:
         raise UsageError(f"{run}: this run did not break {promise}; it broke: {', '.join(source.broken)}")
 
 
@@ -242,12 +242,12 @@ def _breaks(case: Case, source: SourceRun, promise: str, predicate: FailurePredi
     broken = result.broken
     bug_promise = bugs.info(source.bug).promise if source.bug else ""
     expected = (
-        current_names([promise])
+        catalog.current_names([promise])
         if promise
         else [*({bug_promise} & {*(source.broken or broken)}), *(source.broken or broken)]
     )
     predicate.promise = next((name for name in expected if name in broken), promise)
-    predicate.code = next((code for code in result.codes if CODES[code].promise == predicate.promise), "")
+    predicate.code = next((code for code in result.codes if catalog.promise_of(code) == predicate.promise), "")
     return bool(predicate.promise) and predicate.promise in broken
 
 

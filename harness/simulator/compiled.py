@@ -79,6 +79,7 @@ subclasses."""
 
 EXCLUDED = (
     "__init__.py",
+    "checker/promises/interface.py",  # commands import it before `use`
     "node/protocol/describe.py",
     "node/protocol/states.py",
     "node/wire/frames.py",

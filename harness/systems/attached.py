@@ -19,7 +19,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
-from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
+from onethrone.checker import catalog
+from onethrone.checker.election_kinds import AMONG_SERVERS
+from onethrone.checker.promises.interface import Need
 from onethrone.harness.systems import queries
 from onethrone.harness.systems.interface import (
     Command,
@@ -43,8 +45,8 @@ WHERE = "[attach]"
 LOG = "server.log"
 LOG_MAX = 256 << 20
 """Maximum number of bytes that a run copies from a server's log."""
-JUDGED = ("unique-leader", "votes", "convergence", "stepping-down")
-"""Promises that can be judged from a server's default log."""
+NOT_PROVIDED: frozenset[Need] = frozenset({"disk", "internals", "clients"})
+"""What a promise may need, and a server's default log does not provide."""
 
 PORTS_MAX = 16
 """Maximum number of a server's ports that are tried."""
@@ -207,9 +209,9 @@ class AttachedSystem:
         profile = self._system.profile()
         claims = {claim.promise: claim for claim in profile.claims}
         reason = "a server that is attached does not report enough for it"
-        for promise in PROMISE_NAMES:
-            if promise not in (*JUDGED, *MEASURED_ONLY):
-                claims[promise] = PromiseClaim(promise, "reported", why=reason)
+        for name, promise in catalog.judged_in(AMONG_SERVERS).items():
+            if NOT_PROVIDED.intersection(promise.needs):
+                claims[name] = PromiseClaim(name, "reported", why=reason)
         return dataclasses.replace(
             profile,
             claims=tuple(claims.values()),

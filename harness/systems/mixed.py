@@ -24,7 +24,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.catalog import OPT_IN
+from onethrone.checker import catalog
 from onethrone.harness import UsageError
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import (
@@ -278,7 +278,7 @@ def _weakest(claims: Sequence[Sequence[PromiseClaim]]) -> tuple[PromiseClaim, ..
     combined = []
     for promise in dict.fromkeys(promise for system_claims in by_promise for promise in system_claims):
         unmentioned = PromiseClaim(promise)
-        if promise in OPT_IN:
+        if catalog.is_opt_in(promise):
             unmentioned = PromiseClaim(promise, "reported", why="not every system in the ensemble claims it")
         candidates = [system_claims.get(promise, unmentioned) for system_claims in by_promise]
         weakest = max(candidates, key=lambda claim: (_STRENGTH.index(claim.kind), claim.bound_s))

@@ -20,9 +20,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import BinaryIO
 
+from onethrone.checker import catalog
 from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.history import JSON_ERRORS, LINE_BYTES_MAX, Op, ReorderBuffer, decode
-from onethrone.checker.inconclusive import NEEDS_COMPLETE_REPORTS
+from onethrone.checker.inconclusive import follows_lost_sync
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import InvalidValue
@@ -66,19 +67,15 @@ class LiveChecker:
         return [] if self.late else self._violations(refutable=True)
 
     def _violations(self, *, refutable: bool) -> list[Violation]:
-        run = self._dispatcher.run
-        return sorted(
-            (
-                violation
-                for promise in self._dispatcher.promises
-                if run is not None
-                and promise.name not in run.unjudged
-                and (promise.name in NEEDS_COMPLETE_REPORTS) is refutable
-                for violation in (promise.violations.listed if hasattr(promise, "violations") else ())
-                if not self._dispatcher.facts.excuses(violation)
-            ),
-            key=lambda violation: violation.time,
-        )
+        run, facts = self._dispatcher.run, self._dispatcher.facts
+        violations = [
+            violation
+            for violation in self._dispatcher.violations
+            if run is not None and violation.promise not in run.unjudged
+            if (catalog.promises()[violation.promise].rests_on == "absence") is refutable
+            if not follows_lost_sync(violation, facts)
+        ]
+        return sorted(violations, key=lambda violation: violation.time)
 
     @property
     def summary(self) -> str:

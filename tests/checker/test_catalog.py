@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker import catalog
+from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.fault_effects import ON_HOSTS
-from onethrone.checker.inconclusive import RunFacts
+from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.summary import summarize
 from onethrone.checker.verdict import check
 from onethrone.nemesis.faults import KINDS
@@ -20,8 +21,9 @@ HISTORIES = ROOT / "tests" / "histories"
 
 
 def test_results_come_with_safety_first(tmp_path: Path) -> None:
-    assert tuple(good().check(tmp_path).to_dict()["results"]) == catalog.PROMISE_NAMES
-    assert catalog.PROMISE_NAMES.index("unique-leader") < catalog.PROMISE_NAMES.index("convergence")
+    names = list(catalog.promises_of(AMONG_SERVERS))
+    assert list(good().check(tmp_path).to_dict()["results"]) == names
+    assert names.index("unique-leader") < names.index("convergence")
 
 
 def both_broken() -> Story:
@@ -43,7 +45,7 @@ def test_the_summary_names_the_first_violation_of_safety_although_liveness_broke
     verdict = both_broken().check(tmp_path)
     assert {*verdict.broken} >= {"unique-leader", "convergence"}
     assert verdict.violations[0].promise == "convergence"
-    first = next(v for v in verdict.violations if v.promise in catalog.SAFETY)
+    first = next(v for v in verdict.violations if catalog.promises()[v.promise].category == "safety")
     assert verdict.summary.startswith("Invalid: Two leaders in epoch 1. ")
     assert f"The worst violation, at {first.time / 1e9:g} s: {first.message}." in verdict.summary
 

@@ -6,14 +6,15 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.catalog import CODES
-from onethrone.checker.damage import SENTENCES, damage_of, worst_first
+from onethrone.checker import catalog
+from onethrone.checker.damage import damage_of, worst_first
 from onethrone.checker.results import Result, Violation
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 
 
 def violation(code: str, servers: str = "n1", time: int = 0, group: str | None = None, **numbers: Any) -> Violation:
-    return Violation(CODES[code].promise, "", [], servers.split(), [], time, code=code, group=group, numbers=numbers)
+    promise = str(catalog.promise_of(code))
+    return Violation(promise, "", [], servers.split(), [], time, code=code, group=group, numbers=numbers)
 
 
 def results(*violations: Violation) -> list[Result]:
@@ -27,10 +28,10 @@ def sentences(*violations: Violation, words: Vocabulary = ZAB) -> list[str]:
 
 
 def test_every_code_has_a_sentence_and_they_are_in_the_order_of_severity() -> None:
-    severities = [CODES[code].severity for code in SENTENCES]
-    assert SENTENCES.keys() == CODES.keys()
+    codes = list(catalog.violation_types())
+    severities = [kind.severity for kind in catalog.violation_types().values()]
     assert severities == sorted(severities, key=["critical", "high", "medium"].index)
-    assert len(sentences(*map(violation, CODES))) == len(CODES)
+    assert [damage.code for damage in damage_of(results(*map(violation, reversed(codes))), ZAB)] == codes
 
 
 def test_the_worst_violation_is_the_first_whenever_it_happened() -> None:

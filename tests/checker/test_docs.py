@@ -12,8 +12,7 @@ import msgspec
 import pytest
 
 from onethrone import checker
-from onethrone.checker import parsing, schema
-from onethrone.checker.catalog import ALL_PROMISES, RENAMED
+from onethrone.checker import catalog, parsing, schema
 from onethrone.checker.fault_effects import ON_HOSTS, ON_LINKS
 from onethrone.checker.history import Op
 from onethrone.checker.verdict import check
@@ -83,13 +82,15 @@ def documented(name: str) -> bool:
 
 
 def test_every_f_effect_and_promise_is_documented() -> None:
-    names = {*parsing._CONTROLLER_OPS, *parsing._SERVER_OPS, "create", "read", "read-all", *ALL_PROMISES, *RENAMED}
+    names = {*parsing._CONTROLLER_OPS, *parsing._SERVER_OPS, "create", "read", "read-all"}
+    names |= {*catalog.promises(), *catalog.RENAMED}
     assert [name for name in names if f"`{name}`" not in PAGE] == []
     assert [kind for kind in (*ON_HOSTS, *ON_LINKS) if f'{{"{kind}": ' not in PAGE] == []
 
 
 def test_each_promise_has_its_rule_in_the_order_of_the_results() -> None:
-    assert tuple(re.findall(r"^### `([a-z-]+)`$", PAGE.split("## What must hold")[1], re.MULTILINE)) == ALL_PROMISES
+    sections = re.findall(r"^### `([a-z-]+)`$", PAGE.split("## What must hold")[1], re.MULTILINE)
+    assert sections == list(catalog.promises())
 
 
 def test_every_section_that_the_checker_cites_exists() -> None:

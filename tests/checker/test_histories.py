@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from onethrone.checker import catalog
+from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.history import History, HistoryError
-from onethrone.checker.inconclusive import NEEDS_COMPLETE_REPORTS
 from onethrone.checker.results import seconds
 from onethrone.checker.verdict import Verdict, check
 
@@ -58,7 +58,7 @@ def test_a_violation_of_liveness_has_a_span_with_its_bound_inside_and_no_other_v
     verdict = check(path)
     for result in verdict.results:
         for violation in result.violations:
-            if result.name not in catalog.LIVENESS:
+            if not catalog.is_liveness(result.name):
                 assert (violation.since, violation.until) == (None, None)
                 continue
             assert violation.since is not None
@@ -86,8 +86,7 @@ def test_a_bad_history_is_found_by_exactly_the_promise_that_it_breaks(path: Path
 
 def test_every_promise_has_a_bad_history() -> None:
     promises = {promise for path in HISTORIES for promise in expected_verdict(path).get("broken", [])}
-    assert promises == {*catalog.SAFETY, *catalog.LIVENESS}
-    assert set(NEEDS_COMPLETE_REPORTS) < promises
+    assert promises == catalog.judged_in(AMONG_SERVERS).keys()
 
 
 def test_every_history_has_a_verdict_and_the_other_way_round() -> None:

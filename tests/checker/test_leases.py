@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.catalog import LEASE_PROMISES
+from onethrone.checker import catalog
+from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE
 from onethrone.checker.history import HistoryError
 from onethrone.checker.leases import record
 from onethrone.checker.verdict import check
@@ -44,7 +45,7 @@ def judge(tmp_path: Path) -> Judge:
 def test_a_clean_handover_is_valid_and_measured(tmp_path: Path) -> None:
     verdict = handover().check(tmp_path)
     assert verdict.headline == "Valid: no two candidates acted at once in 2 leaderships"
-    assert tuple(result.name for result in verdict.results) == LEASE_PROMISES
+    assert tuple(result.name for result in verdict.results) == tuple(catalog.promises_of(THROUGH_LEASE))
     assert verdict.longest.leaderless_s == 3
     assert verdict.account_s == {"led": 86, "waiting": 3, "faulted": 0, "excused": 0, "unobserved": 0}
     assert verdict.results[-1].stats["takeover_times_s"] == [3]
@@ -157,7 +158,7 @@ def test_a_malformed_lease_is_refused(change: Callable[[Any], None], error: str,
 def test_a_run_without_a_lease_has_no_trace_of_one(tmp_path: Path) -> None:
     verdict = good().check(tmp_path).to_dict()
     assert "limits" not in verdict
-    assert verdict["results"].keys().isdisjoint(LEASE_PROMISES)
+    assert catalog.election_of(verdict["results"]) == AMONG_SERVERS
 
 
 # ---- dating and leaderships ----

@@ -13,8 +13,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from onethrone.checker import excuses
-from onethrone.checker.catalog import CODES
+from onethrone.checker import catalog, excuses
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut
 
@@ -476,5 +475,6 @@ def test_an_outage_means_nothing_only_without_a_standing_leader_and_without_a_cl
 
 def test_the_page_lists_every_code_with_its_promise_and_severity() -> None:
     rows = (Path(__file__).parents[2] / "docs" / "history.md").read_text().splitlines()
-    for code, (promise, severity, _) in CODES.items():
+    for code in catalog.violation_types():
+        promise, severity = catalog.promise_of(code), catalog.severity_of(code)
         assert any(f"`{code}`" in row and f"| `{promise}` | {severity} |" in row for row in rows), code

@@ -26,6 +26,7 @@ import onethrone.checker.promises.votes
 import onethrone.checker.read_log
 from onethrone.checker import catalog
 from onethrone.checker.dispatch import Dispatcher
+from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.group_results import combine
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.inconclusive import find_horizon
@@ -55,7 +56,7 @@ def test_the_summary_of_a_valid_run_gives_the_figures(tmp_path: Path) -> None:
 def test_results_json_says_valid_in_the_words_of_the_design(tmp_path: Path) -> None:
     value = json.loads(good().check(tmp_path).to_json())
     assert value["valid"] is True
-    assert value["results"].keys() == set(catalog.PROMISE_NAMES)
+    assert value["results"].keys() == catalog.promises_of(AMONG_SERVERS).keys()
     assert json.loads(check(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").to_json())["valid"] is False
     assert json.loads(check(HISTORIES / "unknown-cut-off.jsonl").to_json())["valid"] == "unknown"
 
@@ -282,8 +283,8 @@ RULES: dict[str, tuple[Any, str, Any]] = {
         "causes_of_miss",
         lambda judge, *_: judge._forgettings,
     ),
-    "bad-value-once-read-lost": (onethrone.checker.promises.durability.Durability, "_read", nothing),
-    "bad-value-from-nowhere": (onethrone.checker.promises.durability.Durability, "_phantom", nothing),
+    "bad-value-once-read-lost": (onethrone.checker.promises.durability.ClientRecord, "_read", nothing),
+    "bad-value-from-nowhere": (onethrone.checker.promises.durability.ClientRecord, "_phantom", nothing),
     "bad-stale-read-from-a-deposed-leader": (onethrone.checker.read_log.ReadLog, "_add_stale", nothing),
     "bad-leader-behind-its-quorum": (onethrone.checker.promises.leader_history, "_pair", nothing),
     "bad-votes-of-no-quorum": (onethrone.checker.promises.evidence.Evidence, "_too_few", nothing),

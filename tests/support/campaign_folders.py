@@ -7,8 +7,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.catalog import CODES
-from onethrone.checker.damage import SENTENCES
+from onethrone.checker import catalog
 from onethrone.harness.campaign.coverage import Coverage
 from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, Signature, save
@@ -21,7 +20,7 @@ PLAN_OF_ONE = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)), simulator=S
 
 def make_failure(code: str, message: str, bug: str = "", seed: int = 7) -> Failure:
     """A failure of a run on n1, n2 and n3."""
-    return Failure(Signature(CODES[code].promise, code, "onethrone", bug), message, seed, 1.5)
+    return Failure(Signature(str(catalog.promise_of(code)), code, "onethrone", bug), message, seed, 1.5)
 
 
 def fake_campaign(folder: Path, *runs: Failure | Coverage | None, plan: CampaignPlan = PLAN_OF_ONE) -> Path:
@@ -66,10 +65,10 @@ def make_job(number: int, kind: str = "hosts", **fields: Any) -> Job:
 
 def failing(*codes: str, system: str = "onethrone", seed: int = 7) -> JobOutcome:
     """A run whose first violation has the first code.  Its damage is the titles of the codes, worst first."""
-    worst_first = [code for code in SENTENCES if code in codes]
-    damage = [f"{CODES[code].title.capitalize()}." for code in worst_first]
+    worst_first = [code for code in catalog.violation_types() if code in codes]
+    damage = [f"{catalog.title_of(code).capitalize()}." for code in worst_first]
     outcome = JobOutcome(invalid=1)
-    signature = Signature(CODES[codes[0]].promise, codes[0], system)
+    signature = Signature(str(catalog.promise_of(codes[0])), codes[0], system)
     outcome.failed(Failure(signature, "it broke", seed, 1.5, damage=damage, codes=worst_first))
     return outcome
 

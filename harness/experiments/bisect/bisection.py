@@ -11,7 +11,8 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
-from onethrone.checker.catalog import LEASE_PROMISES
+from onethrone.checker import catalog
+from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.checker.plural import plural
 from onethrone.checker.results import NOT_TESTED
@@ -173,7 +174,10 @@ def outcome_of(verdict: Verdict, promise: str) -> Outcome:
     result = next((result for result in verdict.results if result.name == promise and result.judged), None)
     if result is None:
         return "unknown"
-    if promise in LEASE_PROMISES and verdict.counts["faults"] == verdict.counts["faults_verified"]:
+    if (
+        catalog.election_of([promise]) == THROUGH_LEASE
+        and verdict.counts["faults"] == verdict.counts["faults_verified"]
+    ):
         return (
             "unknown" if (general | {reason.code for reason in result.unknown}) - {*TOO_GENTLE, NOT_TESTED} else "held"
         )

@@ -17,7 +17,8 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.catalog import LIVENESS
+from onethrone.checker import catalog
+from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import files
@@ -104,7 +105,9 @@ class BisectRunner:
         has_lease = system_of(plan).profile().lease is not None
         outcome = execute(plan, self.folder / "runs", Progress(quiet=True), refuse_logs=has_lease)
         result = outcome_of(outcome.verdict, self.bisection.promise)
-        if outcome.failure and not outcome.verdict.counts.get("faults_verified") and self.bisection.promise in LIVENESS:
+        promise = self.bisection.promise
+        needs_leader = catalog.is_liveness(promise) and promise in catalog.promises_of(AMONG_SERVERS)
+        if outcome.failure and not outcome.verdict.counts.get("faults_verified") and needs_leader:
             result = "unknown"  # servers that never came up say nothing about what the schedule does to them
         if result == "broken" or not outcome.interrupted:
             run = str(outcome.folder.path.relative_to(self.folder))

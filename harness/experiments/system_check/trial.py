@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.catalog import MEASURED_ONLY, OPT_IN
+from onethrone.checker import catalog
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Result
@@ -292,8 +292,8 @@ def _boot_s(ops: Sequence[Op]) -> float | None:
 
 def _measured_s(result: Result) -> float | None:
     """The longest wait of a promise that has a bound."""
-    key = {"convergence": "longest_without_leader_s", "stepping-down": "longest_s"}.get(result.name)
-    return result.stats.get(key) if key and "bound_s" in result.stats else None
+    bound = catalog.promises()[result.name].bound if result.name in catalog.promises() else None
+    return result.stats.get(bound.longest_stat) if bound and "bound_s" in result.stats else None
 
 
 def _check_failover(round_: Round, detect_s: float) -> Finding:
@@ -339,10 +339,11 @@ def check_promises(ops: Sequence[Op], verdict: Verdict, needs: Mapping[str, str]
         needs: For a system in a file, each promise that a file may claim, with what this one lacks for it or "".
     """
     run = ops[0].value
-    names = [*run["unjudged"], *(name for name in OPT_IN if name not in run.get("claimed", ()))]
+    opt_in = filter(catalog.is_opt_in, catalog.promises())
+    names = [*run["unjudged"], *(name for name in opt_in if name not in run.get("claimed", ()))]
     unclaimed = {name: run["why"].get(name) or "the system does not claim it" for name in names}
     for result in verdict.results:
-        if result.name in MEASURED_ONLY:
+        if catalog.is_measured(result.name):
             continue
         if result.name not in unclaimed:
             yield _check_claim(result, explicit=needs is not None)

@@ -11,5 +11,7 @@ fault is named only if that leads to it.  To have been in force is not enough, a
     waits       a majority without a leader, and a leader without a majority
     leases      candidates that acted at once or too late, nobody who took over, and bad tokens
 
+For any other violation, `surroundings` only tells what happened around it.
+
 `harness.report.story` chooses among them, and cuts the result to size.  Nothing here changes a verdict.
 """

@@ -25,6 +25,8 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
+from onethrone.checker import catalog
+from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.harness.common import durations, toml
 from onethrone.harness.common.toml import Document, Problem, out_of_range
 from onethrone.harness.systems import notation, registry
@@ -39,13 +41,8 @@ CANDIDATES = 3
 CANDIDATES_MIN = 2
 STORE_COPY = "@store"
 """No copy of a file has this name, since their names are percent-encoded."""
-CLAIMS = {
-    "mutual-exclusion": ("always", "strict", "reported"),
-    "takeover": ("reported",),
-    "fencing-tokens": ("always", "reported"),
-    "lease-expiry": ("always", "reported"),
-}
-"""The words with which each promise may be claimed.  `takeover` also takes a bound."""
+_SPECIAL_CLAIMS = {"mutual-exclusion": ("always", "strict", "reported"), "takeover": ("reported",)}
+"""The promises that are claimed with other words than "always" and "reported".  `takeover` also takes a bound."""
 
 _OF_THE_STORE = "is for servers, and this file describes candidates; put it into the store's own file"
 _FOR_SERVERS = {
@@ -179,11 +176,13 @@ def _contract_problems(file: LeaseFile, document: Document) -> Iterator[Problem]
 
 
 def _claim_problems(file: LeaseFile) -> Iterator[Problem]:
+    promises = catalog.judged_in(THROUGH_LEASE)
     for promise, claim in file.claims.items():
-        if promise not in CLAIMS:
-            yield Problem("claims", promise, f"candidates make no such promise{toml.did_you_mean(promise, CLAIMS)}")
-        elif claim not in CLAIMS[promise] and not (promise == "takeover" and 0 < (file.takeover_s or 0) <= 86_400):
-            words = ['a bound such as "20s"'] * (promise == "takeover") + [f'"{word}"' for word in CLAIMS[promise]]
+        allowed = _SPECIAL_CLAIMS.get(promise, ("always", "reported"))
+        if promise not in promises:
+            yield Problem("claims", promise, f"candidates make no such promise{toml.did_you_mean(promise, promises)}")
+        elif claim not in allowed and not (promise == "takeover" and 0 < (file.takeover_s or 0) <= 86_400):
+            words = ['a bound such as "20s"'] * (promise == "takeover") + [f'"{word}"' for word in allowed]
             yield Problem("claims", promise, f"needs {' or '.join(words)}, not {toml.describe_value(claim)}")
     if file.store == NO_STORE and file.claims.get("lease-expiry") == "always":
         yield Problem("claims", "lease-expiry", "needs a store, from which a candidate can be cut off")

@@ -20,6 +20,8 @@ from typing import Any
 
 import msgspec
 
+from onethrone.checker import catalog
+from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.vocabulary import Vocabulary
@@ -45,11 +47,10 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.lease import stores
 from onethrone.harness.systems.lease.candidate import Candidate, CandidateSpec
-from onethrone.harness.systems.lease.file import CANDIDATES, CANDIDATES_MIN, CLAIMS, LeaseFile, parse
+from onethrone.harness.systems.lease.file import CANDIDATES, CANDIDATES_MIN, LeaseFile, parse
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.reports import LogParser, StateReport
 from onethrone.harness.systems.toml_system import patterns, programs
-from onethrone.harness.systems.toml_system.claims import BOUNDED
 from onethrone.harness.systems.toml_system.placeholders import fill
 from onethrone.harness.systems.toml_system.schema import read_document
 from onethrone.harness.systems.toml_system.system import file_content, first_comment, settings_class, with_settings
@@ -166,8 +167,8 @@ class LeaseSystem:
 
     def _claims(self, terms: LeaseTerms, formula: str) -> Iterable[PromiseClaim]:
         claims = self.file.claims
-        for promise in CLAIMS:
-            if claims.get(promise, "reported" if promise == "lease-expiry" else "") == "reported":
+        for promise in catalog.judged_in(THROUGH_LEASE):
+            if claims.get(promise, "reported" if catalog.is_opt_in(promise) else "") == "reported":
                 yield PromiseClaim(promise, "reported", why=f"{self.file.name} does not claim it")
             elif promise == "takeover" and promise not in claims and not self.store.table.expires:
                 yield PromiseClaim(promise, "reported", why=f"a lock in {self.store.name} does not expire")
@@ -315,7 +316,7 @@ def _store_bounds(store: Profile, default_s: float, boot_s: float) -> Iterable[P
     A run has one bound for booting, `boot_s`, which is the candidates'.  A slower store gets the rest to converge in.
     """
     claims = {claim.promise: claim for claim in store.claims if claim.bound_s}
-    for promise in BOUNDED:
+    for promise in (name for name, declared in catalog.promises().items() if declared.bound):
         claim = claims.get(promise, PromiseClaim(promise, bound_s=default_s))
         bound_s = claim.bound_s + (max(0.0, store.timing.boot_bound_s - boot_s) if promise == "convergence" else 0.0)
         yield PromiseClaim(promise, "reported", bound_s, why="the candidates are under test, not their store")

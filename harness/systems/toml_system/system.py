@@ -11,7 +11,6 @@ from typing import Any, Protocol, TypeVar
 
 import msgspec
 
-from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
@@ -152,7 +151,7 @@ class TomlSystem:
         run_s = max(RUN_S, round(3 * (recovery_s + file.detect_s)))  # room for a storm and two recovery phases
         return Profile(
             file.name,
-            tuple(claims.claim_of(file, promise) for promise in PROMISE_NAMES if promise not in MEASURED_ONLY),
+            claims.claims_of(file),
             Timing(detect_s=file.detect_s, boot_bound_s=file.boot_s, run_s=run_s),
             words=Vocabulary.of(epoch=file.epoch_word, leader=file.leader_word, follower=file.follower_word),
             settings=settings,

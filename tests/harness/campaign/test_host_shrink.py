@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from onethrone.checker.catalog import CODES
+from onethrone.checker import catalog
 from onethrone.harness.campaign import host_shrink
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.follow_up import shrunk_folder
@@ -37,7 +37,7 @@ def fail(state: CampaignState, target: str, code: str, *also: str) -> Job | None
     while (job := state.next_run("hosts", "lab:3").job).target != target:
         state.count(job, JobOutcome(valid=1))
     outcome = JobOutcome(invalid=1)
-    signature = Signature(CODES[code].promise, code, target)
+    signature = Signature(str(catalog.promise_of(code)), code, target)
     outcome.failed(Failure(signature, "it broke", job.seed, 1.0, list(also), f"runs/{job.id}/x"))
     state.count(job, outcome)
     return state.waiting[-1].job if state.waiting else None

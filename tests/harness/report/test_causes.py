@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker.catalog import CODES
+from onethrone.checker import catalog
 from onethrone.checker.history import Op, read
 from onethrone.checker.verdict import check
 from onethrone.harness.common.timeline import InjectedFault
@@ -57,8 +57,8 @@ def restart(history: histories.Story, fault: str, host: str, at: float, epoch: i
     history.state(host, at=at + 0.7)
 
 
-def test_every_type_of_violation_has_its_reasoning() -> None:
-    assert REASONING.keys() == CODES.keys()
+def test_every_reasoning_is_for_a_type_of_violation() -> None:
+    assert REASONING.keys() <= catalog.violation_types().keys()
 
 
 # ---- real systems ----------------------------------------------------------------------------------------------------

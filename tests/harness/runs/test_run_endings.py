@@ -12,7 +12,8 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from onethrone.checker.catalog import PROMISE_NAMES
+from onethrone.checker import catalog
+from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.verdict import check
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.runs import run as runs
@@ -69,7 +70,9 @@ ENDINGS = {
     "no write": Ending([without("create", "read-all")], "unknown", 2, "acknowledged"),
     "no final read": Ending([without("read-all")], "unknown", 2, "durability"),
     "no acts": Ending([lambda story: story.drop("phase", at=5.0)], "unknown", 2, "convergence"),
-    "nothing is judged": Ending([stated(unjudged=list(PROMISE_NAMES))], "unknown", 2, "no promise is judged"),
+    "nothing is judged": Ending(
+        [stated(unjudged=list(catalog.promises_of(AMONG_SERVERS)))], "unknown", 2, "no promise is judged"
+    ),
     "events are missing": Ending([ended(streams=LOSSY)], "unknown", 2, "10 events and 9 arrived"),
     "events are not counted": Ending([ended(streams={})], "unknown", 2, "how many events"),
     "hindered": Ending([ended(hindered={"n1": "n1 cannot reach n2"})], "unknown", 2, "n1 cannot reach n2"),

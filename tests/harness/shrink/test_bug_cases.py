@@ -12,6 +12,7 @@ import msgspec
 import pytest
 
 from onethrone.checker import catalog
+from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.inconclusive import NO_FAULT
 from onethrone.harness import UsageError
 from onethrone.harness.cli.commands import main
@@ -59,7 +60,7 @@ def test_the_catalog_holds_safety_and_liveness_and_an_origin_for_each() -> None:
     assert len(planted) >= 30
     assert all(bug.origin and bug.description.endswith(".") for bug in planted)
     promises = {bug.promise for bug in planted}
-    assert promises == {*catalog.SAFETY, *catalog.LIVENESS} - {*catalog.OPT_IN}  # our server claims none of those
+    assert promises == {name for name, promise in catalog.judged_in(AMONG_SERVERS).items() if not promise.opt_in}
 
 
 def test_the_page_of_bugs_is_what_the_code_makes() -> None:

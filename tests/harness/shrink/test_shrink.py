@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker.catalog import CODES
+from onethrone.checker import catalog
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import follow_up
@@ -301,7 +301,7 @@ def test_a_case_has_to_break_the_promise_in_the_same_way() -> None:
     saved = case_file.load(TESTS / "bugs" / "trunc-skipped.json")
     case = Case(saved.schedule, (saved.seed,), saved.parameters)
     failing = FailurePredicate("durability", saved.bug, saved.settings, runs_max=3)
-    (code, *_) = (code for code in failing.outcome(case, saved.seed).codes if CODES[code].promise == "durability")
+    (code, *_) = (code for code in failing.outcome(case, saved.seed).codes if catalog.promise_of(code) == "durability")
     failing.code = code
     assert failing.fails(case, saved.seed)
     failing.code = "garbage-read"

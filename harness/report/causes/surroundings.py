@@ -1,4 +1,4 @@
-"""The story of a violation of the user's own promise.
+"""The story of a violation that the report has no reasoning for, such as one of a custom promise.
 
 We do not know what the promise means.  So the story has its first and last op, and what happened around them: the
 faults that were in force, or else the last one before, and the last change of leader.  It blames none of them.
@@ -7,6 +7,7 @@ faults that were in force, or else the last one before, and the last change of l
 from __future__ import annotations
 
 from onethrone.checker.history import Op
+from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.results import Violation
 from onethrone.harness.report.causes.lines import Diagnosis, StoryLine, elected_line, fault_clause
 from onethrone.harness.report.causes.record import Group
@@ -34,4 +35,5 @@ def around(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     ]
     names = join_names([f"{fault.id} ({fault.kind})" for fault in faults]) if faults and proof else ""
     when = f", {'with' if during else 'after'} {names}{' in force' * bool(during)}" if names else ""
-    return Diagnosis(f"Your promise {violation.promise} broke{when}", lines if proof else [], (since, until))
+    whose = "Your" if violation.code.startswith(PREFIX) else "The"
+    return Diagnosis(f"{whose} promise {violation.promise} broke{when}", lines if proof else [], (since, until))

@@ -1,0 +1,57 @@
+"""The facts about a run that belong to no promise and to no group."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from onethrone.checker.history import Op
+from onethrone.checker.results import Reason
+from onethrone.checker.schema import End, FaultOp
+
+DISK_LIED = Reason("disk-lied", "an injected disk fault lost synced data")
+
+
+class RunFacts:
+    """What the verdict needs to know about the run as a whole: its faults, its `end`, and what is missing."""
+
+    op_types: tuple[type, ...] = (FaultOp, End)
+
+    def __init__(self) -> None:
+        self.faults: Counter[str] = Counter()
+        """Kind of fault -> how many of them began."""
+        self.verified: Counter[str] = Counter()
+        """Kind of fault -> how many of them were verified."""
+        self.end: End | None = None
+        self.gaps: dict[str, Reason] = {}
+        """After the last op, a reason for each host whose events may be incomplete."""
+        self.impaired: dict[str, Reason] = {}
+        """After the last op, a reason for each host whose server the environment kept from taking part."""
+        self._lost_syncs: list[Op] = []
+        """The ops that start a fault which loses synced data."""
+        self._invoked: dict[str, Op] = {}
+        """By fault: the `invoke` among them that has no answer yet."""
+
+    def after_lost_sync(self, time: int, index: int) -> bool:
+        """Whether a disk may have lost synced data before this time, in ns, or before the op with this index."""
+        return any(time >= lost_sync.time or index > lost_sync.index for lost_sync in self._lost_syncs)
+
+    def _note_lost_sync(self, start: Op) -> None:
+        invoke = self._invoked.pop(start.value.fault, None)
+        if start.type == "fail":
+            self._lost_syncs = [lost_sync for lost_sync in self._lost_syncs if lost_sync is not invoke]
+        elif start.value.forgets:
+            self._lost_syncs.append(start)
+            if start.type == "invoke":
+                self._invoked[start.value.fault] = start
+
+    def feed(self, op: Op) -> None:
+        """Records an op whose value is one of `op_types`."""
+        value = op.value
+        if type(value) is End:
+            self.end = value
+        elif value.step == "start":
+            self._note_lost_sync(op)
+            if op.type == "invoke":
+                self.faults[op.f] += 1
+            elif op.type == "ok" and value.has_evidence:
+                self.verified[op.f] += 1
