@@ -180,10 +180,10 @@ recordings: $(TOOLS) host-packages test-packages ## The recorded runs that journ
 failover: $(TOOLS) host-packages test-packages ## The table of docs/failover.md; needs a quiet machine (80 minutes, resumable)
 	$(BIN)/python -m tests.findings.failover
 
-search: compiled ## docs/search-trials.md and docs/bugs.md (4 hours, resumable)
+search: compiled ## docs/node/search-trials.md and docs/node/bugs.md (4 hours, resumable)
 	$(BIN)/python -m tests.benchmarks.search_trials
 	$(BIN)/python -m tests.benchmarks.search_results
-	$(BIN)/python -m onethrone.harness.shrink.bug_cases > docs/bugs.md
+	$(BIN)/python -m onethrone.harness.shrink.bug_cases > docs/node/bugs.md
 
 # ---- Steps of the targets above
 

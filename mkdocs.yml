@@ -40,56 +40,40 @@ markdown_extensions:
 
 nav:
   - Home: index.md
-  - Tutorials: [tutorial.md, lease-tutorial.md, incident-tutorial.md]
+  - Tutorials: [writing-a-system.md, lease-tutorial.md, incident-tutorial.md, tutorial.md]
   - How-to guides:
       - running.md
-      - live-clusters.md
-      - custom-checks.md
-      - writing-a-system.md
-      - system-files.md
-      - leases.md
-      - python-plug-ins.md
-      - pytest.md
       - hosts.md
-      - your-cluster.md
-      - preflight.md
       - ci.md
       - campaigns.md
+      - leases.md
       - failover.md
       - report.md
-      - browsing.md
-      - exporting.md
-      - incidents.md
       - reproducing.md
-      - bisecting.md
-      - triggers.md
-      - writing-a-fault.md
+      - incidents.md
+      - api.md
+      - custom-checks.md
+      - python-plug-ins.md
       - plug-ins.md
   - Reference:
       - commands.md
       - plans.md
       - schedules.md
-      - log-formats.md
       - faults.md
-      - data-faults.md
       - systems.md
+      - system-files.md
       - history.md
-      - api.md
       - plug-in-api.md
       - glossary.md
       - SECURITY.md
       - CHANGELOG.md
-  - Explanation:
-      - findings.md
-      - architecture.md
-      - referee.md
-      - mutation.md
-      - CONTRIBUTING.md
-  - Only for our own server:
-      - simulation.md
-      - search.md
-      - search-trials.md
-      - bugs.md
-      - protocol.md
-      - states.md
-      - deviations.md
+  - Explanation: [limits.md, judging.md, findings.md]
+  - Our own server and its simulator:
+      - node/simulation.md
+      - node/search.md
+      - node/search-trials.md
+      - node/bugs.md
+      - node/protocol.md
+      - node/states.md
+      - node/deviations.md
+  - Contributing: [CONTRIBUTING.md, architecture.md, writing-a-fault.md, testing-the-checkers.md]

@@ -1,6 +1,6 @@
 """Decides from a history, and from nothing else, whether the promises held.
 
-Start at `verdict.check`.  docs/history.md specifies the format and every rule.
+Start at `verdict.check`.  docs/history.md specifies the format, and docs/judging.md every rule.
 
 Reading a history
     history          the file: ops, writer, reader, and sorting by time
@@ -21,7 +21,7 @@ Checking the promises
     catalog          the list of the built-in promises, and what is derived from their declarations
     promises         one module each; `interface` says what it declares
     leases           the promises of candidates that compete for a lease
-    own              the promises that users write themselves
+    custom           the promises that users write themselves
     dispatch         feeds each op to the promises that need it
     excuses          CPU starvation, and how it stops the clock of a time bound
     time_account     whether verified faults explain the time without a leader

@@ -1,4 +1,4 @@
-"""The built-in promises, and the types of their violations (docs/history.md, "What must hold").
+"""The built-in promises, and the types of their violations (docs/judging.md, "What must hold").
 
 Each module in `MODULES` declares one promise (`checker.promises.interface`).  They are imported when a function here
 is first called.  That keeps commands quick to start, and lets them choose the compiled checker first.  So call none of

@@ -1,6 +1,6 @@
 """The state of one group at one instant: who is healthy, who leads, and which majority must have a leader.
 
-The model (docs/history.md, "The cluster state").  The state combines the run's faults (`checker.fault_state`), which
+The model (docs/judging.md, "The cluster state").  The state combines the run's faults (`checker.fault_state`), which
 all groups share, with what the group's servers reported last.
 
 A server is *healthy* while it runs, its state is known, and no fault may impair it.  A server *boots* from its start to
@@ -409,7 +409,7 @@ class ClusterState(ServerStates):
         return self.health.healthy & self.effects.down[host] != 0
 
     def settled(self, op: Op, hosts: Iterable[str]) -> int:
-        """Returns the time at which a span that `op` opens has surely begun (docs/history.md, "Clock errors").
+        """Returns the time at which a span that `op` opens has surely begun (docs/judging.md, "Clock errors").
 
         Args:
             op: The op that opens the span.
@@ -429,7 +429,7 @@ class ClusterState(ServerStates):
         """Whether `op` may have restored a server or link before a voter's stop that is sorted ahead of it.
 
         A span that seems to have lasted from `since`, in ns, may then have had a break between the two
-        (docs/history.md, "When the order is in doubt").
+        (docs/judging.md, "When the order is in doubt").
         """
         fault_state = self.fault_state
         if fault_state.last_stop <= since or fault_state.last_stop <= op.earliest:

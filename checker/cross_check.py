@@ -1,6 +1,6 @@
 """Cross-checks suspected liveness violations, for systems whose reports may be incomplete.
 
-The model (docs/history.md, "Cross-checking reports").  `convergence` and `stepping-down` accuse a server of what it did
+The model (docs/judging.md, "Cross-checking reports").  `convergence` and `stepping-down` accuse a server of what it did
 *not* report.  But a log can drop a line, and a pattern can miss one.  So in a run with `complete_reports: false`, each
 suspected violation is checked against two kinds of *witness*: replies to `status` requests, and acknowledged writes.
 

@@ -5,15 +5,15 @@
                         +-- other ops -> parsed -> sorted by time -> cluster state -> checkers, the lease's record
 
 There are two orders, because clients run in the controller and share its clock, while reports from hosts arrive late
-(docs/history.md, "Two orders").  A client's op belongs to the last `phase` before it in the file.
+(docs/judging.md, "Two orders").  A client's op belongs to the last `phase` before it in the file.
 
 Clients' ops are nearly all of a history, so their record consumes them in bulk (`feed_clients`).  The others are
 dispatched in batches of `BATCH_OPS`, which takes about 25 MB.  With batches of 4,000, a history of many groups took a
 tenth longer on a busy machine.  No verdict depends on the batch size.
 
 Most server reports are states, and few of those matter to any one promise.  So each promise declares which it needs
-(`OpsReader.state_filter`).  The referee (docs/referee.md) sees every state, and checks that this changes no
-result.
+(`OpsReader.state_filter`).  The referee (docs/testing-the-checkers.md) sees every state, and checks that
+this changes no result.
 """
 
 from __future__ import annotations

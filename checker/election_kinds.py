@@ -1,6 +1,6 @@
 """The two kinds of election, and the words for each.
 
-The model (docs/history.md, "Leases").  Either the servers elect a leader among themselves, or candidates compete for a
+The model (docs/judging.md, "Leases").  Either the servers elect a leader among themselves, or candidates compete for a
 lease.  With a lease, the servers that vote are only its store, and a candidate leads by acting.
 
 The rules:

@@ -1,6 +1,6 @@
 """Excuses: times in which a server was late through no fault of its own, and how they stop the clock of a bound.
 
-The model (docs/history.md, "Excuses").  A host is starved of CPU time from its `starved` to its `recovered`.  How much
+The model (docs/judging.md, "Excuses").  A host is starved of CPU time from its `starved` to its `recovered`.  How much
 of that time its server lost is unknown, so accusing and acquitting measure it differently:
 
     starved   late ..... late      one second on time     recovered

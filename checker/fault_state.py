@@ -2,7 +2,7 @@
 
 None of this depends on what servers report about elections, so all groups of a run share one `FaultState`.
 
-The model (docs/history.md, "Faults" and "Servers").  A fault is a set of effects (`checker.fault_effects`).  The
+The model (docs/judging.md, "Faults" and "Servers").  A fault is a set of effects (`checker.fault_effects`).  The
 history brackets its start and its end, and each promise uses the bracket that cannot cause a false accusation:
 
     time ------- start.invoke ---- start.ok ------------------- stop.invoke ---- stop.ok ------->

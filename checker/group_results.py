@@ -1,6 +1,6 @@
 """Merges the results of several groups, each of which elects its own leader, into the results of the run.
 
-A promise is broken if it is broken in any group, and holds if it holds in all that could be judged (docs/history.md,
+A promise is broken if it is broken in any group, and holds if it holds in all that could be judged (docs/judging.md,
 "Groups").  Statistics are added up, except for bounds and longest times, of which the maximum is taken.
 
     >>> one = Result("epochs", True, stats={"reports": 3})

@@ -1,4 +1,4 @@
-"""What makes a verdict unknown: too little happened, or too much is missing (docs/history.md, "The verdict").
+"""What makes a verdict unknown: too little happened, or too much is missing (docs/judging.md, "The verdict").
 
 A history that tested nothing is never valid.  It is unknown when
 
@@ -203,7 +203,7 @@ def vacuity_reasons(results: Mapping[str, Result], facts: RunFacts, clusters: It
 
 
 def lease_vacuity_reasons(record: LeaseRecord, facts: RunFacts) -> list[Reason]:
-    """Returns why a run with a lease tested too little (docs/history.md, "The verdict of a lease run")."""
+    """Returns why a run with a lease tested too little (docs/judging.md, "The verdict of a lease run")."""
     acted, reasons = bool(record.leaderships), []
     if not acted:
         reasons.append(Reason("no-leader-ever", "no candidate ever acted"))

@@ -1,6 +1,6 @@
 """When each server may have led or followed, and so when a majority may have had a leader.
 
-The time of a report has an error bound (docs/history.md, "Clock errors").  So a state is a `RoleInterval`, from the
+The time of a report has an error bound (docs/judging.md, "Clock errors").  So a state is a `RoleInterval`, from the
 earliest time of its report to the latest time of the op that ended it.  Servers may have converged wherever their
 intervals overlap and name the same leader:
 

@@ -1,4 +1,4 @@
-"""Finds the healthy majority, which must have a leader (docs/history.md, "The healthy majority").
+"""Finds the healthy majority, which must have a leader (docs/judging.md, "The healthy majority").
 
 The answer depends on who is healthy, who is offline, and which links are cut.  The same few combinations recur, so each
 is computed once.  Sets of hosts and of effects are bit sets, as in `checker.fault_effects`.

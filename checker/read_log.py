@@ -1,4 +1,4 @@
-"""Finds stale reads in one pass over the ops of clients (docs/history.md, "linearizable-reads").
+"""Finds stale reads in one pass over the ops of clients (docs/judging.md, "linearizable-reads").
 
 A value is *due* for a read if the op that committed it has an earlier time than the read's `invoke`.  A read that ends
 as `ok` without a value that is due is *stale*.  Equal times accuse nobody.

@@ -1,6 +1,6 @@
 """What a promise reports: violations, reasons for an unknown verdict, and the result that holds both.
 
-The three outcomes are Jepsen's: `True`, `False` and "unknown" (`jepsen.checker`).  docs/history.md lists the codes of
+The three outcomes are Jepsen's: `True`, `False` and "unknown" (`jepsen.checker`).  docs/judging.md lists the codes of
 violations ("What must hold") and of reasons ("The verdict").
 """
 
@@ -62,7 +62,7 @@ class Violation(msgspec.Struct, omit_defaults=True):
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Why a promise, or a whole run, is unknown (docs/history.md, "The verdict", lists the codes)."""
+    """Why a promise, or a whole run, is unknown (docs/judging.md, "The verdict", lists the codes)."""
 
     code: str
     message: str

@@ -88,7 +88,7 @@ class Bounds(msgspec.Struct):
 
 
 class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The lease for which a run's candidates compete (docs/history.md, "Leases").  The participants are its store."""
+    """The lease for which a run's candidates compete (docs/judging.md, "Leases").  The participants are its store."""
 
     store: str
     """The name of the store's system, or "none" if the candidates only talk to each other."""

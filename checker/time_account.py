@@ -1,6 +1,6 @@
 """The account of time: what state a group was in at each instant, and whether that explains its time without a leader.
 
-The model (docs/history.md, "The account of time").  Each instant, by the `time` of the ops, is in exactly one state:
+The model (docs/judging.md, "The account of time").  Each instant, by the `time` of the ops, is in exactly one state:
 
 `led`           the healthy majority has converged, stalled hosts aside; or there is none, but the group has a leader
 `waiting`       the healthy majority has not converged
@@ -65,7 +65,7 @@ class WaitingStretch:
         """The code of the reason that `in_doubt` gives."""
 
     def reason_if_unexplained(self, cluster: ClusterState, bound_ns: int, subject: str) -> Reason | None:
-        """Decides whether the stretch counts as within the bound (docs/history.md, "Explaining long stretches").
+        """Decides whether the stretch counts as within the bound (docs/judging.md, "Explaining long stretches").
 
         Args:
             cluster: The group's state at the end of the history.

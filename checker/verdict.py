@@ -1,4 +1,4 @@
-"""The verdict: all promises over one history (docs/history.md, "The verdict").
+"""The verdict: all promises over one history (docs/judging.md, "The verdict").
 
 `check(path)` streams the history and returns a `Verdict`.  As in Jepsen, it is `True` (valid), `False` (invalid) or
 "unknown".  Invalid beats unknown, and unknown beats valid.  A run that tested too little is unknown, never valid

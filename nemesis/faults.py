@@ -36,7 +36,7 @@ Example: at 12.5 s, for 3 s, the leader of that moment is cut off:
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -59,7 +59,7 @@ from onethrone.nemesis.kinds.freeze import Freeze
 from onethrone.nemesis.kinds.hold import Hold
 from onethrone.nemesis.kinds.host_clock import HostClockFault
 from onethrone.nemesis.kinds.host_kill import HostKill
-from onethrone.nemesis.kinds.interface import CONVERGED, PORT, Effects, Fault, FaultError, Kind, Param, Request, When
+from onethrone.nemesis.kinds.interface import CONVERGED, Effects, Fault, FaultError, Kind, Param, Request, When
 from onethrone.nemesis.kinds.kill import Kill
 from onethrone.nemesis.kinds.loss import PacketLoss
 from onethrone.nemesis.kinds.partition import Partition
@@ -347,120 +347,3 @@ def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tup
 
 def _acting(links: Mapping[str, Sequence[str]], servers: Sequence[str]) -> tuple[str, ...]:
     return tuple(server for server in servers if server in links)
-
-
-# ---- the catalog as a page -----------------------------------------------------------------------------------------
-
-
-_TARGETS_WITH_A_LEASE = (
-    "The last five need [candidates for a lease](leases.md#faults). In such a run only the store has a quorum, so "
-    "`voter`, `minority` and the majorities choose among its servers. `random`, `oldest`, `all` and `reporter` choose "
-    "among all hosts. The other targets mean candidates:"
-)
-_LISTS = "A target may also be [a host, the servers of an earlier fault, or a list](schedules.md#targets)."
-_SHAPES_WITH_A_LEASE = (
-    "With a lease, the other end of `link` and `one-way` is a server of the store, and `majorities-ring` is a ring of "
-    "the store if that has three servers or more. The other shapes take in all hosts."
-)
-
-
-_DETAILS = """\
-## A single port
-
-Every fault that takes a shape also takes `port`. It then hits only the TCP and UDP packets to or from that port, on
-the links of its shape. Other packets pass, so the checker counts these links as degraded: they excuse an outage, and
-the report still shows it. The fault's `packets` in the report are 0 if nobody used the port.
-
-With `shape = "deaf"` and `port = 2888`, ZooKeeper's leader loses its followers but still wins their votes
-(`examples/schedules/one-port.toml`). `--kinds cut-port` draws such partitions. The simulator models a single port
-for `partition` and `cut-port` only.
-
-## Clients
-
-`cut-clients` drops the packets of the system's ports for clients, from every address but those of the other servers.
-That includes loopback, through which the workload and the [endpoints](live-clusters.md) arrive. There, an open
-connection falls silent and a new one is reset. A server of a store also drops everything from the candidates.
-
-The run's SSH connections are spared, and so are the commands of a [system file](system-files.md), such as its polls.
-They are recognized by their `user`, which must be neither root nor your SSH user. A built-in system's status and
-`step-down` use the port for clients, and get no answer. That never counts against the server.
-For `--max-down`, a server without clients counts as down.
-
-## Upgrades
-
-`upgrade` needs a system with the setting `version`: etcd, NATS, pysyncobj, a system file that has one, or
-[ZooKeeper with unpacked releases](systems.md#zookeeper). It is not available for attached servers, for candidates and
-their store, or in the simulator.
-
-- The run fetches every release before it starts a server. A live cluster does so when you ask for the fault.
-- The server is down while the fault lasts. When it ends, the new release starts, and the host verifies that a process
-  runs it: the evidence names the file.
-- **The end of the fault does not roll back**, because a release may have converted the data. To roll back, add another
-  `upgrade` with the old `version`. A release that refuses the data exits, and the run is not valid.
-- For each promise, the weakest claim of all releases holds for the whole run.
-- A system file's `[files]` are written at the first start only. Its commands and patterns follow the release.
-- `--kinds upgrade,rolling-upgrade` draws upgrades to the release after the run's own.
-
-## What no kind does
-
-- **CPU throttling.** `slow` slows links, not processes. A quota stops a process for a part of every period, so write
-  it as a series of short `pause` faults.
-- **Names that do not resolve.** A run gives its servers addresses, so they resolve nothing. For the election, the
-  nearest fault is `refuse`: connections fail at once.
-
-"""
-
-
-def catalog() -> str:
-    """`docs/faults.md`, made from the code."""
-    lines = [
-        "# Faults",
-        "",
-        "Made from the code by `python -m onethrone.nemesis.faults > docs/faults.md`; do not edit.",
-        "[Writing a fault](writing-a-fault.md) says how to add a kind.",
-        "The [faults that change data](data-faults.md) have a page of their own.",
-        "",
-        "## Kinds",
-        "",
-        "| kind | what goes wrong | needs | effects | parameters |",
-        "|---|---|---|---|---|",
-    ]
-    for kind in KINDS.values():
-        params = "; ".join(f"`{name}`: {_bounds(param)}" for name, param in kind.params.items() if param != PORT)
-        lines.append(f"| `{kind.name}` | {kind.doc} | {kind.needs or '-'} | {kind.effect} | {params or '-'} |")
-    lines += ["", "## Targets", "", "| target | which servers |", "|---|---|"]
-    lines += [f"| `{target}` | {_first_line(choice)} |" for target, choice in targets.TARGETS.items()]
-    lines += ["", _TARGETS_WITH_A_LEASE, "", "| target | with a lease |", "|---|---|"]
-    lines += [f"| `{target}` | {_first_line(choice)} |" for target, choice in targets.WITH_A_LEASE.items()]
-    lines += ["", _LISTS, "", "## Shapes", "", "| shape | which links |", "|---|---|"]
-    lines += [f"| `{name}` | {_first_line(shape)} |" for name, shape in grudges.SHAPES.items()]
-    lines += [
-        "",
-        _SHAPES_WITH_A_LEASE,
-        "",
-        *_DETAILS.splitlines(),
-        "## Triggers",
-        "",
-        "A fault with `when` waits for an event from its `at_s` on: see [triggers](triggers.md).",
-    ]
-    lines += ["", "| field of `when` | meaning |", "|---|---|"]
-    lines += [f"| `{name}` | {doc}{_when_bounds(name)} |" for name, doc in WHEN_FIELDS.items()]
-    return "\n".join(lines) + "\n"
-
-
-def _when_bounds(name: str) -> str:
-    low, high = WHEN_BOUNDS.get(name, (0, 0))
-    return f" ({low:g} to {high:g}; default {msgspec.structs.asdict(When(''))[name]:g})" if high else ""
-
-
-def _bounds(param: Param) -> str:
-    bounds = ", ".join(param.choices) if param.choices else "text" if param.text else f"{param.low:g} to {param.high:g}"
-    return f"{param.doc} ({bounds}{', optional' if param.optional else ''})"
-
-
-def _first_line(documented: Callable[..., Any]) -> str:
-    return (documented.__doc__ or "").strip().split("\n", 1)[0]
-
-
-if __name__ == "__main__":
-    print(catalog(), end="")

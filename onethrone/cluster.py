@@ -7,7 +7,7 @@
         with cluster.partition(old):
             cluster.wait_for_leader(other_than=old)
 
-Whatever you do is an ordinary run, which is judged when the block ends.  See docs/live-clusters.md.
+Whatever you do is an ordinary run, which is judged when the block ends.  See docs/api.md.
 """
 
 from __future__ import annotations

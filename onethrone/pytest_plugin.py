@@ -1,4 +1,4 @@
-"""The pytest plug-in: a marker, fixtures and options.  pytest loads it by itself; docs/pytest.md is the guide.
+"""The pytest plug-in: a marker, fixtures and options.  pytest loads it by itself; docs/api.md is the guide.
 
 Example:
     ```python

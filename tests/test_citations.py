@@ -3,14 +3,14 @@
 The model.  A citation is the word "section" (or its sign) with a number, and perhaps the rule, step or row of a table
 in it.  The rules:
 
-1.  It cites docs/protocol.md, unless the words around it name another document.
+1.  It cites docs/node/protocol.md, unless the words around it name another document.
 2.  A page of this repository is named right before the citation, or right after it: "section 2 of docs/faults.md",
     "faults.md, section 2".  That page must have the heading.
 3.  A document from elsewhere is named in the same places, in one of the ways of `ELSEWHERE`.  Nobody follows it.
-4.  A "trap 8" is item 8 of section 0 of docs/protocol.md.
+4.  A "trap 8" is item 8 of section 0 of docs/node/protocol.md.
 
-Example: "(section 2.6 rules 2 and 3)" gives `Citation("docs/protocol.md", "2.6", "rule", (2, 3), at)`.  This file is
-not read: its examples cite what does not exist.
+Example: "(section 2.6 rules 2 and 3)" gives `Citation("docs/node/protocol.md", "2.6", "rule", (2, 3), at)`.  This file
+is not read: its examples cite what does not exist.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from typing import NamedTuple
 import pytest
 
 ROOT = Path(__file__).parent.parent
-PROTOCOL = "docs/protocol.md"
+PROTOCOL = "docs/node/protocol.md"
 
 ELSEWHERE_BEFORE = (
     r"\bRFC \d+,?",
@@ -50,7 +50,7 @@ _CITATION = re.compile(
     ).replace(" ", _GAP),
     re.IGNORECASE,
 )
-_PAGE = r"(?:\[[^\]]*\]\()?(?:docs/)?(?P<page>[\w-]+\.md)\)?"
+_PAGE = r"(?:\[[^\]]*\]\()?(?:docs/)?(?:node/)?(?P<page>[\w-]+\.md)\)?"
 _PAGE_BEFORE = re.compile(rf"\b{_PAGE}(?:'s|,)? $")
 _PAGE_AFTER = re.compile(rf" of {_PAGE}")
 
@@ -87,7 +87,7 @@ def _spaced(text: str) -> str:
 
 def _document(before: str, after: str) -> str:
     if page := _PAGE_BEFORE.search(before) or _PAGE_AFTER.match(after):
-        return f"docs/{page['page']}"
+        return f"docs/node/{page['page']}" if (ROOT / "docs/node" / page["page"]).exists() else f"docs/{page['page']}"
     elsewhere = any(re.search(rf"{way} $", before) for way in ELSEWHERE_BEFORE)
     return "" if elsewhere or any(re.match(way, after) for way in ELSEWHERE_AFTER) else PROTOCOL
 
@@ -180,9 +180,9 @@ def test_a_citation_names_a_document_a_section_and_its_items(text: str, expected
 def test_a_citation_of_what_does_not_exist_names_file_and_line() -> None:
     text = "one\ntwo (section 99.1)\nthree: section\n    2.6 rule 77\ntrap 11, section 1 of docs/no-such-page.md\n"
     assert problems("node/some.py", text) == [
-        "node/some.py:2: cites section 99.1 of docs/protocol.md, which has no such heading",
-        "node/some.py:3: cites rule 77 of section 2.6 of docs/protocol.md, which has no such item",
-        "node/some.py:5: cites trap 11 of section 0 of docs/protocol.md, which has no such item",
+        "node/some.py:2: cites section 99.1 of docs/node/protocol.md, which has no such heading",
+        "node/some.py:3: cites rule 77 of section 2.6 of docs/node/protocol.md, which has no such item",
+        "node/some.py:5: cites trap 11 of section 0 of docs/node/protocol.md, which has no such item",
         "node/some.py:5: cites section 1 of docs/no-such-page.md, which has no such heading",
     ]
 

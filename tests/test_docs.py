@@ -1,6 +1,6 @@
 """What the pages say of the code is so: files, functions, modules, links and command lines exist as they are written.
 
-Covered are README.md, CONTRIBUTING.md and docs/*.md.  CHANGELOG.md names what is gone, and is left out.  A word in
+Covered are README.md, CONTRIBUTING.md and docs/.  CHANGELOG.md names what is gone, and is left out.  A word in
 capitals in a path or a command (`tests/bugs/NAME.json`, `onethrone shrink RUN`) is the reader's to fill in.  A guide
 (docs/writing-a-*.md) names the files that the reader is to write in its headings.
 """
@@ -31,7 +31,7 @@ PAGES = [
     ROOT / "CONTRIBUTING.md",
     ROOT / "SECURITY.md",
     ROOT / "results/README.md",
-    *sorted(ROOT.glob("docs/*.md")),
+    *sorted(ROOT.glob("docs/**/*.md")),
 ]
 
 every_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.relative_to(ROOT).as_posix())
@@ -138,7 +138,8 @@ def anchors(page: Path) -> set[str]:
 
 def test_the_index_has_every_page() -> None:
     listed = {target for target, _ in LINK.findall((ROOT / "docs/index.md").read_text(encoding="utf-8"))}
-    assert {page.name for page in ROOT.glob("docs/*.md")} - {"index.md"} - listed == set()
+    pages = {page.relative_to(ROOT / "docs").as_posix() for page in ROOT.glob("docs/**/*.md")}
+    assert pages - {"index.md"} - listed == set()
 
 
 def test_the_glossary_is_short() -> None:
@@ -162,7 +163,11 @@ def test_the_reference_of_schedules_has_every_key() -> None:
     text = (ROOT / "docs/schedules.md").read_text(encoding="utf-8")
     saved_only = {"faults", "at_s", "for_s", "params"}
     keys = {*schedule.Schedule.__struct_fields__, *Fault.__struct_fields__}
-    assert documented_keys(text) == keys - saved_only | {"at", "for", "with"}
+    assert documented_keys(re.sub(r"## Triggers.*?\n## ", "", text, flags=re.DOTALL)) == keys - saved_only | {
+        "at",
+        "for",
+        "with",
+    }
     assert all(f"`{key}`" in text for key in saved_only)
 
 

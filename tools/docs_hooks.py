@@ -21,7 +21,7 @@ EXAMPLES = re.compile(r"<p>((?:onethrone|source) .*?)</p>", re.DOTALL)
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     """Add every file outside of docs/ that a page links to, directly or through another such file."""
-    pages = sorted(ROOT.glob("docs/*.md"))
+    pages = sorted(ROOT.glob("docs/**/*.md"))
     for page in pages:
         for link in LINK.findall(page.read_text(encoding="utf-8")):
             target = (page.parent / link).resolve()
@@ -34,9 +34,10 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     return files
 
 
-def on_page_markdown(markdown: str, **_: object) -> str:
+def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
     """On the site, docs/ and the top of the repository are one folder."""
-    return re.sub(r"\]\((\.\./|docs/)", "](", markdown)
+    to_docs = "../" * page.file.src_uri.count("/")
+    return markdown.replace(f"]({to_docs}../", f"]({to_docs}").replace(f"]({to_docs}docs/", f"]({to_docs}")
 
 
 def on_page_content(html: str, page: Page, **_: object) -> str:

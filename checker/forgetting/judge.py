@@ -1,4 +1,4 @@
-"""Decides which violations are the damage that a data fault did (docs/history.md, "Data faults").
+"""Decides which violations are the damage that a data fault did (docs/judging.md, "Data faults").
 
 Consensus is safe because any two quorums share a server that remembers what it did in the first.  A server that forgot
 cannot be that server.  So a violation counts only if it is proved with the forgetful servers taken out:

@@ -1,4 +1,4 @@
-"""The ops of your own code: notes, and the operations of your tests and clients (docs/history.md, "Your own ops").
+"""The ops of your own code: notes, and the operations of your tests and clients (docs/history.md, "Custom ops").
 
     {"process":"controller","type":"info","f":"note","value":{"text":"the client reconnects"}}
     {"process":1000000,"type":"invoke","f":"own:read","value":"k"}

@@ -1,4 +1,4 @@
-"""Sorts the ops of a history by when they happened (docs/history.md, "Two orders").
+"""Sorts the ops of a history by when they happened (docs/judging.md, "Two orders").
 
 A history lists ops in the order in which the controller learned of them, but most promises need the order in which they
 happened.  `ordered` sorts by `time` within a bounded window, under three rules:

@@ -1,4 +1,4 @@
-"""The promises of an election through a lease (docs/history.md, "Leases").
+"""The promises of an election through a lease (docs/judging.md, "Leases").
 
 Acts are folded, so even a night has few of them.  One pass collects them, with what the faults and the store did, and
 the promises are judged from that record at the end.

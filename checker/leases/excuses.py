@@ -1,4 +1,4 @@
-"""The times that are not held against a candidate (docs/history.md, "Excuses of a candidate").
+"""The times that are not held against a candidate (docs/judging.md, "Excuses of a candidate").
 
 No lease can stop a paused process from acting once more, or survive a store that forgets it.  So a *suspect time*, such
 as an overlap, is compared with the times that such causes cover.  The rules:

@@ -1,4 +1,4 @@
-"""`fencing-tokens`: each leadership has a token of its own, and tokens rise (docs/history.md, "fencing-tokens").
+"""`fencing-tokens`: each leadership has a token of its own, and tokens rise (docs/judging.md, "fencing-tokens").
 
 A resource that refuses tokens below the greatest it has seen is safe from a stale leader (Kleppmann, "How to do
 distributed locking", 2016).  That works only if two rules hold:

@@ -1,4 +1,4 @@
-"""Divides each candidate's acts into leaderships (docs/history.md, "Leaderships").
+"""Divides each candidate's acts into leaderships (docs/judging.md, "Leaderships").
 
 A leadership is one time as the leader, as far as the candidate's own lines show it.  It ends when the candidate prints
 `LEAD` or `WANT`, restarts, or changes its token.  A program that says none of this ends a leadership by falling silent.

@@ -1,4 +1,4 @@
-"""`lease-expiry`: a leader that is cut off stops before its lease ends (docs/history.md, "lease-expiry").
+"""`lease-expiry`: a leader that is cut off stops before its lease ends (docs/judging.md, "lease-expiry").
 
 A candidate that reaches no server of the store cannot renew its lease.  One lease later it must have stopped, whether
 or not a rival has taken over.  So this promise finds on every cut what `mutual-exclusion` finds only when a rival is

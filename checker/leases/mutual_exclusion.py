@@ -1,4 +1,4 @@
-"""`mutual-exclusion`: no two candidates act at once (docs/history.md, "mutual-exclusion").
+"""`mutual-exclusion`: no two candidates act at once (docs/judging.md, "mutual-exclusion").
 
 Two leaderships overlap if each had surely begun before the other surely ended.  No error of dating can fake that:
 

@@ -1,7 +1,7 @@
 """The one pass over a run with a lease.  It keeps what the promises need, and judges nothing.
 
 It keeps the ops of the candidates, the times in which effects were possible, and the run's *periods*.  A period is a
-time in which nothing changed that matters to a takeover (docs/history.md, "takeover"):
+time in which nothing changed that matters to a takeover (docs/judging.md, "takeover"):
 
     nemesis     cut n2: invoke  ok                    kill the store: invoke  ok
     periods     waiting | waiting | waiting .................. | excused | faulted

@@ -1,4 +1,4 @@
-"""`takeover`: if a candidate can lead, somebody acts within the bound (docs/history.md, "takeover").
+"""`takeover`: if a candidate can lead, somebody acts within the bound (docs/judging.md, "takeover").
 
 The clock runs while nobody acts, the store serves, and a candidate is able to reach it.  It starts again with every
 step of a fault, and with every new leader of the store.  It waits for two more things:

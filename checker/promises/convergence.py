@@ -1,6 +1,6 @@
 """Promise `convergence`: a healthy majority has one established leader within a stated bound.
 
-The rule (docs/history.md, "convergence").  The *healthy majority* M (`ClusterState.majority`) is a quorum of healthy
+The rule (docs/judging.md, "convergence").  The *healthy majority* M (`ClusterState.majority`) is a quorum of healthy
 voters that all reach each other, while every other voter is down, paused, or cut from all of M in both directions.  M
 has *converged* when one member is the established leader, in broadcast, and every other member follows it in its epoch.
 M must never be without such a leader for longer than the bound.  This is the liveness that ZAB and Raft promise to a

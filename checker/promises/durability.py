@@ -1,6 +1,6 @@
 """Promise `durability`: a value that was acknowledged or read is in every final read.
 
-The rule (docs/history.md, "durability") is that of Jepsen's set test, and follows from ZAB's and Raft's promise that a
+The rule (docs/judging.md, "durability") is that of Jepsen's set test, and follows from ZAB's and Raft's promise that a
 committed entry survives every change of leader.  Clients create values, each a number that is used once in the run.
 
 *   A value is *committed* once its create was acknowledged (`ok`), or once any read returned it: even if nobody

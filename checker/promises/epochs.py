@@ -1,6 +1,6 @@
 """Promise `epochs`: per server, accepted and current epoch never decrease, and current never exceeds accepted.
 
-The rule (docs/history.md, "epochs"; acceptedEpoch and currentEpoch in ZAB, currentTerm in Raft).  With its accepted
+The rule (docs/judging.md, "epochs"; acceptedEpoch and currentEpoch in ZAB, currentTerm in Raft).  With its accepted
 epoch a server promises to follow no leader of an older one; with its current epoch it votes.  Both are on disk before
 the server reports them (QuorumPeer's files acceptedEpoch and currentEpoch).  So in the order of one server's own
 reports (`state` and `started`), over all its restarts:

@@ -1,6 +1,6 @@
 """Promise `evidence`: every established leader shows a quorum of distinct voters, and a quorum of epoch acks.
 
-The rule (docs/history.md, "evidence") is ZAB's: a leader needs a quorum in election, in discovery and in
+The rule (docs/judging.md, "evidence") is ZAB's: a leader needs a quorum in election, in discovery and in
 synchronization.  While a server leads, its reports carry `evidence`:
 
 ================  ======================================================  ============================================

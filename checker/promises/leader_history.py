@@ -1,6 +1,6 @@
 """Promise `leader-history`: the history of an elected leader is at least as good as that of some quorum.
 
-The rule (docs/history.md, "leader-history"; ZAB's discovery phase, and the election restriction in section 5.4.1 of the
+The rule (docs/judging.md, "leader-history"; ZAB's discovery phase, and the election restriction in section 5.4.1 of the
 Raft paper).  A leader reports its `own` (current epoch, last zxid) at its election, and the `epoch_acks` of the servers
 that acknowledged its epoch, each with its (current epoch, last zxid).  Pairs compare by epoch, then by zxid.  The
 servers whose pair is not better than `own`, and the leader itself, hold a quorum:

@@ -2,7 +2,7 @@
 
 A *leadership* is an unbroken stretch of one host's reports with role LEADING that name no two epochs.  Any other state,
 a start or a stop ends it; a report of another epoch ends it and begins the next, which needs its own evidence.  A
-report without an epoch belongs to the current leadership (docs/history.md, "leader-history").
+report without an epoch belongs to the current leadership (docs/judging.md, "leader-history").
 
     LEADING    LEADING 1    LEADING 1, established    LEADING 2, established    LOOKING
     |------------------- epoch 1 -----------------|   |------ epoch 2 -----|

@@ -1,6 +1,6 @@
 """Promise `linearizable-reads`: a read sees every value that was acknowledged, or read, before it began.
 
-`checker.read_log` finds the stale reads.  This module decides what they mean (docs/history.md, "linearizable-reads"):
+`checker.read_log` finds the stale reads.  This module decides what they mean (docs/judging.md, "linearizable-reads"):
 
 *   The promise is opt-in.  For a system that does not claim it, stale reads are counted, and none is a violation.
 *   A read that missed a value which a final read lacks too shows a lost write.  Where `durability` is judged, that is

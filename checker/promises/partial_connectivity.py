@@ -1,4 +1,4 @@
-"""`partial-connectivity`: measured, not judged (docs/history.md, "partial-connectivity").
+"""`partial-connectivity`: measured, not judged (docs/judging.md, "partial-connectivity").
 
 Nothing is promised to an ensemble in which a majority is connected only in part: a ring, a bridge, a one-way cut.
 ZooKeeper's protocol may elect there or may retry forever.  How the ensemble fares is worth knowing, so it is

@@ -1,6 +1,6 @@
 """Promise `stepping-down`: a leader that lost its quorum stops leading within its bound.
 
-The rule (docs/history.md, "stepping-down"; ZooKeeper's Leader.lead, and CheckQuorum in etcd's Raft).
+The rule (docs/judging.md, "stepping-down"; ZooKeeper's Leader.lead, and CheckQuorum in etcd's Raft).
 An established leader has *lost its quorum* while it forms no quorum with the voters that may still reach it.  A voter
 cannot reach it if that voter is down, booting, surely paused, or surely cut from it in at least one direction.  One
 direction is enough: a follower that receives no pings leaves, and a leader that receives no replies drops the follower.

@@ -1,6 +1,6 @@
 """Promise `stored`: a server that died left on its disk what it had reported.
 
-The rule (docs/history.md, "stored"; the persistent state in figure 2 of the Raft paper).  A server writes an epoch, and
+The rule (docs/judging.md, "stored"; the persistent state in figure 2 of the Raft paper).  A server writes an epoch, and
 its vote in that epoch, to disk before it announces them.  So between its death and its next start the disk holds
 
 *   an accepted and a current epoch that are no lower than those that it reported last;

@@ -1,6 +1,6 @@
 """Promise `unique-leader`: per epoch at most one established leader, over the whole run.
 
-The rule (docs/history.md, "unique-leader"; Leadership2 in ZooKeeper's TLA+ specification, Election Safety in Raft).  An
+The rule (docs/judging.md, "unique-leader"; Leadership2 in ZooKeeper's TLA+ specification, Election Safety in Raft).  An
 epoch belongs to the first server that is established in it.  Another server that is established in it breaks the
 promise, at whatever time: two leaders of one epoch need not meet to give two transactions the same zxid.  The same
 server breaks it too, if it is established in the epoch a second time after it had stopped leading: it would number its

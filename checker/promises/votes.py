@@ -1,6 +1,6 @@
 """Promise `votes`: within an epoch a server's vote, once given, neither changes nor vanishes.
 
-The rule (docs/history.md, "votes"; section 5.2 of the Raft paper).  The vote that counts is the one that grants an
+The rule (docs/judging.md, "votes"; section 5.2 of the Raft paper).  The vote that counts is the one that grants an
 epoch to a leader: in Raft the vote of a term, in ZAB the acknowledgement of a leader's epoch.  (The votes of
 ZooKeeper's fast leader election may change, and grant nothing.)  A server that grants one epoch to two makes two
 leaders possible, long before there are two.

@@ -58,7 +58,7 @@ name = "campaign"             # the campaign's folder is results/<name>/<UTC tim
 seed = 0                      # the first seed; runs and searches take the next ones
 length = "8h"                 # --for overrides it
 heal_after_s = 30.0           # how long a host keeps its faults after it loses contact with its run
-triggers = 0.0                # on hosts, the probability that a fault waits for an event (docs/triggers.md)
+triggers = 0.0                # on hosts, the probability that a fault waits for an event (docs/schedules.md)
 report_s = 60.0               # seconds between two versions of the report
 fail_on_reported_errors = false  # true: errors that the servers report make the campaign invalid
 
@@ -75,7 +75,7 @@ directory = "/var/lib/onethrone"
 
 [simulator]                   # at the same time, on this machine
 processes = 1                 # 0: no simulation
-search = "guided"             # or "random": seeds alone (docs/search.md)
+search = "guided"             # or "random": seeds alone (docs/node/search.md)
 batch = 1000                  # runs that a process makes with one target, size and fault set
 limit_s = 60.0                # simulated seconds of a random seed's run
 

@@ -13,4 +13,6 @@ def check_bug(name: str, *keywords: str) -> None:
     names = [*bugs.names(), *keywords]
     if name not in names:
         guess = "".join(f"Did you mean {close}? " for close in difflib.get_close_matches(name, names, n=1))
-        raise UsageError(f"--bug {name}: there is no such bug", remedy=f"{guess}docs/bugs.md lists all planted bugs.")
+        raise UsageError(
+            f"--bug {name}: there is no such bug", remedy=f"{guess}docs/node/bugs.md lists all planted bugs."
+        )

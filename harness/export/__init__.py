@@ -1,1 +1,1 @@
-"""Runs in the formats of other tools.  `docs/exporting.md` describes each format."""
+"""Runs in the formats of other tools.  `docs/report.md` describes each format."""

@@ -1,4 +1,4 @@
-"""One group out of a history with many, for readers that follow one leader (docs/history.md, "Groups")."""
+"""One group out of a history with many, for readers that follow one leader (docs/judging.md, "Groups")."""
 
 from __future__ import annotations
 

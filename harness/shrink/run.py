@@ -165,7 +165,7 @@ def write(case: SavedCase, out: Path) -> tuple[str, Path]:
 def _check_source(source: SourceRun, run: Path, promise: str) -> None:
     """Raise UsageError if the run cannot be shrunk."""
     if source.bug and source.bug not in bugs.names():
-        raise UsageError(f"{run}: there is no bug {source.bug!r}", remedy="docs/bugs.md lists all planted bugs.")
+        raise UsageError(f"{run}: there is no bug {source.bug!r}", remedy="docs/node/bugs.md lists all planted bugs.")
     results = run / "results.json"
     judged = run.is_dir() and results.exists()
     if judged and broken_promises(results) is None:

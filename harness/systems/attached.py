@@ -151,7 +151,7 @@ class ConfiguredServers:
 
 @runtime_checkable
 class SupportsAttach(Protocol):
-    """A `System` that can be tested on servers that are already running (docs/your-cluster.md)."""
+    """A `System` that can be tested on servers that are already running (docs/hosts.md)."""
 
     def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         """Work out the ensemble from the servers' own configuration.  Never write to a host.

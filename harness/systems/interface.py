@@ -698,7 +698,7 @@ hosts search for them.  `(("became leader", "term"),)` is one line that contains
 
 @runtime_checkable
 class SupportsTriggers(Protocol):
-    """A `System` whose logs show events that can trigger a fault (docs/triggers.md)."""
+    """A `System` whose logs show events that can trigger a fault (docs/schedules.md)."""
 
     def events(self) -> Mapping[str, EventLines]:
         """List the events.

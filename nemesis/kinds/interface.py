@@ -62,7 +62,7 @@ class FaultError(ValueError):
 
 
 class When(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The event that a fault waits for, from its `at_s` on (`docs/triggers.md`).
+    """The event that a fault waits for, from its `at_s` on (`docs/schedules.md`).
 
     Attributes:
         event: An event of the system under test, such as "elected".

@@ -19,7 +19,7 @@ from onethrone.node import bugs
 from tests.benchmarks.search_trials import ABLATED, ABLATION_TRIALS, ABLATIONS, EASY_TRIALS, HARD_TRIALS
 
 ROOT = Path(__file__).parents[2]
-PAGE, PICTURE = ROOT / "docs" / "search-trials.md", ROOT / "docs" / "search-trials.svg"
+PAGE, PICTURE = ROOT / "docs" / "node" / "search-trials.md", ROOT / "docs" / "node" / "search-trials.svg"
 ALPHA = 0.05
 HARD = [name for name in bugs.names() if bugs.info(name).rare]
 EASY = [name for name in bugs.names() if name not in HARD]

@@ -1,4 +1,4 @@
-"""Data faults: what a server forgot is not held against it, and everything else still is (docs/history.md)."""
+"""Data faults: what a server forgot is not held against it, and everything else still is (docs/judging.md)."""
 
 from __future__ import annotations
 

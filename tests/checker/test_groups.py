@@ -1,4 +1,4 @@
-"""Runs in which many groups have a leader each: every one is judged by itself (docs/history.md, "Groups")."""
+"""Runs in which many groups have a leader each: every one is judged by itself (docs/judging.md, "Groups")."""
 
 from __future__ import annotations
 

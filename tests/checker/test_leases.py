@@ -1,4 +1,4 @@
-"""The promises of an election through a lease (docs/history.md, "Leases"), each rule from both sides.
+"""The promises of an election through a lease (docs/judging.md, "Leases"), each rule from both sides.
 
 Unless a test says otherwise, the lease and the grace are 10 s, the bound of a takeover is 15 s, and a boot takes 3 s.
 """

@@ -474,7 +474,7 @@ def test_an_outage_means_nothing_only_without_a_standing_leader_and_without_a_cl
 
 
 def test_the_page_lists_every_code_with_its_promise_and_severity() -> None:
-    rows = (Path(__file__).parents[2] / "docs" / "history.md").read_text().splitlines()
+    rows = (Path(__file__).parents[2] / "docs" / "judging.md").read_text().splitlines()
     for code in catalog.violation_types():
         promise, severity = catalog.promise_of(code), catalog.severity_of(code)
         assert any(f"`{code}`" in row and f"| `{promise}` | {severity} |" in row for row in rows), code

@@ -1,4 +1,6 @@
-"""Two real bugs that no search has found in our server (docs/simulation.md).  Within bounds, they break no promise.
+"""Two real bugs that no search has found in our server (docs/node/simulation.md).
+
+Within bounds, they break no promise.
 
 `python -m tests.findings.hidden_bugs` explores the bounds that the page names, in a few minutes.
 """

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from onethrone.nemesis.faults import KINDS, Fault, FaultError, ResolvedFault, catalog, check, conflicts, resolve
+from onethrone.nemesis.faults import KINDS, Fault, FaultError, ResolvedFault, check, conflicts, resolve
 from onethrone.nemesis.targets import ClusterView
+from tests.nemesis import fault_tables
 
 VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2", previous_leaders=("n1",))
 ADDRESSES = {"n1": ["10.0.0.1"], "n2": ["10.0.0.2", "fd00::2"], "n3": ["10.0.0.3"]}
@@ -163,19 +163,16 @@ def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_ask
     assert all(kind.doc.endswith(".") for kind in KINDS.values())
 
 
-def test_the_page_on_faults_is_what_the_code_says() -> None:
-    page = Path(__file__).parents[2] / "docs" / "faults.md"
-    assert page.read_text(encoding="utf-8") == catalog(), "run: python -m onethrone.nemesis.faults > docs/faults.md"
+def test_the_tables_in_the_docs_are_what_the_code_says() -> None:
+    text = "".join(page.read_text(encoding="utf-8") for page in fault_tables.PAGES)
+    assert [header for header in fault_tables.tables() if header not in text] == []
+    assert text == fault_tables.updated(text), "run: python -m tests.nemesis.fault_tables"
 
 
-def test_the_page_on_hosts_names_for_each_capability_the_faults_that_need_it() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "hosts.md").read_text(encoding="utf-8")
-    table = page.partition("| capability |")[2].partition("\n\n")[0]
-    rows = [[cell.strip(" `") for cell in line.split("|")[1:4]] for line in table.splitlines()[2:]]
-    needs: dict[str, list[str]] = {}
-    for kind in KINDS.values():
-        needs.setdefault(kind.needs or "-", []).append(kind.name)
-    assert {capability: faults.replace("`", "").split(", ") for capability, _, faults in rows} == needs
+def test_the_page_on_faults_says_what_each_capability_takes() -> None:
+    table = fault_tables.PAGES[0].read_text(encoding="utf-8").partition("| capability |")[2].partition("\n\n")[0]
+    documented = {line.split("`")[1] for line in table.splitlines()[2:]}
+    assert documented == {kind.needs for kind in KINDS.values() if kind.needs}
 
 
 def test_the_clients_of_a_store_are_its_candidates() -> None:

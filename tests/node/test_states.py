@@ -19,7 +19,7 @@ from onethrone.node.wire.messages import LOOKING
 
 SEEDS_MAX = 60
 TRANSITION_PAIRS = {(t.before, t.after): t.rule for t in TRANSITIONS}
-PAGE = Path(__file__).parents[2] / "docs" / "states.md"
+PAGE = Path(__file__).parents[2] / "docs" / "node" / "states.md"
 
 
 class Watched(Server):
@@ -68,4 +68,4 @@ def test_the_table_is_whole() -> None:
 
 
 def test_the_page_of_the_docs_is_made_of_the_table() -> None:
-    assert PAGE.read_text() == states.page(), "python -m onethrone.node.protocol.states > docs/states.md"
+    assert PAGE.read_text() == states.page(), "python -m onethrone.node.protocol.states > docs/node/states.md"

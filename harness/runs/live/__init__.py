@@ -1,4 +1,4 @@
-"""A live cluster: an ordinary run whose faults come from a test, not from a schedule (docs/live-clusters.md).
+"""A live cluster: an ordinary run whose faults come from a test, not from a schedule (docs/api.md).
 
     the test's process                       the controller, a child in a session of its own
     onethrone.Cluster -> proxy  == pipes ==  controller -> session -> the run, its nemesis and its endpoints

@@ -1,4 +1,4 @@
-"""The referee: a second implementation of every promise, written plainly from docs/history.md alone.
+"""The referee: a second implementation of every promise, written plainly from docs/judging.md alone.
 
 The real checkers are fast: they read once and keep little in memory.  The referee lists the cluster state after every
 sorted op, and then applies each rule of the specification to that whole list.  It shares no code with the checkers, so

@@ -1,4 +1,4 @@
-"""What the referee knows: the order of a history's ops, and the cluster state after each (docs/history.md)."""
+"""What the referee knows: the order of a history's ops, and the cluster state after each (docs/judging.md)."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 `python -m tests.harness.explore.plain_exploration` compares them
 for the correct server and for every planted bug within reach
-(docs/search.md).  That takes a few minutes; CI compares a few.
+(docs/node/search.md).  That takes a few minutes; CI compares a few.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ from onethrone.node import bugs
 from tests.support.paths import ROOT, TESTS
 
 HERE = TESTS / "bugs"
-DOCS = ROOT / "docs"
+DOCS = ROOT / "docs" / "node"
 FAULTS_MAX = 6
 TOO_SHORT = {
     "convergence: the run never showed majority recovery (a healthy majority with one leader while faults remain)",
@@ -64,7 +64,7 @@ def test_the_catalog_holds_safety_and_liveness_and_an_origin_for_each() -> None:
 
 
 def test_the_page_of_bugs_is_what_the_code_makes() -> None:
-    assert (DOCS / "bugs.md").read_text(encoding="utf-8") == page(HERE, DOCS.parent / search_trials.FILE)
+    assert (DOCS / "bugs.md").read_text(encoding="utf-8") == page(HERE, ROOT / search_trials.FILE)
 
 
 def test_a_case_is_the_same_after_it_was_written_and_read() -> None:

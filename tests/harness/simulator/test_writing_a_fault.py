@@ -16,11 +16,12 @@ from onethrone.harness.shrink.search import Case, Search
 from onethrone.harness.simulator.fault_models import FAULT_MODELS
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
-from onethrone.nemesis.faults import KINDS, Fault, catalog, check, register, resolve
+from onethrone.nemesis.faults import KINDS, Fault, check, register, resolve
 from onethrone.nemesis.injector import net
 from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.storm import draw
 from onethrone.nemesis.targets import ClusterView
+from tests.nemesis import fault_tables
 from tests.support.documented_fault import registered_kind
 from tests.support.simulated import Ensemble
 
@@ -109,7 +110,7 @@ def test_the_shrinker_makes_it_simpler_and_keeps_it_where_it_has_to(kind: str) -
 def test_a_narrative_and_the_page_on_faults_name_it(kind: str) -> None:
     value = resolve(fault_of(kind), ClusterView(servers=("n1", "n2"), leader="n2"), seed=1).value("start")
     assert KINDS[kind].describe(True, ["n1", "n2"], value) == f"the links between n1 and n2 are disturbed ({kind})"
-    assert f"| `{kind}` |" in catalog()
+    assert f"| `{kind}` |" in fault_tables.updated(fault_tables.PAGES[0].read_text())
 
 
 def test_a_kind_without_a_fault_model_is_refused_by_the_simulator(kind: str) -> None:

@@ -97,6 +97,6 @@ def test_each_event_is_in_what_our_own_server_reports() -> None:
 
 @pytest.mark.parametrize("system", ["onethrone", "zookeeper"])
 def test_the_page_on_triggers_lists_the_events_of_every_system(system: str) -> None:
-    page = (ROOT / "docs" / "triggers.md").read_text()
+    page = (ROOT / "docs" / "schedules.md").read_text()
     assert tuple(events_of(registry.create(system, None, Ensemble({})))) == NAMES
     assert all(f"`{name}`" in page for name in NAMES)
