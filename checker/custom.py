@@ -1,4 +1,4 @@
-"""Promises of your own: functions from the ops of a history to violations (docs/custom-checks.md).
+"""Custom promises: functions from the ops of a history to violations (docs/custom-checks.md).
 
     def no_put_fails(ops):
         '''Every put succeeds.'''
@@ -8,7 +8,7 @@
 
 The rules:
 
-1.  The op `run` names the run's own promises.  One that is not checked makes the verdict unknown.
+1.  The op `run` names the run's custom promises.  One that is not checked makes the verdict unknown.
 2.  A failed `assert` is a violation.  Any other exception is unknown, but earlier violations still count.
 3.  A promise raises `NotTested` if the history has nothing for it to judge.
 4.  Violations are withdrawn if lines are missing from the history, or after a disk has lost synced data.
@@ -44,7 +44,7 @@ LINES_MISSING = Reason("lines-missing", "ops are missing")
 
 @dataclass(frozen=True)
 class Violation:
-    """One violation of a promise.  Your own promise gives `message` and `ops`, and Onethrone fills in the rest.
+    """One violation of a promise.  A custom promise gives `message` and `ops`, and Onethrone fills in the rest.
 
     Example:
         >>> Violation("put 7 is missing from the final read", ops=[]).message
@@ -75,7 +75,7 @@ class NotTested(Exception):
 
 
 PromiseFunction = Callable[[Iterable[Op]], Iterable[Violation] | None]
-"""A promise of your own."""
+"""A custom promise."""
 
 CustomPromises = Mapping[str, PromiseFunction | Result]
 """By name, the function to run, or the result that stands in for it."""

@@ -89,7 +89,7 @@ class Result(msgspec.Struct):
     tested: bool = True
     """False if the run never exercised the promise, so that it neither held nor broke."""
     description: str = ""
-    """For a promise of the user's own, the first paragraph of its docstring."""
+    """For a custom promise, the first paragraph of its docstring."""
 
     @property
     def reasons(self) -> list[str]:

@@ -171,7 +171,7 @@ class RunOp(msgspec.Struct, dict=True):
     libraries: dict[str, str] = {}
     """The candidates' programs and packages, each with its release or "".  The checkers do not use it."""
     promises: dict[Annotated[str, msgspec.Meta(pattern=r"\A[\w-]{1,200}\Z")], str] = {}
-    """The user's own promises: name -> where its function is.  The checkers never load one."""
+    """Custom promises: name -> where its function is.  The checkers never load one."""
     workload: str = ""
     """Where the user's own client class is, if one took the place of ours."""
     faults_known: bool = True

@@ -215,7 +215,7 @@ def _summaries(
 
 
 def _describe_own(results: Mapping[str, Result]) -> str:
-    """A sentence on the user's own promises that held; or nothing."""
+    """A sentence on custom promises that held; or nothing."""
     held = [name for name, result in results.items() if name not in catalog.promises() and result.status == "valid"]
     return f"Your promise{'s' * (len(held) > 1)} {join_with_and(held)} held." if held else ""
 
@@ -248,7 +248,7 @@ def _summarize_invalid(results: Sequence[Result], words: Vocabulary) -> Summary:
     in_headline = 2 if len(" ".join(damage[:2]).split()) < HEADLINE_WORDS_MAX else 1
     promises = ", ".join(dict.fromkeys(violation.promise for violation in violations))
     worst = f"{'The worst violation, at' if len(violations) > 1 else 'At'} {seconds(violations[0].time)} s"
-    is_named = all(violation.code.startswith(PREFIX) for violation in violations)  # by the damage of own promises
+    is_named = all(violation.code.startswith(PREFIX) for violation in violations)  # by the damage of custom promises
     broken = "" if is_named else f" Broken: {promises}."
     text = f"Invalid: {' '.join(damage)}{broken} {worst}: {violations[0].message}."
     return Summary(text, f"Invalid: {' '.join(damage[:in_headline])}", "")

@@ -309,8 +309,8 @@ def check(path: StrPath, *, promises: Sequence[PromiseFunction | str] = (), trus
 
     Args:
         path: A run's folder, a pack, or a history file.  A pack is unpacked beside its file.
-        promises: Promises of your own, beside those that the run had.  One replaces the run's of the same name.
-        trust: Load the run's own promises even if you did not make it here.
+        promises: Custom promises, beside those that the run had.  One replaces the run's of the same name.
+        trust: Load the run's custom promises even if you did not make it here.
 
     Returns:
         The run, with the new verdict.

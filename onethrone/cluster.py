@@ -525,7 +525,7 @@ class Cluster:
         self._call("note", text=str(text))
 
     def operation(self, f: str, value: Any = None, *, server: str | None = None) -> AbstractContextManager[Operation]:
-        """RunRecord the block as an operation of your own: `invoke` before it, and its outcome after it.
+        """Record the block as a custom operation: `invoke` before it, and its outcome after it.
 
         The outcome is `ok`, with the `value` that you have assigned to the `Operation`.  It is `fail` if the block
         raises `OperationFailed`, and `info` (unknown) for any other exception.  Exceptions propagate.
@@ -568,7 +568,7 @@ class Cluster:
             return run
 
     def _load(self, folder: Path, failure: str = "") -> api.Run:
-        """The controller has judged all but the user's own promises, which may rest on what this process knows."""
+        """The controller has judged all but custom promises, which may rest on what this process knows."""
         if promises := self._facts.get("promises"):
             from onethrone.harness.runs.judging import write_verdict
 

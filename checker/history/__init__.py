@@ -1,7 +1,7 @@
 """The history: one file with one JSON object a line.  The checkers read nothing else.
 
 op        one op, and its encoding as a line
-own       notes, and operations of your own
+custom    notes, and custom operations
 writer    writes a history that survives a crash
 reader    reads a history as a stream
 ordering  sorts ops by when they happened

@@ -1,4 +1,4 @@
-"""A workload and a promise of your own, for etcd.  They need nothing but the standard library.
+"""A custom workload and promise, for etcd.  They need nothing but the standard library.
 
 onethrone run --system etcd --hosts lab:3 --workload checks.py:Puts --promise checks.py:no_put_is_lost
 """

@@ -152,7 +152,7 @@ class Target(msgspec.Struct, frozen=True):
     ensemble: EnsemblePlan = EnsemblePlan()
     workload: WorkloadPlan = WorkloadPlan()
     promises: tuple[str, ...] | None = None
-    """Promises of your own.  Like a workload of your own, they are only for hosts."""
+    """Custom promises.  Like a custom workload, they are only for hosts."""
     bounds: BoundsPlan = BoundsPlan()
     expect: str = VALID
     """The expected result of its runs: "valid", or "violation" if they are meant to fail."""

@@ -86,7 +86,7 @@ def check_with_progress(
 ) -> Verdict:
     """`check`, which shows how far it is if the history is large.
 
-    The run's own promises run again with `run_custom`, or if more are given.  Otherwise they keep their saved results.
+    The run's custom promises run again with `run_custom`, or if more are given.  Otherwise their saved results stay.
     """
     with working("checking the history") as work:
         if not promises and not (run_custom and run_op.custom_promises(path)):

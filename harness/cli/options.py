@@ -53,8 +53,7 @@ PROMISE = click.option(
     "promises",
     metavar="FILE.py:NAME",
     multiple=True,
-    help="Also judge this promise of your own: FILE.py:NAME, MODULE:NAME, or an installed one. May be given several "
-    "times.",
+    help="Also judge this custom promise: FILE.py:NAME, MODULE:NAME, or an installed one. May be given several times.",
 )
 TRUST = click.option(
     "--trust",

@@ -12,7 +12,7 @@ The rules:
     that did not find its key returns `:absent`: Knossos takes nil for "unknown", and would accept a stale read.
 4.  The nemesis is as Jepsen's is: all its ops are `:info`, and `:f` says whether a fault begins or ends
     (`:start-partition`, `:stop-partition`).  What the type was in our history is `:reported`.
-5.  The user's own operations have a namespace: `:own/read` is not our `:read`.
+5.  Custom operations have a namespace: `:own/read` is not our `:read`.
 
 Names and values are otherwise as `docs/history.md` has them.
 """

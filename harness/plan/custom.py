@@ -1,4 +1,4 @@
-"""Finds promises and workloads of your own (docs/custom-checks.md).  A plan names each by a *reference*:
+"""Finds custom promises and workloads (docs/custom-checks.md).  A plan names each by a *reference*:
 
     no-lost-puts                       an entry point in the group `onethrone.promises` or `onethrone.workloads`
     mypackage.checks:no_lost_puts      in a module that is installed, or in the working directory
@@ -82,7 +82,7 @@ def workload_reference(workload: Callable[[], Client] | str | None) -> str | Non
 
 
 def workload_of(plan: Plan, endpoints: Mapping[str, Endpoint], operations: CustomOperations) -> CustomWorkload:
-    """The plan's own workload, not yet started.  Raises UsageError."""
+    """The plan's custom workload, not yet started.  Raises UsageError."""
     table = plan.workload
     return CustomWorkload(
         load(table.custom_client, "workload"),

@@ -139,7 +139,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     system_settings: msgspec.Struct | None = None
     """The system's own settings; None where all of them are its defaults."""
     promises: tuple[str, ...] | None = None
-    """Promises of your own, as references (`harness.plan.custom`)."""
+    """Custom promises, as references (`harness.plan.custom`)."""
     hosts: HostsPlan = HostsPlan()
     attach: AttachPlan = AttachPlan()
     ensemble: EnsemblePlan = EnsemblePlan()

@@ -168,7 +168,7 @@ def refuse_if_it_needs_its_test(folder: Path, promise: str, command: str) -> Non
         raise UsageError(
             f"{promise} broke in operations that your test made itself, and {command} cannot repeat those",
             where=str(folder),
-            remedy=f"Make them in a workload of your own (docs/custom-checks.md), and {command} a run of that.",
+            remedy=f"Make them in a custom workload (docs/custom-checks.md), and {command} a run of that.",
         )
 
 

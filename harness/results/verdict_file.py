@@ -43,7 +43,7 @@ def recheck(path: Path, on_progress: Callable[[float], None] | None = None) -> V
 
 
 def saved_promises(path: Path) -> dict[str, Result]:
-    """By name, the results that the user's own promises got when this run, or history, was judged."""
+    """By name, the results that custom promises got when this run, or history, was judged."""
     names = run_op.custom_promises(path)
     saved = read((path if path.is_dir() else path.parent) / "results.json") if names else None
     return {result.name: result for result in saved.results if result.name in names} if saved else {}

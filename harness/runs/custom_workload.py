@@ -19,7 +19,7 @@ from onethrone.harness.workloads.custom import CustomOperations
 def running(
     plan: Plan, cluster: Cluster, profile: Profile, recorder: Recorder, progress: Progress
 ) -> Iterator[list[str]]:
-    """The plan's own workload, if it has one, runs during the block.  Its final operations follow, unless that raises.
+    """The plan's custom workload, if any, runs during the block.  Its final operations follow, unless that raises.
 
     Yields:
         The workload's errors, which are complete after the block.

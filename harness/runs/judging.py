@@ -21,7 +21,7 @@ def write_verdict(folder: RunFolder, progress: Progress, failure: str = "", prom
 
     Args:
         failure: What kept the harness from finishing the run.
-        promises: The references of the user's own promises.
+        promises: The references of custom promises.
     """
     progress.log("checking the history")
     with progress.working("checking the history") as work:

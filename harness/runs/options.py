@@ -106,7 +106,7 @@ class Options(RunOptions, total=False):
         schedule: A schedule file, a run's folder or pack, or data: a list of faults, or a whole schedule as a dict.
         repeat: "times" repeats a run's schedule by the times that it took.  Default: "conditions".
         plan: A plan file, which the other keywords override.
-        promises: Promises of your own, to be judged beside ours: functions, "FILE.py:NAME", or installed names.
+        promises: Custom promises, to be judged beside ours: functions, "FILE.py:NAME", or installed names.
         workload: A subclass of `Client` to run in place of the system's usual clients.  None runs no clients.
         max_down: Start no fault that would leave more servers down than this.
         never: Hosts that no fault may hit.

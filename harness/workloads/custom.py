@@ -1,4 +1,4 @@
-"""Operations and workloads of your own (docs/custom-checks.md).
+"""Custom operations and workloads (docs/custom-checks.md).
 
 The model is Jepsen's.  Each *worker* belongs to one server, and has one instance of your `Client` at a time:
 

@@ -1,4 +1,4 @@
-"""Promises of one's own, and the ops of one's own code (docs/custom-checks.md)."""
+"""Custom promises, and the ops of one's own code (docs/custom-checks.md)."""
 
 from __future__ import annotations
 

@@ -441,7 +441,7 @@ def test_only_the_wiped_server_may_lead_from_behind(tmp_path: Path, leader: str,
     assert outcome(story.finish(6).check(tmp_path)) == expected
 
 
-# ---- groups, and promises of your own ----
+# ---- groups, and custom promises ----
 
 
 def test_damage_names_its_group_and_a_server_outside_the_group_explains_nothing(tmp_path: Path) -> None:

@@ -166,7 +166,7 @@ class Session:
         self._nemesis.recover()
 
     def checkpoint(self) -> str:
-        """Save the run so far, which has recovered.  Returns the folder.  Without own promises, it is judged."""
+        """Save the run so far, which has recovered.  Returns the folder.  Without custom promises, it is judged."""
         phases = self._phases
         with self._checking:
             self._checkpoints += 1

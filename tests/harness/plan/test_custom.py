@@ -1,4 +1,4 @@
-"""Promises and workloads of one's own: from options to a plan, and from a run's folder back to the code."""
+"""Custom promises and workloads: from options to a plan, and from a run's folder back to the code."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Operations and workloads of one's own, with clients that need no server."""
+"""Custom operations and workloads, with clients that need no server."""
 
 from __future__ import annotations
 
