@@ -25,12 +25,12 @@ TYPE_CHECKING = False
 
 _MODULES = {
     "Cluster": "cluster",
-    "Election": "api",
     "Endpoint": "cluster",
     "Fault": "cluster",
     "Status": "cluster",
     "Op": "api",
     "Client": "api",
+    "LeaderChange": "api",
     "NotTested": "api",
     "Operation": "api",
     "OperationFailed": "api",
@@ -49,9 +49,9 @@ _MODULES = {
 __all__ = [
     "Client",
     "Cluster",
-    "Election",
     "Endpoint",
     "Fault",
+    "LeaderChange",
     "NotTested",
     "Op",
     "Operation",
@@ -71,7 +71,7 @@ __all__ = [
 if TYPE_CHECKING:
     from onethrone.api import (
         Client,
-        Election,
+        LeaderChange,
         NotTested,
         Op,
         Operation,

@@ -36,7 +36,8 @@ from onethrone.harness.plan import custom, written_schedule
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.keywords import check_keywords, in_keywords, keywords_in_errors
 from onethrone.harness.plan.written_schedule import ScheduleData
-from onethrone.harness.report.leader_changes import Election, leader_changes
+from onethrone.harness.report.changes.record import LeaderChange
+from onethrone.harness.report.leader_changes import leader_changes
 from onethrone.harness.results import verdict_file
 from onethrone.harness.runs.options import Options, RunOptions, StrPath, plan_of, results_of, run_path
 from onethrone.harness.runs.reservation import reserved
@@ -46,7 +47,7 @@ from onethrone.nemesis.schedule import SEED_MAX, ScheduleError
 
 __all__ = [
     "Client",
-    "Election",
+    "LeaderChange",
     "NotTested",
     "Op",
     "Operation",
@@ -151,7 +152,7 @@ class Run:
         return [result.name for result in self.verdict.results if result.judged and not result.tested]
 
     @cached_property
-    def elections(self) -> list[Election]:
+    def elections(self) -> list[LeaderChange]:
         """Every change of leader, by time.  The first is the election at the start."""
         return leader_changes(op for op in self.ops() if not op.custom)
 

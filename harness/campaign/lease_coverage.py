@@ -26,9 +26,9 @@ def of(timeline: Timeline) -> Coverage:
                 count_in(covered.victims, fault.kind, _state(timeline, host, fault))
         elif fault.outcome != "armed":
             covered.refused[fault.kind] = covered.refused.get(fault.kind, 0) + 1
-    for old, new, blame in takeovers_of(timeline):
-        if old.host != new.host and (cause := blame.disruption):
-            covered.record_election(max(0, new.since - cause.since) / 1e6, cause.fault.kind, cause.since / 1e9)
+    for takeover in takeovers_of(timeline):
+        if takeover.old_leader != takeover.new_leader and (cause := takeover.blame.disruption):
+            covered.record_election(max(0, takeover.until - cause.since) / 1e6, cause.fault.kind, cause.since / 1e9)
     return covered
 
 

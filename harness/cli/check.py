@@ -101,7 +101,8 @@ def _with_details(path: Path, verdict: Verdict, as_json: bool) -> str:
     run = run_op.run_of(path)
     if run is None or run.imported is None:
         return verdict_file.text(verdict) if as_json else render(verdict, _causes(path, verdict))
-    from onethrone.harness.report import incident, incident_text  # slow to import, and rarely needed
+    from onethrone.harness.report import incident_text  # slow to import, and rarely needed
+    from onethrone.harness.report.changes import incident
 
     if as_json:
         return verdict_file.text(verdict, incident=msgspec.to_builtins(incident.of_history(path)))

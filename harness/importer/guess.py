@@ -42,7 +42,7 @@ from onethrone.harness.common import durations, files
 from onethrone.harness.plan import checks, file
 from onethrone.harness.plan.schema import HostsPlan, NemesisPlan, Plan, system_of
 from onethrone.harness.plan.written_schedule import GUESS_NAME
-from onethrone.harness.report.incident_file import Gap, Incident
+from onethrone.harness.report.changes.incident_file import Gap, Incident
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.log_formats import CLOSED_KINDS
 from onethrone.harness.systems.log_parsing import printable
@@ -266,7 +266,7 @@ class _Logs:
         if not events:
             return self._unseen(host, since_s, gap.cause == "disconnected")
         stall = next((event for event in events[:20] if event.kind in ("stall", "slow-disk") and event.detail), None)
-        if gap.cause == "stalled" and stall:
+        if gap.cause == "paused" and stall:
             noun, others = ("stall", ()) if stall.kind == "stall" else ("slow write", ("disk-slow",))
             evidence = f"logged a {noun} of {durations.text(stall.detail)}"
             return Absence(host, min(since_s, stall.at_s - stall.detail), stall.at_s, "pause", evidence, others)

@@ -25,7 +25,8 @@ from onethrone.harness.importer.history import PlacedPart, Span
 from onethrone.harness.importer.parts import Intake
 from onethrone.harness.importer.servers import Ensemble
 from onethrone.harness.importer.sources import Log, Sources, open_sources
-from onethrone.harness.report import incident, incident_file, report_run
+from onethrone.harness.report import report_run
+from onethrone.harness.report.changes import incident, incident_file
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import RunFolder

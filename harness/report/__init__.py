@@ -5,9 +5,11 @@ template of `sections` for each section.  Styles, script and data go into the sa
 lets only our own blocks run or style, so text from a host stays text even if a template forgets to escape it.
 
     story, causes/            why a violation happened
-    losses                    why a leader fell, for stories and for the table of elections
-    elections, election_*     how long each election took; `outages` has what the servers did without a leader
-    takeovers, lease_view     in a run with a lease: why each holder lost it, and the overlaps that are only limits
+    changes/                  each change of leader and its cause, in a run or in imported logs
+    leader_changes            those changes for a whole history, as the Python API returns them
+    election_*, outages       the view of elections: their table, their story, and what servers did without a leader
+    lease_view                in a run with a lease: the takeovers, and the overlaps that are only limits
+    incident_*, comparison    what imported logs show, and whether a run repeats it
     logs, log_*               the servers' logs on the run's clock
     clients                   latency and throughput
     next_steps, doubts        the commands to continue with, and why a verdict is unknown

@@ -10,7 +10,7 @@ as text and tables, and `data`, the columns that the page's script draws.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +23,7 @@ from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report import comparison, incident_page
 from onethrone.harness.report.causes.record import RunRecord
+from onethrone.harness.report.changes.table import ROWS_MAX, most_important
 from onethrone.harness.report.clients import ClientRequests
 from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.doubts import doubts_of
@@ -63,8 +64,6 @@ from onethrone.harness.results import folder as folders
 PROOFS_MAX = 120
 """Maximum number of ops that are quoted as proof.  A run may violate a promise in every second of an hour."""
 PROOF_LENGTH_MAX = 8_000
-ROWS_MAX = 100
-"""Maximum number of rows of a table.  The timeline shows everything."""
 UNDELIVERED_OF_MAX = 20
 """Maximum number of violations for which the page lists the messages that were lost."""
 
@@ -174,9 +173,9 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
         for name, ops in histories_of(history, groups[1:])
     }
     on_timeline = {name: index for index, name in enumerate([*groups[:1], *other_groups])}
-    elections = election_view(timeline, account, run.logs, violations)
     lease = lease_view(run.record, violations, verdict.limits)
-    opening = rows[0].story if rows else (incident or lease or elections).story
+    who_led = incident or lease or election_view(timeline, account, run.logs, violations)
+    opening = rows[0].story if rows else who_led.story
     view: dict[str, Any] = {
         "run": facts,
         "folder": str(folders.resolve(history)),
@@ -202,7 +201,8 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
         "clients": run.clients.view(),
         "longest_without_write": verdict.without_write,
         "leaders": _leader_metrics(timeline, outages, verdict),
-        "elections": elections,
+        "changes": who_led.changes,
+        "elections": who_led if isinstance(who_led, ElectionView) else None,
         "group_elections": {name: view for name, (_, view) in other_groups.items()},
         "reported_errors": _reported_errors(verdict),
         "notes": [*_notes(run, lanes, verdict), *messages.notes, *run.logs.notes],
@@ -314,18 +314,14 @@ def _summary(op: Op, words: Vocabulary) -> str:
 def _fault_table(timeline: Timeline) -> dict[str, Any]:
     rows = [fault_row(fault) for fault in timeline.faults.values()]
     verified = [row["kind"] for row in rows if row["outcome"] == "verified"]
-    return _table(rows, importance=lambda row: row["outcome"] != "verified") | {
+    return {
+        "rows": most_important(rows, lambda row: row["outcome"] != "verified", ROWS_MAX),
+        "all": len(rows),
         "descriptions": kind_descriptions(timeline),
         "kinds": len(set(verified)),
         "verified": len(verified),
         "failed": sum(row["outcome"] == "failed" for row in rows),
     }
-
-
-def _table(rows: list[Row], importance: Callable[[Row], Any]) -> dict[str, Any]:
-    """The `ROWS_MAX` most important rows in their original order, and the number of all."""
-    ranked = sorted(range(len(rows)), key=lambda index: importance(rows[index]), reverse=True)
-    return {"rows": [rows[index] for index in sorted(ranked[:ROWS_MAX])], "all": len(rows)}
 
 
 def _leader_metrics(timeline: Timeline, outages: Sequence[tuple[int, int]], verdict: Verdict) -> Row:

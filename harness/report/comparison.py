@@ -20,12 +20,13 @@ from typing import NamedTuple
 from onethrone.checker.history import read
 from onethrone.checker.plural import plural
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.report import incident_file
+from onethrone.harness.report.changes import incident_file
+from onethrone.harness.report.changes.incident_file import Gap, Incident
+from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.formatting import duration, visible
-from onethrone.harness.report.incident_file import Incident
 from onethrone.harness.report.incident_text import table
-from onethrone.harness.report.incident_words import gap_length, notable_gap, reigns
-from onethrone.harness.report.leader_changes import Election, leader_changes
+from onethrone.harness.report.incident_words import gap_length, notable_gap
+from onethrone.harness.report.leader_changes import leader_changes
 
 ROWS_MAX = 30
 
@@ -70,14 +71,14 @@ def of_run(folder: Path, words: Vocabulary) -> Comparison | None:
     return None if incident is None else compare(incident, leader_changes(read(folder)), words)
 
 
-def compare(incident: Incident, elections: Sequence[Election], words: Vocabulary) -> Comparison:
+def compare(incident: Incident, elections: Sequence[LeaderChange], words: Vocabulary) -> Comparison:
     """Compares an incident with the elections of a run."""
     gap = notable_gap(incident)
     group = gap.group if gap else next((leader.group for leader in incident.leaders), None)
     changes = Counter(election.group for election in elections)
     in_run = group if group in changes else max(changes, key=changes.__getitem__, default=None)
-    before = list(_of_incident(incident, group, words))
-    now = [_of_election(election, words) for election in elections if election.group == in_run]
+    before = list(_steps([change for change in incident.changes if change.group == group], words))
+    now = list(_steps([change for change in elections if change.group == in_run], words))
     counts = [max(0, len(steps) - 1) for steps in (before, now)]
     differences = (n for n, kinds in enumerate(zip(_kinds(before), _kinds(now), strict=False), 1) if _differ(*kinds))
     differing, changed = next(differences, None), f"{plural(counts[0], 'change')} of {words.leader}"
@@ -104,25 +105,16 @@ def _differ(one: bool | None, other: bool | None) -> bool:
     return None not in (one, other) and one != other
 
 
-def _of_incident(incident: Incident, group: str | None, words: Vocabulary) -> Iterator[Step]:
-    of_group = (reign for reign in reigns(incident) if reign.group == group)
-    for position, (gap, leader) in enumerate(of_group):
-        if gap and (gap.is_same_leadership or (gap.is_partial and position) or (gap.is_routine and not leader)):
-            continue
-        is_change = gap is not None and gap.cause != "start"
-        if is_change and not position:
-            old = gap.old_leader if gap else None
-            yield Step(old, visible(old or "not in the logs"), "")
-        change = f"{gap.cause.replace('-', ' ')}, {gap_length(gap)}" if gap and is_change else ""
-        yield _step(leader.host if leader else None, leader.epoch if leader else None, change, words)
-
-
-def _of_election(election: Election, words: Vocabulary) -> Step:
-    fault = f" ({election.fault})" if election.fault else ""
-    change = f"{election.cause.replace('-', ' ')}{fault}, {duration(round(max(0, election.duration_s) * 1e9))}"
-    return _step(election.new_leader, election.epoch, change if election.old_leader else "", words)
-
-
-def _step(host: str | None, epoch: int | None, change: str, words: Vocabulary) -> Step:
-    leader = f"{host or 'nobody'}{'' if epoch is None else f', {words.epoch} {epoch}'}"
-    return Step(host, visible(leader), visible(change))
+def _steps(changes: Sequence[LeaderChange], words: Vocabulary) -> Iterator[Step]:
+    for position, change in enumerate(changes):
+        length = duration(max(0, change.length_ns))
+        if isinstance(change, Gap):
+            is_shutdown, length = change.is_routine and change.new_op is None, gap_length(change)
+            if change.is_same_leadership or (change.is_partial and position) or is_shutdown:
+                continue
+        if change.cause != "start" and not position:
+            yield Step(change.old_leader, visible(change.old_leader or "not in the logs"), "")
+        epoch = "" if change.epoch is None else f", {words.epoch} {change.epoch}"
+        fault = f" ({change.fault})" if change.fault else ""
+        why = "" if change.cause == "start" else f"{change.cause.replace('-', ' ')}{fault}, {length}"
+        yield Step(change.new_leader, visible(f"{change.new_leader or 'nobody'}{epoch}"), visible(why))

@@ -78,18 +78,26 @@ def group_data(
 ) -> Row:
     """What differs between groups, for the group of `timeline` or else for the whole cluster."""
     leaderships = timeline.leaderships_of(timeline.group)
+    bars = [(own.epoch, hosts.index(own.host), own.since, timeline.until(own)) for own in leaderships]
     members = timeline.members.get(timeline.group or "", hosts)
     return {
         "members": [lane for lane, host in enumerate(hosts) if host in members],
         "lanes": lanes.columns(timeline, hosts),
+        **leader_row(bars, outages),
+        "connectivity": links,
+    }
+
+
+def leader_row(bars: Sequence[tuple[int | None, int, int, int]], outages: Sequence[tuple[int, int]]) -> Row:
+    """The row of leaders.  A bar is an epoch, the lane of its leader, and since and until when it is drawn."""
+    return {
         "leaderships": {
-            "e": [leadership.epoch for leadership in leaderships],
-            "h": [hosts.index(leadership.host) for leadership in leaderships],
-            "a": [leadership.since // US for leadership in leaderships],
-            "b": [timeline.until(leadership) // US for leadership in leaderships],
+            "e": [-1 if epoch is None else epoch for epoch, _, _, _ in bars],
+            "h": [lane for _, lane, _, _ in bars],
+            "a": [since // US for _, _, since, _ in bars],
+            "b": [until // US for _, _, _, until in bars],
         },
         "outages": [[since // US, until // US] for since, until in outages],
-        "connectivity": links,
     }
 
 

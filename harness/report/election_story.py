@@ -16,17 +16,23 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
+from msgspec.structs import replace
+
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report.causes.lines import StoryLine, fault_clause
 from onethrone.harness.report.changes.elections import Election
 from onethrone.harness.report.changes.losses import Loss
-from onethrone.harness.report.election_text import Quote, describe_activity, describe_leadership, describe_loss
-from onethrone.harness.report.formatting import duration, truncate, visible
+from onethrone.harness.report.changes.table import Quote
+from onethrone.harness.report.election_text import describe_activity, describe_leadership, describe_loss
+from onethrone.harness.report.formatting import duration, sentence, truncate, visible
 from onethrone.harness.report.outages import Activity, Stretches
 from onethrone.harness.report.story import LINES_MAX, Story
 
 QUOTE_MAX = 140
 """Maximum length of the leader's own words."""
+
+_OUTCOME = ("until", "new_leader", "epoch", "new_op", "winner", "served")
+"""The fields of an election that say how it ended."""
 
 
 def most_notable(elections: Sequence[Election], bound_ns: int) -> Election | None:
@@ -36,15 +42,14 @@ def most_notable(elections: Sequence[Election], bound_ns: int) -> Election | Non
         if whole and not whole[-1].served:
             before = whole.pop()
             parts = [*before.with_majority, *election.with_majority]
-            whole.append(
-                election._replace(loss=before.loss, since=before.since, noticed=before.noticed, with_majority=parts)
-            )
+            end = {name: getattr(election, name) for name in _OUTCOME}
+            whole.append(replace(before, with_majority=parts, **end))
         else:
             whole.append(election)
 
     def rank(election: Election) -> tuple[bool, bool, int]:
         returned = election.loss is not None and election.loss.returned
-        return election.leaderless_ns > bound_ns, returned, election.leaderless_ns
+        return election.length_ns > bound_ns, returned, election.length_ns
 
     return max((election for election in whole if election.loss), key=rank, default=None)
 
@@ -55,8 +60,8 @@ def election_story(election: Election, quote: Quote | None, stretches: Stretches
     assert loss is not None
     lines = [*_prelude(loss, stretches, words), _loss_line(loss, quote, words), _outcome(election, words)]
     lines[-1:-1] = islice(_wait(election, stretches, words), LINES_MAX - len(lines))
-    lines = sorted((_as_sentence(line) for line in lines), key=lambda line: line.time)
-    why = f"After a {words.leader} was lost, the longest time without one was {duration(election.leaderless_ns)}."
+    lines = sorted((_printable(line) for line in lines), key=lambda line: line.time)
+    why = f"After a {words.leader} was lost, the longest time without one was {duration(election.length_ns)}."
     if loss.returned:
         deposed = "probably deposed" if loss.inferred else "deposed"
         why = f"{loss.servers[0]} came back from a fault, and {deposed} a healthy {words.leader}."
@@ -65,7 +70,7 @@ def election_story(election: Election, quote: Quote | None, stretches: Stretches
     return Story(visible(why), lines, faults, servers, (lines[0].time, lines[-1].time))
 
 
-def _as_sentence(line: StoryLine) -> StoryLine:
+def _printable(line: StoryLine) -> StoryLine:
     return line._replace(text=visible(line.text), fault=line.fault and visible(line.fault))
 
 
@@ -76,7 +81,7 @@ def _prelude(loss: Loss, stretches: Stretches, words: Vocabulary) -> Iterator[St
         return
     yield StoryLine(
         min(fault.took_effect, loss.time),
-        _clause(fault_clause(fault)),
+        sentence(fault_clause(fault), stretches.hosts),
         fault.op,
         fault=fault.id,
         inferred=not loss.returned,
@@ -85,12 +90,7 @@ def _prelude(loss: Loss, stretches: Stretches, words: Vocabulary) -> Iterator[St
         host, ended = loss.servers[0], min(fault.until or loss.time, loss.time)
         if activities := stretches.activities(host, fault.since, ended):
             yield _activity_line(activities, fault.since, words)
-        yield StoryLine(ended, _clause(fault_clause(fault, begins=False)), host=host, fault=fault.id)
-
-
-def _clause(text: str) -> str:
-    """As a sentence.  The name of a host keeps its case."""
-    return f"T{text[1:]}." if text.startswith("the ") else f"{text}."
+        yield StoryLine(ended, sentence(fault_clause(fault, begins=False), stretches.hosts), host=host, fault=fault.id)
 
 
 def _loss_line(loss: Loss, quote: Quote | None, words: Vocabulary) -> StoryLine:
@@ -116,7 +116,7 @@ def _wait(election: Election, stretches: Stretches, words: Vocabulary) -> Iterat
             yield StoryLine(restored, f"There is a healthy majority again, {delay} after the {words.leader} fell.")
     hosts = [election.winner.host] if election.winner else stretches.voters
     activities = [activity for host in hosts for activity in stretches.activities(host, since, election.until)]
-    telling = [a for a in activities if a.doing != "following" and 10 * a.duration_ns > election.leaderless_ns]
+    telling = [a for a in activities if a.doing != "following" and 10 * a.duration_ns > election.length_ns]
     if telling:
         yield _activity_line(telling, since, words)
 
@@ -130,7 +130,7 @@ def _activity_line(activities: Sequence[Activity], since: int, words: Vocabulary
 
 
 def _outcome(election: Election, words: Vocabulary) -> StoryLine:
-    winner, without = election.winner, f"{duration(election.leaderless_ns)} without a {words.leader}"
+    winner, without = election.winner, f"{duration(election.length_ns)} without a {words.leader}"
     if winner is None:
         return StoryLine(election.until, f"The run ends after {without}.")
     outcome = f"after {without}" if election.served else "but no quorum follows it"

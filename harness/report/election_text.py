@@ -8,11 +8,12 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from itertools import islice
-from typing import NamedTuple
 
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.timeline import InjectedFault, Leadership, Transition
-from onethrone.harness.report.changes.losses import NO_EPOCH, Cause, Loss
+from onethrone.harness.report.changes.losses import NO_EPOCH, Loss
+from onethrone.harness.report.changes.record import CAUSES
+from onethrone.harness.report.changes.table import Quote
 from onethrone.harness.report.faults import fault_noun
 from onethrone.harness.report.formatting import duration, truncate, visible
 from onethrone.harness.report.logs import LogLine, ServerLogs
@@ -29,32 +30,12 @@ LINES_MAX = 2_000
 REASON_START = 30
 """Number of characters by which a reason is found in the log, where it may take several lines."""
 
+_PAST = {"was": "was", "had": "had", "lost": "lost", "crashed": "crashed", "gave": "gave", "stepped": "stepped"}
+_PRESENT = {"was": "is", "had": "has", "lost": "loses", "crashed": "crashes", "gave": "give", "stepped": "steps"}
 _EXPLAINS = re.compile(
     r"(?:higher|newer|greater) (?:term|epoch)|\bstep(?:s|ped|ping)? ?down|lost (?:quorum|leadership)|leadership lost",
     re.IGNORECASE,
 )
-
-
-class Quote(NamedTuple):
-    """A server's own words."""
-
-    host: str
-    text: str
-    op: int
-    place: str = ""
-    """Such as `n2/server.log:123`; empty if the words come from the history."""
-
-
-def cause_label(cause: Cause, words: Vocabulary) -> str:
-    """A cause in a few words, for a heading."""
-    return {
-        "asked": "asked to step down",
-        "cut-off": "cut off",
-        "lost-quorum": "lost its quorum",
-        "deposed": f"deposed by a higher {words.epoch}",
-        "abandoned": "lost its followers",
-        "resigned": "stepped down by itself",
-    }.get(cause, cause)
 
 
 def describe_leadership(leadership: Leadership, words: Vocabulary) -> str:
@@ -64,31 +45,18 @@ def describe_leadership(leadership: Leadership, words: Vocabulary) -> str:
 
 def describe_loss(loss: Loss, words: Vocabulary, in_story: bool = False) -> str:
     """Such as `n1 was cut off from n2 and n3 (partition f2).`  A story is in the present, and links its faults."""
-    was, had, lost, crashed, gave, stepped = (
-        ("is", "has", "loses", "crashes", "gives" if len(loss.servers) == 1 else "give", "steps")
-        if in_story
-        else ("was", "had", "lost", "crashed", "gave", "stepped")
-    )
-    servers, leadership = join_names(list(loss.servers)), loss.leadership
-    hit = f"{had} just been" if loss.inferred else was
-    higher = f"higher {words.epoch}" + ("" if loss.epoch is None else f" {loss.epoch}")
-    event = {
-        "killed": f"{was} killed",
-        "stopped": f"{was} stopped",
-        "paused": f"{hit} paused",
-        "asked": f"{hit} asked to step down",
-        "cut-off": f"{hit} cut off from {servers}",
-        "lost-quorum": f"{f'{had} just lost' if loss.inferred else lost} {servers}, and thus its quorum",
-        "crashed": f"{crashed}, although no fault {had} taken it down",
-        "deposed": f"{was} {'probably ' if loss.inferred else ''}deposed by {servers}'s {higher}",
-        "abandoned": f"{lost} its quorum when {servers} {gave} up on it",
-        "resigned": f"{stepped} down by itself",
-        "unknown": f"{was} replaced for no known reason",
-    }[loss.cause]
-    if in_story:
-        starved = _circumstances(loss) if loss.starved else ""
-        return visible(f"{leadership.host}, {describe_leadership(leadership, words)}, {event}{starved}.")
-    return visible(f"{leadership.host} {event}{_circumstances(loss)}.")
+    tense, leadership = _PRESENT if in_story else _PAST, loss.leadership
+    fields = tense | {
+        "old": f"{leadership.host}, {describe_leadership(leadership, words)}," if in_story else leadership.host,
+        "hit": f"{tense['had']} just been" if loss.inferred else tense["was"],
+        "lost": f"{tense['had']} just lost" if loss.inferred else tense["lost"],
+        "gave": "gives" if in_story and len(loss.servers) == 1 else tense["gave"],
+        "probably": "probably " if loss.inferred else "",
+        "servers": join_names(list(loss.servers)),
+        "epoch": words.epoch + ("" if loss.epoch is None else f" {loss.epoch}"),
+    }
+    circumstances = _circumstances(loss) if loss.starved or not in_story else ""
+    return visible(f"{CAUSES[loss.cause].in_run.format_map(fields)}{circumstances}.")
 
 
 def _circumstances(loss: Loss) -> str:

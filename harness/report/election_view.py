@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Sequence
+from operator import attrgetter
 from statistics import median
 from typing import NamedTuple
 
@@ -20,23 +21,28 @@ from onethrone.checker.time_account import TimeAccount
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.timeline import Timeline, shared_epochs
 from onethrone.harness.report.changes.elections import Election, elections_of
-from onethrone.harness.report.changes.losses import NO_EPOCH
+from onethrone.harness.report.changes.record import CAUSES
+from onethrone.harness.report.changes.table import (
+    ROWS_MAX,
+    ChangeRow,
+    ChangeTable,
+    Figure,
+    Quote,
+    most_important,
+    tally,
+)
 from onethrone.harness.report.election_story import election_story, most_notable
 from onethrone.harness.report.election_text import (
-    Quote,
-    cause_label,
     describe_activities,
     describe_loss,
     quote_of,
     quote_reason,
 )
-from onethrone.harness.report.formatting import visible
+from onethrone.harness.report.formatting import duration, visible
 from onethrone.harness.report.logs import ServerLogs
 from onethrone.harness.report.outages import Stretches
 from onethrone.harness.report.story import NO_STORY, Story
 
-ROWS_MAX = 100
-"""Maximum number of elections in the table."""
 LONG_NS = 3_000_000_000
 """A stretch without a leader is long if it lasts this long, or as long as the system's bound."""
 CHART_MIN = 10
@@ -46,22 +52,11 @@ P90_MIN = 20
 """Minimum numbers of elections for a median, and for a 90th percentile."""
 BINS = 60
 
-
-class ElectionRow(NamedTuple):
-    """An election, with its texts.  They have no control characters."""
-
-    election: Election
-    why: str
-    """Why the old leader fell; empty for the first election."""
-    quote: Quote | None
-    fault: str
-    """The id of the fault that `why` names."""
-    winner: str
-    epoch: int | None
-    voters: list[str]
-    """Who voted for the winner, if it says so."""
-    shared: bool
-    """Whether another server led the winner's epoch, too."""
+_PHASES = {
+    "Detection": attrgetter("detection_ns"),
+    "Election": attrgetter("election_ns"),
+    "Catching up": attrgetter("catch_up_ns"),
+}
 
 
 class ServerAccount(NamedTuple):
@@ -113,11 +108,7 @@ class Chart(NamedTuple):
 class ElectionView(NamedTuple):
     """Everything that a report says about the elections of one group."""
 
-    rows: list[ElectionRow]
-    """If there are too many: those of shared epochs, the one of the story, and then the longest."""
-    elections: int
-    causes: list[tuple[str, int]]
-    """How often leaders fell for each cause, the most frequent first."""
+    changes: ChangeTable
     stretches: list[Stretch]
     chart: Chart | None
     story: Story
@@ -141,20 +132,11 @@ def election_view(
         rows_max: Maximum number of rows.  A tenth as many stretches are explained.
     """
     words, elections, stretches = timeline.words, elections_of(timeline, account), Stretches(timeline)
-    shared = shared_epochs(timeline.leaderships_of(timeline.group))
     notable = most_notable(elections, bound_ns(account.cluster.run))
-
-    def importance(election: Election) -> tuple[bool, bool, int]:
-        is_shared = election.winner is not None and election.winner.epoch in shared
-        return notable is not None and election.loss is notable.loss, is_shared, election.leaderless_ns
-
-    shown = {id(election) for election in sorted(elections, key=importance, reverse=True)[:rows_max]}
     loss = notable.loss if notable else None
     story = election_story(notable, quote_of(loss, logs), stretches, words) if notable and loss else NO_STORY
     return ElectionView(
-        [_row(election, shared, logs, account.cluster.run) for election in elections if id(election) in shown],
-        len(elections),
-        Counter(cause_label(election.loss.cause, words) for election in elections if election.loss).most_common(),
+        _table(elections, notable, account.cluster.run, timeline, logs, rows_max),
         [
             Stretch(since, until, number, _server_accounts(stretches, since, until, logs, words))
             for since, until, number in _long_stretches(account, violations, timeline.group, math.ceil(rows_max / 10))
@@ -164,18 +146,60 @@ def election_view(
     )
 
 
-def _row(election: Election, shared: set[int], logs: ServerLogs, run: RunOp) -> ElectionRow:
-    loss, winner, words = election.loss, election.winner, run.words
-    return ElectionRow(
-        election,
-        describe_loss(loss, words) if loss else "",
-        quote_of(loss, logs) if loss else None,
-        visible(loss.fault.id) if loss and loss.fault else "",
-        visible(winner.host) if winner else "",
-        winner.epoch if winner and winner.epoch != NO_EPOCH else None,
-        [visible(host) for host, server in run.ensemble.items() if winner and str(server.sid) in winner.votes],
-        winner is not None and winner.epoch in shared,
+# ---- the table -----------------------------------------------------------------------------------------------------
+
+
+def _table(
+    elections: list[Election], notable: Election | None, run: RunOp, timeline: Timeline, logs: ServerLogs, rows_max: int
+) -> ChangeTable:
+    """If there are too many elections: the one of the story, those of shared epochs, and then the longest."""
+    leader, shared = run.words.leader, shared_epochs(timeline.leaderships_of(timeline.group))
+
+    def importance(election: Election) -> tuple[bool, bool, int]:
+        return notable is not None and election.loss is notable.loss, election.epoch in shared, election.length_ns
+
+    shown = most_important(elections, importance, rows_max)
+    phases = [name for name in _PHASES if name == "Election" or any(map(_PHASES[name], shown))]
+    if labels := [_label(election, run.words) for election in elections if election.loss]:
+        lead = f"The {leader} fell {tally(labels)}."
+    else:
+        lead = f"The first {leader} never fell." if elections else f"No server became the {leader}."
+    detection = f"Detection lasts until the first server gives up on the old {leader}. " * ("Detection" in phases)
+    catch_up = ", and catching up until a quorum follows it" * ("Catching up" in phases)
+    return ChangeTable(
+        "Elections",
+        "election",
+        [lead],
+        [f"Why the old {leader} fell", *phases, f"Without a {leader}", f"New {leader}"],
+        [_row(election, phases, shared, logs, run) for election in shown],
+        len(elections),
+        no_cause="The first election.",
+        footnote=f"{detection}The election lasts until the new {leader} has the votes{catch_up}.",
     )
+
+
+def _row(election: Election, phases: list[str], shared: set[int], logs: ServerLogs, run: RunOp) -> ChangeRow:
+    loss, winner, words = election.loss, election.winner, run.words
+    quote = quote_of(loss, logs) if loss else None
+    no_majority = f"{duration(election.no_majority_ns)} of it with no healthy majority"
+    total = Figure(duration(election.length_ns), no_majority if election.no_majority_ns else "")
+    voters = [visible(host) for host, server in run.ensemble.items() if winner and str(server.sid) in winner.votes]
+    notes = [f"votes: {' '.join(voters)}"] if voters else []
+    return ChangeRow(
+        election,
+        (election.since, election.until),
+        describe_loss(loss, words) if loss else "",
+        [quote] if quote else [],
+        [*(Figure(duration(_PHASES[name](election))) for name in phases), total],
+        visible(election.new_leader or ""),
+        "" if election.epoch is None else f", {words.epoch}\u00a0{election.epoch}",
+        [*notes, "no quorum came to follow it"] if winner and not election.served else notes,
+        f"two {words.leaders} in this {words.epoch}" if election.epoch in shared else "",
+    )
+
+
+def _label(election: Election, words: Vocabulary) -> str:
+    return CAUSES[election.cause].label.format(epoch=words.epoch)
 
 
 # ---- stretches without a leader ------------------------------------------------------------------------------------
@@ -223,8 +247,8 @@ def _server_accounts(
 def _chart(elections: Sequence[Election], words: Vocabulary) -> Chart | None:
     by_cause: dict[str, list[int]] = {}
     for election in elections:
-        if election.loss and election.served and election.leaderless_ns:
-            by_cause.setdefault(cause_label(election.loss.cause, words), []).append(election.leaderless_ns)
+        if election.loss and election.served and election.length_ns:
+            by_cause.setdefault(_label(election, words), []).append(election.length_ns)
     every = [ns for times in by_cause.values() for ns in times]
     if len(every) < CHART_MIN:
         return None

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import unicodedata
+from collections.abc import Iterable
 from typing import Any
 
 import msgspec
@@ -28,6 +30,16 @@ def visible(text: str) -> str:
 def truncate(text: str, length_max: int, ending: str = " ...") -> str:
     """`text`, or its beginning and `ending` if it is too long."""
     return text if len(text) <= length_max else text[:length_max] + ending
+
+
+def sentence(clause: str, hosts: Iterable[str]) -> str:
+    """A clause as a sentence that is safe to print.  If it begins with the name of a host, that keeps its case.
+
+    >>> sentence("the partition ends", ["t", "n1"]), sentence("n1's disk is full", ["t", "n1"])
+    ('The partition ends.', "n1's disk is full.")
+    """
+    is_name = any(clause.startswith(host) and not re.match(r"\w", clause[len(host) :]) for host in hosts)
+    return visible(f"{clause if is_name else clause[:1].upper() + clause[1:]}.")
 
 
 def compact(value: Any) -> str:

@@ -8,8 +8,9 @@ from typing import Any
 from onethrone.checker.history import Op
 from onethrone.checker.imported import Imported
 from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.changes.incident_file import Incident
+from onethrone.harness.report.drawing import leader_row
 from onethrone.harness.report.formatting import US
-from onethrone.harness.report.incident_file import Incident
 from onethrone.harness.report.incident_view import IncidentView
 
 OPS_MAX = 20_000
@@ -46,14 +47,8 @@ def run_data(view: IncidentView, imported: Imported, timeline: Timeline, is_cut:
 def group_data(incident: Incident, group: str | None, hosts: Sequence[str]) -> dict[str, Any]:
     """The leaders and the gaps of one group, as `drawing.group_data` has them."""
     leaders = [leader for leader in incident.leaders if leader.group == group and leader.host in hosts]
-    return {
-        "leaderships": {
-            "e": [-1 if leader.epoch is None else leader.epoch for leader in leaders],
-            "h": [hosts.index(leader.host) for leader in leaders],
-            "a": [leader.since // US for leader in leaders],
-            "b": [(incident.length_ns if leader.until is None else leader.until) // US for leader in leaders],
-        },
-        "outages": [[gap.since // US, gap.until // US] for gap in incident.gaps if gap.group == group],
-        "connectivity": {"atoms": [], "majority": [], "until": 0}
-        | {key: [] for key in ("t", "a", "l", "rt", "rh", "ru")},
-    }
+    end = incident.length_ns
+    bars = [(own.epoch, hosts.index(own.host), own.since, end if own.until is None else own.until) for own in leaders]
+    links: dict[str, Any] = {key: [] for key in ("atoms", "majority", "t", "a", "l", "rt", "rh", "ru")}
+    gaps = [(gap.since, gap.until) for gap in incident.gaps if gap.group == group]
+    return leader_row(bars, gaps) | {"connectivity": links | {"until": 0}}

@@ -8,10 +8,12 @@ from pathlib import Path
 from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import report_path
+from onethrone.harness.report.changes.incident_file import Incident
+from onethrone.harness.report.changes.table import ChangeTable
 from onethrone.harness.report.formatting import thousands, truncate, visible
-from onethrone.harness.report.incident_file import Incident
 from onethrone.harness.report.incident_view import IncidentView, incident_view
 from onethrone.harness.report.next_steps import steps_after_import
+from onethrone.harness.report.wall_clock import WallClock
 
 ROWS_MAX = 16
 QUOTE_MAX = 140
@@ -28,12 +30,12 @@ def render(path: Path, verdict: Verdict, incident: Incident | None = None) -> st
     blocks = [
         [line for line in opening if line],
         _titled("Proof:", [*proof_lines(path, verdict, view)]),
-        _titled(f"{view.system}, {view.span}:", [*leader_lines(view)]),
+        _titled(f"{view.system}, {view.span}:", [*_leader_lines(view)]),
         _titled("What else the servers logged:", [*symptom_lines(view, verdict)]),
         _titled("Files:", [*file_lines(view)]),
-        _titled("Servers:", table(view.servers)),
-        _titled("Assumed:", [f"  - {assumption}" for assumption in view.assumptions]),
-        _titled("Notes:", [f"  - {visible(note)}" for note in doubts(verdict)]),
+        ["Servers:", *table(view.servers)] if view.servers else [],
+        _titled("Assumed:", [f"- {assumption}" for assumption in view.assumptions]),
+        _titled("Notes:", [f"- {visible(note)}" for note in doubts(verdict)]),
         [] if is_invalid else [view.judgment],
         [*([f"Report: {report}"] if report.is_file() else []), f"{step.label}:", f"  {step.command}"],
     ]
@@ -51,24 +53,29 @@ def proof_lines(path: Path, verdict: Verdict, view: IncidentView) -> Iterator[st
     for op in read(path) if indexes else ():
         if op.index in indexes and isinstance(op.value, dict):
             quote = _quote(str(op.process), str(op.value.get("reason", "")))
-            yield f"  {view.clock.time(op.time)}  {quote} (op {op.index})"
+            yield f"{view.clock.time(op.time)}  {quote} (op {op.index})"
 
 
-def leader_lines(view: IncidentView) -> Iterator[str]:
+def _change_lines(changes: ChangeTable, clock: WallClock) -> Iterator[str]:
     """Each gap with its cause and the most telling line, and each leader."""
-    for row in view.rows:
-        group, at = f"{row.group}: " if row.group else "", view.clock.time(row.since)
-        if row.length:
-            yield f"  {at}  {group}nobody, for {' '.join(filter(None, [row.length, row.uncertainty]))}. {row.cause}"
-            yield from (f"  {'':{len(at)}}    {_quote(clue.host, clue.line)}" for clue in row.clues[:1])
-        if row.leader != "nobody":
-            yield f"  {view.clock.time(row.until)}  {group}{', '.join(filter(None, [row.leader, row.tenure]))}"
+    for row in changes.rows:
+        group, at, length = f"{row.group}: " if row.group else "", clock.time(row.change.since), row.figures[-1]
+        if length.text:
+            yield f"{at}  {group}nobody, for {' '.join(filter(None, [length.text, length.note]))}. {row.why}"
+            yield from (f"{'':{len(at)}}    {_quote(quote.host, quote.text)}" for quote in row.quotes[:1])
+        if row.leader:
+            yield f"{clock.time(row.change.until)}  {group}{', '.join([row.leader + row.grant, *row.notes])}"
         if row.steps:
-            yield f"  {'':{len(at)}}    {'; '.join(f'{text} {view.clock.time(time)}' for time, text in row.steps)}"
+            yield f"{'':{len(at)}}    {row.steps}"
+
+
+def _leader_lines(view: IncidentView) -> Iterator[str]:
+    changes = view.changes
+    yield from _change_lines(changes, view.clock)
     if any(gap.old_leader and gap.began_earlier and not gap.is_routine for gap in view.incident.gaps):
-        yield "  A gap counts from the first line that shows it. A leader may fail a timeout before anybody notices."
-    if view.all_rows > len(view.rows):
-        yield f"  These are the {len(view.rows)} longest gaps of {thousands(view.all_rows)}; see incident.json."
+        yield "A gap counts from the first line that shows it. A leader may fail a timeout before anybody notices."
+    if changes.total > len(changes.rows):
+        yield f"These are the {len(changes.rows)} longest gaps of {thousands(changes.total)}; see {changes.file}."
 
 
 def symptom_lines(view: IncidentView, verdict: Verdict) -> Iterator[str]:
@@ -76,16 +83,16 @@ def symptom_lines(view: IncidentView, verdict: Verdict) -> Iterator[str]:
     rows = [(row.first.time, row.text + (f" ({row.times} times)" if row.times > 1 else "")) for row in view.symptoms]
     errors = verdict.reported_errors[:ROWS_MAX]
     rows += [(e.time, visible(f"{', '.join(e.hosts)}: {truncate(e.description, QUOTE_MAX)}")) for e in errors]
-    yield from (f"  {view.clock.time(time)}  {text}" for time, text in sorted(rows))
+    yield from (f"{view.clock.time(time)}  {text}" for time, text in sorted(rows))
     if ROWS_MAX in (len(view.symptoms), len(errors)):
-        yield "  The report has the rest."
+        yield "The report has the rest."
 
 
 def file_lines(view: IncidentView) -> Iterator[str]:
     """Every file: what it was taken for, and what became of its lines."""
     for file in view.files:
-        yield f"  {file.path}: {file.taken_for}{file.servers and f', written by {file.servers}'}; {file.lines}"
-        yield from (f"    {note}" for note in file.notes)
+        yield f"{file.path}: {file.taken_for}{file.servers and f', written by {file.servers}'}; {file.lines}"
+        yield from (f"  {note}" for note in file.notes)
 
 
 def table(rows: Sequence[Sequence[str]]) -> list[str]:
@@ -95,7 +102,7 @@ def table(rows: Sequence[Sequence[str]]) -> list[str]:
 
 
 def _titled(title: str, lines: list[str]) -> list[str]:
-    return [title, *lines] if lines else []
+    return [title, *(f"  {line}" for line in lines)] if lines else []
 
 
 def _quote(host: str, line: str) -> str:

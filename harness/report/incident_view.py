@@ -11,37 +11,17 @@ from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.schema import RunOp
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.causes.lines import StoryLine
+from onethrone.harness.report.changes.incident import of_history
+from onethrone.harness.report.changes.incident_file import FILE_NAME, Clue, Gap, Incident, Leader
+from onethrone.harness.report.changes.record import LeaderChange
+from onethrone.harness.report.changes.table import ROWS_MAX, ChangeRow, ChangeTable, Figure, Quote, most_important
 from onethrone.harness.report.formatting import duration, thousands, visible
-from onethrone.harness.report.incident import of_history
-from onethrone.harness.report.incident_file import Clue, Gap, Incident, Leader
-from onethrone.harness.report.incident_words import INSTANT_NS, Reign, Wording, gap_length, notable_gap, reigns
+from onethrone.harness.report.incident_words import INSTANT_NS, Wording, gap_length, notable_gap
 from onethrone.harness.report.story import NO_STORY, Story
 from onethrone.harness.report.wall_clock import WallClock
 from onethrone.harness.results.run_op import run_of
 
-ROWS_MAX = 100
-"""Maximum number of rows of a table."""
 MARGIN_NS = 1_000_000_000
-
-
-class ReignRow(NamedTuple):
-    """A gap, and the leader after it.  A text is empty where there is nothing to say."""
-
-    since: int
-    until: int
-    """The gap's span, or the leader's start twice."""
-    group: str
-    length: str
-    uncertainty: str
-    cause: str
-    clues: list[Clue]
-    """The clues that quote a line."""
-    leader: str
-    tenure: str
-    """How long it led, and who says so."""
-    op: int | None
-    steps: list[tuple[int, str]]
-    """When the leader was elected, and when each of the first few servers followed it."""
 
 
 class SymptomRow(NamedTuple):
@@ -80,9 +60,7 @@ class IncidentView(NamedTuple):
     group: str | None
     """The group of that gap."""
     longest: Gap | None
-    rows: list[ReignRow]
-    """If there are too many, the longest gaps."""
-    all_rows: int
+    changes: ChangeTable
     symptoms: list[SymptomRow]
     files: list[FileRow]
     servers: list[tuple[str, str]]
@@ -103,10 +81,9 @@ def incident_view(
     incident = incident or of_history(path)
     end = max(incident.length_ns, round(verdict.run["length_s"] * 1e9))
     clock = WallClock.of(imported, end)
-    wording, gap = Wording(incident, run.words, clock), notable_gap(incident)
-    every, headline = reigns(incident), wording.headline()
-    ranked = sorted(every, key=lambda reign: (reign.gap is gap, _weight(reign.gap)), reverse=True)
-    shown = sorted(ranked[:rows_max], key=lambda reign: reign.since)
+    wording, gap = Wording(incident, run.words, clock, run.ensemble), notable_gap(incident)
+    headline = wording.headline()
+    flapping = [text for burst in incident.flapping[:rows_max] if (text := wording.flapping(burst)) != headline]
     first = clock.second(0) if clock.has_days else f"{clock.date} {clock.second(0)}"
     year = f" {clock.date[:4]}" if clock.has_days else ""
     cut = f"There are too many elections, so this summary ends at {clock.second(incident.length_ns)}."
@@ -117,12 +94,11 @@ def incident_view(
         f"{first} to {clock.second(end)}{year} ({clock.zone})",
         headline,
         " ".join(filter(None, [wording.details(), "" if incident.is_complete else f"{cut} Use --since to see more."])),
-        [text for flapping in incident.flapping[:rows_max] if (text := wording.flapping(flapping)) != headline],
-        _story(gap, every, incident, wording) if gap else NO_STORY,
+        flapping,
+        _story(gap, incident, wording) if gap else NO_STORY,
         gap.group if gap else None,
         gap if gap and not gap.is_routine and (gap.length_ns >= INSTANT_NS or not gap.began_earlier) else None,
-        [_row(reign, incident, wording, run, imported) for reign in shown],
-        len(every),
+        _table(incident, flapping, wording, run, clock, rows_max),
         _symptom_rows(incident, wording, gap.since if gap else 0, rows_max),
         [_file_row(file) for file in imported.files],
         [(visible(host), _server_text(host, imported, clock)) for host in run.ensemble],
@@ -140,53 +116,77 @@ def _judgment(verdict: Verdict) -> str:
 # ---- leaders and gaps ----------------------------------------------------------------------------------------------
 
 
-def _weight(gap: Gap | None) -> int:
-    return -1 if gap is None or gap.is_routine else gap.length_ns
+def _table(
+    incident: Incident, flapping: list[str], wording: Wording, run: RunOp, clock: WallClock, rows_max: int
+) -> ChangeTable:
+    """If there are too many gaps: the one of the story, and then the longest."""
+    changes, notable, leader = incident.changes, notable_gap(incident), run.words.leader
+    leaders: dict[int | None, Leader] = {own.op: own for own in incident.leaders}
 
+    def importance(change: LeaderChange) -> tuple[bool, int]:
+        return change is notable, change.length_ns if isinstance(change, Gap) and not change.is_routine else -1
 
-def _row(reign: Reign, incident: Incident, wording: Wording, run: RunOp, imported: Imported) -> ReignRow:
-    gap, leader = reign
-    if leader:
-        name, tenure = wording.leader(leader), _tenure(leader, run)
-    elif gap and gap.new_leader:
-        name, tenure = visible(gap.new_leader), "continues to lead"
-    elif gap and gap.has_unnamed_successor:
-        name, tenure = "a server that the logs do not name", ""
-    else:
-        name, tenure = "nobody", "as far as the logs show" if gap and gap.fades_out else "until the logs end"
-    return ReignRow(
-        reign.since,
-        gap.until if gap else reign.since,
-        visible(incident.labels.get(reign.group or "", "")),
-        gap_length(gap) if gap else "",
-        _uncertainty(gap, imported) if gap else "",
-        wording.cause(gap) if gap else "",
-        _quotes(gap) if gap and gap.cause != "start" else [],
-        name,
-        tenure,
-        leader.op if leader else None,
-        _steps(leader) if leader else [],
+    def row(change: LeaderChange) -> ChangeRow:
+        group = visible(incident.labels.get(change.group or "", ""))
+        row = ChangeRow(change, (change.since, change.until), "", [], [Figure("")], "", group=group)
+        row = _with_gap(row, change, wording, run) if isinstance(change, Gap) else row
+        if own := leaders.get(change.new_op):
+            row = row._replace(leader=wording.leader(own), notes=_how_it_led(own, run), steps=_steps(own, clock))
+        return row
+
+    quiet = f"The logs show no {leader} and no election. They may be from a quiet time: import a longer stretch."
+    footnote = (
+        f"A gap begins with the first line that shows it. If the old {leader} logged nothing itself, "
+        "it may have failed earlier, by up to the system's timeout."
+    )
+    return ChangeTable(
+        "Who led when",
+        "gap",
+        flapping if changes else [quiet],
+        [f"Why there was no {leader}", "For how long", f"Next {leader}"],
+        [row(change) for change in most_important(changes, importance, rows_max)],
+        len(changes),
+        no_cause=f"The logs show no gap before this {leader}.",
+        footnote=footnote if incident.gaps else "",
+        group_heading=run.words.group.capitalize() if len(incident.labels) > 1 else "",
+        file=FILE_NAME,
     )
 
 
-def _steps(leader: Leader) -> list[tuple[int, str]]:
-    steps = [] if leader.elected is None else [(leader.elected, "elected at")]
-    joins = [(time, f"{visible(host)} follows at") for host, time in leader.followers.items() if host != leader.seen_by]
-    return steps + joins[:4]
+def _with_gap(row: ChangeRow, gap: Gap, wording: Wording, run: RunOp) -> ChangeRow:
+    """Adds the cause and the length, and how the gap ended unless a new leadership did that."""
+    assert run.imported is not None
+    if gap.new_leader:
+        leader, notes = visible(gap.new_leader), ["continues to lead"]
+    elif gap.has_unnamed_successor:
+        leader, notes = "a server that the logs do not name", []
+    else:
+        leader, notes = "", ["as far as the logs show" if gap.fades_out else "until the logs end"]
+    length = Figure(gap_length(gap), _uncertainty(gap, run.imported))
+    return row._replace(why=wording.cause(gap), quotes=_quotes(gap), figures=[length], leader=leader, notes=notes)
 
 
-def _quotes(gap: Gap) -> list[Clue]:
+def _steps(leader: Leader, clock: WallClock) -> str:
+    """When it was elected, and when each of the first few servers followed it."""
+    steps = [] if leader.elected is None else [f"elected at {clock.time(leader.elected)}"]
+    joins = [f"{host} follows at {clock.time(at)}" for host, at in leader.followers.items() if host != leader.seen_by]
+    return visible("; ".join(steps + joins[:4]))
+
+
+def _quotes(gap: Gap) -> list[Quote]:
     """The most telling line of each server."""
-    by_host: dict[str, Clue] = {}
-    for clue in (clue for clue in gap.clues if clue.line):
-        by_host.setdefault(clue.host, _printable(clue))
+    by_host: dict[str, Quote] = {}
+    for clue in (_printable(clue) for clue in gap.clues if clue.line and gap.cause != "start"):
+        by_host.setdefault(clue.host, Quote(clue.host, clue.line, clue.op))
     return list(by_host.values())
 
 
-def _tenure(leader: Leader, run: RunOp) -> str:
+def _how_it_led(leader: Leader, run: RunOp) -> list[str]:
+    """For how long, and who says so."""
     length = "until the logs end" if leader.until is None else f"for {duration(leader.until - leader.since)}"
     witness = "" if leader.seen_by == leader.host else f"according to {visible(leader.seen_by)}"
-    return ", ".join(filter(None, [length if run.standing_leader else "", witness]))
+    text = ", ".join(filter(None, [length if run.standing_leader else "", witness]))
+    return [text] if text else []
 
 
 def _uncertainty(gap: Gap, imported: Imported) -> str:
@@ -201,9 +201,9 @@ def _uncertainty(gap: Gap, imported: Imported) -> str:
     return f"± {duration(error_ns)}" if error_ns > 2_000_000 else ""
 
 
-def _story(gap: Gap, every: list[Reign], incident: Incident, wording: Wording) -> Story:
+def _story(gap: Gap, incident: Incident, wording: Wording) -> Story:
     lines = [StoryLine(clue.time, f"{wording.clue(clue)}.", clue.op, clue.host) for clue in gap.clues]
-    leader = next(reign.leader for reign in every if reign.gap is gap)
+    leader = next((own for own in incident.leaders if own.op == gap.new_op), None)
     if leader:
         is_own, name = gap.clocks[-1] == leader.host, wording.leader(leader)
         lines = [line for line in lines if line.op != leader.op]

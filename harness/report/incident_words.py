@@ -3,36 +3,19 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
-from typing import NamedTuple
+from collections.abc import Collection, Iterator
 
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.report.formatting import duration, visible
-from onethrone.harness.report.incident_file import Cause, Clue, Flapping, Gap, Incident, Leader
+from onethrone.harness.report.changes.incident_file import Clue, Flapping, Gap, Incident, Leader
+from onethrone.harness.report.changes.record import CAUSES
+from onethrone.harness.report.formatting import duration, sentence, visible
 from onethrone.harness.report.wall_clock import WallClock
 
 INSTANT_NS = 20_000_000
 """A gap this short is only the election.  If the old leader failed unseen, that says nothing about its length."""
 EXCERPT_NS = 2_000_000_000
 """A shorter gap with no leader before it may be only the beginning of an excerpt."""
-
-_CAUSES: dict[Cause, str] = {
-    "start": "The servers were starting.",
-    "stopped": "{old} was shut down.",
-    "transferred": "{old} handed the lead over.",
-    "restarted": "{old} crashed or was killed: its log continues with a start.",
-    "stalled": "{old} stalled{stall}.",
-    "store-lost": "{old} lost contact with its store.",
-    "lost-quorum": "{old} lost its quorum.",
-    "deposed": "{old} stepped down for a higher {epoch}.",
-    "resigned": "{old} stepped down.",
-    "disconnected": "Connections to {old} were closed or refused.",
-    "silent": "{old} did not answer in time.",
-    "unresolved": "{witness} could not resolve the address of {peer}.",
-    "unreachable": "{witness} lost contact with {old}.",
-    "unknown": "{witness} gave up on {old}; the logs do not say why.",
-}
 
 _CLUES = {
     "peer-refused": "{host} cannot connect to {peer}",
@@ -60,30 +43,6 @@ _CLUES = {
 }
 
 
-class Reign(NamedTuple):
-    """A gap, and the leader after it.  The first may have no gap, and the last no leader."""
-
-    gap: Gap | None
-    leader: Leader | None
-
-    @property
-    def since(self) -> int:
-        """When it began."""
-        return self.gap.since if self.gap else self.leader.since if self.leader else 0
-
-    @property
-    def group(self) -> str | None:
-        """Its group, in a system with many leaders."""
-        return self.gap.group if self.gap else self.leader.group if self.leader else None
-
-
-def reigns(incident: Incident) -> list[Reign]:
-    """Each leader with the gap before it, and the other gaps, in the order of time."""
-    leaders = {leader.op: leader for leader in incident.leaders}
-    after_gaps = [Reign(gap, None if gap.new_op is None else leaders.pop(gap.new_op, None)) for gap in incident.gaps]
-    return sorted([*(Reign(None, leader) for leader in leaders.values()), *after_gaps], key=lambda reign: reign.since)
-
-
 def notable_gap(incident: Incident) -> Gap | None:
     """The gap that the report opens on: the longest, unless it is routine or only some servers saw it."""
 
@@ -107,8 +66,8 @@ def gap_length(gap: Gap) -> str:
 class Wording:
     """Makes the sentences of one incident, in its system's words and on its logs' clock."""
 
-    def __init__(self, incident: Incident, words: Vocabulary, clock: WallClock) -> None:
-        self._incident, self._words, self._clock = incident, words, clock
+    def __init__(self, incident: Incident, words: Vocabulary, clock: WallClock, hosts: Collection[str]) -> None:
+        self._incident, self._words, self._clock, self._hosts = incident, words, clock, hosts
 
     def headline(self) -> str:
         """The incident in one sentence.  Where servers watch a primary, a sentence on its failovers comes first."""
@@ -157,30 +116,30 @@ class Wording:
         if len(incident.leaders) > 1:
             return self._about(
                 last.group,
-                f"The logs show {len(incident.leaders)} elections; {self.leader(last)} won the last, at {at}.",
+                f"the logs show {len(incident.leaders)} elections; {self.leader(last)} won the last, at {at}",
             )
-        return self._about(last.group, f"{self.leader(last)} is the only {leader} in the logs, from {at}.")
+        return self._about(last.group, f"{self.leader(last)} is the only {leader} in the logs, from {at}")
 
     def _gap_headline(self, gap: Gap) -> str:
         leader, at, length = self._words.leader, self._clock.second(gap.since), gap_length(gap)
-        who = f"{join_with_and(gap.seen_by[:3])} had no {leader}" if gap.is_partial else f"There was no {leader}"
+        who = f"{join_with_and(gap.seen_by[:3])} had no {leader}" if gap.is_partial else f"there was no {leader}"
         if gap.has_unnamed_successor or gap.is_same_leadership:
             sequel = (
                 f"then {gap.new_leader} continued to lead" if gap.new_leader else "the logs do not name the next one"
             )
-            return f"{who} for {length} at {at}; {sequel}."
+            return f"{who} for {length} at {at}; {sequel}"
         if gap.new_leader is None:
             if gap.old_leader and (gap.cause == "stopped" or not gap.length_ns or gap.seen_by == [gap.old_leader]):
-                return f"{gap.old_leader} stopped leading at {at}, and the logs show no successor."
-            faded = f"{who} for {length} at {at}; the logs do not show how that ended."
-            return faded if gap.fades_out else f"{who} from {at} until the logs end."
+                return f"{gap.old_leader} stopped leading at {at}, and the logs show no successor"
+            faded = f"{who} for {length} at {at}; the logs do not show how that ended"
+            return faded if gap.fades_out else f"{who} from {at} until the logs end"
         if gap.old_leader is None:
             wait = f", after {length} without one" if gap.length_ns >= INSTANT_NS else ""
-            return f"{gap.new_leader} became the {leader} at {self._clock.second(gap.until)}{wait}."
+            return f"{gap.new_leader} became the {leader} at {self._clock.second(gap.until)}{wait}"
         successor = "it was elected again" if gap.new_leader == gap.old_leader else f"{gap.new_leader} took over"
         if (gap.began_earlier or gap.ended_earlier) and gap.length_ns < INSTANT_NS:
-            return f"{gap.old_leader} lost the lead at {at}, and {successor}."
-        return f"{gap.old_leader} lost the lead at {at}; {successor} after {length}."
+            return f"{gap.old_leader} lost the lead at {at}, and {successor}"
+        return f"{gap.old_leader} lost the lead at {at}; {successor} after {length}"
 
     def details(self) -> str:
         """What the headline leaves out: the number of losses, their time in all, and wins that came to nothing."""
@@ -210,15 +169,12 @@ class Wording:
         span, at = duration(flapping.until - flapping.since), self._clock.second(flapping.since)
         return self._about(
             flapping.group,
-            f"The {self._words.leader} flapped: it was lost {flapping.losses} times in {span}, from {at}.",
+            f"the {self._words.leader} flapped: it was lost {flapping.losses} times in {span}, from {at}",
         )
 
-    def _about(self, group: str | None, sentence: str) -> str:
+    def _about(self, group: str | None, clause: str) -> str:
         label = self._incident.labels.get(group or "", "") if len(self._incident.labels) > 1 else ""
-        is_word = sentence.startswith(("The ", "There "))  # as opposed to the name of a host
-        return visible(
-            f"In {label}, {sentence[0].lower() if is_word else sentence[0]}{sentence[1:]}" if label else sentence
-        )
+        return sentence(f"in {label}, {clause}" if label else clause, self._hosts)
 
     def leader(self, leader: Leader) -> str:
         """Such as "n2 (term 8)"."""
@@ -238,10 +194,8 @@ class Wording:
         elif gap.cause == "unknown" and clue.kind == "LEADING":
             yield f"The logs do not say what became of {gap.old_leader}."
         else:
-            sentence = _CAUSES[gap.cause].format(
-                old=gap.old_leader or peer, epoch=words.epoch, stall=_lasting(clue), witness=clue.host, peer=peer
-            )
-            yield sentence[:1].upper() + sentence[1:] if sentence.startswith(peer) and not clue.peer else sentence
+            fields = {"old": gap.old_leader or peer, "witness": clue.host, "peer": peer, "stall": _lasting(clue)}
+            yield sentence(CAUSES[gap.cause].in_logs.format(epoch=words.epoch, **fields), self._hosts)
         if gap.down:
             yield f"{join_with_and(gap.down)} {'was' if len(gap.down) == 1 else 'were'} down."
         if gap.failed_elections:

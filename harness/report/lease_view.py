@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
@@ -11,35 +10,26 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import LeaseTerms
 from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.report.causes.leases import describe_loss, takeover_cause
+from onethrone.harness.report.causes.leases import describe_takeover, takeover_story
 from onethrone.harness.report.causes.record import RunRecord
+from onethrone.harness.report.changes.record import CAUSES
+from onethrone.harness.report.changes.table import ROWS_MAX, ChangeRow, ChangeTable, Figure, most_important, tally
 from onethrone.harness.report.changes.takeovers import SLACK_NS, Takeover, began_together, overlapping, takeovers_of
-from onethrone.harness.report.formatting import US, visible
+from onethrone.harness.report.drawing import leader_row
+from onethrone.harness.report.formatting import US, duration, sentence, visible
 from onethrone.harness.report.story import NO_STORY, Story, story_from, tell
 from onethrone.harness.report.violations import span_of
 
-ROWS_MAX = 100
 LIMITS_MAX = 20
-"""Maximum number of takeovers, and of limits, that the page lists.  The timeline shows all."""
+"""Maximum number of limits that the page lists.  The timeline shows all."""
 
 FENCE = (
     "No lease can prevent this. To make it harmless, fence: send the lease's token with every write, "
     "and have the receiver refuse a token lower than one that it has seen."
 )
 
-
-class TakeoverRow(NamedTuple):
-    """A takeover as the page lists it.  Its text is safe to print."""
-
-    takeover: Takeover
-    why: str
-    holder: str
-    fault: str
-    after_fault_ns: int | None
-    """From the fault to the new holder's first act."""
-    overlap: Violation | None
-    violation: int | None
-    """The number of `overlap` in the report; None for a limit."""
+_LABELS = {"crashed": "exited", "unknown": "no fault"}
+"""A careful candidate exits on purpose, and may give up its lease without any fault."""
 
 
 class LimitRow(NamedTuple):
@@ -56,11 +46,7 @@ class LeaseView(NamedTuple):
     terms: LeaseTerms
     setup: str
     """Such as "3 candidates, a lease of 15 s in kubernetes"."""
-    rows: list[TakeoverRow]
-    """If there are too many: those with an overlap, and then the slowest."""
-    takeovers: int
-    causes: list[tuple[str, int]]
-    """How often the lease was lost for each cause, the most frequent first."""
+    changes: ChangeTable
     limits: list[LimitRow]
     """The longest first."""
     limit_count: int
@@ -78,18 +64,17 @@ def lease_view(record: RunRecord, violations: Sequence[Violation], limits: Seque
     if timeline.lease is None:
         return None
     overlaps = [(number, violation) for number, violation in enumerate(violations, 1) if violation.code == "overlap"]
-    rows = [_row(timeline, takeover, [*overlaps, *((None, o) for o in limits)]) for takeover in takeovers_of(timeline)]
-    ranked = sorted(rows, key=lambda row: (row.overlap is not None, row.takeover.gap_ns), reverse=True)
+    takeovers, numbered = takeovers_of(timeline), [*overlaps, *((None, limit) for limit in limits)]
+    rows = [_row(timeline, takeover, numbered) for takeover in takeovers]
+    slowest = max(zip(takeovers, rows, strict=True), key=lambda pair: _importance(pair[1]), default=None)
     longest = sorted(limits, key=_length_ns, reverse=True)[:LIMITS_MAX]
     limit_rows = [LimitRow(limit, _excuse(limit), tell(record, limit)) for limit in longest]
-    story = story_from(takeover_cause(timeline, ranked[0].takeover), record) if ranked else NO_STORY
+    story = story_from(takeover_story(timeline, slowest[0]), record) if slowest else NO_STORY
     worst = max([*(violation for _, violation in overlaps), *limits], key=_length_ns, default=None)
     return LeaseView(
         timeline.lease,
         _setup(timeline, timeline.lease),
-        sorted(ranked[:ROWS_MAX], key=lambda row: row.takeover.new.since),
-        len(rows),
-        Counter(row.takeover.blame.cause for row in rows).most_common(),
+        _table(timeline, rows),
         limit_rows,
         len(limits),
         max(gaps_of(timeline), key=lambda gap: gap[1] - gap[0], default=None),
@@ -108,14 +93,8 @@ def lease_data(timeline: Timeline, violations: Sequence[Violation], limits: Sequ
     hosts, leaderships = list(timeline.transitions), timeline.lease_leaderships
     number_of = {id(leadership): number for number, leadership in enumerate(leaderships.all)}
     spans = leaderships.spans()
-    return {
-        "leaderships": {
-            "e": [number_of[id(leadership)] for _, leadership in spans],
-            "h": [hosts.index(leadership.host) for _, leadership in spans],
-            "a": [span.since // US for span, _ in spans],
-            "b": [span.until // US for span, _ in spans],
-        },
-        "outages": [[since // US, until // US] for since, until in gaps_of(timeline)],
+    bars = [(number_of[id(own)], hosts.index(own.host), span.since, span.until) for span, own in spans]
+    return leader_row(bars, gaps_of(timeline)) | {
         "lease": {
             "tokens": [
                 "" if leadership.token is None else str(leadership.token) for leadership in leaderships.all
@@ -159,23 +138,44 @@ def _setup(timeline: Timeline, lease: LeaseTerms) -> str:
     return visible(f"{candidates}, a lease of {lease.duration_s:g} s{assumed} in {lease.store}{servers}")
 
 
-def _row(timeline: Timeline, takeover: Takeover, overlaps: Sequence[tuple[int | None, Violation]]) -> TakeoverRow:
-    old, new, blame = takeover
-    own = (
-        (number, overlap)
-        for number, overlap in overlaps
-        if {old.host, new.host} == set(overlap.servers)
-        and span_of(overlap)[0] <= min(old.until, new.until) + SLACK_NS
-        and new.since <= span_of(overlap)[1]
+def _importance(row: ChangeRow) -> tuple[bool, int]:
+    """Takeovers with an overlap come first, and then the slowest."""
+    return bool(row.figures[-1].link), row.change.length_ns
+
+
+def _table(timeline: Timeline, rows: list[ChangeRow]) -> ChangeTable:
+    if labels := [_LABELS.get(row.change.cause, CAUSES[row.change.cause].label) for row in rows]:
+        lead = f"The lease was taken over {tally(labels)}."
+    else:
+        lead = "The lease was never taken over." if timeline.lease_leaderships.all else "No candidate ever acted."
+    headings = ["Why the old holder lost the lease", "After the fault", "In between", "New holder"]
+    return ChangeTable(
+        "Takeovers", "takeover", [lead], headings, most_important(rows, _importance, ROWS_MAX), len(rows)
     )
-    number, overlap = next(own, (None, None))
-    why = describe_loss(timeline, takeover)
-    return TakeoverRow(
+
+
+def _row(timeline: Timeline, takeover: Takeover, overlaps: Sequence[tuple[int | None, Violation]]) -> ChangeRow:
+    disruption, again = takeover.blame.disruption, " again" if takeover.new_leader == takeover.old_leader else ""
+    return ChangeRow(
         takeover,
-        visible(why if why.startswith(old.host) else why[0].upper() + why[1:]),
-        visible(new.host),
-        visible(blame.disruption.fault.id) if blame.disruption else "",
-        new.since - blame.disruption.since if blame.disruption else None,
-        overlap,
-        number,
+        (takeover.until, None),
+        sentence(describe_takeover(timeline, takeover), timeline.transitions),
+        [],
+        [Figure(duration(takeover.until - disruption.since) if disruption else ""), _in_between(takeover, overlaps)],
+        visible(takeover.new.host),
+        again + ("" if takeover.epoch is None else f", token\u00a0{takeover.epoch}"),
     )
+
+
+def _in_between(takeover: Takeover, overlaps: Sequence[tuple[int | None, Violation]]) -> Figure:
+    """An overlap comes with the number of its violation, or with None if it is a limit."""
+    old, new = takeover.old, takeover.new
+    for number, overlap in overlaps:
+        since, until = span_of(overlap)
+        is_then = since <= min(old.until, new.until) + SLACK_NS and new.since <= until
+        if is_then and {old.host, new.host} == set(overlap.servers):
+            both = f"both acted for {duration(until - since)}"
+            return Figure(both, link=f"violation-{number}") if number else Figure(f"{both} (a limit)", link="limits")
+    if takeover.length_ns < 0:
+        return Figure(f"the old holder's last act was seen {duration(-takeover.length_ns)} later")
+    return Figure(f"nobody acted for {duration(takeover.length_ns)}")

@@ -23,6 +23,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.report import incident_text
 from onethrone.harness.report.build import build
+from onethrone.harness.report.changes.table import ChangeTable
 from onethrone.harness.report.formatting import duration, timestamp, truncate, visible
 from onethrone.harness.report.incident_view import IncidentView
 from onethrone.harness.report.logs import LogLine
@@ -30,6 +31,7 @@ from onethrone.harness.report.next_steps import steps_after_import
 from onethrone.harness.report.page import start_time, system_and_version
 from onethrone.harness.report.story import Story
 from onethrone.harness.report.violations import DamageCard
+from onethrone.harness.report.wall_clock import WallClock
 from onethrone.harness.results import packed_run, version
 
 PROOFS_MAX = 10
@@ -140,11 +142,9 @@ def _incident(path: Path, verdict: Verdict, view: IncidentView) -> Iterator[str]
         "What else the servers logged": incident_text.symptom_lines(view, verdict),
         "Files": incident_text.file_lines(view),
     }
-    if view.rows:
-        yield "### Who led when"
-        yield "\n".join(["| at | without a leader | why | next leader |", "|---|---|---|---|", *_reigns(view)])
+    yield from _changes(view.changes, view.clock)
     for title, lines in blocks.items():
-        if block := [line.removeprefix("  ") for line in lines]:
+        if block := list(lines):
             yield from (f"### {title}", fenced(block, "text"))
     yield "### Servers, clocks and assumptions"
     facts = [*(f"{host}: {about}" for host, about in view.servers), *view.assumptions, *incident_text.doubts(verdict)]
@@ -153,16 +153,18 @@ def _incident(path: Path, verdict: Verdict, view: IncidentView) -> Iterator[str]
     yield from (f"### {step.label}", fenced([f"$ {step.command}"], "console"))
 
 
-def _reigns(view: IncidentView) -> Iterator[str]:
-    for row in view.rows:
-        quotes = [f'{clue.host} logged "{clue.line}"' for clue in row.clues[:1]]
-        leader = ", ".join(filter(None, [row.leader, row.tenure]))
+def _changes(table: ChangeTable, clock: WallClock) -> Iterator[str]:
+    lines = ["| at | without a leader | why | next leader |", "|---|---|---|---|"]
+    for row in table.rows:
         cells = [
-            f"{view.clock.time(row.since)} {row.group}",
-            f"{row.length} {row.uncertainty}",
-            " ".join([row.cause, *quotes]),
+            f"{clock.time(row.span[0])} {row.group}",
+            f"{row.figures[-1].text} {row.figures[-1].note}",
+            " ".join([row.why, *(f'{quote.host} logged "{quote.text}"' for quote in row.quotes[:1])]),
+            ", ".join([(row.leader or "nobody") + row.grant, *row.notes]),
         ]
-        yield f"| {' | '.join(map(text, [*cells, leader]))} |"
+        lines.append(f"| {' | '.join(map(text, cells))} |")
+    if table.rows:
+        yield from (f"### {table.title}", "\n".join(lines))
 
 
 def _comparison(view: Mapping[str, Any]) -> Iterator[str]:

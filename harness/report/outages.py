@@ -58,7 +58,7 @@ class Stretches:
         self._faults = FaultIndex(timeline)
         ensemble = timeline.run.ensemble if timeline.run else {}
         self._host_of = {server.sid: host for host, server in ensemble.items()}
-        self.voters = timeline.voters
+        self.hosts, self.voters = list(timeline.transitions), timeline.voters
 
     def activities(self, host: str, since: int, until: int) -> list[Activity]:
         """What a server mostly did from `since` to `until`, in the order in which it first did so."""

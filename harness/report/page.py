@@ -24,7 +24,7 @@ from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.build import build
 from onethrone.harness.report.bundle import bundle
 from onethrone.harness.report.columns import pack
-from onethrone.harness.report.formatting import duration, format_value, thousands, timestamp
+from onethrone.harness.report.formatting import duration, format_value, thousands, timestamp, visible
 from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.harness.results import version
 from onethrone.harness.results.best_effort import warn_on_error
@@ -161,4 +161,5 @@ _PAGE = StandalonePage(
     timestamp=_timestamp,
     duration=duration,
     thousands=thousands,
+    visible=visible,
 )

@@ -27,7 +27,7 @@ from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report.causes import elections, leases, reads, surroundings, waits, writes
 from onethrone.harness.report.causes.lines import Diagnosis, StoryLine
 from onethrone.harness.report.causes.record import Group, RunRecord
-from onethrone.harness.report.formatting import timestamp, visible
+from onethrone.harness.report.formatting import sentence, timestamp, visible
 from onethrone.harness.report.narrative import describe_note, describe_op
 
 LINES_MAX = 5
@@ -121,10 +121,10 @@ def story_from(cause: Diagnosis, record: RunRecord) -> Story:
     """Cuts a cause to the size of a story."""
     lines = _most_important(cause.lines)
     faults = list(dict.fromkeys(line.fault for line in lines if line.fault is not None))
-    why = cause.why and f"{cause.why}{' (inferred)' if cause.inferred else ''}."
+    why = cause.why and f"{cause.why}{' (inferred)' if cause.inferred else ''}"
     lines.sort(key=lambda line: (line.time, line.fault is None))
     return Story(
-        _sentence(why, record),
+        why and sentence(why, record.timeline.transitions),
         [_printable(line, record) for line in lines],
         faults,
         list(cause.servers),
@@ -155,14 +155,10 @@ def _focus(moment: tuple[int, int], lines: list[StoryLine], end: int) -> tuple[i
     return max(0, since - margin), min(max(end, until), until + margin)
 
 
-def _sentence(text: str, record: RunRecord) -> str:
-    """Begins with a capital, unless it begins with the name of a host."""
-    first = text.partition(" ")[0].removesuffix("'s").rstrip(",")
-    return visible(text if first in record.timeline.transitions else text[:1].upper() + text[1:])
-
-
 def _printable(line: StoryLine, record: RunRecord) -> StoryLine:
-    return line._replace(text=_sentence(f"{line.text}.", record), fault=line.fault and visible(line.fault))
+    return line._replace(
+        text=sentence(line.text, record.timeline.transitions), fault=line.fault and visible(line.fault)
+    )
 
 
 def _plain(line: StoryLine) -> str:

@@ -21,6 +21,7 @@ from onethrone.harness.common.lease_leaderships import SILENCE_NS, LeaseLeadersh
 from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.report.causes.lines import Diagnosis, StoryLine, fault_clause, subjects
 from onethrone.harness.report.causes.record import SLACK_NS, Group
+from onethrone.harness.report.changes.record import CAUSES
 from onethrone.harness.report.changes.takeovers import (
     Blame,
     Disruption,
@@ -185,14 +186,14 @@ def acted_after_expiry(group: Group, violation: Violation, proof: list[Op]) -> D
     return Diagnosis(why, lines, (blame.disruption.since if blame.disruption else expiry, violation.until))
 
 
-def takeover_cause(timeline: Timeline, takeover: Takeover) -> Diagnosis:
+def takeover_story(timeline: Timeline, takeover: Takeover) -> Diagnosis:
     """The story of a takeover that broke no promise."""
-    old, new, blame = takeover
+    old, new, blame = takeover.old, takeover.new, takeover.blame
     disruption, last = blame.disruption, old.spans[-1]
     later = f", {duration(old.until - disruption.since)} later" if disruption and old.until > disruption.since else ""
     lines = [
-        _takeover_line(old, new, None, f", after {duration(takeover.gap_ns)} in which nobody acted")
-        if takeover.gap_ns > 0
+        _takeover_line(old, new, None, f", after {duration(takeover.length_ns)} in which nobody acted")
+        if takeover.length_ns > 0
         else _takeover_line(old, new, disruption),
         disruption_line(timeline, disruption, blame.inferred),
         StoryLine(old.until, f"{old.host} acts for the last time{later}", last.last_op, old.host)
@@ -204,7 +205,7 @@ def takeover_cause(timeline: Timeline, takeover: Takeover) -> Diagnosis:
     return Diagnosis("", lines, (since, max(new.since, old.until)), servers=[old.host, new.host])
 
 
-def describe_loss(timeline: Timeline, takeover: Takeover) -> str:
+def describe_takeover(timeline: Timeline, takeover: Takeover) -> str:
     """Why the old holder lost its lease, as a clause: "n2 was cut off from the store"."""
     host, blame = takeover.old.host, takeover.blame
     if blame.disruption is not None:
@@ -286,14 +287,8 @@ def _state(timeline: Timeline, disruption: Disruption, holder: str, subject: str
     """Such as "n2 was cut off from the store".  `subject` replaces the holder's name."""
     who = subject if subject and disruption.host == holder else disruption.host
     store = "the store" if timeline.voters else "the other candidates"
-    return {
-        "killed": f"{who} was killed",
-        "stopped": f"{who} was stopped",
-        "paused": f"{who} was paused",
-        "cut off": f"{who} was cut off from {store}",
-        "refused": f"{who} was refused by {store}",
-        "store unavailable": "the store was unavailable",
-    }.get(Blame(disruption).cause, f"the {fault_name(disruption.fault)} was in force")
+    clause = CAUSES[disruption.cause].in_run
+    return clause.format(old=who, was="was", hit="was", servers=store, fault=fault_name(disruption.fault))
 
 
 def _when(timeline: Timeline, holder: str, blame: Blame) -> str:

@@ -40,7 +40,7 @@ _HARD = ("down", "asked", "paused", "drops")
 _SOFT = ("disk", "degraded", "clock")
 _STRENGTH = {effect: -position for position, effect in enumerate(_HARD + _SOFT)}
 """The effects of faults (`checker.fault_effects`).  A fault that lists none has only `asked` its servers to act."""
-_EFFECTS = {"killed": "down", "stopped": "down", "paused": "paused", "asked": "asked"}
+_EFFECTS = {"killed": "down", "stopped": "down", "paused": "paused", "transferred": "asked"}
 """The effect behind each cause of a loss, other than lost links."""
 
 

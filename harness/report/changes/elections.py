@@ -1,4 +1,4 @@
-"""Every change of leader in a group: why the old leader fell, and how long each phase of the election took.
+"""The elections of a group: why the old leader fell, and how long each phase of the election took.
 
     n1  leads ==========|
     n2  follows --------------------| campaigns . . . . . . | leads ===================
@@ -16,23 +16,21 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import pairwise
-from typing import NamedTuple
 
 from onethrone.checker.time_account import TimeAccount
 from onethrone.harness.common.timeline import Leadership, Timeline, Transition
-from onethrone.harness.report.changes.losses import Loss, LossFinder, group_leaderships
+from onethrone.harness.report.changes.losses import NO_EPOCH, Loss, LossFinder, group_leaderships
+from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.fault_index import FaultIndex
 
 
-class Election(NamedTuple):
-    """From the loss of one leader until a quorum follows the next."""
+class Election(LeaderChange, kw_only=True):
+    """From the loss of one leader until a quorum follows the next, with the reports that show it."""
 
     loss: Loss | None
     """None for the first election."""
     winner: Leadership | None
     """None if the run ended without one."""
-    since: int
-    until: int
     noticed: Transition | None
     """The first report in which a server gave up on the old leader; None if none did."""
     served: bool
@@ -41,15 +39,10 @@ class Election(NamedTuple):
     """The parts of it in which there was a healthy majority."""
 
     @property
-    def leaderless_ns(self) -> int:
-        """The sum of the three phases."""
-        return self.until - self.since
-
-    @property
     def no_majority_ns(self) -> int:
         """The time without a healthy majority; 0 if that is little more than it takes to verify a fault."""
-        ns = self.leaderless_ns - sum(until - since for since, until in self.with_majority)
-        return ns if ns > max(self.leaderless_ns / 10, 100e6) else 0
+        ns = self.length_ns - sum(until - since for since, until in self.with_majority)
+        return ns if ns > max(self.length_ns / 10, 100e6) else 0
 
     @property
     def won(self) -> int:
@@ -108,7 +101,23 @@ class _Group:
         else:
             return None
         until, served = self._end(since, new)
-        return Election(loss, new, since, max(since, until), noticed, served, self._with_majority(since, until))
+        return Election(
+            since=since,
+            until=max(since, until),
+            old_leader=old.host if old else None,
+            new_leader=new.host if new else None,
+            epoch=new.epoch if new and new.epoch != NO_EPOCH else None,
+            new_op=new.op if new else None,
+            group=self._timeline.group,
+            cause=loss.cause if loss else "start",
+            fault=loss.fault.id if loss and loss.fault else None,
+            inferred=bool(loss and loss.inferred),
+            loss=loss,
+            winner=new,
+            noticed=noticed,
+            served=served,
+            with_majority=self._with_majority(since, until),
+        )
 
     def _ended_early(self, leadership: Leadership) -> bool:
         return leadership.until is not None and leadership.until < self.shutdown

@@ -18,12 +18,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from itertools import groupby, takewhile
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from onethrone.checker.schema import EnsembleSettings, RunOp
 from onethrone.harness.common.timeline import InjectedFault, Leadership, Timeline, Transition
+from onethrone.harness.report.changes.record import Cause
 from onethrone.harness.report.fault_index import FaultIndex, Impact, is_graceful
 
 NO_EPOCH = -1
@@ -32,11 +33,6 @@ SAME_TIME_NS = 10_000_000
 """A fault that is requested this soon after a loss may still have caused it."""
 SUSPECT_TIMEOUTS = 2
 """A fault is a suspect for this many of the system's detection timeouts after it ended."""
-
-Cause = Literal[
-    "killed", "stopped", "paused", "asked", "cut-off", "lost-quorum", "crashed", "deposed", "abandoned", "resigned",
-    "unknown",
-]  # fmt: skip
 
 
 class Loss(NamedTuple):
@@ -171,7 +167,7 @@ class LossFinder:
                 return loss._replace(cause="crashed", fault=next(faults, None))
         challenge = self._challenge(leadership, time, end)
         for impact, cause in by_faults:
-            long_enough = cause.cause == "asked" or 2 * (impact.until - impact.since) >= self._timeout_ns
+            long_enough = cause.cause == "transferred" or 2 * (impact.until - impact.since) >= self._timeout_ns
             if long_enough and not (challenge and challenge.since < impact.since):
                 return cause._replace(inferred=True)
         return self._deposed(loss, challenge) if challenge else self._given_up(loss, noticed)
@@ -184,7 +180,7 @@ class LossFinder:
         if leader in impact.paused:
             return loss._replace(cause="paused", fault=fault)
         if leader in impact.asked:
-            return loss._replace(cause="asked", fault=fault)
+            return loss._replace(cause="transferred", fault=fault)
         hit = {host for host in self._voters if impact.keeps_from(leader, host)}
         if not hit:
             return None

@@ -28,6 +28,7 @@ from typing import Literal, NamedTuple
 from onethrone.checker.results import Violation
 from onethrone.harness.common.lease_leaderships import LeaseLeadership
 from onethrone.harness.common.timeline import InjectedFault, Timeline, Transition
+from onethrone.harness.report.changes.record import Cause, LeaderChange
 from onethrone.harness.report.fault_index import FaultIndex, Impact, is_graceful
 
 RENEWAL_SHARE = 0.6
@@ -54,6 +55,17 @@ class Disruption(NamedTuple):
         """Whether the candidate surely could not renew a lease."""
         return self.effect not in ("clock", "degraded")
 
+    @property
+    def cause(self) -> Cause:
+        """The cause of a takeover for which it is to blame."""
+        causes: dict[Effect, Cause] = {
+            "down": "stopped" if is_graceful(self.fault) else "killed",
+            "paused": "paused",
+            "cut": "refused" if self.fault.kind == "refuse" else "cut-off",
+            "store": "store-lost",
+        }
+        return causes.get(self.effect, "degraded")
+
 
 class Blame(NamedTuple):
     """Why a holder lost its lease."""
@@ -66,29 +78,27 @@ class Blame(NamedTuple):
     """The end of its process, if that ended the leadership and no fault did it."""
 
     @property
-    def cause(self) -> str:
-        """A few words, by which takeovers are counted."""
+    def cause(self) -> Cause:
         if self.disruption is None:
-            return "exited" if self.exit else "no fault"
-        effect, fault = self.disruption.effect, self.disruption.fault
-        if effect == "down":
-            return "stopped" if is_graceful(fault) else "killed"
-        if effect == "cut":
-            return "refused" if fault.kind == "refuse" else "cut off"
-        return {"paused": "paused", "store": "store unavailable"}.get(effect, "a lesser fault")
+            return "crashed" if self.exit else "unknown"
+        return self.disruption.cause
 
 
-class Takeover(NamedTuple):
-    """A leadership, and the one that began before it.  Both may be of one candidate."""
+class Takeover(LeaderChange, kw_only=True):
+    """From the last act of one leadership to the first act of the next.  Both may be of one candidate."""
 
     old: LeaseLeadership
     new: LeaseLeadership
     blame: Blame
 
-    @property
-    def gap_ns(self) -> int:
-        """From the old holder's last act to the new one's first; negative if the old one went on."""
-        return self.new.since - self.old.until
+
+def lease_changes(timeline: Timeline) -> list[LeaderChange]:
+    """The first grant of a run's lease, and its takeovers."""
+    firsts = [
+        LeaderChange(first.since, first.since, None, first.host, first.token, first.spans[0].op, cause="start")
+        for first in timeline.lease_leaderships.all[:1]
+    ]
+    return [*firsts, *takeovers_of(timeline)]
 
 
 def takeovers_of(timeline: Timeline) -> list[Takeover]:
@@ -101,8 +111,25 @@ def takeovers_of(timeline: Timeline) -> list[Takeover]:
         lasting = previous if lasting is None or previous.until >= lasting.until else lasting
         # Without a store, the newer of two leaders may be the one that yields.
         old = lasting if not timeline.voters and previous.until < new.since else previous
-        takeovers.append(Takeover(old, new, disruptions.blame(old, new.since, new.host)))
+        takeovers.append(_takeover(old, new, disruptions.blame(old, new.since, new.host)))
     return takeovers
+
+
+def _takeover(old: LeaseLeadership, new: LeaseLeadership, blame: Blame) -> Takeover:
+    return Takeover(
+        since=old.until,
+        until=new.since,
+        old_leader=old.host,
+        new_leader=new.host,
+        epoch=new.token,
+        new_op=new.spans[0].op,
+        cause=blame.cause,
+        fault=blame.disruption.fault.id if blame.disruption else None,
+        inferred=blame.inferred,
+        old=old,
+        new=new,
+        blame=blame,
+    )
 
 
 def overlapping(timeline: Timeline, overlap: Violation) -> list[LeaseLeadership]:

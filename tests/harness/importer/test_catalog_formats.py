@@ -8,7 +8,7 @@ import pytest
 
 import onethrone
 from onethrone.harness.importer.run import ImportOptions, import_logs
-from onethrone.harness.report import incident
+from onethrone.harness.report.changes import incident
 
 pytestmark = pytest.mark.slow
 

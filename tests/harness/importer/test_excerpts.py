@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.report.incident import of_history
+from onethrone.harness.report.changes.incident import of_history
 from tests.harness.importer.logs import import_texts, zookeeper
 
 ZOOKEEPER = "[myid:1] - INFO  [main:QuorumPeer@1] - "

@@ -14,7 +14,7 @@ import pytest
 import onethrone
 from onethrone.harness.importer import guess
 from onethrone.harness.plan import file, guessed_release, written_schedule
-from onethrone.harness.report import incident
+from onethrone.harness.report.changes import incident
 from onethrone.harness.systems.etcd.system import Etcd
 from tests.support.paths import ROOT
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.report import incident
+from onethrone.harness.report.changes import incident
 from tests.harness.importer.logs import Import, import_paths
 from tests.support.paths import TESTS
 

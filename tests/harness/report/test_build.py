@@ -21,7 +21,8 @@ from onethrone.checker.schema import EnsembleSettings, RunOp
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.replay.messages import Exchange, RefusedDial
 from onethrone.harness.report import history_lines, messages
-from onethrone.harness.report.build import ROWS_MAX, build
+from onethrone.harness.report.build import build
+from onethrone.harness.report.changes.table import ROWS_MAX
 from onethrone.harness.report.columns import column
 from onethrone.harness.report.page import render, write_report
 from onethrone.harness.report.violations import FORMULA_0_1
@@ -65,7 +66,7 @@ def test_every_reported_state_is_in_the_lanes_and_every_established_leader_has_a
         if state >= 2
     }
     assert drawn == {(op.process, op.index) for op in ops}
-    leaders = {(row.winner, row.epoch) for row in view["elections"].rows if row.epoch is not None}
+    leaders = {(row.leader, row.change.epoch) for row in view["changes"].rows if row.change.epoch is not None}
     established = [op for op in ops if op.value["role"] == "LEADING" and op.value.get("established")]
     assert leaders == {(op.process, op.value["epoch"]) for op in established}
     assert len(render(view, "onethrone check x")) > 10_000
@@ -82,9 +83,9 @@ def test_the_timeline_has_the_times_without_a_leader_of_the_verdict(tmp_path: Pa
 
 
 def test_two_leaders_of_one_epoch_are_marked_and_two_of_different_epochs_are_not(tmp_path: Path) -> None:
-    wrong = view_of(a_minute(two_leaders=True), tmp_path)["elections"].rows
-    assert [(row.epoch, row.winner) for row in wrong if row.shared] == [(1, "n5"), (1, "n4")]
-    assert not any(row.shared for row in view_of(a_minute(), tmp_path)["elections"].rows)
+    wrong = view_of(a_minute(two_leaders=True), tmp_path)["changes"].rows
+    assert [(row.change.epoch, row.leader) for row in wrong if row.alarm] == [(1, "n5"), (1, "n4")]
+    assert not any(row.alarm for row in view_of(a_minute(), tmp_path)["changes"].rows)
 
 
 def test_a_server_whose_host_was_killed_without_a_report_is_down_until_it_reports_again(tmp_path: Path) -> None:
@@ -97,7 +98,7 @@ def test_a_server_whose_host_was_killed_without_a_report_is_down_until_it_report
     view = view_of(story, tmp_path)
     states = list(zip(lane(view, 2, "t"), lane(view, 2, "s"), strict=True))
     assert (5_021_000, 0) in states  # verified 21 ms after it was asked for
-    assert view["elections"].rows[-1].election.since == 5 * S + 21 * MS
+    assert view["changes"].rows[-1].change.since == 5 * S + 21 * MS
 
 
 def test_a_server_that_reported_its_end_is_not_taken_down_a_second_time(tmp_path: Path) -> None:
@@ -179,9 +180,9 @@ def _product(term: str) -> int:
 
 def test_long_tables_keep_the_rows_that_matter_and_say_how_many_there_are(tmp_path: Path) -> None:
     view = view_of(an_hour(10_000), tmp_path)
-    assert len(view["elections"].rows) == ROWS_MAX < view["elections"].elections
+    assert len(view["changes"].rows) == ROWS_MAX < view["changes"].total
     assert "The timeline shows all of them." in render(view, "x")
-    assert len(view["data"]["leaderships"]["e"]) == view["elections"].elections
+    assert len(view["data"]["leaderships"]["e"]) == view["changes"].total
 
 
 # ---- what led there, connectivity, elections, messages, lines ------------------------------------------------------

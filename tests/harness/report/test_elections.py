@@ -10,6 +10,7 @@ import pytest
 
 from onethrone.checker.verdict import check
 from onethrone.harness.report.build import build
+from onethrone.harness.report.changes.elections import Election
 from onethrone.harness.report.election_view import ElectionView
 from onethrone.harness.report.page import render
 from tests.checker.story import Story, cut, good
@@ -154,9 +155,8 @@ def rival_of_the_same_term(story: Raft) -> None:
 def test_why_a_leader_fell(tmp_path: Path, happen: Callable[[Raft], None], why: str, inferred: bool) -> None:
     story = Raft()
     happen(story)
-    _, row = elections(story, tmp_path).rows
-    assert row.election.loss
-    assert (row.why, row.election.loss.inferred) == (why, inferred)
+    _, row = elections(story, tmp_path).changes.rows
+    assert (row.why, row.change.inferred) == (why, inferred)
 
 
 def returning_follower(**reason: Any) -> Raft:
@@ -173,9 +173,9 @@ def returning_follower(**reason: Any) -> Raft:
 def test_a_returning_follower_is_named_with_its_term_its_partition_and_the_leaders_own_line(tmp_path: Path) -> None:
     line = "received a message with higher term from n3 [term: 8]"
     view = view_of(returning_follower(deposed_by={"epoch": 8, "sid": 3}, reason=line), tmp_path)
-    row = view["elections"].rows[1]
+    row = view["changes"].rows[1]
     assert row.why == "n1 was deposed by n3's higher term 8, 30 ms after partition a ended."
-    assert (row.fault, row.quote.text, row.election.loss.inferred) == ("a", line, False)
+    assert (row.change.fault, row.quotes[0].text, row.change.inferred) == ("a", line, False)
     assert [line.text for line in view["opening"].lines] == [
         "n3 is cut off from n1 and n2.",
         "n3 campaigns up to term 8 for 8.52 s, with no answers from n1 and n2.",
@@ -188,17 +188,17 @@ def test_a_returning_follower_is_named_with_its_term_its_partition_and_the_leade
 
 @pytest.mark.parametrize("reason", [{}, {"deposed_by": "<b>"}])
 def test_without_a_report_of_its_term_a_returning_follower_is_only_inferred(tmp_path: Path, reason: Any) -> None:
-    row = elections(returning_follower(**reason), tmp_path).rows[1]
+    row = elections(returning_follower(**reason), tmp_path).changes.rows[1]
     assert row.why.startswith("n1 was probably deposed by n3's higher term")
 
 
 def test_the_phases_add_up_to_the_checkers_time_without_a_leader(tmp_path: Path) -> None:
     history = good().write(tmp_path / "history.jsonl")
     verdict = check(history)
-    first, second = (row.election for row in build(history, verdict)["elections"].rows)
-    assert first.loss is None
+    first, second = (row.change for row in build(history, verdict)["changes"].rows)
+    assert (first.old_leader, first.cause) == (None, "start")
     assert (second.detection_ns, second.election_ns, second.catch_up_ns) == (280 * MS, 300 * MS, 50 * MS)
-    assert second.leaderless_ns == 630 * MS == round(verdict.longest.leaderless_s * 1e9)
+    assert second.length_ns == 630 * MS == round(verdict.longest.leaderless_s * 1e9)
 
 
 def test_time_without_a_healthy_majority_is_told_apart_from_time_with_one(tmp_path: Path) -> None:
@@ -207,7 +207,8 @@ def test_time_without_a_healthy_majority_is_told_apart_from_time_with_one(tmp_pa
     story.fault("f2", "pause", [{"paused": ["n2"]}], begin=6, end=9.98)
     story.replaced(at=11.79)
     view = elections(story, tmp_path)
-    election = view.rows[1].election
+    election = view.changes.rows[1].change
+    assert isinstance(election, Election)
     assert election.with_majority == [(5_000 * MS, 6_000 * MS), (10_000 * MS, 12_000 * MS)]
     assert election.no_majority_ns == 4_000 * MS
     assert "There is a healthy majority again, 5.00 s after the leader fell." in [
@@ -221,21 +222,21 @@ def test_the_shutdown_is_no_loss_and_a_run_without_one_has_no_story(tmp_path: Pa
     story.wins("n2", 3, at=20.2)
     story.stopped("n1", at=20.3)
     view = elections(story, tmp_path)
-    assert ([row.winner for row in view.rows], view.story.lines) == (["n1"], [])
+    assert ([row.leader for row in view.changes.rows], view.story.lines) == (["n1"], [])
 
 
 def test_a_failed_poll_is_no_election(tmp_path: Path) -> None:
     story = Raft()
     story.says("n1", "LEADING", 5, epoch=2)
     story.says("n1", "LEADING", 6, epoch=2, established=True)
-    assert elections(story, tmp_path).elections == 1
+    assert elections(story, tmp_path).changes.total == 1
 
 
 def test_followers_that_never_reported_are_not_said_to_have_given_up(tmp_path: Path) -> None:
     story = Raft()
     story.drop("state", at=1.01)
     story.says("n2", "LEADING", 5, epoch=2, established=True)
-    assert elections(story, tmp_path).rows[1].why == "n1 was replaced for no known reason."
+    assert elections(story, tmp_path).changes.rows[1].why == "n1 was replaced for no known reason."
 
 
 def test_leaders_without_epochs_fall_too(tmp_path: Path) -> None:
@@ -246,7 +247,7 @@ def test_leaders_without_epochs_fall_too(tmp_path: Path) -> None:
     story.fault("f1", "kill", [{"down": ["n1"]}], begin=5)
     story.wins("n2", None, at=6, followers="n3")
     view = elections(story, tmp_path)
-    assert [(row.why, row.winner, row.epoch) for row in view.rows] == [
+    assert [(row.why, row.leader, row.change.epoch) for row in view.changes.rows] == [
         ("", "n1", None),
         ("n1 was killed (kill f1).", "n2", None),
     ]

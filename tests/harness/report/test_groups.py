@@ -35,7 +35,7 @@ def test_each_group_has_its_own_leaders_until_they_step_down_or_die(tmp_path: Pa
     rows = {row["key"]: row for row in view["groups"]}
     bars = {name: [tuple(bar.values()) for bar in row["bars"]] for name, row in rows.items()}
     assert bars == {"orders": [("n1", 1, 10, 70)], "users": [("n2", 1, 20, 20), ("n3", 2, 50, 40)]}
-    assert [row.why for row in view["group_elections"]["users"].rows] == [
+    assert [row.why for row in view["group_elections"]["users"].changes.rows] == [
         "",
         "n2 stepped down by itself.",
         "n3 was killed (host crash f1).",

@@ -7,6 +7,7 @@ import random
 import re
 from itertools import pairwise
 from pathlib import Path
+from typing import get_args
 
 import pytest
 
@@ -16,12 +17,13 @@ from onethrone.checker.verdict import check
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.plan.schema import NemesisPlan, Plan
-from onethrone.harness.report import incident, incident_file, incident_page
+from onethrone.harness.report import incident_page
 from onethrone.harness.report.build import build
+from onethrone.harness.report.changes import incident, incident_file
+from onethrone.harness.report.changes.incident import of_history
+from onethrone.harness.report.changes.record import CAUSES, Cause, LeaderChange
 from onethrone.harness.report.comparison import compare
-from onethrone.harness.report.incident import of_history
 from onethrone.harness.report.incident_text import render
-from onethrone.harness.report.leader_changes import Election
 from onethrone.harness.report.logs import ServerLogs
 from onethrone.harness.report.markdown import run_markdown
 from onethrone.harness.report.page import write_report
@@ -85,9 +87,9 @@ def test_leaders_and_gaps(tmp_path: Path, script: str, expected: str) -> None:
         (LED + "59 a stops;" + B_WINS, "stopped"),
         (LED + "59 a transfer; 59 a deposed; 59.5 a stops;" + B_WINS, "stopped"),
         (LED + "59 a transfer; 59 a deposed;" + B_WINS, "transferred"),
-        (LED + B_WINS + "900 a starts", "restarted"),
+        (LED + B_WINS + "900 a starts", "crashed"),
         (LED + B_WINS + "70 a deposed; 900 a starts", "unknown"),
-        (LED + B_WINS + "70 a stall 12; 70 a deposed", "stalled"),
+        (LED + B_WINS + "70 a stall 12; 70 a deposed", "paused"),
         (LED + B_WINS + "70 a stall 2; 70 a deposed", "unknown"),
         (LED + B_WINS + "70 c stall 12", "unknown"),
         (LED + "59 a store-lost; 59 a looks;" + B_WINS, "store-lost"),
@@ -218,9 +220,26 @@ def test_every_output_tells_the_incident_and_presumes_no_fault(tmp_path: Path, f
         assert not re.search(r"(no|0|without a|verified) fault", text, re.IGNORECASE)
     assert onethrone("check", folder, "--json").json["incident"]["gaps"][0]["cause"] == "disconnected"
     assert api.load(folder).elections[:2] == [
-        Election(None, "a", 7, 0, 0),
-        Election("a", "b", 8, 59, 3, "disconnected"),
+        LeaderChange(0, 0, None, "a", 7, new_op=1, cause="start"),
+        LeaderChange(59 * 10**9, 62 * 10**9, "a", "b", 8, new_op=6, cause="disconnected"),
     ]
+
+
+def test_a_return_to_the_same_leadership_is_no_change(tmp_path: Path) -> None:
+    assert api.load(imported(tmp_path, "0 c leader-timeout a; 0 c looks; 8 c follows a 7")).elections == []
+
+
+def test_every_cause_has_its_words() -> None:
+    assert CAUSES.keys() == set(get_args(Cause))
+
+
+@pytest.mark.parametrize(("written", "cause"), [("stalled", "paused"), ("restarted", "crashed"), ("silent", "silent")])
+def test_the_causes_of_an_earlier_version_are_read(tmp_path: Path, written: str, cause: str) -> None:
+    gap = {"since": 1, "until": 3, "old_leader": "a", "new_leader": "b", "new_epoch": 8, "cause": written}
+    (tmp_path / incident_file.FILE_NAME).write_text(json.dumps({"gaps": [gap]}))
+    summary = incident_file.read(tmp_path)
+    assert summary
+    assert [(change.cause, change.epoch, change.length_ns) for change in summary.changes] == [(cause, 8, 2)]
 
 
 def random_script(seed: int) -> str:
@@ -283,7 +302,9 @@ def test_endless_elections_are_cut_and_it_says_so(tmp_path: Path, monkeypatch: p
     ],
 )
 def test_two_sequences_match_by_their_shape(tmp_path: Path, script: str, winners: str, matches: bool) -> None:
-    elections = [Election(old, new, None, 0, 1) for old, new in zip([None, *winners], winners, strict=False)]
+    elections = [
+        LeaderChange(0, 1, old, new, cause="killed" if old else "start") for old, new in pairwise([None, *winners])
+    ]
     comparison = compare(of_history(imported(tmp_path, script)), elections, RAFT)
     assert (comparison.matches, "This run matches" in str(comparison)) == (matches, matches)
 

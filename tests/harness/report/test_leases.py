@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from onethrone import api
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.harness.common.timeline import Timeline
@@ -111,22 +112,22 @@ def taken_over(stores: int = 1) -> Script:
 @pytest.mark.parametrize(
     ("script", "cause", "fault", "inferred"),
     [
-        pytest.param(taken_over().cut("n2", 20, 50).pause("n2", 28, 28.5), "cut off", "f1", False, id="not the latest"),
-        pytest.param(taken_over().cut("n2", 6, 7).cut("n2", 20, 50), "cut off", "f2", False, id="not the first"),
+        pytest.param(taken_over().cut("n2", 20, 50).pause("n2", 28, 28.5), "cut-off", "f1", False, id="not the latest"),
+        pytest.param(taken_over().cut("n2", 6, 7).cut("n2", 20, 50), "cut-off", "f2", False, id="not the first"),
         pytest.param(taken_over().cut("n2", 20, 22, "refuse").cut("n2", 27, 50), "refused", "f1", True, id="early"),
-        pytest.param(taken_over().cut("n4", 20, 50), "no fault", None, False, id="on another candidate"),
-        pytest.param(taken_over().cut("n2", 20, 50, peers=["n4"]), "no fault", None, False, id="not from the store"),
-        pytest.param(taken_over().cut("n2", 35, 50), "no fault", None, False, id="after the takeover"),
-        pytest.param(taken_over().kill("n1", 15, 28), "store unavailable", "f1", False, id="the only store"),
-        pytest.param(taken_over(3).pause("s2", 15, 28), "a lesser fault", "f1", True, id="one of three stores"),
-        pytest.param(taken_over(3).pause("s2", 15, 40).cut("n2", 20, 50), "cut off", "f2", False, id="all of them"),
+        pytest.param(taken_over().cut("n4", 20, 50), "unknown", None, False, id="on another candidate"),
+        pytest.param(taken_over().cut("n2", 20, 50, peers=["n4"]), "unknown", None, False, id="not from the store"),
+        pytest.param(taken_over().cut("n2", 35, 50), "unknown", None, False, id="after the takeover"),
+        pytest.param(taken_over().kill("n1", 15, 28), "store-lost", "f1", False, id="the only store"),
+        pytest.param(taken_over(3).pause("s2", 15, 28), "degraded", "f1", True, id="one of three stores"),
+        pytest.param(taken_over(3).pause("s2", 15, 40).cut("n2", 20, 50), "cut-off", "f2", False, id="all of them"),
     ],
 )
 def test_the_fault_that_cost_the_lease(
     tmp_path: Path, script: Script, cause: str, fault: str | None, inferred: bool
 ) -> None:
-    [(_, _, blame)] = takeovers_of(timeline_of(script, tmp_path))
-    assert (blame.cause, blame.disruption and blame.disruption.fault.id, blame.inferred) == (cause, fault, inferred)
+    [change] = takeovers_of(timeline_of(script, tmp_path))
+    assert (change.cause, change.fault, change.inferred) == (cause, fault, inferred)
 
 
 def test_the_story_of_an_overlap(tmp_path: Path) -> None:
@@ -189,11 +190,23 @@ def test_each_story_names_its_cause(tmp_path: Path, script: Script, words: str, 
     assert story.faults == faults
 
 
+def test_a_takeover_has_the_fields_and_the_causes_of_an_election(tmp_path: Path) -> None:
+    script = Script().acts("n2", 3, 20, 1).add(20.1, "n2", "stopped", {"how": "exit", "code": 1}).acts("n3", 30, 90, 2)
+    changes = api.load(script.write(tmp_path)).elections
+    assert [(one.old_leader, one.new_leader, one.epoch, one.start_s, one.duration_s, one.cause) for one in changes] == [
+        (None, "n2", 1, 3, 0, "start"),
+        ("n2", "n3", 2, 20, 10, "crashed"),
+    ]
+    table = build(tmp_path, check(tmp_path))["changes"]
+    assert table.lead == ["The lease was taken over once: exited."]
+    assert table.rows[0].why == "n2 exited by itself (exit 1)."
+
+
 def test_the_page_has_takeovers_and_no_elections(tmp_path: Path) -> None:
     page = render(build(scripts.valid().write(tmp_path), check(tmp_path)), "")
     markup = re.sub(r"<(script|style)\b.*?</\1>", "", page, flags=re.DOTALL)
     text = " ".join(re.sub(r"<[^>]*>", "", markup).split())
-    assert "n2 was cut off from the store. f1 n3, token&nbsp;2" in text
+    assert re.search(r"f1 n2 was cut off from the store\. [\d.]+ s nobody acted for [\d.]+ s n3, token 2", text)
     assert "nobody acted for 4.00 s" in text
     assert not re.findall(r"(?i)\b(?:epoch|term|quorum|vote|client|elections)s?\b", text.replace("previous term", ""))
 

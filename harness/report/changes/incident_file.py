@@ -1,26 +1,24 @@
 """`incident.json`: the summary of imported logs.  A run that repeats the incident has a copy.
 
-Times are nanoseconds of the imported history.  `harness.report.incident` says how the summary is made.
+Times are nanoseconds of the imported history.  `harness.report.changes.incident` says how the summary is made.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
-from typing import Literal
 
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.op import Time
 from onethrone.harness.common import files
+from onethrone.harness.report.changes.record import LeaderChange
 
 FILE_NAME = "incident.json"
 
-Cause = Literal[
-    "start", "stopped", "transferred", "restarted", "stalled", "store-lost", "lost-quorum", "deposed", "resigned",
-    "disconnected", "silent", "unresolved", "unreachable", "unknown",
-]  # fmt: skip
-"""Why there was no leader, as the logs give it (docs/report.md)."""
+_OLD_CAUSES = {"restarted": "crashed", "stalled": "paused"}
+"""The words that earlier versions wrote."""
 
 
 class Leader(msgspec.Struct):
@@ -55,33 +53,22 @@ class Clue(msgspec.Struct):
     group: str | None = None
 
 
-class Gap(msgspec.Struct):
-    """A time without a leader."""
+class Gap(LeaderChange):
+    """A time without a leader, and what the logs show about it.  The old leader may come back without an election."""
 
-    since: Time
-    until: Time
-    old_leader: str | None
-    """None if the logs name no leader before it."""
-    new_leader: str | None = None
-    """None if it lasts until the logs end."""
-    new_epoch: int | None = None
-    new_op: int | None = None
-    """The `op` of the new leader; None if there was no new leadership."""
-    group: str | None = None
-    cause: Cause = "unknown"
-    clues: list[Clue] = []
+    clues: list[Clue] = msgspec.field(default_factory=list)
     """The lines that show the cause, the most telling first."""
     error_ns: int = 0
     """How far its length may be off, because its ends are on different clocks."""
-    clocks: list[str] = []
+    clocks: list[str] = msgspec.field(default_factory=list)
     """The servers whose logs have its two ends; one if they are the same."""
     began_earlier: bool = False
     """Whether the old leader may have failed before any log shows it."""
     ended_earlier: bool = False
     """Whether the new leader may have been elected before any log shows it."""
-    seen_by: list[str] = []
+    seen_by: list[str] = msgspec.field(default_factory=list)
     """The servers that were without a leader, or down."""
-    down: list[str] = []
+    down: list[str] = msgspec.field(default_factory=list)
     """The followers that were down when it began."""
     is_partial: bool = False
     """Whether the other servers may have had a leader all the time."""
@@ -95,11 +82,6 @@ class Gap(msgspec.Struct):
     """Whether it is only the short time in which the cluster started, or was shut down."""
     failed_elections: int = 0
     """The most elections that one server began, or won, without a result."""
-
-    @property
-    def length_ns(self) -> int:
-        """Its length, as far as the logs show it."""
-        return self.until - self.since
 
 
 class Flapping(msgspec.Struct):
@@ -135,6 +117,17 @@ class Incident(msgspec.Struct):
     is_complete: bool = True
     """False if there were too many leaders, so that it ends at `length_ns`, before the logs do."""
 
+    @property
+    def changes(self) -> list[LeaderChange]:
+        """The gaps, and a change that takes no time for each leader with no gap before it, in the order of time."""
+        after_gaps = {gap.new_op for gap in self.gaps}
+        starts = [
+            LeaderChange(own.since, own.since, None, own.host, own.epoch, own.op, own.group, "start")
+            for own in self.leaders
+            if own.op not in after_gaps
+        ]
+        return sorted([*starts, *self.gaps], key=lambda change: change.since)
+
 
 def write(folder: Path, incident: Incident) -> None:
     """Writes the whole file or none of it.  Raises OSError."""
@@ -144,6 +137,10 @@ def write(folder: Path, incident: Incident) -> None:
 def read(folder: Path) -> Incident | None:
     """The incident in a folder; None if there is none, or it is damaged."""
     try:
-        return msgspec.json.decode(files.read(folder / FILE_NAME), type=Incident)
+        document = msgspec.json.decode(files.read(folder / FILE_NAME))
+        with suppress(TypeError, KeyError):  # `convert` says what is wrong
+            for gap in document["gaps"]:
+                gap["cause"] = _OLD_CAUSES.get(gap["cause"], gap["cause"])
+        return msgspec.convert(document, Incident)
     except (OSError, *JSON_ERRORS):
         return None

@@ -19,10 +19,10 @@ The rules:
 4.  The gap ends with the next claim.  If a follower makes it, the leader was elected earlier.
 5.  A system that elects only when it has a job for a leader has no gaps.
 6.  Some followers never name their leader.  They follow the one that leads by its own log.
-7.  Logs usually begin long after the last election.  `changes.gaps` then finds out whom the first gap has lost.
+7.  Logs usually begin long after the last election.  `incident_causes` then finds out whom the first gap has lost.
 8.  Logs may have been filtered.  A gap without an end does not last through a long time with no sign of it.
 
-`changes.gaps` finds the cause of each gap.  All times are nanoseconds of the history.
+`incident_causes` finds the cause of each gap.  All times are nanoseconds of the history.
 """
 
 from __future__ import annotations
@@ -33,8 +33,8 @@ from pathlib import Path
 
 from onethrone.checker.history import Op, ordered, read
 from onethrone.harness.common.timeline import Timeline, Transition
-from onethrone.harness.report.changes.gaps import SAME_TIME_NS, GapReports, Signs
-from onethrone.harness.report.incident_file import Flapping, Gap, Incident, Leader
+from onethrone.harness.report.changes.incident_causes import SAME_TIME_NS, GapReports, Signs
+from onethrone.harness.report.changes.incident_file import Flapping, Gap, Incident, Leader
 from onethrone.harness.systems.log_timestamps import SECOND_NS
 
 LEADERS_MAX = 5_000
@@ -77,6 +77,9 @@ def of_ops(ops: Iterable[Op]) -> Incident:
         group.close()
     if timeline.run and not timeline.run.standing_leader:
         incident.gaps.clear()
+    epochs: dict[int | None, int | None] = {leader.op: leader.epoch for leader in incident.leaders}
+    for gap in incident.gaps:  # the line that ended it may not have named the epoch
+        gap.epoch = epochs.get(gap.new_op, gap.epoch)
     incident.gaps.sort(key=lambda gap: gap.since)
     incident.flapping = sorted(_flapping(incident.gaps), key=lambda flapping: flapping.since)
     incident.symptoms = signs.counts()
@@ -319,7 +322,7 @@ class _Group:
         if self._open is None:
             return
         gap, self._open.last = self._open.gap, state
-        gap.until, gap.new_leader, gap.new_epoch = max(gap.since, state.time), leader.host, leader.epoch
+        gap.until, gap.new_leader, gap.epoch = max(gap.since, state.time), leader.host, leader.epoch
         gap.is_same_leadership = leader is self._open.old
         gap.new_op = None if gap.is_same_leadership else leader.op
         gap.ended_earlier = state.host != leader.host and not gap.is_same_leadership

@@ -3,9 +3,9 @@
 The cause of a gap is the first of these that fits:
 
     stopped        the leader logged its shutdown
-    restarted      the next thing in its log is a start: it crashed, or was killed
+    crashed        the next thing in its log is a start, so it may also have been killed
     transferred    it handed the lead over
-    stalled        it logged a stall or a slow write that covers the gap's beginning
+    paused         it logged a stall or a slow write that covers the gap's beginning
     store-lost     it lost the store that holds its lease
     lost-quorum    it stepped down for lack of followers, or too many of them were down
     deposed        it stepped down for another server's higher epoch, before the gap
@@ -31,8 +31,9 @@ from msgspec.structs import replace
 
 from onethrone.checker.history import Op
 from onethrone.harness.common.timeline import Transition
+from onethrone.harness.report.changes.incident_file import Clue, Gap, Leader, SymptomCount
+from onethrone.harness.report.changes.record import Cause
 from onethrone.harness.report.formatting import as_dict, truncate
-from onethrone.harness.report.incident_file import Cause, Clue, Gap, Leader, SymptomCount
 from onethrone.harness.systems.log_envelopes import parse_record
 from onethrone.harness.systems.log_formats import CLOSED_KINDS
 
@@ -202,7 +203,7 @@ class Signs:
 def _beginning(reports: GapReports, signs: list[Clue]) -> Clue:
     """The first sign of a gap.  One that is nearly as early, and on the clock of the gap's end, is better."""
     gap, clues = reports.gap, [_clue(reports.first)]
-    if reports.old and gap.cause in ("restarted", "disconnected") and gap.began_earlier:
+    if reports.old and gap.cause in ("crashed", "disconnected") and gap.began_earlier:
         clues += _closed(reports, signs)
     first = min(clues, key=lambda clue: clue.time)
     if reports.last is None or not gap.began_earlier:
@@ -235,9 +236,9 @@ def _of_old_leader(reports: GapReports, signs: list[Clue]) -> Iterator[tuple[Cau
         return [clue for clue in own if clue.kind in kinds and abs(clue.time - moment) <= within_ns]
 
     yield "stopped", [clue for clue in near("down") if clue.time <= gap.since + 3 * SAME_TIME_NS]
-    yield "restarted", [_clue(after)] if after and after.role == "starting" else []
+    yield "crashed", [_clue(after)] if after and after.role == "starting" else []
     yield "transferred", near("transfer", within_ns=3 * SAME_TIME_NS)
-    yield "stalled", [clue for clue in own if clue.kind in ("stall", "slow-disk") and _covers(clue, gap.since)]
+    yield "paused", [clue for clue in own if clue.kind in ("stall", "slow-disk") and _covers(clue, gap.since)]
     yield "store-lost", near("store-lost")
     yield "lost-quorum", [clue for clue in near("lost-quorum") if clue.time <= gap.until + 2 * SAME_TIME_NS]
     yield (

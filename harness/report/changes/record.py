@@ -1,0 +1,134 @@
+"""A change of leader, and its causes.
+
+    n1  leads ==========|                      |
+    n2                  |                      | leads ==========
+                      since                  until
+
+A run knows its faults, so its causes mostly say what a fault did.  Logs name no faults, so theirs say what the servers
+saw.  Where both show the same thing, they use the same word.  To add a cause, name it in `Cause`, give it its words in
+`CAUSES`, and have a finder return it.
+"""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from onethrone.checker.history.op import Time
+from onethrone.checker.results import seconds
+
+Cause = Literal[
+    "start",  # nobody is known to have led before
+    "killed",  # a fault ended the leader's process
+    "stopped",  # it was shut down
+    "crashed",  # its process ended, and no known fault did that
+    "paused",  # it made no progress for a while: a fault paused it, or it logged a stall
+    "transferred",  # it was asked to hand the lead over
+    "cut-off",  # one fault cut it off from a quorum, or from the store of its lease
+    "refused",  # that store refused its connections
+    "store-lost",  # that store did not work
+    "degraded",  # a lesser fault, such as packet loss, may have cost it the lease
+    "lost-quorum",  # too many of its followers were down or out of reach
+    "abandoned",  # its followers gave up on it, although no fault kept them apart
+    "deposed",  # it met a higher epoch
+    "resigned",  # it stepped down for another reason
+    "disconnected",  # the others' connections to it were closed or refused
+    "unresolved",  # they could not resolve a name
+    "silent",  # they heard nothing from it in time
+    "unreachable",  # they lost contact with it, and do not say how
+    "unknown",
+]
+
+
+class CauseWords(NamedTuple):
+    """How reports put a cause.  A template is empty if no finder of that kind returns the cause."""
+
+    label: str
+    """For a heading or a count."""
+    in_run: str = ""
+    """A clause about the `old` leader.  The fields that are verbs set its tense; `hit` may be "had just been"."""
+    in_logs: str = ""
+    """A clause that presumes no fault.  The `witness` logged the evidence, about its `peer`."""
+
+
+CAUSES: dict[Cause, CauseWords] = {
+    "start": CauseWords("start", in_logs="the servers were starting"),
+    "killed": CauseWords("killed", "{old} {was} killed"),
+    "stopped": CauseWords("stopped", "{old} {was} stopped", "{old} was shut down"),
+    "crashed": CauseWords(
+        "crashed",
+        "{old} {crashed}, although no fault {had} taken it down",
+        "{old} crashed or was killed: its log continues with a start",
+    ),
+    "paused": CauseWords("paused", "{old} {hit} paused", "{old} stalled{stall}"),
+    "transferred": CauseWords("asked to step down", "{old} {hit} asked to step down", "{old} handed the lead over"),
+    "cut-off": CauseWords("cut off", "{old} {hit} cut off from {servers}"),
+    "refused": CauseWords("refused", "{old} {was} refused by {servers}"),
+    "store-lost": CauseWords("store unavailable", "the store {was} unavailable", "{old} lost contact with its store"),
+    "degraded": CauseWords("a lesser fault", "the {fault} {was} in force"),
+    "lost-quorum": CauseWords(
+        "lost its quorum", "{old} {lost} {servers}, and thus its quorum", "{old} lost its quorum"
+    ),
+    "abandoned": CauseWords("lost its followers", "{old} {lost} its quorum when {servers} {gave} up on it"),
+    "deposed": CauseWords(
+        "deposed by a higher {epoch}",
+        "{old} {was} {probably}deposed by {servers}'s higher {epoch}",
+        "{old} stepped down for a higher {epoch}",
+    ),
+    "resigned": CauseWords("stepped down by itself", "{old} {stepped} down by itself", "{old} stepped down"),
+    "disconnected": CauseWords("disconnected", in_logs="connections to {old} were closed or refused"),
+    "unresolved": CauseWords("unresolved", in_logs="{witness} could not resolve the address of {peer}"),
+    "silent": CauseWords("silent", in_logs="{old} did not answer in time"),
+    "unreachable": CauseWords("unreachable", in_logs="{witness} lost contact with {old}"),
+    "unknown": CauseWords(
+        "unknown", "{old} {was} replaced for no known reason", "{witness} gave up on {old}; the logs do not say why"
+    ),
+}
+
+
+class LeaderChange(msgspec.Struct):
+    """A change of leader: an election, the takeover of a lease, or a gap between two leaders in imported logs.
+
+    Attributes:
+        since: When the old leader was lost, or last acted, in nanoseconds of the history.  See also `start_s`.
+        until: When a quorum followed the new leader, or it first acted; without one, when the wait ended.
+        old_leader: The host that led before; None in the first election, or if logs do not name it.
+        new_leader: The host that won; None if the history ends without a leader.
+        epoch: The new leader's epoch or term, or its fencing token; None if the system reports none.
+        new_op: The index of the op that shows the new leadership; None if there was none.
+        group: The group, in a system that elects many leaders; otherwise None.
+        cause: Why the old leader was lost, such as "killed", "paused" or "cut-off"; "start" in the first election.
+        fault: The id of the fault to blame, such as "f2"; None if there is none.
+        inferred: Whether a run's history only suggests the cause.
+    """
+
+    since: Time
+    until: Time
+    old_leader: str | None
+    new_leader: str | None = None
+    epoch: int | None = msgspec.field(default=None, name="new_epoch")
+    new_op: int | None = None
+    group: str | None = None
+    cause: Cause = "unknown"
+    fault: str | None = None
+    inferred: bool = False
+
+    @property
+    def length_ns(self) -> int:
+        """The time without a leader.  Negative if two candidates for a lease overlapped."""
+        return self.until - self.since
+
+    @property
+    def start_s(self) -> float:
+        """`since` in seconds, rounded to the millisecond."""
+        return seconds(self.since)
+
+    @property
+    def duration_s(self) -> float:
+        """`length_ns` in seconds, rounded to the millisecond.  With a lease, the first election has 0."""
+        return seconds(self.length_ns)
+
+    def plain(self) -> LeaderChange:
+        """A copy without the evidence that a finder's subclass adds."""
+        return LeaderChange(*(getattr(self, name) for name in LeaderChange.__struct_fields__))
