@@ -32,7 +32,9 @@ class ElectionKind:
         change: A change of leader.
         evidence: What shows that somebody leads, as in "waiting for a first leader".
         usual_targets: The symbolic targets for the contender that leads, and for one that does not.
+        unsettled: The clause before "after 5 s", when the hosts have not come to rest.
         phases: By the name of each phase of a run, what it is for.
+        held: By how a wait ended, what follows "f1 pause is over" for a fault that was held until then.
     """
 
     name: str
@@ -41,7 +43,9 @@ class ElectionKind:
     change: str
     evidence: str
     usual_targets: tuple[str, str]
+    unsettled: str
     phases: Mapping[str, str] = field(compare=False, repr=False)
+    held: Mapping[str, str] = field(compare=False, repr=False)
 
 
 AMONG_SERVERS = ElectionKind(
@@ -51,6 +55,7 @@ AMONG_SERVERS = ElectionKind(
     change="election",
     evidence="leader",
     usual_targets=("leader", "follower"),
+    unsettled="not every server follows one leader",
     phases={
         "calm": "warm-up: no faults yet",
         "storm": "storm: faults overlap",
@@ -58,6 +63,7 @@ AMONG_SERVERS = ElectionKind(
         "everyone": "full recovery: all faults are healed, all servers must converge",
         "end": "the schedule is over",
     },
+    held={"converged": ", held until the cluster had converged", "bound": ", held until the bound had passed"},
 )
 
 THROUGH_LEASE = ElectionKind(
@@ -67,10 +73,12 @@ THROUGH_LEASE = ElectionKind(
     change="takeover",
     evidence="act",
     usual_targets=("acting", "waiting"),
+    unsettled="the store does not serve, or nobody acts,",
     phases={
         **AMONG_SERVERS.phases,
         "storm": "storm: faults hit the candidates and the store",
         "majority": "partial recovery: some hosts stay faulty, one candidate must act",
         "everyone": "full recovery: all faults are healed, one candidate must act",
     },
+    held={"bound": ", held to the end of its wait"},
 )

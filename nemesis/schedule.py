@@ -207,8 +207,8 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         return msgspec.structs.replace(self, faults=tuple(kept), waited_s=waited_s)
 
     def for_lease(self, lease_s: float) -> Schedule:
-        """The schedule with all its times scaled from `lease_time_s` to this lease."""
-        if self.lease_time_s in (0, lease_s):
+        """The schedule with all its times scaled from `lease_time_s` to this lease.  It stays if either is 0."""
+        if not lease_s or self.lease_time_s in (0, lease_s):
             return self
         scale = lease_s / self.lease_time_s
         faults = tuple(_scaled(fault, scale) for fault in self.faults)

@@ -10,9 +10,8 @@ import msgspec
 from onethrone.checker import schema
 from onethrone.checker.convergence_watch import longest_clock_ns
 from onethrone.harness import UsageError
-from onethrone.nemesis import lease_storm, storm
+from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, default_kinds
-from onethrone.nemesis.limits import NO_LIMITS, Limits
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.timeline import timed
 
@@ -56,37 +55,6 @@ def draw(
         triggers=triggers,
         events=tuple(events),
         isolate_leader=isolate_leader,
-    )
-
-
-def draw_for_lease(
-    run: Mapping[str, Any],
-    duration_s: float,
-    possible: Mapping[str, Collection[str]],
-    *,
-    kinds: Collection[str] = (),
-    triggers: float = 0.0,
-    events: Collection[str] = (),
-    limits: Limits = NO_LIMITS,
-) -> Schedule:
-    """Like `draw`, for candidates that compete for a lease.  `possible` are the kinds that each host can do."""
-    run_op = msgspec.convert(run, schema.RunOp)
-    assert run_op.lease is not None
-    wanted = kinds or [*default_kinds(), *lease_storm.ALSO_BY_DEFAULT]
-    storm.check_kinds(wanted, [kind.needs for kind in KINDS.values()])
-
-    def kinds_of(hosts: Collection[str]) -> list[str]:
-        """A fault of links has ends on hosts of both roles."""
-        return [
-            kind for kind in wanted if all(kind in possible[h] for h in (possible if KINDS[kind].shaped else hosts))
-        ]
-
-    stores, candidates = run_op.voters, run_op.candidates
-    of_candidates = [kind for kind in kinds_of(candidates) if kinds or kind not in lease_storm.ON_REQUEST]
-    roles = lease_storm.Roles(len(stores), len(candidates), kinds_of(stores), of_candidates)
-    lease_s = run_op.lease.duration_s
-    return lease_storm.draw(
-        run["seed"], roles, lease_s, duration_s, triggers=triggers, events=tuple(events), limits=limits
     )
 
 

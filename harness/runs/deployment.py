@@ -356,11 +356,9 @@ class Deployment:
         self._status_poller.stop()
         self._probations.stop()
         stop = Request(do="stop", how="stop")
-        answers = (
-            self._injectors.send_all(dict.fromkeys(self._candidates, stop), deadline_s) if self._candidates else {}
-        )
-        if servers := [host for host in self._injectors if host not in self._candidates]:
-            answers |= self._injectors.send_all(dict.fromkeys(servers, stop), deadline_s)
+        servers = [host for host in self._injectors if host not in self._candidates]
+        answers = self._injectors.send_all(dict.fromkeys(self._candidates, stop), deadline_s)
+        answers |= self._injectors.send_all(dict.fromkeys(servers, stop), deadline_s)
         for host, answer in answers.items():
             if not answer.ok:
                 LOG.warning("%s: the server did not stop cleanly: %s", host, answer.error)

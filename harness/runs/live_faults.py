@@ -55,7 +55,7 @@ class LiveFaults:
             host: {name: why or (UNANNOUNCED if name in unprepared else "") for name, why in own.items()}
             for host, own in capabilities.items()
         }
-        lease_s = profile.lease.duration_s if profile.lease else 0.0
+        lease_s = profile.lease_time_s
         servers = max(len(self._hosts) - len(ensemble.observers), 0 if lease_s else SERVERS_MIN)
         empty = replace(Schedule.storm_only(servers=servers, seed=plan.seed), until=CONVERGED, lease_time_s=lease_s)
         self.schedule = Recording(empty).schedule(0.0)

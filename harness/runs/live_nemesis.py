@@ -40,8 +40,9 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs import run_schedule
+from onethrone.harness.runs.elections.interface import Watch
 from onethrone.harness.runs.live_faults import LiveFaults
-from onethrone.harness.runs.nemesis_driver import POLL_S, STEPS_AT_ONCE, NemesisDriver, SendAll, Step, Watch
+from onethrone.harness.runs.nemesis_driver import POLL_S, STEPS_AT_ONCE, NemesisDriver, SendAll, Step
 from onethrone.nemesis import target_lists
 from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
 from onethrone.nemesis.recording import Recording
@@ -104,6 +105,10 @@ class _SharedWatch:
         with self._lock:
             return self._watch.outcome()
 
+    def describe_bound(self) -> str:
+        with self._lock:
+            return self._watch.describe_bound()
+
 
 class LiveNemesis(NemesisDriver):
     """Use it as a context manager, in place of `run`.  Leaving it undoes every fault.  Thread-safe."""
@@ -134,6 +139,7 @@ class LiveNemesis(NemesisDriver):
             detect_s=live_faults.profile.timing.detect_s,
             rejoin_s=plan.time.start_s,
             watch=_SharedWatch(watch),
+            election=live_faults.profile.election,
         )
         self._live_faults = live_faults
         self._path = path

@@ -4,8 +4,7 @@ The scheduler's calls and the ops that follow from them are made under one lock,
 order of the scheduler's decisions.  Requests are sent from a thread pool of fixed size;
 a host that does not answer occupies one of them until the deadline.
 
-At a condition (`nemesis.timeline`), the driver polls the checker's view of the ops so far (`LiveWatch`).  Where
-candidates compete for a lease, it polls a `LeaseWatch`.
+At a condition (`nemesis.timeline`), the driver polls the `Watch` for the run's kind of election.
 
 A fault that is due waits for servers to rejoin (`NemesisScheduler.servers_to_await`), and the rest of the schedule
 comes later by as much.  Each wait takes at most `rejoin_s`; all waits together take at most that, plus the length of
@@ -19,23 +18,21 @@ import contextlib
 import logging
 import threading
 import time
-from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from typing import Protocol
 
 import msgspec
 import networkx  # noqa: F401 - imported on first use, it delayed a partition by 4 s on a busy machine
 
-from onethrone.checker.convergence_watch import BOUND, CONVERGED, ConvergenceWatch
-from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE
-from onethrone.checker.history import Op
+from onethrone.checker.convergence_watch import BOUND
+from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.harness import describe_unexpected
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.elections.interface import Watch
 from onethrone.nemesis.faults import Fault, Request, ResolvedFault, When, describe_changes
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
@@ -65,45 +62,12 @@ LONG_WAIT = 3
 """From this multiple of `detect_s` on, the progress lines name a wait between two rounds."""
 POLL_S = 0.05
 """Seconds between two checks of whether servers have rejoined, or the cluster has converged."""
-REPORT_LAG_S = 0.15
-"""Seconds by which the reports of one host may overtake each other: its server's and its injector's come separately."""
-
-HELD = {CONVERGED: ", held until the cluster had converged", BOUND: ", held until the bound had passed"}
-HELD_WITH_A_LEASE = {CONVERGED: "", BOUND: ", held to the end of its wait"}
 
 SendAll = Callable[[Mapping[str, Request], float], Mapping[str, Answer]]
 """Sends each host its request, all at once, and returns what each answered within the deadline (s) for its speed."""
 SendArmed = Callable[[Mapping[str, Request], When, threading.Event], Mapping[str, Answer]]
 """Sends each host a request that waits for an event, and returns when one has done it, or the run is over."""
 Step = Dispatch | Arm | Retry | StopAfter
-
-
-class Watch(Protocol):
-    """Decides when a wait is over: a `LiveWatch`, or a `LeaseWatch`."""
-
-    def catch_up(self) -> None: ...
-
-    def outcome(self) -> str: ...
-
-
-class LiveWatch:
-    """A `ConvergenceWatch` over what a recorder writes.  Create it before the first op, and use it from one thread."""
-
-    def __init__(self, recorder: Recorder, detect_s: float) -> None:
-        self._recorder = recorder
-        self._watch = ConvergenceWatch(detect_s, REPORT_LAG_S)
-        self._ops: deque[Op] = deque()
-        recorder.listener = self._ops.append
-
-    def catch_up(self) -> None:
-        """Takes in the new ops."""
-        self._watch.feed([self._ops.popleft() for _ in range(len(self._ops))])
-        self._watch.catch_up(self._recorder.now())
-
-    def outcome(self) -> str:
-        """`ConvergenceWatch.outcome` for this instant."""
-        self.catch_up()
-        return self._watch.outcome(self._recorder.now())
 
 
 class NemesisDriver:
@@ -123,6 +87,7 @@ class NemesisDriver:
         detect_s: float = 0.0,
         rejoin_s: float = 60.0,
         watch: Watch | None = None,
+        election: ElectionKind = AMONG_SERVERS,
     ) -> None:
         """`arm` is needed for faults that wait for an event, `watch` for conditions.  For `settle_s` see `NemesisPlan`.
 
@@ -133,6 +98,7 @@ class NemesisDriver:
         self._schedule = schedule
         self.cursor = ScheduleCursor(schedule)
         self._watch = watch
+        self._election = election
         self._send_all = send_all
         self._arm = arm
         self._triggered = sum(fault.when is not None for fault in schedule.faults)
@@ -215,19 +181,11 @@ class NemesisDriver:
             self._scheduler.on_waited(entry, outcome)
         waited_s = max(0.0, time.monotonic() - due)
         if outcome == BOUND and not entry.holds:
-            problem = self._situation() if self._candidates else "the cluster has not converged in time"
-            self._progress.log(f"{problem}; going on")
+            self._progress.log(f"{self._watch.describe_bound()}; going on")
         elif entry.begins_round and waited_s > LONG_WAIT * self._detect_s:
             advice = ", so fewer faults fit; --time-limit makes room" if self._schedule.limit_s else ""
             self._progress.log(f"the next fault waited {waited_s:.0f} s for the cluster to converge{advice}")
         return waited_s
-
-    def _situation(self) -> str:
-        """Why a wait for one acting candidate has ended without success."""
-        acting = sorted(self._monitor.acting())
-        if len(acting) > 1:
-            return f"{join_names(acting)} still act together"
-        return f"{acting[0]} still acts" if acting else "nobody has taken over in time"
 
     def _await_servers(self) -> float:
         """Waits until the servers are back that the next fault needs; returns how long that took, in seconds."""
@@ -256,12 +214,7 @@ class NemesisDriver:
         """Waits until every server follows one leader; returns how long that took, in seconds."""
         started = time.monotonic()
         if not self._monitor.wait(lambda monitor: monitor.converged(self._addresses), deadline_s):
-            problem = (
-                "the store does not serve, or nobody acts,"
-                if self._candidates
-                else "not every server follows one leader"
-            )
-            self._progress.log(f"{problem} after {deadline_s:g} s; going on")
+            self._progress.log(f"{self._election.unsettled} after {deadline_s:g} s; going on")
         return time.monotonic() - started
 
     def _await_leader(self, entry: TimelineEntry) -> float:
@@ -314,7 +267,7 @@ class NemesisDriver:
             self._track(ops)
             for op in ops:
                 self._recorder.note(op.process, op.type, op.f, op.value, error=op.error, at=op.at)
-        for line in filter(None, (_progress_line(op, bool(self._candidates)) for op in ops)):
+        for line in filter(None, (_progress_line(op, self._election) for op in ops)):
             self._progress.log(line)
         for failure in given_up:
             self._progress.log(f"{failure.message}; no more faults are injected")
@@ -422,18 +375,17 @@ class NemesisDriver:
         self.errors.append(f"{context}: {describe_unexpected(error)}")
 
 
-def _progress_line(op: RecordOp, leased: bool) -> str:
+def _progress_line(op: RecordOp, election: ElectionKind) -> str:
     """The op as a line of progress; "" if it needs none."""
     resolved, step = op.resolved, op.value.get("step")
-    phases, held = (THROUGH_LEASE.phases, HELD_WITH_A_LEASE) if leased else (AMONG_SERVERS.phases, HELD)
     if resolved is None:
-        return _arm_progress_line(op) if step == ARM else phases.get(str(op.value["phase"]), str(op.value["phase"]))
+        return _arm_progress_line(op) if step == ARM else election.phases.get(op.value["phase"], op.value["phase"])
     short = f"{resolved.fault.id} {resolved.fault.kind}"
     if op.type == "invoke":
         return ""
     if step == STOP:
         return (
-            f"{short} is over{held.get(op.value.get('held', ''), '')}"
+            f"{short} is over{election.held.get(op.value.get('held', ''), '')}"
             if op.type == "ok"
             else f"{short}: not surely over: {op.error}"
         )

@@ -64,15 +64,17 @@ from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs import candidates, custom_workload, programs, run_schedule
+from onethrone.harness.runs import custom_workload, programs, run_schedule
 from onethrone.harness.runs.attach import AttachedDeployment, attach
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.runs.elections import rules_of
+from onethrone.harness.runs.elections.first_act import NoAct
+from onethrone.harness.runs.elections.interface import ElectionRules, Watch
 from onethrone.harness.runs.judging import write_verdict
-from onethrone.harness.runs.lease_watch import LeaseWatch
 from onethrone.harness.runs.live_faults import LiveFaults
 from onethrone.harness.runs.live_nemesis import LiveNemesis
-from onethrone.harness.runs.nemesis_driver import LiveWatch, NemesisDriver
+from onethrone.harness.runs.nemesis_driver import NemesisDriver
 from onethrone.harness.runs.releases import Release, Releases, check_claims
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, Node, System, events_of
@@ -94,7 +96,7 @@ REFUSALS: dict[type, str] = {
     UnreadableLog: "a log is not understood",
     UnusableClients: "the client does not start",
     programs.UnrunnableCommand: "a server's command cannot be run",
-    candidates.NoAct: "no act can be judged",
+    NoAct: "no act can be judged",
 }
 
 EXIT_GRACE_S = 5.0
@@ -337,9 +339,6 @@ class _Run:
         self.progress.log(f"this run is saved in {self.folder.path}")
         profile = system.profile()
         schedule = faults if isinstance(faults, Schedule) else faults.schedule
-        watch: LiveWatch | LeaseWatch | None = None
-        if schedule.conditional and profile.lease is None:
-            watch = LiveWatch(recorder, profile.timing.detect_s)
         upgrades = list(releases.by_version.values())
         value = run_schedule.run_op_value(self.plan, system, ensemble, [release.system for release in upgrades])
         value |= self.describe_programs(cluster, upgrades)
@@ -348,15 +347,25 @@ class _Run:
         monitor = ClusterMonitor(
             recorder, self.names, ensemble.observers, self.progress, profile.words.epoch, run.candidates, run.lease
         )
-        if schedule.conditional and run.lease is not None:
-            watch = LeaseWatch(recorder, monitor, run, run.lease)
+        rules = rules_of(system)
+        watch = rules.watch(recorder, monitor, first_op) if schedule.conditional else None
         self.progress.start_clock()
         if isinstance(system, AttachedSystem):
             deployment: Deployment = AttachedDeployment(self.plan, cluster, system, directory, run, monitor)
         else:
             deployment = Deployment(self.plan, cluster, system, directory, run, monitor)
         phases = Phases(
-            self.plan, self.folder, self.progress, self.names, cluster, system, recorder, monitor, deployment, run
+            self.plan,
+            self.folder,
+            self.progress,
+            self.names,
+            cluster,
+            system,
+            rules,
+            recorder,
+            monitor,
+            deployment,
+            run,
         )
         try:
             with deployment:
@@ -409,6 +418,7 @@ class Phases:
     names: Sequence[str]
     cluster: Cluster
     system: System
+    rules: ElectionRules
     recorder: Recorder
     monitor: ClusterMonitor
     deployment: Deployment
@@ -425,9 +435,7 @@ class Phases:
         competing = self.system.profile().candidates
         return [name for name in self.names if name not in competing]
 
-    def run(
-        self, faults: Schedule | LiveFaults, watch: LiveWatch | LeaseWatch | None, live: Live | None, releases: Releases
-    ) -> None:
+    def run(self, faults: Schedule | LiveFaults, watch: Watch | None, live: Live | None, releases: Releases) -> None:
         """The run proper; every host is healed, and its servers are stopped, when this returns or raises."""
         workload = self.create_workload()
         reason = "it was interrupted"
@@ -435,7 +443,7 @@ class Phases:
             for release in releases.by_version.values():
                 self.deployment.stage(release)
             self.start_servers(faults)
-            self.start_candidates()
+            self.rules.start_candidates(self.deployment, self.monitor, self.plan.time.start_s, self.folder.path)
             if workload:
                 workload.await_clients()
                 workload.start()
@@ -458,7 +466,7 @@ class Phases:
         finally:
             self.finish(workload, reason)
 
-    def run_schedule(self, schedule: Schedule, watch: LiveWatch | LeaseWatch | None) -> NemesisDriver:
+    def run_schedule(self, schedule: Schedule, watch: Watch | None) -> NemesisDriver:
         driver = NemesisDriver(
             schedule,
             self.deployment.send_all,
@@ -472,6 +480,7 @@ class Phases:
             detect_s=self.system.profile().timing.detect_s,
             rejoin_s=self.plan.time.start_s,
             watch=watch,
+            election=self.run_op.election,
         )
         self.not_undone = driver.not_undone
         try:
@@ -486,7 +495,7 @@ class Phases:
     def run_live(
         self,
         live_faults: LiveFaults,
-        watch: LiveWatch | LeaseWatch,
+        watch: Watch,
         live: Live,
         workload: Workload | None,
         releases: Releases,
@@ -544,10 +553,7 @@ class Phases:
         self.deployment.init(self.plan.time.start_s)
         if not self.servers:
             return
-        lease = self.system.profile().lease
-        self.progress.log(
-            f"waiting until {lease.store} serves" if lease else "servers are started; waiting for a first leader"
-        )
+        self.progress.log(self.rules.describe_start())
         if self.system.profile().features.groups_prepared:
             self.wait_for(ClusterMonitor.all_running)
         else:
@@ -562,22 +568,10 @@ class Phases:
             times_s = copy_times(faults.faults) if isinstance(faults, Schedule) else [0.0]
             self.deployment.copy_data(set(hosts).difference(self.plan.nemesis.never), times_s, self.plan.time.start_s)
 
-    def start_candidates(self) -> None:
-        """Returns when a candidate for the lease acts, or at once if there is no lease.  Raises NoAct."""
-        profile = self.system.profile()
-        if profile.lease:
-            self.deployment.start_candidates(self.plan.time.start_s)
-            self.progress.log("candidates are started; waiting for a first act")
-            candidates.await_first_act(self.deployment, self.monitor, profile, str(self.folder.path))
-
     @property
     def start_s(self) -> float:
-        """How long the servers may take to have a first leader.  A store gets its whole bound: it is not under test."""
-        profile = self.system.profile()
-        bounds_s = [
-            profile.timing.boot_bound_s + claim.bound_s for claim in profile.claims if claim.promise == "convergence"
-        ]
-        return max([self.plan.time.start_s, *(bounds_s if profile.lease else ())])
+        """How long the servers may take to have a first leader."""
+        return self.rules.start_s(self.plan.time.start_s)
 
     def wait_for_leader(self) -> None:
         """All servers must follow it only if the system claims `convergence`.  Raises HarnessError."""
@@ -660,9 +654,7 @@ class Phases:
                 f"The logs are in {self.folder.path}. If the servers only need more than {start_s:g} s, raise "
                 "[time] start_s.",
             )
-        lease = self.system.profile().lease
-        subject = f"the store {lease.store} did not start: " if lease else ""
-        raise HarnessError(f"{subject}{why}: {situation}", remedy=remedy)
+        raise HarnessError(self.rules.describe_failed_start(f"{why}: {situation}"), remedy=remedy)
 
     def refuse_unrunnable(self) -> None:
         """Raise UnrunnableCommand if a server has ended because a shell or the loader could not run a program."""
@@ -715,8 +707,8 @@ class Phases:
         deadline = time.monotonic() + self.plan.time.collect_s
         if workload:
             self.final_reads(workload, reason)
-        if self.monitor.epochs and not self.system.profile().lease:
-            self.progress.log(f"{plural(self.monitor.epochs, self.monitor.epoch_word)} had an established leader")
+        if line := self.rules.describe_end(self.monitor):
+            self.progress.log(line)
         self.deployment.stop_servers(max(5.0, deadline - time.monotonic()))
         streams = self.deployment.intake.drain(max(5.0, deadline - time.monotonic()))
         reason = reason or "; ".join(map(_first_line, self.deployment.intake.errors))

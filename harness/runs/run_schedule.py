@@ -11,30 +11,26 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import msgspec
 from msgspec.structs import replace
 
 from onethrone.checker import catalog
-from onethrone.checker.convergence_watch import PAST_BOUND
-from onethrone.checker.schema import RunOp
 from onethrone.harness import UsageError
 from onethrone.harness.plan import custom, generator, written_schedule
-from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of, time_limit_s
+from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.results.run_op import client_promises, run_value
 from onethrone.harness.runs import releases
+from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.systems import mixed
 from onethrone.harness.systems.interface import (
     Ensemble,
-    Profile,
     SupportsDataDir,
     SupportsStepDown,
     System,
     Versioned,
-    events_of,
     reject_old_methods,
 )
 from onethrone.nemesis import storm
-from onethrone.nemesis.faults import KINDS, conflicts, resolve
+from onethrone.nemesis.faults import KINDS, conflicts
 from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
@@ -45,8 +41,6 @@ OVERHEAD_S = 12.0
 
 Capabilities = Mapping[str, Mapping[str, str]]
 """By host and capability: "", or why it is not there."""
-_CLEAN_CUTS = ("isolate", "split", "halves", "shatter")
-"""The shapes that cut each pair of servers in both directions or not at all, and leave no server in between."""
 
 
 class FilteredSchedule(NamedTuple):
@@ -112,77 +106,8 @@ def weaknesses(plan: Plan) -> Iterator[str]:
     system = system_of(plan)
     if not schedule.faults:
         yield "the schedule has no faults, so the run cannot be valid"
-    elif system.profile().lease is None and not schedule.unknown_hosts(host_names(plan)):
-        run = run_op_value(plan, system, ensemble_of(plan))
-        yield from _short_phases(schedule, run)
-        yield from _short_faults(schedule, system.profile())
-        yield from _unused_ports(schedule, system.profile())
-        yield from _lost_majority(schedule, msgspec.convert(run, RunOp))
-        yield from _partial_cuts(schedule)
-
-
-def _short_phases(schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
-    needed_s = generator.recovery_phase_s(run)
-    bound_s = round(needed_s / PAST_BOUND, 1)
-    lengths_s = {"full recovery": schedule.duration_s - schedule.full_recovery_at_s}
-    if schedule.full_recovery_at_s > schedule.majority_at_s or any(fault.for_s is None for fault in schedule.faults):
-        lengths_s = {"majority recovery": schedule.full_recovery_at_s - schedule.majority_at_s} | lengths_s
-    for phase, length_s in lengths_s.items() if not schedule.until and "convergence" not in run["unjudged"] else ():
-        if length_s < bound_s:
-            yield (
-                f"{phase} lasts {length_s:g} s, too short to prove a violation of the bound of {bound_s:g} s; "
-                f"give it {needed_s:.0f} s, or leave the phases out of the schedule"
-            )
-
-
-def _short_faults(schedule: Schedule, profile: Profile) -> Iterator[str]:
-    """A cut or a pause is noticed only by its silence.  A process that ends is noticed at once."""
-    detection_s = profile.timing.silence_s
-    is_silent = all(KINDS[fault.kind].effect in ("drops", "paused") and not fault.when for fault in schedule.faults)
-    if is_silent and not any(fault.for_s is None or fault.until for fault in schedule.faults):
-        longest_s = max(fault.for_s or 0.0 for fault in schedule.faults)
-        if longest_s < detection_s:
-            yield (
-                f"no fault lasts longer than {longest_s:g} s, but {profile.title or profile.name} needs "
-                f'{detection_s:g} s to notice one; make them longer, or hold them with until = "converged"'
-            )
-
-
-def _unused_ports(schedule: Schedule, profile: Profile) -> Iterator[str]:
-    ports = [port.number for port in profile.ports if port.peers]
-    for fault in schedule.faults if ports else ():
-        if KINDS[fault.kind].shaped and (port := fault.params.get("port")) and port not in ports:
-            advice = (
-                "use the kind cut-clients" if port == profile.default_port else f"they use {', '.join(map(str, ports))}"
-            )
-            yield f"{fault.id} may hit nothing: the servers do not reach each other on port {port}; {advice}"
-
-
-def _lost_majority(schedule: Schedule, run: RunOp) -> Iterator[str]:
-    """Assumes that the first server leads.  Each permanent fault avoids the servers of those before it."""
-    view = ClusterView(tuple(run.ensemble), leader=next(iter(run.voters)))
-    permanent = [fault for fault in schedule.faults if fault.for_s is None]
-    stopping = [fault for fault in permanent if KINDS[fault.kind].effect in ("down", "paused")]
-    for fault in stopping if not schedule.missing_roles(len(run.ensemble), 0) else ():
-        if "@" not in fault.targets:
-            view = msgspec.structs.replace(view, broken=view.broken | {*resolve(fault, view, schedule.seed).hosts})
-    if not run.quorums().is_quorum(run.ensemble[host].sid for host in run.voters if host not in view.broken):
-        yield (
-            f"the permanent faults ({', '.join(fault.id for fault in stopping)}) leave no majority, so majority "
-            "recovery tests nothing; give them a length with `for`"
-        )
-
-
-def _partial_cuts(schedule: Schedule) -> Iterator[str]:
-    """A majority is healthy only if each other voter is offline, or cut from it in both directions."""
-    for fault in schedule.faults:
-        kind = KINDS[fault.kind]
-        is_clean = kind.effect == "drops" and "port" not in fault.params and fault.shape in _CLEAN_CUTS
-        if fault.for_s is None and kind.shaped and not is_clean and fault.targets != "observer":
-            yield (
-                f"{fault.id} is permanent and lets some packets through, so no majority may count as healthy, and the "
-                "run may end unknown; give it a length with `for`"
-            )
+    elif not schedule.unknown_hosts(host_names(plan)):
+        yield from rules_of(system).weaknesses(schedule, run_op_value(plan, system, ensemble_of(plan)))
 
 
 def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dict[str, str]]:
@@ -221,7 +146,7 @@ def choose(
         schedule, left_out = _draw(plan, system, able, ensemble)
     else:
         check_roles(plan, system, fixed_schedule)
-        schedule, left_out = fixed_schedule.for_lease(profile.lease.duration_s) if profile.lease else fixed_schedule, ""
+        schedule, left_out = fixed_schedule.for_lease(profile.lease_time_s), ""
     view = ClusterView(tuple(capabilities), candidates=tuple(profile.candidates))
     inapplicable = {
         kind: why
@@ -284,9 +209,8 @@ def draw(plan: Plan, system: System, capabilities: set[str], ensemble: Ensemble 
 
 def _draw(plan: Plan, system: System, capabilities: Mapping[str, set[str]], ensemble: Ensemble) -> FilteredSchedule:
     """`capabilities` are by host."""
-    generate = _generate_for_lease if system.profile().lease else _generate
     try:
-        drawn = generate(plan, system, capabilities, run_op_value(plan, system, ensemble))
+        drawn = rules_of(system).draw(plan, capabilities, run_op_value(plan, system, ensemble), limits_of(plan))
     except TooShort as error:
         raise UsageError(str(error), where="--time-limit (in a plan, [time] limit_s)") from None
     except ScheduleError as error:
@@ -333,41 +257,6 @@ def _next_release(system: System, host: str, kind: str) -> str:
     raise UsageError(
         f"{kind}: no release after {profile.title or profile.name} is known",
         remedy="Start with an earlier one (--system NAME@VERSION), or give a --schedule that names the version.",
-    )
-
-
-def _generate(plan: Plan, system: System, capabilities: Mapping[str, set[str]], run: Mapping[str, Any]) -> Schedule:
-    profile = system.profile()
-    return generator.draw(
-        run,
-        time_limit_s(plan, system),
-        profile.timing.detect_s,
-        capabilities=set.intersection(*capabilities.values()),
-        kinds=plan.nemesis.kinds,
-        cannot={kind for name in host_names(plan) for kind in system.unsupported_faults(name)},
-        typical_boot_s=profile.timing.typical_boot_s,
-        restart_s=profile.timing.restart_s,
-        triggers=plan.nemesis.triggers,
-        events=events_of(system),
-        isolate_leader=False if plan.nemesis.never else None,  # isolating a server takes rules on every host
-    )
-
-
-def _generate_for_lease(
-    plan: Plan, system: System, capabilities: Mapping[str, set[str]], run: Mapping[str, Any]
-) -> Schedule:
-    possible = {
-        name: {kind.name for kind in KINDS.values() if kind.needs in ("", *own)} - set(system.unsupported_faults(name))
-        for name, own in capabilities.items()
-    }
-    return generator.draw_for_lease(
-        run,
-        time_limit_s(plan, system),
-        possible,
-        kinds=plan.nemesis.kinds,
-        triggers=plan.nemesis.triggers,
-        events=events_of(system),
-        limits=limits_of(plan),
     )
 
 

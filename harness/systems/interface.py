@@ -296,6 +296,11 @@ class Profile:
         return AMONG_SERVERS if self.lease is None else THROUGH_LEASE
 
     @property
+    def lease_time_s(self) -> float:
+        """The duration of the lease, which is the unit of time for its schedules; 0 among servers."""
+        return self.lease.duration_s if self.lease else 0.0
+
+    @property
     def default_port(self) -> int:
         """`client_port`, or its default; 0 if there is none."""
         for_clients = (port.number for port in self.ports if port.protocol == "tcp" and not port.peers)

@@ -29,7 +29,7 @@ from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.harness.results.best_effort import warn_on_error
-from onethrone.harness.runs.candidates import NoAct
+from onethrone.harness.runs.elections.first_act import NoAct
 from onethrone.harness.runs.run import execute
 from onethrone.harness.runs.run_schedule import OVERHEAD_S, load_schedule
 from onethrone.harness.systems import registry

@@ -13,7 +13,6 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.convergence_watch import PAST_BOUND, longest_clock_ns
 from onethrone.checker.history import OpType
 from onethrone.harness import HarnessError, UsageError, WaitTimeout
 from onethrone.harness.common.progress import Progress
@@ -103,10 +102,7 @@ class Session:
             raise WaitTimeout(f"the cluster did not converge within {limit}")
 
     def _default_timeout_s(self) -> float:
-        """Long enough for servers to boot and elect a leader, and then for a candidate to take over."""
-        run_op = self._phases.run_op
-        takeover_s = run_op.lease.duration_s + run_op.lease.takeover_s if run_op.lease else 0.0
-        return float(round((run_op.boot_ns + longest_clock_ns(run_op)) / 1e9 + PAST_BOUND * takeover_s + 0.5))
+        return float(round(self._phases.rules.leader_timeout_s(self._phases.run_op) + 0.5))
 
     # ---- faults ------------------------------------------------------------------------------------------------------
 

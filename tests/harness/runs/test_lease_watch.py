@@ -15,7 +15,7 @@ from onethrone.checker.schema import LeaseTerms, RunOp
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs.lease_watch import LeaseWatch
+from onethrone.harness.runs.elections.lease_watch import LeaseWatch
 from onethrone.nemesis.faults import Fault, resolve
 
 LEASE = LeaseTerms("etcd", duration_s=3, takeover_s=6, grace_s=3)

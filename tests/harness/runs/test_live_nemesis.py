@@ -75,6 +75,9 @@ class Bench:
     def catch_up(self) -> None:
         pass
 
+    def describe_bound(self) -> str:
+        return "the cluster has not converged in time"
+
     def outcome(self) -> str:
         return self.answer
 

@@ -138,6 +138,9 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
     class SlowCluster:
         outcomes = iter(["", "", "", "converged"])
 
+        def describe_bound(self) -> str:
+            return "the cluster has not converged in time"
+
         def outcome(self) -> str:
             return next(self.outcomes)
 

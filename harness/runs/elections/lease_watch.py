@@ -70,7 +70,7 @@ class _Fault(NamedTuple):
 
 
 class LeaseWatch:
-    """Has the methods of `LiveWatch`.  Create it before the first fault, and use it from one thread."""
+    """Implements `Watch`.  Create it before the first fault."""
 
     def __init__(self, recorder: Recorder, monitor: ClusterMonitor, run: RunOp, lease: LeaseTerms) -> None:
         self._recorder = recorder
@@ -102,7 +102,6 @@ class LeaseWatch:
         recorder.listener = self._ops.append
 
     def catch_up(self) -> None:
-        """Takes in the new ops."""
         for op in [self._ops.popleft() for _ in range(len(self._ops))]:
             if op.process == "nemesis" and op.value["step"] in (START, STOP):
                 self._on_step(op.type, op.value, op.time / 1e9)
@@ -119,7 +118,6 @@ class LeaseWatch:
                 self._boot_s = 0.0 if self._lease.probed else min(took_s, BOOT_MAX * self._lease.duration_s)
 
     def outcome(self) -> str:
-        """Returns `CONVERGED` or `BOUND` if a wait is over now; otherwise ""."""
         self.catch_up()
         now_s, lease = self._recorder.now() / 1e9, self._lease
         waiting_s = now_s if self._waiting_s is None else self._waiting_s
@@ -130,6 +128,12 @@ class LeaseWatch:
             outcome = "" if self._unanswered else self._await_ready(self._answer(now_s), now_s)
         self._waiting_s = None if outcome else waiting_s
         return outcome
+
+    def describe_bound(self) -> str:
+        acting = sorted(self._monitor.acting())
+        if len(acting) > 1:
+            return f"{join_names(acting)} still act together"
+        return f"{acting[0]} still acts" if acting else "nobody has taken over in time"
 
     def _on_step(self, outcome: str, value: dict[str, Any], at_s: float) -> None:
         name = value["fault"]

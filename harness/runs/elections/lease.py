@@ -1,0 +1,93 @@
+"""The rules of a run whose candidates compete for a lease.  Its servers are the store, and are not under test."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from onethrone.checker.convergence_watch import PAST_BOUND, longest_clock_ns
+from onethrone.checker.history import Op
+from onethrone.checker.schema import LeaseTerms, RunOp
+from onethrone.harness.plan.schema import Plan, time_limit_s
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.runs.elections.first_act import await_first_act
+from onethrone.harness.runs.elections.lease_watch import LeaseWatch
+from onethrone.harness.systems.interface import System, events_of
+from onethrone.nemesis import lease_storm, storm
+from onethrone.nemesis.faults import KINDS, default_kinds
+from onethrone.nemesis.limits import Limits
+from onethrone.nemesis.schedule import Schedule
+
+
+class LeaseRules:
+    """Implements `ElectionRules`."""
+
+    def __init__(self, system: System, lease: LeaseTerms) -> None:
+        self._system = system
+        self._profile = system.profile()
+        self._lease = lease
+
+    def draw(
+        self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any], limits: Limits
+    ) -> Schedule:
+        """A kind is drawn for the store or for the candidates if all hosts of that role can do it."""
+        system, asked_for = self._system, plan.nemesis.kinds
+        wanted = asked_for or [*default_kinds(), *lease_storm.ALSO_BY_DEFAULT]
+        storm.check_kinds(wanted, [kind.needs for kind in KINDS.values()])
+
+        def can_do(host: str, kind: str) -> bool:
+            return KINDS[kind].needs in ("", *capabilities[host]) and kind not in system.unsupported_faults(host)
+
+        def kinds_of(role: Collection[str]) -> list[str]:
+            """A fault of links has ends on hosts of both roles."""
+            return [k for k in wanted if all(can_do(host, k) for host in (capabilities if KINDS[k].shaped else role))]
+
+        run_op = msgspec.convert(run, RunOp)
+        stores, candidates = run_op.voters, run_op.candidates
+        of_candidates = [kind for kind in kinds_of(candidates) if asked_for or kind not in lease_storm.ON_REQUEST]
+        return lease_storm.draw(
+            run["seed"],
+            lease_storm.Roles(len(stores), len(candidates), kinds_of(stores), of_candidates),
+            self._lease.duration_s,
+            time_limit_s(plan, system),
+            triggers=plan.nemesis.triggers,
+            events=tuple(events_of(system)),
+            limits=limits,
+        )
+
+    def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
+        """None are known before the run.  The verdict says if no fault outlasted the lease."""
+        return iter(())
+
+    def start_s(self, planned_s: float) -> float:
+        """The store gets at least its whole bound."""
+        claims, boot_s = self._profile.claims, self._profile.timing.boot_bound_s
+        return max([planned_s, *(boot_s + claim.bound_s for claim in claims if claim.promise == "convergence")])
+
+    def describe_start(self) -> str:
+        return f"waiting until {self._lease.store} serves"
+
+    def describe_failed_start(self, problem: str) -> str:
+        return f"the store {self._lease.store} did not start: {problem}"
+
+    def start_candidates(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
+        deployment.start_candidates(deadline_s)
+        monitor.log("candidates are started; waiting for a first act")
+        await_first_act(deployment, monitor, self._profile, str(logs))
+
+    def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> LeaseWatch:
+        return LeaseWatch(recorder, monitor, msgspec.convert(run_op.value, RunOp), self._lease)
+
+    def leader_timeout_s(self, run: RunOp) -> float:
+        """The store elects its leader, an old lease runs out, and a candidate takes over."""
+        store_s = (run.boot_ns + longest_clock_ns(run)) / 1e9
+        return store_s + PAST_BOUND * (self._lease.duration_s + self._lease.takeover_s)
+
+    def describe_end(self, monitor: ClusterMonitor) -> str:
+        """The epochs of the store are of no interest."""
+        return ""

@@ -1,0 +1,174 @@
+"""The rules of a run whose servers elect a leader among themselves."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from onethrone.checker.convergence_watch import PAST_BOUND, ConvergenceWatch, longest_clock_ns
+from onethrone.checker.history import Op
+from onethrone.checker.plural import plural
+from onethrone.checker.schema import RunOp
+from onethrone.harness.plan import generator
+from onethrone.harness.plan.schema import Plan, time_limit_s
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.systems.interface import Profile, System, events_of
+from onethrone.nemesis.faults import KINDS, resolve
+from onethrone.nemesis.limits import Limits
+from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.targets import ClusterView
+
+REPORT_LAG_S = 0.15
+"""Seconds by which the reports of one host may overtake each other: its server's and its injector's come separately."""
+
+_CLEAN_CUTS = ("isolate", "split", "halves", "shatter")
+"""The shapes that cut each pair of servers in both directions or not at all, and leave no server in between."""
+
+
+class ServerRules:
+    """Implements `ElectionRules`."""
+
+    def __init__(self, system: System) -> None:
+        self._system = system
+        self._profile = system.profile()
+
+    def draw(
+        self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any], limits: Limits
+    ) -> Schedule:
+        """Any server may be the leader, so a kind is drawn only if every host can do it."""
+        system, profile = self._system, self._profile
+        return generator.draw(
+            run,
+            time_limit_s(plan, system),
+            profile.timing.detect_s,
+            capabilities=set.intersection(*map(set, capabilities.values())),
+            kinds=plan.nemesis.kinds,
+            cannot={kind for host in capabilities for kind in system.unsupported_faults(host)},
+            typical_boot_s=profile.timing.typical_boot_s,
+            restart_s=profile.timing.restart_s,
+            triggers=plan.nemesis.triggers,
+            events=events_of(system),
+            isolate_leader=False if limits.never else None,  # isolating a server takes rules on every host
+        )
+
+    def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
+        yield from _short_phases(schedule, run)
+        yield from _short_faults(schedule, self._profile)
+        yield from _unused_ports(schedule, self._profile)
+        yield from _lost_majority(schedule, msgspec.convert(run, RunOp))
+        yield from _partial_cuts(schedule)
+
+    def start_s(self, planned_s: float) -> float:
+        return planned_s
+
+    def describe_start(self) -> str:
+        return "servers are started; waiting for a first leader"
+
+    def describe_failed_start(self, problem: str) -> str:
+        return problem
+
+    def start_candidates(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
+        """There are none."""
+
+    def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> ServerWatch:
+        return ServerWatch(recorder, run_op, self._profile.timing.detect_s)
+
+    def leader_timeout_s(self, run: RunOp) -> float:
+        return (run.boot_ns + longest_clock_ns(run)) / 1e9
+
+    def describe_end(self, monitor: ClusterMonitor) -> str:
+        return f"{plural(monitor.epochs, monitor.epoch_word)} had an established leader" if monitor.epochs else ""
+
+
+class ServerWatch:
+    """Implements `Watch`, with a `ConvergenceWatch` over the op `run` and whatever the recorder writes after it."""
+
+    def __init__(self, recorder: Recorder, run_op: Op, detect_s: float) -> None:
+        self._recorder = recorder
+        self._watch = ConvergenceWatch(detect_s, REPORT_LAG_S)
+        self._ops = deque([run_op])
+        recorder.listener = self._ops.append
+
+    def catch_up(self) -> None:
+        self._watch.feed([self._ops.popleft() for _ in range(len(self._ops))])
+        self._watch.catch_up(self._recorder.now())
+
+    def outcome(self) -> str:
+        self.catch_up()
+        return self._watch.outcome(self._recorder.now())
+
+    def describe_bound(self) -> str:
+        return "the cluster has not converged in time"
+
+
+# ---- the weaknesses of a written schedule ----------------------------------------------------------------------------
+
+
+def _short_phases(schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
+    needed_s = generator.recovery_phase_s(run)
+    bound_s = round(needed_s / PAST_BOUND, 1)
+    lengths_s = {"full recovery": schedule.duration_s - schedule.full_recovery_at_s}
+    if schedule.full_recovery_at_s > schedule.majority_at_s or any(fault.for_s is None for fault in schedule.faults):
+        lengths_s = {"majority recovery": schedule.full_recovery_at_s - schedule.majority_at_s} | lengths_s
+    for phase, length_s in lengths_s.items() if not schedule.until and "convergence" not in run["unjudged"] else ():
+        if length_s < bound_s:
+            yield (
+                f"{phase} lasts {length_s:g} s, too short to prove a violation of the bound of {bound_s:g} s; "
+                f"give it {needed_s:.0f} s, or leave the phases out of the schedule"
+            )
+
+
+def _short_faults(schedule: Schedule, profile: Profile) -> Iterator[str]:
+    """A cut or a pause is noticed only by its silence.  A process that ends is noticed at once."""
+    detection_s = profile.timing.silence_s
+    is_silent = all(KINDS[fault.kind].effect in ("drops", "paused") and not fault.when for fault in schedule.faults)
+    if is_silent and not any(fault.for_s is None or fault.until for fault in schedule.faults):
+        longest_s = max(fault.for_s or 0.0 for fault in schedule.faults)
+        if longest_s < detection_s:
+            yield (
+                f"no fault lasts longer than {longest_s:g} s, but {profile.title or profile.name} needs "
+                f'{detection_s:g} s to notice one; make them longer, or hold them with until = "converged"'
+            )
+
+
+def _unused_ports(schedule: Schedule, profile: Profile) -> Iterator[str]:
+    ports = [port.number for port in profile.ports if port.peers]
+    for fault in schedule.faults if ports else ():
+        if KINDS[fault.kind].shaped and (port := fault.params.get("port")) and port not in ports:
+            advice = (
+                "use the kind cut-clients" if port == profile.default_port else f"they use {', '.join(map(str, ports))}"
+            )
+            yield f"{fault.id} may hit nothing: the servers do not reach each other on port {port}; {advice}"
+
+
+def _lost_majority(schedule: Schedule, run: RunOp) -> Iterator[str]:
+    """Assumes that the first server leads.  Each permanent fault avoids the servers of those before it."""
+    view = ClusterView(tuple(run.ensemble), leader=next(iter(run.voters)))
+    permanent = [fault for fault in schedule.faults if fault.for_s is None]
+    stopping = [fault for fault in permanent if KINDS[fault.kind].effect in ("down", "paused")]
+    for fault in stopping if not schedule.missing_roles(len(run.ensemble), 0) else ():
+        if "@" not in fault.targets:
+            view = msgspec.structs.replace(view, broken=view.broken | {*resolve(fault, view, schedule.seed).hosts})
+    if not run.quorums().is_quorum(run.ensemble[host].sid for host in run.voters if host not in view.broken):
+        yield (
+            f"the permanent faults ({', '.join(fault.id for fault in stopping)}) leave no majority, so majority "
+            "recovery tests nothing; give them a length with `for`"
+        )
+
+
+def _partial_cuts(schedule: Schedule) -> Iterator[str]:
+    """A majority is healthy only if each other voter is offline, or cut from it in both directions."""
+    for fault in schedule.faults:
+        kind = KINDS[fault.kind]
+        is_clean = kind.effect == "drops" and "port" not in fault.params and fault.shape in _CLEAN_CUTS
+        if fault.for_s is None and kind.shaped and not is_clean and fault.targets != "observer":
+            yield (
+                f"{fault.id} is permanent and lets some packets through, so no majority may count as healthy, and the "
+                "run may end unknown; give it a length with `for`"
+            )
