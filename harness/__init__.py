@@ -55,9 +55,13 @@ class UsageError(Exception):
         self.remedy = _printable(remedy)
         super().__init__(message)
 
+    @property
+    def problem(self) -> str:
+        """The error without its remedy."""
+        return f"{self.where}: {self.message}" if self.where else self.message
+
     def __str__(self) -> str:
-        message = f"{self.where}: {self.message}" if self.where else self.message
-        return f"{message}\n  {self.remedy}" if self.remedy else message
+        return f"{self.problem}\n  {self.remedy}" if self.remedy else self.problem
 
 
 class UnusableHosts(UsageError):
@@ -86,8 +90,13 @@ class HarnessError(Exception):
         self.remedy = _printable(remedy)
         super().__init__(message)
 
+    @property
+    def problem(self) -> str:
+        """The error without its remedy."""
+        return self.message
+
     def __str__(self) -> str:
-        return f"{self.message}\n  {self.remedy}" if self.remedy else self.message
+        return f"{self.problem}\n  {self.remedy}" if self.remedy else self.problem
 
 
 class WaitTimeout(TimeoutError):
@@ -122,7 +131,9 @@ class HostError(HarnessError):
         self.output = _printable(output)
         super().__init__(message, remedy=remedy)
 
-    def __str__(self) -> str:
+    @property
+    def problem(self) -> str:
+        """The error without its remedy: the host, the message, and what is known of the command."""
         lines = [f"{self.host}: {self.message}"]
         if self.command:
             lines.append(f"command: {self.command}")
@@ -130,8 +141,6 @@ class HostError(HarnessError):
             lines.append(f"exit status: {self.status}")
         if self.output:
             lines.append(f"output: {self.output}")
-        if self.remedy:
-            lines.append(self.remedy)
         return "\n  ".join(lines)
 
 

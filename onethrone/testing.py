@@ -102,6 +102,6 @@ def held(run: Run, promise: str) -> bool:
     Returns:
         False if the promise was violated, or not judged, or if a doubt concerns it or the whole run.
     """
-    from onethrone.harness.experiments.bisect.bisection import outcome_of
+    from onethrone.harness.series.record import outcome_of
 
     return outcome_of(run.verdict, promise) == "held"

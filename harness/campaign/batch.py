@@ -37,6 +37,7 @@ from onethrone.harness.campaign.outcome import JobOutcome, JobProblem, failure_o
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan, simulator_settings
 from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.results.best_effort import warn_on_error
+from onethrone.harness.series.child import ChildProcess
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.guided import search
 from onethrone.harness.simulator.parameters import draw_parameters
@@ -239,3 +240,24 @@ def coverage_of(run: SimulatedRun, job: Job) -> coverage.Coverage:
         election.run, election.seed, election.drawn = f"seed {run.seed}", run.seed, drawn
         election.target, election.fault_set, election.servers = job.target, job.fault_set, job.servers
     return covered
+
+
+class BatchDeadlines:
+    """For a batch of seeds, whose `seeds.jsonl` grows or is touched with each run."""
+
+    def __init__(self, folder: Path, plan: CampaignPlan, child: ChildProcess) -> None:
+        self._path = folder / SEEDS
+        self._seconds = plan.deadlines.seed_s
+        self._child = child
+        self._seen = (-1, -1)
+        self.poll()
+
+    def poll(self) -> None:
+        try:
+            status = self._path.stat()
+            seen = status.st_size, status.st_mtime_ns
+        except OSError:
+            seen = 0, 0
+        if seen != self._seen:
+            self._seen = seen
+            self._child.allow(self._seconds, "one simulated run")

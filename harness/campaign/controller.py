@@ -3,7 +3,7 @@
 A *worker* runs one job at a time: each ensemble of hosts is a worker, and so is each simulator process. The controller
 polls every worker a few times a second. It never blocks, and keeps no history or outcome after counting it.
 
-A run on hosts takes two children: the run itself (`onethrone run`), and then its judge, which also handles a run that
+A run on hosts takes two children: the run itself (a `RunProcess`), and then its judge, which also handles a run that
 hung or was killed. A batch of seeds is one child, which resumes when it is restarted. The follow-ups of a failure
 (replay, shrink) run on the simulator's workers, before their next batch. A failure of a real system is shrunk by the
 ensemble that found it, before its next run (`harness.campaign.host_shrink`).
@@ -36,9 +36,7 @@ import msgspec
 from onethrone.harness import HarnessError
 from onethrone.harness.campaign import follow_up, host_shrink, terminal
 from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.batch import abandon
-from onethrone.harness.campaign.child import ChildProcess, stop_orphans
-from onethrone.harness.campaign.deadlines import BatchDeadlines, RunDeadlines
+from onethrone.harness.campaign.batch import BatchDeadlines, abandon
 from onethrone.harness.campaign.host_run import run_folder
 from onethrone.harness.campaign.journal import SEEDS, SIMULATOR, SPEC, Job, JobSpec
 from onethrone.harness.campaign.outcome import JobOutcome
@@ -47,8 +45,10 @@ from onethrone.harness.campaign.state import BALLAST_BYTES, MB, CampaignState
 from onethrone.harness.campaign.totals import TIME_UP, PendingJob, Totals, quantity
 from onethrone.harness.campaign.webhook import Notifier
 from onethrone.harness.common import durations, exit_codes, progress, signals
-from onethrone.harness.plan import trust
 from onethrone.harness.runs.run_schedule import OVERHEAD_S
+from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reason, stop_orphans
+from onethrone.harness.series.deadlines import RunDeadlines
+from onethrone.harness.series.process import RunProcess
 
 POLL_S = 0.1
 STATUS_S = 0.5
@@ -60,7 +60,6 @@ REPORT_S = 300.0
 """Deadline for writing the report."""
 TRIES = 3
 """Maximum number of times that a batch is started without finishing a seed."""
-INTERRUPTED = "interrupted"
 JUDGE_OUT = "judge.out"
 """The standard output of a run's judge, which reads that of the run."""
 
@@ -73,7 +72,7 @@ class Worker:
     kind: str
     """Its jobs: "hosts", "simulate", or "follow" (only follow-ups, in a plan that simulates nothing)."""
     child: ChildProcess | None = None
-    deadlines: RunDeadlines | BatchDeadlines | None = None
+    deadlines: BatchDeadlines | None = None
     pending: PendingJob | None = None
     judging: bool = False
     started_at: float = 0.0
@@ -319,31 +318,54 @@ class Controller:
         folder = self.folder / "runs" / job.id if job.is_run else self.folder / "failures" / job.group / job.kind
         try:
             folder.mkdir(parents=True, exist_ok=True)
-            argv = self._judge_arguments(pending, folder) if worker.judging else self._prepare(worker, job, folder)
-            worker.child = ChildProcess(argv, folder, self.plan.deadlines.end_s, JUDGE_OUT if worker.judging else "out")
+            worker.child = self._judge(pending, folder) if worker.judging else self._child(worker, job, folder)
         except OSError as error:
             self._failed_to_start(worker, pending, error)
             return
-        if worker.judging:
-            worker.child.allow(self.plan.deadlines.judge_s, "judging")
-        else:
+        if not worker.judging:
             self.state.append("begin", id=job.id, pid=worker.child.pid)
-            worker.deadlines = self._set_deadlines(worker, job, folder, worker.child)
 
-    def _judge_arguments(self, pending: PendingJob, folder: Path) -> list[str]:
-        ending = _ending(pending)
-        why = follow_up.exit_reason(pending.code, folder) if ending == "failed" else pending.why
-        return ["judge", str(self.folder), pending.job.id, ending, why]
+    def _judge(self, pending: PendingJob, folder: Path) -> ChildProcess:
+        """Start the judge of a run on hosts.  Raises OSError."""
+        ending, limits = _ending(pending), self.plan.deadlines
+        why = exit_reason(pending.code, folder) if ending == "failed" else pending.why
+        child = ChildProcess(["judge", str(self.folder), pending.job.id, ending, why], folder, limits.end_s, JUDGE_OUT)
+        child.allow(limits.judge_s, "judging")
+        return child
 
-    def _prepare(self, worker: Worker, job: Job, folder: Path) -> list[str]:
-        """Write the files that the job's child needs, and return its arguments.  Raises OSError."""
-        if job.shrinks_on_hosts:
-            return follow_up.arguments(job, self.folder, worker.budget_s - host_shrink.RUN_MIN_S)
+    def _child(self, worker: Worker, job: Job, folder: Path) -> ChildProcess:
+        """Write the files that the job's child needs, and start it with its first deadline.  Raises OSError."""
         if not job.is_run:
-            shutil.rmtree(follow_up.shrunk_folder(self.folder, job), ignore_errors=True)
-            return follow_up.arguments(job, self.folder, self.plan.deadlines.shrink_s)
+            return self._follow_up(worker, job, folder)
         self._save_spec(job, folder)
-        return self._run_on_hosts(job, folder) if job.kind == "hosts" else ["simulate", str(self.folder), job.id]
+        if job.kind == "hosts":
+            return self._run_on_hosts(job, folder)
+        child = ChildProcess(["simulate", str(self.folder), job.id], folder, self.plan.deadlines.end_s)
+        worker.deadlines = BatchDeadlines(folder, self.plan, child)
+        return child
+
+    def _follow_up(self, worker: Worker, job: Job, folder: Path) -> ChildProcess:
+        limits = self.plan.deadlines
+        if job.shrinks_on_hosts:
+            budget_s = worker.budget_s - host_shrink.RUN_MIN_S
+            deadline_s, step = worker.budget_s - host_shrink.HEALING_S, "shrinking"
+        else:
+            shutil.rmtree(follow_up.shrunk_folder(self.folder, job), ignore_errors=True)
+            budget_s, step = limits.shrink_s, job.kind
+            # After its search, `shrink` still has to explain and save the result.
+            deadline_s = limits.replay_s if job.kind == "replay" else budget_s + 2 * limits.slack_s
+        child = ChildProcess(follow_up.arguments(job, self.folder, budget_s), folder, limits.end_s)
+        child.allow(deadline_s, step)
+        return child
+
+    def _run_on_hosts(self, job: Job, folder: Path) -> RunProcess:
+        plan, limits = self.plan, self.plan.deadlines
+        hosts = hosts_of(plan, job.worker, job.servers)
+        run = run_plan(plan, hosts, plan.target(job.target), job.fault_set, job.seed, job.id)
+        run = run.replace(ensemble=msgspec.structs.replace(run.ensemble, bug=job.bug))
+        length_s = self._run_lengths_s[job.target]
+        deadlines = RunDeadlines(length_s, limits.hosts_s, limits.slack_s, limits.judge_s, limits.end_s)
+        return RunProcess(run, folder, folder, deadlines)
 
     def _failed_to_start(self, worker: Worker, pending: PendingJob, error: OSError) -> None:
         self.state.on_write_error(error)
@@ -356,30 +378,6 @@ class Controller:
             self._count_shrink(worker, pending.job, pending.why)
         else:
             self._count(worker, JobOutcome(unknown=1, harness=[self._problem(pending.job, pending.why)]))
-
-    def _set_deadlines(
-        self, worker: Worker, job: Job, folder: Path, child: ChildProcess
-    ) -> RunDeadlines | BatchDeadlines | None:
-        """Set the child's first deadline, and return the object that sets its later ones, if it has any."""
-        if job.kind == "hosts":
-            return RunDeadlines(folder, self.plan, self._run_lengths_s[job.target], child)
-        if job.kind == "simulate":
-            return BatchDeadlines(folder, self.plan, child)
-        if job.shrinks_on_hosts:
-            child.allow(worker.budget_s - host_shrink.HEALING_S, "shrinking")
-            return None
-        limits = self.plan.deadlines
-        # After its search, `shrink` still has to explain and save the result.
-        child.allow(limits.replay_s if job.kind == "replay" else limits.shrink_s + 2 * limits.slack_s, job.kind)
-        return None
-
-    def _run_on_hosts(self, job: Job, folder: Path) -> list[str]:
-        plan = self.plan
-        hosts = hosts_of(plan, job.worker, job.servers)
-        run = run_plan(plan, hosts, plan.target(job.target), job.fault_set, job.seed, job.id)
-        run = run.replace(ensemble=msgspec.structs.replace(run.ensemble, bug=job.bug))
-        trust.write(folder / "plan.toml", run.to_toml())
-        return ["command", "run", "--plan", str(folder / "plan.toml"), "--results", str(folder), "--json"]
 
     def _save_spec(self, job: Job, folder: Path) -> None:
         saved = {key: group.saved for key, group in self.state.totals.groups.items()}
@@ -399,7 +397,7 @@ class Controller:
                 worker.pending = None
                 return
             if outcome is None:
-                reason = why or follow_up.exit_reason(code, folder, JUDGE_OUT)
+                reason = why or exit_reason(code, folder, JUDGE_OUT)
                 outcome = JobOutcome(unknown=1, harness=[self._problem(job, f"it could not be judged: {reason}")])
             self._count(worker, outcome)
         elif job.kind == "hosts":
@@ -424,9 +422,10 @@ class Controller:
     def _on_shrink_exit(self, worker: Worker, job: Job, code: int, why: str) -> None:
         self.state.append("end", id=job.id, code=code, why=why)
         self._wait_if_killed(worker, code)
+        stop_orphans(follow_up.shrunk_folder(self.folder, job), 0.0)  # if it was killed, its run is, too
         failed = not why and code not in exit_codes.JUDGED
         logs = self.folder / "failures" / job.group / job.kind
-        self._count_shrink(worker, job, follow_up.exit_reason(code, logs) if failed else "")
+        self._count_shrink(worker, job, exit_reason(code, logs) if failed else "")
 
     def _count_shrink(self, worker: Worker, job: Job, error: str) -> None:
         took_s, worker.pending = time.monotonic() - worker.started_at, None
@@ -450,7 +449,7 @@ class Controller:
             if self._stop_reason and self._stop_reason != TIME_UP:
                 worker.pending = None
                 return
-            reason = why or follow_up.exit_reason(code, folder)
+            reason = why or exit_reason(code, folder)
             outcome = abandon(folder, pending.job, self._problem(pending.job, reason))
         worker.tries, worker.progress_bytes = 0, -1
         self.state.append("end", id=pending.job.id, code=code, why=why)

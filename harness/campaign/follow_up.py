@@ -5,20 +5,16 @@ Each is an `onethrone` command in a child process, which prints its result as JS
 
 from __future__ import annotations
 
-import json
-import signal
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.campaign.journal import Job
-from onethrone.harness.common import files
 from onethrone.harness.results.explanation_file import Explanation
+from onethrone.harness.series.child import exit_reason, json_output
 
 KINDS = ("replay", "shrink")
-OUTPUT_BYTES_MAX = 4 << 20
 _NARRATIVE_MAX = 4000
 
 
@@ -61,42 +57,3 @@ def _explanation(output: dict[str, Any]) -> list[str]:
         return msgspec.convert(output.get("explained"), Explanation).describe()
     except msgspec.ValidationError:
         return []
-
-
-def json_output(folder: Path, out_name: str = "out") -> dict[str, Any]:
-    """The JSON object that the child of this folder printed, its result or its error; empty if there is none."""
-    try:
-        output = json.loads(files.read(folder / out_name, OUTPUT_BYTES_MAX))
-    except (OSError, *JSON_ERRORS):
-        return {}
-    return output if isinstance(output, dict) else {}
-
-
-def exit_reason(code: int, folder: Path, out_name: str = "out") -> str:
-    """Why the child of this folder exited: its signal, its error, its last logged line, or its exit code.
-
-    The last line of a killed process is no reason.
-    """
-    if code < 0:
-        return f"its process was killed by {_signal_name(-code)}"
-    result = json_output(folder, out_name)
-    error = str(result.get("error") or result.get("failure") or "")
-    return (error.partition("\n")[0] or last_line(folder / "log") or f"its process exited with code {code}")[:500]
-
-
-def _signal_name(number: int) -> str:
-    try:
-        return signal.Signals(number).name
-    except ValueError:  # a real-time signal
-        return f"signal {number}"
-
-
-def last_line(log: Path) -> str:
-    """Empty if the file is empty or unreadable."""
-    try:
-        with log.open("rb") as file:
-            size = file.seek(0, 2)
-            file.seek(max(0, size - 8192))
-            return file.read().decode(errors="replace").strip().rpartition("\n")[2].strip()
-    except OSError:
-        return ""

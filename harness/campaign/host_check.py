@@ -19,14 +19,15 @@ from pathlib import Path
 
 from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError
 from onethrone.harness.campaign import plan as plans
-from onethrone.harness.campaign.follow_up import last_line
 from onethrone.harness.campaign.plan import CampaignPlan, Target, fault_sets_of, hosts_of, run_plan, runs_on
 from onethrone.harness.common.progress import Progress, working
 from onethrone.harness.common.terminal import printable
-from onethrone.harness.plan.schema import NemesisPlan, Plan, host_names, system_of
+from onethrone.harness.plan.schema import NemesisPlan, host_names, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.cluster import open_cluster
 from onethrone.harness.runs.run_schedule import Capabilities
+from onethrone.harness.series.child import last_line
+from onethrone.harness.series.runner import JOURNAL, RUNS, Series
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import ServerPort
 from onethrone.nemesis.faults import KINDS
@@ -94,16 +95,17 @@ def start_systems(plan: CampaignPlan, results: Path, log: Callable[[str], None])
                 log(f"checking that {target.name} starts on {ensemble}")
                 try:
                     with _scratch_folder(results) as folder, working(f"starting {target.name}", usually_s=USUALLY_S):
-                        _start(_run_without_faults(plan, target, ensemble, folder), folder)
+                        _start(plan, target, ensemble, folder)
                 except (UsageError, HarnessError) as error:
                     errors.append(_located(f"{target.name} cannot run on {ensemble}", error))
     _refuse(errors)
 
 
-def _run_without_faults(plan: CampaignPlan, target: Target, ensemble: str, folder: Path) -> Plan:
+def _start(plan: CampaignPlan, target: Target, ensemble: str, folder: Path) -> None:
+    """Raises UsageError or HarnessError.  A broken promise is no error: the campaign will report it."""
     hosts = hosts_of(plan, ensemble, max(plans.sizes_on(plan, target, ensemble)))
     run = run_plan(plan, hosts, target, fault_sets_of(plan, target)[0], 0, "check")
-    Schedule(
+    no_faults = Schedule(
         seed=0,
         servers=len(host_names(run)),
         duration_s=1.0,
@@ -111,21 +113,12 @@ def _run_without_faults(plan: CampaignPlan, target: Target, ensemble: str, folde
         majority_at_s=0.0,
         full_recovery_at_s=0.0,
         faults=(),
-    ).save(folder / "schedule.json")
-    return run.replace(nemesis=NemesisPlan(heal_after_s=plan.heal_after_s, schedule=str(folder / "schedule.json")))
-
-
-def _start(run: Plan, folder: Path) -> None:
-    """Raises UsageError or HarnessError.  A broken promise is no error: the campaign will report it."""
-    from onethrone.harness.runs.run import execute
-
-    outcome = execute(run, folder, Progress(quiet=True))
-    if outcome.interrupted:
-        raise KeyboardInterrupt
-    if outcome.repair or (outcome.failure and outcome.valid is not False):
-        message, _, remedy = (outcome.repair or outcome.failure).partition("\n")
-        ending = _last_logged_line(outcome.folder.path)
-        raise UsageError(message + (f"\n{ending}" if ending else ""), remedy=remedy.strip())
+    )
+    with Series(folder, "check", Progress(quiet=True)) as series:
+        record = series.run(run.replace(nemesis=NemesisPlan(heal_after_s=plan.heal_after_s)), no_faults)
+    if record.failure and not record.broken:
+        lines = [record.failure, _last_logged_line(folder / record.run)]
+        raise UsageError("\n".join(filter(None, lines)), remedy=record.remedy)
 
 
 def _last_logged_line(run: Path) -> str:
@@ -149,7 +142,8 @@ def _scratch_folder(results: Path) -> Iterator[Path]:
     try:
         yield folder
     except (UsageError, HarnessError):
-        keep = any(folder.glob("*/*/history.jsonl"))
+        keep = any(folder.glob(f"{RUNS}/*/*/history.jsonl"))
+        (folder / JOURNAL).unlink(missing_ok=True)  # nothing resumes it
         raise
     finally:
         if not keep:

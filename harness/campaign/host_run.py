@@ -12,7 +12,7 @@ from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.campaign import coverage, follow_up, lease_coverage
+from onethrone.harness.campaign import coverage, lease_coverage
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.journal import Job, read_spec
 from onethrone.harness.campaign.outcome import JobOutcome, JobProblem, Limited, failure_of
@@ -23,6 +23,7 @@ from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.verdict_file import recheck
+from onethrone.harness.series.child import json_output
 
 COMPACT_FILES = ("results.json", "report.html", "schedule.json", "history.jsonl.gz", "*.toml", "*.files")
 """The files that remain of a passing run on hosts.  The last two match its plan, and its TOML system with its files."""
@@ -47,7 +48,7 @@ def judge(campaign: Path, folder: Path, ending: str, why: str) -> None:
     log = str((folder / "log").relative_to(campaign))
     outcome = JobOutcome()
     problem = JobProblem(why, job.seed, "" if run is None else str(run.relative_to(campaign)), log)
-    hosts_failed = follow_up.json_output(folder).get(HOSTS_FAILED) is True
+    hosts_failed = json_output(folder).get(HOSTS_FAILED) is True
     codes: set[str] = set()
     if run is None or not (run / "history.jsonl").exists():
         problem.why = why or "it left no history"

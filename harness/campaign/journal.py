@@ -20,17 +20,16 @@ The format
 Crash rules
 -----------
 
-1.  A line is appended with one `write`. `plan` is written before the action, all other entries after it.
-2.  A write that fails halfway (the disk is full) is undone, and the error is raised.
-3.  A crash may leave a torn last line. The reader skips it, and the next writer removes it.
-4.  A job with `begin` and no `end` was running when the controller died. It does not start over under its id: a run on
+Those of `harness.series.journal`, and:
+
+1.  `plan` is written before the action, all other entries after it.
+2.  A job with `begin` and no `end` was running when the controller died. It does not start over under its id: a run on
     hosts is judged as far as it got, and a batch resumes from its own `seeds.jsonl`.
-5.  Only `count` counts, and each id has one. A second one is an error that names the line.
+3.  Only `count` counts, and each id has one. A second one is an error that names the line.
 """
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -40,7 +39,7 @@ import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
+from onethrone.harness.series.journal import Journal, lines
 
 SPEC, SEEDS = "job.json", "seeds.jsonl"
 """In a job's folder: its `JobSpec`, and how far a batch has come."""
@@ -58,7 +57,6 @@ RunsOfJob = Annotated[int, msgspec.Meta(ge=0, le=10**6)]
 Measure = Annotated[float, msgspec.Meta(ge=-1e15, le=1e15)]
 UnixTime = Annotated[float, msgspec.Meta(ge=0, le=1e11)]
 
-_encoder = msgspec.json.Encoder()
 _decoder = msgspec.json.Decoder(dict[str, Any])
 
 # A journal may come from anybody, and we create and remove folders with these names.
@@ -119,64 +117,31 @@ def read_spec(folder: Path) -> JobSpec:
     return msgspec.json.decode((folder / SPEC).read_bytes(), type=JobSpec)
 
 
-class CampaignJournal:
-    """Appends to the journal of a folder."""
+class CampaignJournal(Journal):
+    """Appends to the journal of a campaign's folder."""
 
     def __init__(self, folder: Path) -> None:
-        self.path = folder / FILE
-        self._fd = os.open(self.path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o644)
-        self._size = os.fstat(self._fd).st_size
-        self._truncate_torn_line()
+        super().__init__(folder / FILE)
 
     def write(self, kind: str, **fields: Any) -> dict[str, Any]:
         """Append an entry, and return it.  Raises OSError, and then the file is unchanged."""
         entry = {"at": round(time.time(), 3), "what": kind, **fields}
-        line = _encoder.encode(entry) + b"\n"
-        try:
-            remaining = memoryview(line)
-            while remaining:
-                remaining = remaining[os.write(self._fd, remaining) :]
-        except OSError:
-            os.ftruncate(self._fd, self._size)
-            raise
-        self._size += len(line)
+        self.append(entry)
         return entry
-
-    def sync(self) -> None:
-        os.fdatasync(self._fd)
-
-    def close(self) -> None:
-        os.close(self._fd)
-
-    def _truncate_torn_line(self) -> None:
-        tail = b""
-        at = self._size
-        while at and b"\n" not in tail:
-            step = min(at, 1 << 16)
-            at -= step
-            tail = os.pread(self._fd, step, at) + tail
-        complete_bytes = at + tail.rfind(b"\n") + 1
-        if complete_bytes < self._size:
-            os.ftruncate(self._fd, complete_bytes)
-            self._size = complete_bytes
 
 
 def read(folder: Path) -> Iterator[dict[str, Any]]:
     """Stream the entries of a journal, without a torn last line.  Raises UsageError."""
     path = folder / FILE
     try:
-        file = files.open_file(path, buffering=-1)
-    except OSError as error:
-        raise UsageError(f"{path}: this is not a campaign: {error.strerror}") from None
-    with file:
-        for number, line in enumerate(file, 1):
-            if not line.endswith(b"\n"):
-                return
+        for number, line in enumerate(lines(path), 1):
             try:
                 yield _decoder.decode(line)
             except JSON_ERRORS:
                 message = "this line is not an entry of a campaign's journal, which is a JSON object"
                 raise UsageError(message, where=f"{path}:{number}", remedy=REMEDY) from None
+    except OSError as error:
+        raise UsageError(f"{path}: this is not a campaign: {error.strerror}") from None
 
 
 def job_of(entry: dict[str, Any]) -> Job:

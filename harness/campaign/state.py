@@ -6,7 +6,6 @@ Every change goes into the journal first, and from there into the totals.
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 import shutil
 from collections.abc import Callable
@@ -33,6 +32,7 @@ from onethrone.harness.campaign.totals import (
     quantity,
     read_totals,
 )
+from onethrone.harness.series.journal import lock
 from onethrone.harness.systems import registry
 
 FIRST_BATCH = 50
@@ -64,7 +64,7 @@ class CampaignState:
         self._highlights: dict[str, retention.Highlights] = {}
         """Of the passing runs on disk, so that each outcome is read once."""
         self._log = log
-        self._lock = _lock(folder)
+        self._lock = lock(folder / ".lock", "campaign")
         self.totals = read_totals(folder) if (folder / journal.FILE).exists() else Totals()
         if not self.totals.last_at:
             _refuse_to_overwrite(folder)
@@ -316,16 +316,3 @@ def _refuse_to_overwrite(folder: Path) -> None:
             where=str(folder / journal.FILE),
             remedy="Restore the journal from a copy, or start a new campaign. Nothing was changed.",
         )
-
-
-def _lock(folder: Path) -> int:
-    """Lock the campaign until this process exits.  Raises UsageError if another controller has the lock."""
-    fd = os.open(folder / ".lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
-    try:
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError:
-        os.close(fd)
-        raise UsageError(
-            f"{folder}: this campaign is already running", remedy="Wait for it, or stop it first."
-        ) from None
-    return fd

@@ -20,13 +20,12 @@ from typing import Any
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import follow_up
-from onethrone.harness.campaign.child import ChildProcess
 from onethrone.harness.campaign.plan import END, FIRST_FAILURE, PLAN, VIOLATION, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.totals import read_totals
 from onethrone.harness.campaign.verdict import decide
+from onethrone.harness.series.child import ChildProcess, exit_reason
 
 PAUSES_S = (1.0, 5.0)
 """Seconds to wait before the second try, and before the third."""
@@ -168,7 +167,7 @@ class Notifier:
         if code is None:
             return False
         if code:
-            why = self._child.why or follow_up.exit_reason(code, self._state.folder / ".notify")
+            why = self._child.why or exit_reason(code, self._state.folder / ".notify")
             self._log(f"the webhook was not called: {why}")
         self._child = None
         return True

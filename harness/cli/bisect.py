@@ -6,7 +6,6 @@ Exit codes: 0 there is an answer, 2 the runs do not give one, 254 wrong input, 2
 from __future__ import annotations
 
 import json
-import shlex
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -139,16 +138,11 @@ def _load(
 def _search(run_folder: folders.RunFolder, plan: Plan, bisection: Bisection, quiet: bool) -> None:
     """Try releases until there is an answer."""
     from onethrone.harness.experiments.bisect.runner import BisectRunner
+    from onethrone.harness.series.runner import resumable
 
     progress = Progress(quiet=quiet)
-    runner = BisectRunner(run_folder.path, plan, bisection, progress)
-    progress.log(f"this bisection is saved in {run_folder.path}")
-    try:
-        with run_folder.in_progress(has_verdict=False):
-            runner.run()
-    except BaseException:  # whatever stopped it, it can be resumed
-        progress.log(f"continue with: onethrone bisect --resume {shlex.quote(str(run_folder.path))}")
-        raise
+    with resumable(run_folder, NAME, "bisection", progress) as series:
+        BisectRunner(series, plan, bisection, progress).run()
 
 
 def _print(run_folder: folders.RunFolder, bisection: Bisection, as_json: bool) -> int:

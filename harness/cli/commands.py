@@ -12,14 +12,14 @@ import json
 import os
 import sys
 import traceback
-from typing import TYPE_CHECKING, Any, TextIO, cast
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError, describe_unexpected
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.exit_codes import HARNESS_FAILED, VALID, WRONG_INPUT
-from onethrone.harness.common.terminal import EscapingStream, OutputLost
+from onethrone.harness.common.terminal import OutputLost, escaped_streams
 from onethrone.harness.results.folder import folder_of_error
 
 if TYPE_CHECKING:
@@ -172,13 +172,8 @@ def onethrone() -> None:
 
 def main(arguments: list[str] | None = None) -> None:
     """Run the command line and exit with its code; an error is one clear line, never a traceback."""
-    stdout, stderr = sys.stdout, sys.stderr
-    sys.stdout = stdout and cast(TextIO, EscapingStream(stdout, "standard output"))
-    sys.stderr = stderr and cast(TextIO, EscapingStream(stderr, "standard error"))
-    try:
+    with escaped_streams():
         code = _exit_code(arguments)
-    finally:
-        sys.stdout, sys.stderr = stdout, stderr
     sys.exit(code)
 
 

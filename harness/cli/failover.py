@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shlex
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -125,6 +124,7 @@ def failover(
         check,
         load_failover_plan,
     )
+    from onethrone.harness.series.runner import resumable
 
     before = None
     if baseline is not None:
@@ -155,13 +155,8 @@ def failover(
     run_folder = folders.reopen(path) if resume else folders.create(results.resolve(), NAME)
     plan = plan if resume else _with_copies(plan, run_folder)
     progress = Progress(quiet=quiet)
-    progress.log(f"this measurement is saved in {run_folder.path}")
-    try:
-        with run_folder.in_progress(has_verdict=False):
-            result = Measurement(run_folder.path, plan, progress, before).run()
-    except BaseException:  # whatever stopped it, it can be resumed
-        progress.log(f"continue with: onethrone failover --resume {shlex.quote(str(run_folder.path))}")
-        raise
+    with resumable(run_folder, NAME, "measurement", progress) as series:
+        result = Measurement(series, plan, progress, before).run()
     if as_json:
         click.echo(
             json.dumps(json.loads((run_folder.path / metrics.FILE).read_bytes()) | {"folder": str(run_folder.path)})

@@ -281,7 +281,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     effort = Effort(options.tries, options.failures, options.budget, options.runs_max)
     progress = Progress(quiet=options.quiet)
     with signals.handled(signals.TERMINATING, _Interrupt()), progress.as_current():
-        shrunk = shrink_on_hosts(plan, schedule, promises, suspects, folder, effort, progress.log)
+        shrunk = shrink_on_hosts(plan, schedule, promises, suspects, folder, effort, progress)
     test = next(map(str, (folder / pytest_file.FOLDER).glob("test_*.py")), None)
     if options.as_json:
         paths = {"folder": str(folder), "test": test, "schedule": str(folder / "schedule.json")}

@@ -1,5 +1,6 @@
-"""What a child of the controller does: `python -m onethrone.harness.cli.worker PARENT TASK ...`.
+"""What a child process does: `python -m onethrone.harness.cli.worker PARENT TASK ...`.
 
+    run FOLDER RESULTS HOW    a run on hosts (`harness.series.process`)
     simulate CAMPAIGN ID      the runs of a batch, each recorded when it finishes
     save FOLDER               one of them again, into a folder
     judge CAMPAIGN ID HOW     a run on hosts: judge it, and compact it if it passed
@@ -31,6 +32,12 @@ def main(argv: list[str]) -> int:
         from onethrone.harness.cli.commands import main as onethrone
 
         onethrone(arguments)
+    if task == "run":
+        from onethrone.harness.common.terminal import escaped_streams
+        from onethrone.harness.series import process
+
+        with escaped_streams():
+            return process.main(Path(arguments[0]), Path(arguments[1]), arguments[2])
     os.nice(10)  # beside runs on hosts, whose servers keep time
     campaign = Path(arguments[0])
     if task == "simulate":

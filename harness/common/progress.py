@@ -131,11 +131,12 @@ def can_redraw(file: TextIO) -> bool:
 class Progress:
     """The progress display of one command.  With `quiet`, lines go only to the log.  `log` is safe in any thread."""
 
-    def __init__(self, *, quiet: bool = False) -> None:
+    def __init__(self, *, quiet: bool = False, clock_start: float | None = None) -> None:
+        """`clock_start` is that of another process's display, whose times this one continues."""
         self.quiet = quiet
         self._created = self._shown_at = time.monotonic()
-        self._start: float | None = self._created
-        self._timed = False
+        self._start: float | None = clock_start or self._created
+        self._timed = clock_start is not None
         self._lock = threading.Lock()
         self._diverted: Callable[[str], object] | None = None
         self._bar: rich.progress.Progress | None = None
@@ -146,6 +147,11 @@ class Progress:
     def terminal(self) -> TextIO | None:
         """The terminal on which a view may be drawn; None if there is none, or with `quiet`."""
         return plain(sys.stderr) if not self.quiet and can_redraw(plain(sys.stderr)) else None
+
+    @property
+    def clock_start(self) -> float | None:
+        """The `time.monotonic` from which the printed times count; None if none was printed yet."""
+        return self._start if self._timed else None
 
     def divert(self, to: Callable[[str], object] | None) -> None:
         """Passes each line to `to` instead of printing it, until this is called with None.  `to` must not block."""

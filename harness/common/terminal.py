@@ -15,8 +15,10 @@ direction of writing.  The rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Any, TextIO
+import contextlib
+import sys
+from collections.abc import Iterable, Iterator
+from typing import Any, TextIO, cast
 
 _HARMLESS = "\n\t"
 """Characters that move the cursor, and do no harm."""
@@ -76,6 +78,18 @@ class EscapingStream:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.plain, name)
+
+
+@contextlib.contextmanager
+def escaped_streams() -> Iterator[None]:
+    """Replace standard output and standard error with `EscapingStream`s, during the block."""
+    stdout, stderr = sys.stdout, sys.stderr
+    sys.stdout = stdout and cast(TextIO, EscapingStream(stdout, "standard output"))
+    sys.stderr = stderr and cast(TextIO, EscapingStream(stderr, "standard error"))
+    try:
+        yield
+    finally:
+        sys.stdout, sys.stderr = stdout, stderr
 
 
 def plain(stream: TextIO) -> TextIO:

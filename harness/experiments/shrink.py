@@ -1,7 +1,7 @@
 """Shrinking on hosts: the smallest schedule that still breaks a promise, for systems that the simulator does not have.
 
-The search is the simulator's (`harness.shrink.search`), but each trial is a real run. That takes minutes, and does not
-fail every time. So:
+The search is the simulator's (`harness.shrink.search`), but it tries each case in real runs. A run takes minutes, and
+does not fail every time. So:
 
 1.  A case fails if `failures` of `tries` runs break the promise. An unknown verdict is not a failure.
 2.  The schedule is first run again, up to the violation. Then come the suspects (`harness.experiments.suspects`).
@@ -9,14 +9,14 @@ fail every time. So:
     Faults are removed or simplified. Times are not shortened one by one, which would take hundreds of runs.
 4.  Of several broken promises, the search aims at the worst one that breaks again. If its smallest case keeps more
     than half of the faults, and a case with at most half broke a lesser promise, that case is the result.
-5.  Each trial is saved in `tried.jsonl` at once. A search that resumes in the same folder repeats none.
+5.  The runs are a `Series`. A search that resumes in the same folder repeats none, except one that was interrupted.
 6.  With a lease, a case must show the same code of violation, and faults are only removed. Every bug of a candidate
     ends in an overlap, so a fault of another kind may well show another bug: refusals find one, and silence the next.
     The suspects come first, since such bugs show nearly every time, and the whole schedule takes many leases.
 
     schedule.json   plan.toml    the smallest case: `onethrone run --schedule FOLDER` runs it again
     search.json                  the result so far (`harness.results.shrink_file`)
-    tried.jsonl     runs/        the trials
+    tried.jsonl     runs/        the series (`harness.series.runner`)
     test/                        the smallest case as a pytest file (`harness.experiments.pytest_file`)
     failing                      a link to a failing run of the smallest case
 """
@@ -24,24 +24,19 @@ fail every time. So:
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-import msgspec
-
 from onethrone.checker import catalog
-from onethrone.checker.history import JSON_ERRORS, HistoryError
+from onethrone.checker.history import HistoryError
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.verdict import Verdict
-from onethrone.harness import HarnessError, UsageError
+from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.progress import Progress, working
 from onethrone.harness.experiments import pytest_file
-from onethrone.harness.experiments.bisect.bisection import Outcome, outcome_of
 from onethrone.harness.experiments.suspects import Suspects, condensed
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.schema import Plan, system_of
@@ -49,8 +44,9 @@ from onethrone.harness.report.next_steps import story_of
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.shrink_file import ShrunkOnHosts
-from onethrone.harness.runs.run import execute
 from onethrone.harness.runs.run_schedule import over_limits
+from onethrone.harness.series.record import RunRecord
+from onethrone.harness.series.runner import JOURNAL, Series, program_of, with_schedule
 from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.run import NotReproduced
 from onethrone.harness.shrink.search import BudgetSpent, Case, Search, size
@@ -58,32 +54,9 @@ from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.systems import registry
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 
-PLAN, SCHEDULE, TRYING = "plan.toml", "schedule.json", "trying.json"
-TRIED, RUNS, FAILING = "tried.jsonl", "runs", "failing"
+PLAN, SCHEDULE, FAILING = "plan.toml", "schedule.json", "failing"
 CONFIRMATIONS = 3
 """Number of runs that the smallest case gets in the end, to show how reliably it fails."""
-
-
-class Trial(msgspec.Struct, frozen=True):
-    """One run of the search."""
-
-    schedule: str
-    promise: str
-    outcome: Outcome
-    run: str
-    """Its folder, in the search's."""
-    program: str = ""
-    """A digest of what was tested; "" in a file of an earlier version."""
-    broken: tuple[str, ...] | None = None
-    """Every promise that it broke; None in a file of an earlier version, which knows only of `promise`."""
-    damage: str = ""
-    """The worst that happened in it, as a sentence."""
-
-    def broke(self, promise: str) -> bool | None:
-        """Whether it broke the promise; None if that was not recorded."""
-        if self.broken is not None:
-            return promise in self.broken
-        return self.outcome == "broken" if promise == self.promise else None
 
 
 class Effort(NamedTuple):
@@ -98,7 +71,7 @@ class Effort(NamedTuple):
 
 
 class HostSearch:
-    """One search on the plan's hosts, with the trials of earlier ones in the same folder."""
+    """One search on the plan's hosts, with the runs of earlier ones in the same folder."""
 
     def __init__(
         self,
@@ -106,31 +79,27 @@ class HostSearch:
         schedule: Schedule,
         promises: Sequence[str],
         suspects: Suspects,
-        folder: Path,
+        series: Series,
         effort: Effort,
         log: Callable[[str], None],
     ) -> None:
         """See `shrink_on_hosts`.  Raises UsageError for a folder that holds something else."""
         self._lease = system_of(plan).profile().lease if registry.is_lease(plan.system) else None
         schedule = schedule.for_lease(self._lease.duration_s) if self._lease else schedule
-        self._plan, self._original, self._promises, self._folder = plan, schedule, promises, folder
+        self._plan, self._original, self._promises, self._folder = plan, schedule, promises, series.folder
         self._effort, self._log, self._started = effort, log, time.monotonic()
         self._codes = suspects.codes if self._lease else frozenset()
         cut = [] if suspects.before is None else [self._reduced(suspects.before)]
         self._reruns = [*cut, schedule]
         self._guesses = [self._reduced(guess) for guess in suspects.guesses]
-        self._trials = _load(folder)
-        self._trials_max = len(self._trials) + effort.runs_max
-        self._program = _program(plan)
-        if any(trial.program not in ("", self._program) for trial in self._trials):
+        self._series, self._program = series, program_of(plan)
+        self._runs_max = len(self._runs) + effort.runs_max
+        if any(record.program not in ("", self._program) for record in series.records):
             raise UsageError(
-                "its runs tested another system, or other settings", where=str(folder), remedy="Choose another folder."
+                "its runs tested another system, or other settings",
+                where=str(series.folder),
+                remedy="Choose another folder.",
             )
-        try:
-            folder.mkdir(parents=True, exist_ok=True)
-            (folder / TRIED).touch()  # marks the folder as a search's, even if the first run is interrupted
-        except OSError as error:
-            raise UsageError(f"{folder}: no run can be saved there: {error.strerror}") from None
 
     def run(self) -> None:
         """Search until nothing smaller fails, or nothing fails at all.  Raises BudgetSpent and HarnessError."""
@@ -164,10 +133,10 @@ class HostSearch:
     def _reduced(self, ids: Collection[str]) -> Schedule:
         return condensed(self._original.only(fault for fault in self._original.faults if fault.id in ids), self._lease)
 
-    # ---- trials ------------------------------------------------------------------------------------------------------
+    # ---- runs --------------------------------------------------------------------------------------------------------
 
     def _fails(self, schedule: Schedule, promise: str, tries: int) -> bool:
-        """Run a schedule until that is decided, unless earlier trials have decided it."""
+        """Run a schedule until that is decided, unless earlier runs have decided it."""
         if over_limits(self._plan, schedule):
             return False  # a simpler fault may hit more servers
         if self._lease and not schedule.faults:  # few bugs need no fault, and each try takes leases
@@ -178,45 +147,39 @@ class HostSearch:
             self._run(schedule, promise)
         return True
 
+    @property
+    def _runs(self) -> list[RunRecord]:
+        """The runs that count: those whose schedule is known, and that ran to their end."""
+        return [run for run in self._series.records if run.program and not (run.interrupted or run.repair)]
+
+    def _failing(self, promise: str) -> list[RunRecord]:
+        return [run for run in self._runs if promise in broken_alike(run, self._codes)]
+
     def _results(self, schedule: Schedule, promise: str) -> list[bool]:
         """For each run of the schedule, whether it broke the promise."""
         text = schedule.to_json()
-        results = (trial.broke(promise) for trial in self._trials if trial.schedule == text)
-        return [broke for broke in results if broke is not None]
+        return [promise in broken_alike(run, self._codes) for run in self._runs if run.schedule == text]
 
     def _run(self, schedule: Schedule, promise: str) -> None:
         left_s = self._started + self._effort.budget_s - time.monotonic()
-        if left_s < 0 or len(self._trials) >= self._trials_max:
+        if left_s < 0 or len(self._runs) >= self._runs_max:
             raise BudgetSpent
-        trying = self._folder / TRYING
-        files.write_atomically(trying, schedule.to_json().encode())
-        plan = _with_schedule(self._plan, str(trying.resolve()))
-        label = f"run {len(self._trials) + 1}, {plural(len(schedule.faults), 'fault')}"
+        label = f"run {len(self._runs) + 1}, {plural(len(schedule.faults), 'fault')}"
         with working(label, at_most_s=left_s + schedule.expected_s):  # the last run may begin just in time
-            outcome = execute(plan, self._folder / RUNS, Progress(quiet=True))
-        if outcome.repair:
-            raise HarnessError(outcome.repair)
-        if outcome.interrupted:
-            raise KeyboardInterrupt(outcome.failure)
-        run, broken = str(outcome.folder.path.relative_to(self._folder)), broken_alike(outcome.verdict, self._codes)
-        damage = next((damage.text for damage in outcome.verdict.damage), "")
-        trial = Trial(
-            schedule.to_json(), promise, outcome_of(outcome.verdict, promise), run, self._program, broken, damage
-        )
-        self._trials.append(trial)
-        files.write_atomically(self._folder / TRIED, b"".join(msgspec.json.encode(t) + b"\n" for t in self._trials))
+            record = self._series.run(self._plan, schedule)
         self.save()
+        broken = broken_alike(record, self._codes)
         messages = {"broken": f"{promise} is broken", "held": f"{promise} holds", "unknown": "unknown"}
         if promise not in broken:
             messages["broken"] = f"{promise} is broken, but in another way"
-        others = [name for name in broken if name != promise]
-        self._log(f"{label}: {messages[trial.outcome]}" + (f"; it broke {join_with_and(others)}" if others else ""))
+        others = join_with_and([name for name in broken if name != promise])
+        self._log(f"{label}: {messages[record.outcome(promise)]}" + (f"; it broke {others}" if others else ""))
 
     # ---- the result --------------------------------------------------------------------------------------------------
 
     def _smallest(self, promise: str) -> Schedule | None:
         """The smallest schedule that has broken the promise often enough, of those that stem from the original."""
-        failures = Counter(trial.schedule for trial in self._trials if trial.broke(promise))
+        failures = Counter(run.schedule for run in self._failing(promise))
         failing = [_parsed(text, self._folder) for text, count in failures.items() if count >= self._effort.failures]
         related = [schedule for schedule in failing if schedule.seed == self._original.seed]
         return min(related, key=lambda schedule: size(_case(schedule)), default=None)
@@ -233,10 +196,10 @@ class HostSearch:
         failing = damage = ""
         if smallest is not None:
             text = smallest.to_json()
-            trial = next(trial for trial in self._trials if trial.schedule == text and trial.broke(promise))
-            failing, damage = trial.run, trial.damage
+            record = next(run for run in self._failing(promise) if run.schedule == text)
+            failing, damage = record.run, record.damage
             files.write_atomically(self._folder / SCHEDULE, text.encode())
-            save(_with_schedule(self._plan, SCHEDULE), self._folder / PLAN)
+            save(with_schedule(self._plan, SCHEDULE), self._folder / PLAN)
             (self._folder / FAILING).unlink(missing_ok=True)
             (self._folder / FAILING).symlink_to(failing)
         case = smallest or self._original
@@ -255,7 +218,7 @@ class HostSearch:
             reproduced=sum(reruns),
             case_runs=len(of_case),
             case_failures=sum(of_case),
-            runs=len(self._trials),
+            runs=len(self._runs),
             took_s=round(time.monotonic() - self._started, 1),
             whole=whole,
             interrupted=interrupted,
@@ -281,7 +244,7 @@ def shrink_on_hosts(
     suspects: Suspects,
     out: Path,
     effort: Effort,
-    log: Callable[[str], None],
+    progress: Progress,
 ) -> ShrunkOnHosts:
     """Find the smallest schedule that breaks a promise on the plan's hosts, and save it in `out` with all runs.
 
@@ -295,20 +258,21 @@ def shrink_on_hosts(
         UsageError: The folder holds something else, or the plan cannot run.
         HarnessError: A fault could not be undone.
     """
-    search = HostSearch(plan, schedule, promises, suspects, out, effort, log)
-    try:
-        search.save()
-        search.run()
-        result = search.save(whole=True)
-    except BudgetSpent:
-        result = search.save()
-    except KeyboardInterrupt:
-        result = search.save(interrupted=True)
-        if not result.failing:
-            raise
-        log("interrupted: the smallest case so far is saved")
-    finally:
-        (out / TRYING).unlink(missing_ok=True)
+    if not (out / JOURNAL).exists() and out.exists() and (not out.is_dir() or any(out.iterdir())):
+        raise UsageError(f"{out}: it is not empty", remedy="Choose another folder.")
+    with Series(out, "search", progress) as series:
+        search = HostSearch(plan, schedule, promises, suspects, series, effort, progress.log)
+        try:
+            search.save()
+            search.run()
+            result = search.save(whole=True)
+        except BudgetSpent:
+            result = search.save()
+        except KeyboardInterrupt:
+            result = search.save(interrupted=True)
+            if not result.failing:
+                raise
+            progress.log("interrupted: the smallest case so far is saved")
     if not result.failing:
         often = "again" if effort.failures == 1 else f"{effort.failures} times"
         raise NotReproduced(
@@ -321,11 +285,13 @@ def shrink_on_hosts(
     return result
 
 
-def broken_alike(verdict: Verdict, codes: Collection[str]) -> tuple[str, ...]:
+def broken_alike(record: RunRecord, codes: Collection[str]) -> tuple[str, ...]:
     """The promises that a run broke.  One that has some of these codes counts only if it broke with one of them."""
+    if not record.codes:  # an earlier version recorded only the promises that count
+        return record.broken
     constrained = set(map(catalog.promise_of, codes))
-    alike = {violation.promise for violation in verdict.violations if violation.code in codes}
-    return tuple(promise for promise in verdict.broken if promise in alike or promise not in constrained)
+    alike = {catalog.promise_of(code) for code in record.codes if code in codes}
+    return tuple(promise for promise in record.broken if promise in alike or promise not in constrained)
 
 
 def _case(schedule: Schedule) -> Case:
@@ -336,26 +302,4 @@ def _parsed(text: str, folder: Path) -> Schedule:
     try:
         return parse(text)
     except ScheduleError as error:
-        raise UsageError(f"{folder / TRIED}: it is damaged, so choose another folder: {error}") from None
-
-
-def _program(plan: Plan) -> str:
-    tested = (plan.system, plan.system_settings, plan.hosts.systems, plan.ensemble, plan.bounds)
-    own = () if plan.workload.is_default else (plan.workload.client,)
-    return hashlib.sha256(msgspec.json.encode(tested + own)).hexdigest()[:16]
-
-
-def _with_schedule(plan: Plan, schedule: str) -> Plan:
-    return plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=schedule, kinds=()))
-
-
-def _load(folder: Path) -> list[Trial]:
-    file = folder / TRIED
-    if not file.exists():
-        if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-            raise UsageError(f"{folder}: it is not empty", remedy="Choose another folder.")
-        return []
-    try:
-        return [msgspec.json.decode(line, type=Trial) for line in files.read(file).splitlines()]
-    except (OSError, *JSON_ERRORS) as error:
-        raise UsageError(f"{file}: it is damaged, so choose another folder: {error}") from None
+        raise UsageError(f"{folder / JOURNAL}: it is damaged, so choose another folder: {error}") from None

@@ -209,8 +209,8 @@ def story_of(folder: Path, promise: str = "") -> str:
 
 
 def is_shrunk(folder: Path) -> bool:
-    """Whether `shrink` made this run: as a simulated case, or as a trial on hosts (`OUT/runs/NAME/TIME`)."""
-    return (folder / "story.txt").exists() or (folder / "../../../tried.jsonl").exists()
+    """Whether `shrink` made this run: as a simulated case, or in a search on hosts (`OUT/runs/NAME/TIME`)."""
+    return (folder / "story.txt").exists() or (folder / "../../../search.json").exists()
 
 
 def _step(label: str, *arguments: str) -> NextStep:

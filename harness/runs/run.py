@@ -117,14 +117,19 @@ class RunOutcome:
     """What kept the harness from finishing the run; empty when nothing did."""
     interrupted: bool = False
     """It was Ctrl-C, or a signal."""
-    hosts_failed: bool = False
-    """The `failure` is a host's."""
+    error: BaseException | None = None
+    """The exception that `failure` describes."""
     repair: str = ""
     """One line that says what is still broken on the hosts, and what to do; empty when they are as they were found."""
 
     @property
     def valid(self) -> Valid:
         return self.verdict.valid
+
+    @property
+    def hosts_failed(self) -> bool:
+        """Whether the `failure` is a host's."""
+        return isinstance(self.error, HostError)
 
     @property
     def exit_code(self) -> int:
@@ -166,6 +171,7 @@ def execute(
     keep: bool = False,
     refuse_logs: bool = True,
     live: Live | None = None,
+    on_folder: Callable[[RunFolder], None] = lambda _: None,
 ) -> RunOutcome:
     """Run the plan on its hosts, and judge the history.
 
@@ -174,6 +180,7 @@ def execute(
         keep: Leave the hosts up, with the run's files on them.
         refuse_logs: Raise the last four errors below, instead of returning them as a `failure` like any other.
         live: Called once the cluster has a leader, to inject the faults.
+        on_folder: Called with the run's folder, as soon as that exists.
 
     Returns:
         The outcome.  Once the history has begun, a failure of the harness is no exception: the outcome has it in
@@ -194,6 +201,7 @@ def execute(
         with _open_log(folder), folders.named_in_errors(folder.path):
             try:
                 release()
+                on_folder(folder)
                 save_plan(plan, folder)
                 run.execute(fixed_schedule)
             except (Exception, KeyboardInterrupt) as error:
@@ -254,19 +262,10 @@ def _conclude(run: _Run, error: BaseException | None, refuse_logs: bool) -> RunO
     if repair := run.repair():
         LOG.error("%s", repair)
     promises = () if run.live else run.plan.promises or ()  # those of a live cluster are in the test's process
-    is_interrupted = isinstance(error, KeyboardInterrupt)
-    outcome = judge(run.folder, run.progress, failure, interrupted=is_interrupted, promises=promises)
+    verdict = write_verdict(run.folder, run.progress, failure, promises)
     if refusal:
         raise refusal
-    return dataclasses.replace(outcome, hosts_failed=isinstance(error, HostError), repair=repair)
-
-
-def judge(
-    folder: RunFolder, progress: Progress, failure: str = "", *, interrupted: bool = False, promises: Sequence[str] = ()
-) -> RunOutcome:
-    """Check the history of a run's folder, and write results.json and the report."""
-    verdict = write_verdict(folder, progress, failure, promises)
-    return RunOutcome(verdict, folder, failure, interrupted)
+    return RunOutcome(verdict, run.folder, failure, isinstance(error, KeyboardInterrupt), error, repair)
 
 
 def _has_history(folder: RunFolder) -> bool:

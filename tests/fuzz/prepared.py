@@ -183,6 +183,7 @@ def _stopping() -> Iterator[None]:
     import onethrone.harness.common.pyz
     import onethrone.harness.hosts.provision.registry
     import onethrone.harness.runs.run
+    import onethrone.harness.series.process
     import onethrone.harness.serve.catalog
     import onethrone.harness.serve.live
     import onethrone.harness.serve.server
@@ -241,6 +242,7 @@ def _stopping() -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         for owner, name, replacement in (
             (onethrone.harness.runs.run._Run, "execute", started),
+            (onethrone.harness.series.process.RunProcess, "__init__", started),
             (onethrone.harness.campaign.controller.Controller, "run", unlocked),
             (onethrone.harness.serve.catalog, "RESCAN_S", 0),  # or pages show the files of an earlier case
             (onethrone.harness.serve.live, "LIVE_RUNS_MAX", 0),

@@ -16,6 +16,7 @@ from onethrone.harness.explore.search import Exploration
 from onethrone.harness.explore.state_space import ExplorationBounds, StateSpace
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.series.runner import Series
 from onethrone.harness.simulator.run import simulate
 from onethrone.node.protocol.server import Server
 
@@ -45,9 +46,9 @@ def _measurement(folder: Path) -> None:
     simulate(1, servers=3, schedule=schedules.run_of(_PLAN, {"kill": 2}, 1)[1], save_to=run)
     for host in run.glob("n?"):
         shutil.rmtree(host)
-    Measurement(
-        folder, FailoverPlan((MeasuredSystem("onethrone", _PLAN),), ("kill",), 2, "today"), Progress(quiet=True)
-    )
+    plan = FailoverPlan((MeasuredSystem("onethrone", _PLAN),), ("kill",), 2, "today")
+    with Series(folder, "measurement", Progress(quiet=True)) as series:
+        Measurement(series, plan, Progress(quiet=True))
 
 
 def _bisection(folder: Path, run: Path) -> None:

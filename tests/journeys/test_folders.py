@@ -14,6 +14,7 @@ import pytest
 from onethrone.harness import HarnessError
 from tests.journeys.command import onethrone
 from tests.journeys.record import unpack
+from tests.support.series import run_in_this_process
 
 ON_HOSTS = {
     "run": "run --hosts lab:3",
@@ -33,6 +34,7 @@ def test_a_command_that_gets_no_hosts_names_each_folder_that_it_leaves(
         raise type(error)(*error.args)
 
     monkeypatch.chdir(tmp_path)
+    run_in_this_process(monkeypatch)
     monkeypatch.setattr("onethrone.harness.runs.run.open_cluster", fail)
     run = unpack("toml-system")
     result = onethrone(*shlex.split(ON_HOSTS[command].replace("RUN", str(run))), "--json", "--quiet").expect(255)

@@ -29,6 +29,7 @@ from onethrone.nemesis.faults import Fault
 from tests.journeys import record
 from tests.journeys.command import CommandResult, onethrone
 from tests.journeys.kinds import KINDS, QUICKLY
+from tests.support.series import run_in_this_process
 from tests.support.serving import get
 
 # ---- the page --------------------------------------------------------------------------------------------------------
@@ -302,6 +303,7 @@ def test_it_asks_for_hosts(kind: str, column: str, make: Callable[[str], Run], m
     def stop(*_: Any, **__: Any) -> NoReturn:
         raise SystemExit(ASKED_FOR_HOSTS)
 
+    run_in_this_process(monkeypatch)
     monkeypatch.setattr("onethrone.harness.runs.run.open_cluster", stop)
     command(column, make(kind)).expect(ASKED_FOR_HOSTS)
 

@@ -12,8 +12,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from onethrone.harness.campaign import child, journal
+from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.totals import Totals, read_totals
+from onethrone.harness.series import child
 from tests.support.processes import ONETHRONE
 
 QUICK = """

@@ -1,6 +1,6 @@
 """The state of a bisection and its answer: `bisect.json` in its folder.
 
-Together with the plan and the schedule, this file is all that `--resume` needs.
+`--resume` takes the question from this file, and the runs from the journal of the series.
 """
 
 from __future__ import annotations
@@ -11,21 +11,15 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
-from onethrone.checker import catalog
-from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.checker.plural import plural
-from onethrone.checker.results import NOT_TESTED
-from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.experiments.bisect.search import State, changes, miss_probability, next_to_try, releases_left
 from onethrone.harness.experiments.bisect.versions import Installer
+from onethrone.harness.series.record import Outcome
 
 FILE = "bisect.json"
-Outcome = Literal["broken", "held", "unknown"]
-TOO_GENTLE = ("no-long-fault", "lead-never-moved")
-"""Reasons which say that a schedule put a lease to little test."""
 
 
 class ReleaseRun(msgspec.Struct, frozen=True):
@@ -160,28 +154,6 @@ class Bisection(msgspec.Struct, kw_only=True):
         for release, state in zip(fields["releases"], self.states, strict=True):
             release["state"] = state
         return {"answer": {**self.answer()._asdict(), "complete": self.next() is None}, **fields}
-
-
-def outcome_of(verdict: Verdict, promise: str) -> Outcome:
-    """What a run shows about one promise.  Doubts about other promises do not matter.
-
-    Nor does it matter that the faults were too gentle to test a lease, if all of them took effect.  The question is
-    whether this schedule breaks the promise, and a correct candidate may well keep its lease through it.
-    """
-    if promise in verdict.broken:
-        return "broken"
-    general = {reason.code for reason in verdict.unknown if reason.promise is None}
-    result = next((result for result in verdict.results if result.name == promise and result.judged), None)
-    if result is None:
-        return "unknown"
-    if (
-        catalog.election_of([promise]) == THROUGH_LEASE
-        and verdict.counts["faults"] == verdict.counts["faults_verified"]
-    ):
-        return (
-            "unknown" if (general | {reason.code for reason in result.unknown}) - {*TOO_GENTLE, NOT_TESTED} else "held"
-        )
-    return "held" if result.valid is True and not general else "unknown"
 
 
 def load(folder: Path) -> Bisection:

@@ -2,7 +2,7 @@
 
     bisect.json   report.html            the results so far, and the answer
     plan.toml     schedule.json          shared by all runs
-    runs/0.3.14/<UTC time>/              each run, as `onethrone run` leaves it
+    tried.jsonl   runs/0.3.14/           the series (`harness.series.runner`)
 
 An interrupted run counts only if it broke the promise. Otherwise it is repeated when the bisection resumes.
 A release that cannot be fetched, or does not start, is unknown: the search continues with its neighbors.
@@ -13,25 +13,25 @@ from __future__ import annotations
 
 import statistics
 import time
-from pathlib import Path
 
 import msgspec
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.plural import plural
-from onethrone.harness import HarnessError, UsageError
+from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.progress import Progress, Work
-from onethrone.harness.experiments.bisect.bisection import FILE, Bisection, Release, ReleaseRun, outcome_of
+from onethrone.harness.experiments.bisect.bisection import FILE, Bisection, Release, ReleaseRun
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.runs.elections.first_act import NoAct
-from onethrone.harness.runs.run import execute
 from onethrone.harness.runs.run_schedule import OVERHEAD_S, load_schedule
+from onethrone.harness.series.record import RunRecord
+from onethrone.harness.series.runner import Series, with_schedule
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.program_cache import UnavailableProgram
 
@@ -47,15 +47,15 @@ def release_plan(plan: Plan, version: str) -> Plan:
 class BisectRunner:
     """Runs one bisection in a folder that already has the plan and the schedule."""
 
-    def __init__(self, folder: Path, plan: Plan, bisection: Bisection, progress: Progress) -> None:
+    def __init__(self, series: Series, plan: Plan, bisection: Bisection, progress: Progress) -> None:
         """Raises HarnessError where nothing can be written."""
-        self.folder = folder
         self.bisection = bisection
-        self._plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=str(folder / SCHEDULE)))
+        self._series = series
+        self._plan = with_schedule(plan, str(series.folder / SCHEDULE))
         self._progress = progress
         self._log = progress.log
         self._took_s: list[float] = []
-        self._write()
+        self._update()
 
     def run(self) -> Bisection:
         """Try releases until there is an answer.
@@ -71,7 +71,7 @@ class BisectRunner:
                 except (UnavailableProgram, NoAct) as error:
                     release.skipped = error.brief if isinstance(error, NoAct) else error.message
                     self._log(f"{release.version} is skipped: {release.skipped}")
-                    self._write()
+                    self._update()
         return self.bisection
 
     def _try(self, release: Release, work: Work) -> None:
@@ -103,37 +103,33 @@ class BisectRunner:
     def _run(self, release: Release, plan: Plan) -> None:
         # A release whose log is not understood is unknown, and the search skips it.
         has_lease = system_of(plan).profile().lease is not None
-        outcome = execute(plan, self.folder / "runs", Progress(quiet=True), refuse_logs=has_lease)
-        result = outcome_of(outcome.verdict, self.bisection.promise)
-        promise = self.bisection.promise
-        needs_leader = catalog.is_liveness(promise) and promise in catalog.promises_of(AMONG_SERVERS)
-        if outcome.failure and not outcome.verdict.counts.get("faults_verified") and needs_leader:
-            result = "unknown"  # servers that never came up say nothing about what the schedule does to them
-        if result == "broken" or not outcome.interrupted:
-            run = str(outcome.folder.path.relative_to(self.folder))
-            summary = outcome.verdict.summary if result == "broken" else outcome.failure or outcome.verdict.summary
-            release.runs.append(ReleaseRun(result, run, summary))
-            self._write()
-        if outcome.repair:
-            raise HarnessError(outcome.repair)
-        if outcome.interrupted:
-            raise KeyboardInterrupt(outcome.failure)
-        messages = {"broken": f"{self.bisection.promise} is broken", "held": f"{self.bisection.promise} holds"}
-        number = f"run {len(release.runs)} of {self.bisection.runs_per_release}"
-        self._log(f"{release.version}, {number}: {messages.get(result, f'unknown: {release.runs[-1].summary}')}")
-
-    def _write(self) -> None:
         try:
-            text = msgspec.json.format(msgspec.json.encode(self.bisection.to_dict()), indent=1) + b"\n"
-            files.write_atomically(self.folder / FILE, text)
-        except OSError as error:
-            raise HarnessError(
-                f"{self.folder}: cannot be written: {error.strerror}", remedy="Free some space there."
-            ) from None
-        with warn_on_error(f"{self.folder}: the report cannot be written"):
-            files.write_atomically(
-                self.folder / "report.html", render(self.bisection).encode("utf-8", errors="replace")
-            )
+            self._series.run(plan, refuse_logs=has_lease)
+        finally:
+            self._update()
+        messages = {"broken": f"{self.bisection.promise} is broken", "held": f"{self.bisection.promise} holds"}
+        number, last = f"run {len(release.runs)} of {self.bisection.runs_per_release}", release.runs[-1]
+        self._log(f"{release.version}, {number}: {messages.get(last.outcome, f'unknown: {last.summary}')}")
+
+    def _update(self) -> None:
+        """Give each release its runs from the series, and write the results so far."""
+        promise, series = self.bisection.promise, self._series
+        runs = [(record, _release_run(record, promise)) for record in series.records]
+        counted = [(record.name, run) for record, run in runs if run.outcome == "broken" or not record.interrupted]
+        for release in self.bisection.releases:
+            release.runs = [run for version, run in counted if version == release.version]
+        series.write(FILE, msgspec.json.format(msgspec.json.encode(self.bisection.to_dict()), indent=1) + b"\n")
+        with warn_on_error(f"{series.folder}: the report cannot be written"):
+            page = render(self.bisection).encode("utf-8", errors="replace")
+            files.write_atomically(series.folder / "report.html", page)
+
+
+def _release_run(record: RunRecord, promise: str) -> ReleaseRun:
+    outcome = record.outcome(promise)
+    needs_leader = catalog.is_liveness(promise) and promise in catalog.promises_of(AMONG_SERVERS)
+    if record.failure and not record.has_faults and needs_leader:
+        outcome = "unknown"  # servers that never came up say nothing about what the schedule does to them
+    return ReleaseRun(outcome, record.run, record.summary if outcome == "broken" else record.error or record.summary)
 
 
 _PAGE = StandalonePage("onethrone.harness.experiments.bisect", "page.html", "page.css")

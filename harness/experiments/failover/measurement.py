@@ -2,8 +2,7 @@
 
     failover.json   report.html           the results so far
     plans/1.toml                          the plan of each system, in the order of the command line
-    schedules/1-etcd-3.json               the schedule of each run
-    runs/1-etcd/<UTC time>/               each run, as `onethrone run` leaves it
+    tried.jsonl     runs/1-etcd/          the series (`harness.series.runner`)
 
 All results are read back from the histories in `runs`. So it does not matter when or how a measurement stopped: the
 next one counts the rounds that exist, and adds the rest.
@@ -13,14 +12,13 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.history import JSON_ERRORS, HistoryError
+from onethrone.checker.history import HistoryError
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError
 from onethrone.harness.common import files
@@ -36,8 +34,9 @@ from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.results import version
 from onethrone.harness.results.best_effort import warn_on_error
-from onethrone.harness.results.folder import RunFolder, check_name
-from onethrone.harness.runs.run import execute, judge
+from onethrone.harness.results.folder import check_name
+from onethrone.harness.series.record import RunRecord
+from onethrone.harness.series.runner import Series
 
 FRUITLESS_MAX = 3
 """Maximum number of consecutive runs of a system that add no round."""
@@ -91,9 +90,12 @@ def check(plan: FailoverPlan, baseline: Baseline | None) -> None:
 class Measurement:
     """The rounds of some systems with some faults, in one folder."""
 
-    def __init__(self, folder: Path, plan: FailoverPlan, progress: Progress, baseline: Baseline | None = None) -> None:
+    def __init__(
+        self, series: Series, plan: FailoverPlan, progress: Progress, baseline: Baseline | None = None
+    ) -> None:
         """`plan` and `baseline` were checked (`check`).  Raises HarnessError where the folder cannot be written."""
-        self.folder = folder
+        self.folder = folder = series.folder
+        self._series = series
         self._plan = plan
         self._progress = progress
         self._baseline = baseline
@@ -101,12 +103,12 @@ class Measurement:
         """The rounds of each run that was already read."""
         self._started = time.monotonic()
         try:
-            for name in ("plans", "schedules", "runs"):
+            for name in ("plans", "runs"):
                 (folder / name).mkdir(exist_ok=True)
             for number, measured in enumerate(plan.systems, 1):
                 trust.write(folder / "plans" / f"{number}.toml", measured.plan.to_toml())
         except OSError as error:
-            raise _write_error(folder, error) from None
+            raise series.write_error(error) from None
         self._write()
         self._rounds_at_start = self.result().remaining
 
@@ -133,21 +135,15 @@ class Measurement:
         return failover
 
     def _run(self, measured: MeasuredSystem, missing: Mapping[str, int]) -> None:
-        number = len(list(self._folders(measured))) + 1
-        plan, schedule = schedules.run_of(measured.plan, missing, number)
-        file = self.folder / "schedules" / f"{plan.name}-{number}.json"
-        schedule.save(file)
-        nemesis = msgspec.structs.replace(plan.nemesis, schedule=str(file))
+        plan, schedule = schedules.run_of(measured.plan, missing, len(self._records(measured)) + 1)
         left = self._time_left(schedule.duration_s / len(schedule.faults))
         self._progress.log(f"{measured.system}: {plural(sum(missing.values()), 'round')} to go; in all, {left}")
-        outcome = execute(plan.replace(nemesis=nemesis), self.folder / "runs", self._progress)
-        self._write()
-        if outcome.repair:
-            raise HarnessError(outcome.repair)
-        if outcome.interrupted:
-            raise KeyboardInterrupt(outcome.failure)
-        if outcome.failure:
-            self._progress.log(f"the harness failed in this run: {outcome.failure}")
+        try:
+            record = self._series.run(plan, schedule, shown=True)
+        finally:
+            self._write()
+        if record.failure:
+            self._progress.log(f"the harness failed in this run: {record.error}")
 
     def _time_left(self, planned_round_s: float) -> str:
         """For all systems, at the pace of the rounds so far; before the first one, at the planned pace."""
@@ -155,20 +151,19 @@ class Measurement:
         done = self._rounds_at_start - remaining
         return time_left(remaining * ((time.monotonic() - self._started) / done if done else planned_round_s))
 
-    def _folders(self, measured: MeasuredSystem) -> Iterator[Path]:
-        for path in sorted((self.folder / "runs" / measured.plan.name).glob("*")):
-            if path.is_dir() and not path.is_symlink():
-                yield path
+    def _records(self, measured: MeasuredSystem) -> list[RunRecord]:
+        return [record for record in self._series.records if record.name == measured.plan.name]
 
     def _runs(self, measured: MeasuredSystem) -> list[RunRounds]:
-        for path in self._folders(measured):
+        paths = [self.folder / record.run for record in self._records(measured)]
+        for path in paths:
             if path not in self._read:
                 try:
                     self._read[path] = (read_lease_rounds if measured.has_lease else read_rounds)(path)
-                except HistoryError as error:  # it was killed before its history began
+                except HistoryError as error:  # its folder was removed, or is damaged
                     self._progress.log(f"a run without rounds: {error}")
                     self._read[path] = RunRounds({})
-        return [self._read[path] for path in self._folders(measured)]
+        return [self._read[path] for path in paths]
 
     def _rounds(self, measured: MeasuredSystem, fault: str) -> list[Round]:
         return [round_ for run in self._runs(measured) for round_ in run.by_fault.get(fault, ())]
@@ -206,39 +201,12 @@ class Measurement:
             lease=measured.has_lease,
         )
 
-    def _broken(self, measured: MeasuredSystem) -> Iterator[InvalidRun]:
-        for path in self._folders(measured):
-            verdict = self._verdict(RunFolder(path, self.folder / "runs"))
-            if verdict is not None and verdict.valid is False:
-                yield InvalidRun(str(path.relative_to(self.folder)), verdict.summary)
-
-    def _verdict(self, run: RunFolder) -> _RunVerdict | None:
-        """The verdict on a run.  One that was killed before it had any is judged now; None: it left no history."""
-        with suppress(OSError, *JSON_ERRORS):
-            return msgspec.json.decode(files.read(run.verdict), type=_RunVerdict)
-        with suppress(HistoryError):
-            verdict = judge(run, Progress(quiet=True)).verdict
-            return _RunVerdict(verdict.valid, verdict.summary)
-        return None
+    def _broken(self, measured: MeasuredSystem) -> list[InvalidRun]:
+        return [InvalidRun(record.run, record.summary) for record in self._records(measured) if record.broken]
 
     def _write(self) -> None:
         """Raises HarnessError where there is no room."""
         failover = self.result()
-        try:
-            text = msgspec.json.format(msgspec.json.encode(failover), indent=1) + b"\n"
-            files.write_atomically(self.folder / metrics.FILE, text)
-        except OSError as error:
-            raise _write_error(self.folder, error) from None
+        self._series.write(metrics.FILE, msgspec.json.format(msgspec.json.encode(failover), indent=1) + b"\n")
         with warn_on_error(f"{self.folder}: the report cannot be written"):
             files.write_atomically(self.folder / PAGE, report.render(failover).encode("utf-8", errors="replace"))
-
-
-def _write_error(folder: Path, error: OSError) -> HarnessError:
-    return HarnessError(f"{folder}: cannot be written: {error.strerror}", remedy="Free some space there.")
-
-
-class _RunVerdict(msgspec.Struct):
-    """What matters here of a run's `results.json`."""
-
-    valid: bool | str
-    summary: str

@@ -139,7 +139,7 @@ def test_a_shrunk_failure_has_the_commands_of_its_smallest_case_and_one_to_finis
     trial = night / small / "runs" / "a" / "1"
     trial.mkdir(parents=True)
     shutil.copy(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", trial / "history.jsonl")
-    for file in (trial / "schedule.json", night / small / "tried.jsonl"):
+    for file in (trial / "schedule.json", night / small / "search.json"):
         file.touch()
     assert "stopped before it was shrunk" in summary_of(night)["failures"][0]["follow_up"]
     result = {"ok": True, "status": "shrunk", "words": "Shrunk.", "folder": small, "run": f"{small}/runs/a/1"}

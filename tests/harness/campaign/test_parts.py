@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gzip
 import itertools
-import json
 import os
 import re
 import shutil
@@ -19,12 +18,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.checker.history import Writer
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import coverage, deadlines, follow_up, host_run, journal, metrics, outcome, totals
+from onethrone.harness.campaign import coverage, host_run, journal, metrics, outcome, totals
 from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.child import ChildProcess, alive, stop_orphans
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.journal import HOSTS, SIMULATOR, CampaignJournal, Job
@@ -34,6 +31,7 @@ from onethrone.harness.campaign.retention import Highlights, next_to_remove
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.totals import Totals, read_totals
 from onethrone.harness.common.terminal import printable
+from onethrone.harness.series.child import ChildProcess
 from tests.checker.story import Story, cut
 from tests.support.campaign_folders import make_job
 from tests.support.campaigns import until
@@ -310,49 +308,8 @@ def test_a_passing_run_is_made_small_and_can_still_be_judged(tmp_path: Path) -> 
 # ---- deadlines -------------------------------------------------------------------------------------------------------
 
 
-def test_a_child_that_hangs_is_asked_to_end_and_then_forced(tmp_path: Path) -> None:
-    child = ChildProcess(["command", "serve", "--port", "0", "--results", str(tmp_path)], tmp_path, end_s=0.3)
-    os.kill(child.pid, signal.SIGSTOP)
-    os.waitpid(child.pid, os.WUNTRACED)  # from now on SIGTERM cannot reach it
-    child.allow(0.2, "a nap")
-    code = None
-    while code is None:
-        code = child.poll()
-        time.sleep(0.02)
-    assert code == -signal.SIGKILL
-    assert child.why == "a nap took longer than 0.2 s"
-
-
-def test_a_campaign_that_is_resumed_ends_its_own_workers_and_no_others(tmp_path: Path) -> None:
-    folders = [tmp_path / "X", tmp_path / "X-2"]
-    workers = []
-    for folder in folders:
-        (folder / "runs").mkdir(parents=True)
-        workers.append(
-            ChildProcess(["command", "serve", "--port", "0", "--results", str(folder / "runs")], folder, end_s=0)
-        )
-    try:
-        until(lambda: all(alive(folder) for folder in folders), "both have their command lines")
-        assert stop_orphans(folders[0], end_s=0) == 1
-        assert until(workers[0].poll, "it is gone") == -signal.SIGKILL
-        assert alive(folders[1]) == [workers[1].pid]
-    finally:
-        workers[1].kill()
-        until(workers[1].poll, "it is gone")
-
-
 def test_a_large_count_reaches_the_terminal_as_it_is() -> None:
     assert printable(totals.quantity(2800, "run")) == "2,800 runs"
-
-
-def test_a_child_that_was_killed_is_said_to_be_and_what_it_logged_last_is_no_reason(tmp_path: Path) -> None:
-    (tmp_path / "log").write_text("1.00s  calm\n9.25s  storm: faults overlap\n")
-    assert follow_up.exit_reason(1, tmp_path) == "9.25s  storm: faults overlap"
-    (tmp_path / "out").write_text('{"error": "hosts: n1: gone\\n  Start it."}')
-    assert follow_up.exit_reason(-9, tmp_path) == "its process was killed by SIGKILL"
-    assert follow_up.exit_reason(-40, tmp_path) == "its process was killed by signal 40"
-    assert follow_up.exit_reason(255, tmp_path) == "hosts: n1: gone"
-    assert follow_up.exit_reason(3, tmp_path / "nothing") == "its process exited with code 3"
 
 
 @pytest.mark.parametrize("why", ["", "the schedule took longer than 80 s"])
@@ -402,52 +359,6 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
     finally:
         controller._kill_all()
         controller.state.close()
-
-
-class Allowed:
-    def __init__(self) -> None:
-        self.steps: list[str] = []
-
-    def allow(self, seconds: float, doing: str) -> None:
-        self.steps.append(doing)
-
-
-def test_the_phases_of_a_run_are_seen_in_its_history_however_it_is_cut_into_writes(tmp_path: Path) -> None:
-    run = tmp_path / "h1" / "20261128T000000Z"
-    run.mkdir(parents=True)
-    child = Allowed()
-    watching = deadlines.RunDeadlines(tmp_path, CampaignPlan(), 60, child)  # type: ignore[arg-type]
-    lines = [
-        {"index": n, "time": n, "process": "controller", "type": "info", "f": f, "value": value}
-        for n, (f, value) in enumerate(
-            [
-                ("run", {}),
-                ("phase", {"phase": "calm"}),
-                ("phase", {"phase": "storm"}),
-                ("phase", {"phase": "end"}),
-                ("end", {"complete": True}),
-            ]
-        )
-    ]
-    text = "".join(json.dumps(line, separators=(",", ":")) + "\n" for line in lines).encode()
-    with (run / "history.jsonl").open("ab", buffering=0) as file:
-        for at in range(0, len(text), 5):
-            file.write(text[at : at + 5])
-            watching.poll()
-    assert [step.split()[0] for step in child.steps] == ["creating", "starting", "the", "collecting", "judging"]
-
-
-def test_each_step_of_the_nemesis_renews_the_deadline_of_the_schedule(tmp_path: Path) -> None:
-    run = tmp_path / "h1" / "20261128T000000Z"
-    run.mkdir(parents=True)
-    child = Allowed()
-    watching = deadlines.RunDeadlines(tmp_path, CampaignPlan(), 60, child)  # type: ignore[arg-type]
-    with Writer(run / "history.jsonl") as history:
-        history.append("controller", "info", "phase", {"phase": "calm"}, time=0)
-        for process, deadlines_set in (("n1", 1), ("nemesis", 2), ("n1", 2)):
-            history.append(process, "info", "kill", {}, time=0)
-            watching.poll()
-            assert child.steps.count("the schedule") == deadlines_set
 
 
 # ---- the sum ---------------------------------------------------------------------------------------------------------

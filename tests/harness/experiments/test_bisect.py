@@ -11,15 +11,16 @@ import pytest
 from onethrone.checker.verdict import check
 from onethrone.harness.cli.commands import main
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.experiments.bisect import runner
-from onethrone.harness.experiments.bisect.bisection import Bisection, Outcome, Release, ReleaseRun, outcome_of
+from onethrone.harness.experiments.bisect.bisection import Bisection, Release, ReleaseRun
 from onethrone.harness.experiments.bisect.search import Change, State, changes, miss_probability, next_to_try
-from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import create
 from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.series.record import Outcome, outcome_of
 from onethrone.nemesis import storm
 from tests.support.paths import HISTORIES
+from tests.support.series import run_in_this_process
 
 BROKEN, HELD = HISTORIES / "bad-acknowledged-value-lost.jsonl", HISTORIES / "good-run.jsonl"
 
@@ -124,16 +125,16 @@ def onethrone(*words: str | Path) -> object:
 def test_the_first_good_release_is_named_also_after_a_kill(
     failed: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    tried: list[str] = []
+    tried: list[object] = []
 
     def execute(plan: Plan, results: Path, progress: Progress, **_: object) -> RunOutcome:
         """A run on hosts, as it would end."""
-        version = plan.system_settings.version  # type: ignore[union-attr]
+        version = system_of(plan).profile().settings["version"]
         tried.append(version)
-        history = BROKEN if version < "0.3.16" else HELD
+        history = BROKEN if str(version) < "0.3.16" else HELD
         return RunOutcome(check(history), create(results, plan.name), interrupted=len(tried) == 4)
 
-    monkeypatch.setattr(runner, "execute", execute)
+    run_in_this_process(monkeypatch, execute)
     results = ("--results", tmp_path / "results")
     assert onethrone(failed, "--versions", "0.3.11..0.3.17", "--runs", "2", *results) == 255
     assert "continue with: onethrone bisect --resume" in capsys.readouterr().err
@@ -185,7 +186,7 @@ def test_a_command_installs_each_version_that_is_tried_and_again_after_a_kill(
         history = BROKEN if ticks[-1] < 300 else HELD
         return RunOutcome(check(history), create(results, plan.name), interrupted=len(ticks) == 4)
 
-    monkeypatch.setattr(runner, "execute", execute)
+    run_in_this_process(monkeypatch, execute)
     monkeypatch.chdir(tmp_path)
     command = "echo {version} | tee -a installed; echo tick_ms={version}00"
     assert onethrone(failed, "--system", "onethrone", "--versions", "3,2,1", "--runs", "2", "--install", command) == 255

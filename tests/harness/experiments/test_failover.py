@@ -26,6 +26,7 @@ from onethrone.harness.experiments.failover.rounds import Round, rounds_of
 from onethrone.harness.experiments.failover.schedules import run_of
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.series.runner import Series
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
@@ -369,14 +370,15 @@ def test_a_run_that_was_killed_is_judged_and_its_violation_makes_the_measurement
     run.mkdir(parents=True)
     shutil.copy(HISTORIES / f"{history}.jsonl", run / "history.jsonl")
     plan = _new_plan("onethrone", ["pause"], 1, Plan(hosts=HostsPlan(make="lab:3")))
-    result = Measurement(tmp_path, plan, Progress(quiet=True)).result()
+    with Series(tmp_path, "measurement", Progress(quiet=True)) as series:
+        result = Measurement(series, plan, Progress(quiet=True)).result()
     assert (result.valid is False, len(result.broken)) == (broken, int(broken))
     assert report.table(result).startswith("Invalid: 1 run broke a promise.") == broken
     assert (run / "report.html").is_file()
 
     monkeypatch.setattr(Measurement, "_run", lambda *_: None)  # no run adds a round
     with nullcontext() if broken else pytest.raises(HarnessError, match="added no round"):
-        assert Measurement(tmp_path, plan, Progress(quiet=True)).run().valid is False
+        assert Measurement(series, plan, Progress(quiet=True)).run().valid is False
 
 
 def test_a_system_with_many_groups_is_measured_with_one_unless_the_command_line_says_otherwise() -> None:

@@ -15,6 +15,7 @@ import pytest
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.cli.commands import main
+from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments import shrink as on_hosts
 from onethrone.harness.experiments.shrink import Effort, shrink_on_hosts
 from onethrone.harness.experiments.suspects import Suspects, condensed, find_suspects
@@ -23,12 +24,14 @@ from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import ShrunkOnHosts
+from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.shrink import NotReproduced
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.journeys.record import unpack
 from tests.support.paths import HISTORIES, TESTS
+from tests.support.series import run_in_this_process
 
 BROKEN, HELD = HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", HISTORIES / "good-bounds-set-by-the-run.jsonl"
 NO_SUSPECTS = Suspects()
@@ -45,12 +48,12 @@ class Hosts:
     def __init__(self, guilty: set[str], turns: Callable[[int], bool] = lambda run: True) -> None:
         self.guilty, self.turns, self.runs = guilty, turns, 0
 
-    def execute(self, plan: Plan, results: Path, _: Any) -> Any:
+    def execute(self, plan: Plan, results: Path, *_: Any, **__: Any) -> RunOutcome:
         self.runs += 1
         there = {fault.id for fault in schedules.load(Path(plan.nemesis.schedule)).faults}
         breaks = self.guilty <= there and self.turns(self.runs)
         verdict = check(BROKEN if breaks else HELD)
-        return SimpleNamespace(repair="", interrupted=False, verdict=verdict, folder=folders.create(results, "shrunk"))
+        return RunOutcome(verdict, folders.create(results, "shrunk"))
 
 
 @pytest.fixture
@@ -67,11 +70,11 @@ def shrink(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, schedule: Schedule) 
         suspects: Suspects = NO_SUSPECTS,
     ) -> ShrunkOnHosts:
         """Each run takes a second."""
-        monkeypatch.setattr(on_hosts, "execute", hosts.execute)
+        run_in_this_process(monkeypatch, hosts.execute)
         monkeypatch.setattr(on_hosts, "time", SimpleNamespace(monotonic=lambda: float(hosts.runs)))
         effort = Effort(tries, failures, budget_s, runs_max)
         plan = Plan(system=system, hosts=HostsPlan(make="lab:5"))
-        return shrink_on_hosts(plan, schedule, promises, suspects, tmp_path / "small", effort, print)
+        return shrink_on_hosts(plan, schedule, promises, suspects, tmp_path / "small", effort, Progress())
 
     return shrunk
 
@@ -119,10 +122,8 @@ def test_a_spent_budget_keeps_the_best_so_far(shrink: Callable[..., ShrunkOnHost
 
 def test_a_search_that_was_interrupted_in_its_first_run_continues(shrink: Callable[..., ShrunkOnHosts]) -> None:
     class Interrupted(Hosts):
-        def execute(self, plan: Plan, results: Path, _: Any) -> Any:
-            return SimpleNamespace(
-                repair="", interrupted=True, failure="interrupted", folder=folders.create(results, "shrunk")
-            )
+        def execute(self, plan: Plan, results: Path, *_: Any, **__: Any) -> RunOutcome:
+            return RunOutcome(check(HELD), folders.create(results, "shrunk"), "interrupted", interrupted=True)
 
     with pytest.raises(KeyboardInterrupt):
         shrink(Interrupted({"f2"}))

@@ -21,7 +21,6 @@ from onethrone.harness.campaign.totals import RunCounts, read_totals
 from onethrone.harness.campaign.verdict import decide
 from onethrone.harness.cli.failover import _new_plan, _with_defaults
 from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.experiments.bisect.bisection import outcome_of
 from onethrone.harness.experiments.failover import measurement, metrics, report
 from onethrone.harness.experiments.failover.lease_rounds import read_lease_rounds
 from onethrone.harness.experiments.failover.rounds import Round
@@ -31,6 +30,7 @@ from onethrone.harness.experiments.suspects import condensed
 from onethrone.harness.plan.file import own_copy
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.report.next_steps import known_finding, next_steps
+from onethrone.harness.series.record import RunRecord, outcome_of
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.checker.story import Story, cut
@@ -149,8 +149,9 @@ def test_a_condensed_schedule_keeps_two_leases_after_each_fault(for_s: float | N
 
 def test_a_smaller_case_must_break_its_promise_in_the_same_way(tmp_path: Path) -> None:
     verdict = Run().acts("n2", 1, 20, token=7).cuts("n2", 5, 20).acts("n3", 10, token=7).judged(tmp_path)
-    assert broken_alike(verdict, {"token-reused"}) == broken_alike(verdict, ()) == tuple(verdict.broken)
-    assert broken_alike(verdict, {"token-decreased", "overlap"}) == ("mutual-exclusion",)
+    record = RunRecord.of("runs/a/b", verdict)
+    assert broken_alike(record, {"token-reused"}) == broken_alike(record, ()) == tuple(verdict.broken)
+    assert broken_alike(record, {"token-decreased", "overlap"}) == ("mutual-exclusion",)
 
 
 def test_a_release_that_keeps_its_lease_through_a_short_fault_does_not_have_the_bug(tmp_path: Path) -> None:

@@ -383,7 +383,7 @@ CHILDREN = """
 import os, sys
 sys.path[:] = filter(None, sys.path)  # as for the installed command; children would inherit a -P
 from pathlib import Path
-from onethrone.harness.campaign.child import ChildProcess
+from onethrone.harness.series.child import ChildProcess
 from onethrone.harness.hosts.power_command import watchdog
 from onethrone.harness.simulator.worker import make_processes
 from onethrone.harness.systems import pypi, registry

@@ -116,7 +116,7 @@ def test_a_failure_is_tried_with_the_fix_and_shrunk_for_its_worst_damage(tmp_pat
 def test_a_shrunk_case_is_not_shrunk_again_and_a_system_without_releases_is_not_bisected(tmp_path: Path) -> None:
     folder = run_folder(tmp_path / "runs" / "zookeeper", "stale-zxid")
     assert commands_of(folder)[0] == "shrink RUN"
-    (tmp_path / "tried.jsonl").touch()
+    (tmp_path / "search.json").touch()
     assert commands_of(folder) == ["run --schedule RUN", "report RUN --to md", "pack RUN"]
 
 

@@ -11,7 +11,8 @@ import pytest
 from onethrone.harness.cli.commands import main
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.folder import RunFolder
-from onethrone.harness.runs.run import judge
+from onethrone.harness.runs.judging import write_verdict
+from onethrone.harness.runs.run import RunOutcome
 from tests.support.paths import HISTORIES
 from tests.support.simulations import RECIPE
 
@@ -83,7 +84,7 @@ def test_a_run_on_hosts_keeps_its_verdict_without_a_report(
     folder = RunFolder(tmp_path, tmp_path.parent)
     shutil.copy(BROKEN, folder.history)
     fail(monkeypatch, REPORT, KeyError("x"))
-    outcome = judge(folder, Progress(quiet=True))
+    outcome = RunOutcome(write_verdict(folder, Progress(quiet=True)), folder)
     assert (outcome.exit_code, outcome.to_json()["report"]) == (1, None)
     assert outcome.summary.splitlines()[-1] == str(tmp_path)
     assert json.loads(folder.verdict.read_text())["valid"] is False

@@ -14,7 +14,7 @@ from onethrone.harness import HarnessError
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.results.folder import RunFolder
-from onethrone.harness.runs.run import judge
+from onethrone.harness.runs.judging import write_verdict
 from tests.checker.story import good
 from tests.support.lab_runs import on_host, onethrone, onethrone_processes
 from tests.support.paths import SCHEDULES
@@ -91,6 +91,6 @@ def test_a_verdict_that_cannot_be_written_is_said_and_not_left_half_written(disk
     good().write(folder.history)
     fill(location)
     with pytest.raises(HarnessError) as raised:
-        judge(folder, Progress(quiet=True))
+        write_verdict(folder, Progress(quiet=True))
     assert "No space left on device; it is: " in str(raised.value)
     assert os.listdir(folder.path) == ["history.jsonl"]

@@ -9,7 +9,8 @@ import msgspec
 
 from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.report import write
-from onethrone.harness.experiments.bisect.bisection import Bisection, Outcome, Release, ReleaseRun
+from onethrone.harness.experiments.bisect.bisection import Bisection, Release, ReleaseRun
+from onethrone.harness.series.record import Outcome
 from onethrone.harness.serve.server import serving
 from tests.support.campaign_folders import fake_campaign, make_failure
 from tests.support.failover_results import measured, row

@@ -1,0 +1,83 @@
+"""The deadline of each phase of a run on hosts.  Another process sees the phase in the run's history."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import NamedTuple
+
+from onethrone.harness.plan.schema import Plan
+
+_OVERLAP = 256
+_CHUNK = 1 << 20
+_NEMESIS = b'"process":"nemesis"'
+
+
+class RunDeadlines(NamedTuple):
+    """The seconds that a run may take, beside those in `[time]` of its plan."""
+
+    length_s: float
+    """The planned length of its schedule."""
+    hosts_s: float
+    """To create, inspect and connect the hosts."""
+    slack_s: float
+    """Added to the planned length of each phase."""
+    judge_s: float
+    end_s: float
+    """From SIGTERM to SIGKILL."""
+
+
+class PhaseTimer:
+    """Calls `allow(seconds, step)` whenever the run enters a phase.
+
+    Each step of the nemesis renews the deadline, since a slow cluster prolongs a schedule that waits for it.
+    """
+
+    def __init__(self, plan: Plan, deadlines: RunDeadlines, allow: Callable[[float, str], None]) -> None:
+        self._allow = allow
+        self._offset = 0
+        self._tail = b""
+        self._deadline: tuple[float, str] | None = None
+        length_s, time = deadlines.length_s, plan.time
+        phase = b'"f":"phase","value":{"phase":"%s"'
+        if plan.nemesis.max_down is not None:  # faults wait for servers to rejoin: see `harness.runs.nemesis_driver`
+            length_s += length_s + time.start_s
+        self._steps = [
+            (b"", 2 * time.start_s + deadlines.slack_s, "starting the servers, and electing a first leader,"),
+            (phase % b"calm", length_s + deadlines.slack_s, "the schedule"),
+            (phase % b"end", 2 * time.collect_s + deadlines.slack_s, "collecting"),
+            (b'"f":"end","value":', deadlines.judge_s, "judging"),
+        ]
+        allow(deadlines.hosts_s, "creating and connecting the hosts")
+
+    def read(self, history: Path) -> None:
+        """Read what was added to the history since the last call.  The file need not exist yet."""
+        while self._steps:
+            marker, seconds, step = self._steps[0]
+            if not (self._seen(history, marker) if marker else history.exists()):
+                return
+            self._deadline = seconds, step
+            self._allow(*self._deadline)
+            self._steps.pop(0)
+
+    def _seen(self, history: Path, marker: bytes) -> bool:
+        """Whether the marker was written since the last call.  The next call continues right after it."""
+        try:
+            with history.open("rb") as file:
+                file.seek(self._offset)
+                while True:
+                    chunk = file.read(_CHUNK)
+                    text = self._tail + chunk
+                    if self._deadline is not None and _NEMESIS in chunk:
+                        self._allow(*self._deadline)
+                    position = text.find(marker)
+                    if position >= 0:
+                        self._offset += len(chunk) - (len(text) - position - len(marker))
+                        self._tail = b""
+                        return True
+                    self._offset += len(chunk)
+                    self._tail = text[-_OVERLAP:]
+                    if not chunk:
+                        return False
+        except OSError:
+            return False

@@ -1,0 +1,86 @@
+"""A journal is a file of JSON lines that only grows, so that a kill loses nothing.
+
+The rules:
+
+1.  A line is appended with one `write`.
+2.  A write that fails halfway (the disk is full) is undone, and the error is raised.
+3.  A crash may leave a torn last line.  The reader skips it, and the next writer removes it.
+4.  A journal has one writer, which holds a `lock`.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
+
+
+class Journal:
+    """Appends to a journal."""
+
+    def __init__(self, path: Path) -> None:
+        """Creates the file if there is none.  Raises OSError."""
+        self.path = path
+        self._fd = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        self._size = os.fstat(self._fd).st_size
+        self._truncate_torn_line()
+
+    def append(self, entry: object) -> None:
+        """Raises OSError, and then the file is unchanged."""
+        line = msgspec.json.encode(entry) + b"\n"
+        try:
+            remaining = memoryview(line)
+            while remaining:
+                remaining = remaining[os.write(self._fd, remaining) :]
+        except OSError:
+            os.ftruncate(self._fd, self._size)
+            raise
+        self._size += len(line)
+
+    def close(self) -> None:
+        os.close(self._fd)
+
+    def _truncate_torn_line(self) -> None:
+        tail = b""
+        at = self._size
+        while at and b"\n" not in tail:
+            step = min(at, 1 << 16)
+            at -= step
+            tail = os.pread(self._fd, step, at) + tail
+        complete_bytes = at + tail.rfind(b"\n") + 1
+        if complete_bytes < self._size:
+            os.ftruncate(self._fd, complete_bytes)
+            self._size = complete_bytes
+
+
+def lines(path: Path) -> Iterator[bytes]:
+    """Stream the lines of a journal, without a torn last one.  Raises OSError."""
+    with files.open_file(path, buffering=-1) as file:
+        yield from (line for line in file if line.endswith(b"\n"))
+
+
+def lock(file: Path, noun: str) -> int:
+    """Lock a file of a folder until the returned descriptor is closed, or this process exits.
+
+    Args:
+        noun: What the folder holds, such as "campaign".
+
+    Raises:
+        UsageError: Another process has the lock.
+        OSError: The file cannot be created.
+    """
+    fd = os.open(file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o644)
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError:
+        os.close(fd)
+        raise UsageError(
+            f"{file.parent}: this {noun} is already running", remedy="Wait for it, or stop it first."
+        ) from None
+    return fd

@@ -1,0 +1,93 @@
+"""What a series remembers of a run: enough to choose the next one without reading a history again."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+import msgspec
+
+from onethrone.checker import catalog
+from onethrone.checker.election_kinds import THROUGH_LEASE
+from onethrone.checker.results import NOT_TESTED
+from onethrone.checker.verdict import Verdict
+
+Outcome = Literal["broken", "held", "unknown"]
+TOO_GENTLE = ("no-long-fault", "lead-never-moved")
+"""Reasons which say that a schedule put a lease to little test."""
+
+RUN_PATH = r"\A\w[\w-]*/\w[\w.-]*/\w[\w.-]*\Z"
+"""A run's folder, in that of its series.  A journal may come from anybody, and must not lead out of its folder."""
+
+
+class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One run that has a history: a line of `tried.jsonl`."""
+
+    run: Annotated[str, msgspec.Meta(pattern=RUN_PATH)]
+    """Its folder, in that of the series: `runs/<the plan's name>/<UTC time>`."""
+    schedule: str = ""
+    """The schedule that it was given, as JSON; empty if its plan named one."""
+    program: str = ""
+    """A digest of what it tested.  Like `schedule`, it is empty if the run was recorded only on resuming."""
+    summary: str = ""
+    broken: tuple[str, ...] = ()
+    held: tuple[str, ...] = ()
+    """The promises that it broke, and those that it showed to hold (`outcome_of`)."""
+    codes: tuple[str, ...] = ()
+    """The codes of its violations."""
+    damage: str = ""
+    """The worst that happened in it, as a sentence."""
+    has_faults: bool = False
+    """Whether any fault was verified."""
+    failure: str = ""
+    remedy: str = ""
+    """What kept the harness from finishing it, and what to do about that."""
+    interrupted: bool = False
+    repair: str = ""
+    """What it left broken on the hosts (`RunOutcome.repair`)."""
+
+    @classmethod
+    def of(cls, run: str, verdict: Verdict) -> RunRecord:
+        """The record of a run of which only the verdict is known."""
+        return cls(
+            run,
+            summary=verdict.summary,
+            broken=tuple(verdict.broken),
+            held=tuple(result.name for result in verdict.results if outcome_of(verdict, result.name) == "held"),
+            codes=tuple(dict.fromkeys(violation.code for violation in verdict.violations)),
+            damage=next((damage.text for damage in verdict.damage), ""),
+            has_faults=bool(verdict.counts.get("faults_verified")),
+        )
+
+    @property
+    def name(self) -> str:
+        """The name of its plan."""
+        return self.run.split("/")[1]
+
+    @property
+    def error(self) -> str:
+        """The failure with its remedy, as `onethrone run` prints it; empty if there was none."""
+        return "\n  ".join(filter(None, [self.failure, self.remedy]))
+
+    def outcome(self, promise: str) -> Outcome:
+        """What it shows about one promise."""
+        return "broken" if promise in self.broken else "held" if promise in self.held else "unknown"
+
+
+def outcome_of(verdict: Verdict, promise: str) -> Outcome:
+    """What a run shows about one promise.  Doubts about other promises do not matter.
+
+    Nor does it matter that the faults were too gentle to test a lease, if all of them took effect.  The question is
+    whether this schedule breaks the promise, and a correct candidate may well keep its lease through it.
+    """
+    if promise in verdict.broken:
+        return "broken"
+    general = {reason.code for reason in verdict.unknown if reason.promise is None}
+    result = next((result for result in verdict.results if result.name == promise and result.judged), None)
+    if result is None:
+        return "unknown"
+    of_lease = catalog.election_of([promise]) == THROUGH_LEASE
+    if of_lease and verdict.counts["faults"] == verdict.counts["faults_verified"]:
+        return (
+            "unknown" if (general | {reason.code for reason in result.unknown}) - {*TOO_GENTLE, NOT_TESTED} else "held"
+        )
+    return "held" if result.valid is True and not general else "unknown"

@@ -1,0 +1,154 @@
+"""A series: what crosses from a run's process, how a run ends early, and what the next command finds in the folder."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.verdict import check
+from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan.schema import HostsPlan, Plan
+from onethrone.harness.results.folder import create
+from onethrone.harness.runs.elections.first_act import NoAct
+from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.series import runner
+from onethrone.harness.series.child import alive
+from onethrone.harness.series.process import RunProcess
+from onethrone.harness.series.runner import JOURNAL, RUNNING, Series
+from tests.support.campaigns import until
+from tests.support.paths import HISTORIES
+from tests.support.processes import ONETHRONE
+from tests.support.series import run_in_this_process
+
+PLAN = Plan(name="a", hosts=HostsPlan(make="lab:3"))
+
+
+def series_in(folder: Path) -> Series:
+    return Series(folder, "search", Progress(quiet=True))
+
+
+def ends(monkeypatch: pytest.MonkeyPatch, **how: Any) -> None:
+    """Every run is valid, and ends with these fields of `RunOutcome`."""
+    verdict = check(HISTORIES / "good-run.jsonl")
+    run_in_this_process(
+        monkeypatch, lambda plan, results, *_, **__: RunOutcome(verdict, create(results, plan.name), **how)
+    )
+
+
+def test_an_error_of_a_real_child_is_raised_in_its_parent(tmp_path: Path) -> None:
+    with series_in(tmp_path) as series, pytest.raises(UsageError, match="which Onethrone did not make") as raised:
+        series.run(Plan(hosts=HostsPlan(names=("a", "b", "c"))))
+    assert "--yes-i-own-these-hosts" in raised.value.remedy
+    assert os.listdir(tmp_path) == [JOURNAL]
+
+
+@pytest.mark.parametrize(
+    "error",
+    [NoAct("none\nacted", remedy="Print ACT."), UnusableHosts(["n1: full"]), HostError("n1", "gone", status=3)],
+    ids=lambda error: type(error).__name__,
+)
+def test_an_error_keeps_its_class_and_fields(error: Exception, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def execute(*_: Any, **__: Any) -> RunOutcome:
+        raise error
+
+    run_in_this_process(monkeypatch, execute)
+    with series_in(tmp_path) as series, pytest.raises(type(error)) as raised:
+        series.run(PLAN)
+    assert raised.value is not error
+    assert (str(raised.value), vars(raised.value)) == (str(error), vars(error))
+
+
+def test_a_failure_of_several_lines_is_kept_apart_from_its_remedy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    error = HarnessError("n1 ended\nn2 ended", remedy="Read their logs.")
+    ends(monkeypatch, failure=str(error), error=error)
+    with series_in(tmp_path) as series:
+        record = series.run(PLAN)
+    assert (record.failure, record.remedy, record.error) == ("n1 ended\nn2 ended", "Read their logs.", str(error))
+
+
+@pytest.mark.parametrize(
+    ("how", "ending"), [({"interrupted": True}, KeyboardInterrupt), ({"repair": "STILL BROKEN"}, HarnessError)]
+)
+def test_a_run_that_ends_the_series_is_recorded_first(
+    how: dict[str, Any], ending: type[BaseException], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ends(monkeypatch, **how)
+    with series_in(tmp_path) as series, pytest.raises(ending):
+        series.run(PLAN)
+    with (tmp_path / JOURNAL).open("a") as journal:
+        journal.write('{"run": "torn')
+    with series_in(tmp_path) as resumed:
+        assert len(resumed.records) == 1
+        assert resumed.records == series.records
+
+
+@pytest.mark.parametrize(
+    ("number", "reason"),
+    [(signal.SIGKILL, "its process was killed by SIGKILL"), (signal.SIGSTOP, "the hosts took longer than 0.1 s")],
+    ids=["dies", "hangs"],
+)
+def test_a_child_that_dies_or_hangs_ends_the_series(
+    number: int, reason: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def start(*arguments: Any, **keywords: Any) -> RunProcess:
+        process = RunProcess(*arguments, **keywords)
+        os.kill(process.pid, number)
+        return process
+
+    monkeypatch.setattr(runner, "RunProcess", start)
+    monkeypatch.setattr(runner, "DEADLINES", runner.DEADLINES._replace(hosts_s=0.1, end_s=0.1))
+    with series_in(tmp_path) as series, pytest.raises(HarnessError, match=reason):
+        series.run(PLAN)
+    assert not alive(tmp_path)
+
+
+def test_runs_that_the_journal_lacks_are_recorded_once(tmp_path: Path) -> None:
+    lines = (HISTORIES / "good-run.jsonl").read_text().splitlines(keepends=True)
+    for name, history in (("complete", lines), ("killed", lines[:-1]), ("empty", [])):
+        (tmp_path / "runs/a" / name).mkdir(parents=True)
+        (tmp_path / "runs/a" / name / "history.jsonl").write_text("".join(history))
+    (tmp_path / "runs/a/latest").symlink_to("complete")
+    for _ in range(2):
+        with series_in(tmp_path) as series:
+            found = [(record.run, record.interrupted, record.outcome("durability")) for record in series.records]
+        assert found == [("runs/a/complete", False, "held"), ("runs/a/killed", True, "unknown")]
+
+
+def test_a_folder_is_open_in_one_process_at_a_time(tmp_path: Path) -> None:
+    with series_in(tmp_path), pytest.raises(UsageError, match="this search is already running"):
+        series_in(tmp_path)
+
+
+def test_a_journal_cannot_lead_out_of_its_folder(tmp_path: Path) -> None:
+    (tmp_path / JOURNAL).write_text('{"run": "runs/../.."}\n')
+    with pytest.raises(UsageError, match="it is damaged"):
+        series_in(tmp_path)
+
+
+@pytest.mark.lab
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL], ids=["Ctrl-C", "kill"])
+def test_a_run_stops_with_its_parent_and_the_series_resumes(number: int, tmp_path: Path) -> None:
+    failover = [*ONETHRONE, "failover", "--results", str(tmp_path)]
+    with subprocess.Popen([*failover, "--faults", "kill", "--rounds", "2"]) as parent:
+        try:
+            history = until(lambda: next(tmp_path.glob("failover/2*/runs/*/2*/history.jsonl"), None), "a run begins")
+            until(history.read_bytes, "its history begins")
+        finally:
+            parent.send_signal(number)
+    folder = history.parents[3]
+    assert parent.returncode == (255 if number == signal.SIGINT else -number)
+    subprocess.run([*failover, "--resume"], check=True)
+    with series_in(folder) as series:
+        assert [record.interrupted for record in series.records][:2] == [True, False]
+    assert not alive(folder)
+    assert not (folder / RUNNING).exists()
