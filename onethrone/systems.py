@@ -1,8 +1,7 @@
 """Everything that you need to write a plug-in for the system that you want to test.
 
-A plug-in is a class that implements `System`.  It describes how to start a server (`Lifecycle`), how to parse its log
-(`LogParser`), what it promises (`Profile`) and, optionally, how clients write to it (`Clients`).  To add a capability,
-implement one of the `Supports...` protocols.  docs/python-plug-ins.md is the guide.
+A plug-in is a class with two methods (`System`).  `profile()` says what the system promises (`Profile`).
+`server(host)` says how one server runs, and how to parse its log (`ServerSpec`).  docs/plug-ins.md is the guide.
 
 Example:
     Save this as `thing.py`, and run `onethrone run --system thing:Thing --hosts lab:3`.
@@ -11,12 +10,10 @@ Example:
     import re
     from collections.abc import Iterator
 
-    import msgspec
-
     from onethrone import systems
 
 
-    class ThingSettings(msgspec.Struct):
+    class ThingSettings(systems.SystemSettings, frozen=True):
         port: systems.Port = 7000
 
 
@@ -35,31 +32,16 @@ Example:
             ]
             return systems.Profile("thing", claims, systems.Timing(detect_s=2), ports=[systems.ServerPort(self.port)])
 
-        def identity(self, host: str) -> str:
-            return host
-
-        def log_parser(self, host: str) -> systems.LogParser:
-            return ThingLog(host)
-
-        def clients(self) -> None:
-            return None
-
-        def unsupported_faults(self, host: str) -> dict[str, str]:
-            return {}
-
-        def lifecycle(self) -> systems.Lifecycle:
-            return self
-
-        def files(self, host: str) -> dict[str, bytes]:
-            peers = [f"{node.host} {node.peer_address}:{self.port}" for node in self.nodes.values()]
-            return {"peers.conf": "\\n".join(peers).encode()}
-
-        def command(self, host: str) -> systems.Command:
+        def server(self, host: str) -> systems.ServerSpec:
             directory = self.nodes[host].directory
-            return systems.Command(("thingd", host, "peers.conf"), directory, f"{directory}/server.log")
-
-        def logs(self, host: str) -> tuple[str, ...]:
-            return ("server.log",)
+            peers = [f"{node.host} {node.peer_address}:{self.port}" for node in self.nodes.values()]
+            return systems.ServerSpec(
+                identity=host,
+                command=systems.Command(("thingd", host, "peers.conf"), directory, f"{directory}/server.log"),
+                parser=lambda: ThingLog(host),
+                files={"peers.conf": "\\n".join(peers).encode()},
+                logs=["server.log"],
+            )
 
 
     class ThingLog:
@@ -82,32 +64,25 @@ Example:
 """
 
 from onethrone.checker.vocabulary import RAFT, Vocabulary
-from onethrone.harness.systems.attached import ConfiguredServers, RunningServer, SupportsAttach, SupportsPolling
+from onethrone.harness.systems.attached import ConfiguredServers, RunningServer, SupportsAttach
 from onethrone.harness.systems.interface import (
+    ClientSpec,
     Command,
     Ensemble,
     EventLines,
     Features,
-    Lifecycle,
+    Heartbeat,
+    Inspection,
     Node,
     Port,
     Profile,
     Program,
     PromiseClaim,
     ServerPort,
-    SupportsDataDir,
-    SupportsInit,
-    SupportsInspection,
-    SupportsLiveStoredState,
-    SupportsPerHostTriggers,
-    SupportsPrepare,
-    SupportsPrograms,
-    SupportsStatus,
-    SupportsStepDown,
-    SupportsStoredState,
-    SupportsTriggers,
-    SupportsValidation,
+    ServerSpec,
+    StateFiles,
     System,
+    SystemSettings,
     Timing,
     Versioned,
     run_length_s,
@@ -137,8 +112,6 @@ from onethrone.harness.systems.reports import (
     ServerReport,
     StateReport,
     StoredState,
-    SupportsPulses,
-    SupportsUnwrap,
     UnreadableLine,
 )
 from onethrone.harness.workloads.interface import (
@@ -157,6 +130,7 @@ __all__ = [
     "CandidateReport",
     "ClientError",
     "ClientNotStarted",
+    "ClientSpec",
     "Clients",
     "Command",
     "ConfiguredServers",
@@ -167,8 +141,9 @@ __all__ = [
     "Features",
     "GrantedEpoch",
     "GroupCreated",
+    "Heartbeat",
     "HostTime",
-    "Lifecycle",
+    "Inspection",
     "LogFormat",
     "LogParser",
     "MessageReader",
@@ -190,28 +165,16 @@ __all__ = [
     "ServerNames",
     "ServerPort",
     "ServerReport",
+    "ServerSpec",
     "SocketLike",
+    "StateFiles",
     "StateReport",
     "StoredState",
     "SupportsAttach",
-    "SupportsDataDir",
     "SupportsImport",
-    "SupportsInit",
-    "SupportsInspection",
-    "SupportsLiveStoredState",
-    "SupportsPerHostTriggers",
-    "SupportsPolling",
-    "SupportsPrepare",
-    "SupportsPrograms",
-    "SupportsPulses",
-    "SupportsStatus",
-    "SupportsStepDown",
-    "SupportsStoredState",
-    "SupportsTriggers",
-    "SupportsUnwrap",
-    "SupportsValidation",
     "Symptom",
     "System",
+    "SystemSettings",
     "Timestamp",
     "Timing",
     "UnreadableLine",

@@ -66,6 +66,7 @@ from onethrone.harness.simulator.run import draw_schedule, run_value
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import mixed, registry
+from onethrone.harness.systems.interface import SystemSettings
 from onethrone.nemesis import lease_storm
 from onethrone.nemesis.faults import KINDS, default_kinds
 from onethrone.nemesis.limits import Limits
@@ -136,7 +137,7 @@ class Target(msgspec.Struct, frozen=True):
     share: Annotated[int, Meta(ge=1, le=1000)] = 1
     """How often it runs, relative to the shares of other targets."""
     system: str = registry.DEFAULT
-    system_settings: msgspec.Struct | None = None
+    system_settings: SystemSettings | None = None
     """The system's own settings; None if all have their defaults."""
     systems: dict[str, str] = msgspec.field(default_factory=dict)
     """By host, the system of its server, where that is not `system`."""
@@ -424,7 +425,9 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
     reasons = {} if run.hosts.simulated else dict.fromkeys(plan.hosts.unsupported_faults, "the hosts cannot do it")
     with suppress(UsageError):  # `checks.problems` names it
         system = system_of(run)
-        reasons |= checks.in_every_role(system, {host: system.unsupported_faults(host) for host in host_names(run)})
+        reasons |= checks.in_every_role(
+            system, {host: system.server(host).unsupported_faults for host in host_names(run)}
+        )
         if system.profile().lease and plan.fault_sets.items() <= (CampaignPlan().fault_sets | REFUSALS).items():
             why = "not every candidate can have it; name it in [fault_sets] of your own to try"
             reasons = dict.fromkeys(lease_storm.ON_REQUEST, why) | reasons

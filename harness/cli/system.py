@@ -28,7 +28,7 @@ from onethrone.harness.results import folder as folders
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.options import source_plan
 from onethrone.harness.systems import notation, uploads
-from onethrone.harness.systems.interface import Node, programs_of
+from onethrone.harness.systems.interface import Node
 from onethrone.harness.systems.lease.file import default_hosts
 from onethrone.harness.systems.lease.from_options import CandidateOptions
 
@@ -189,10 +189,12 @@ def _validate(plan: Plan, described: str, as_json: bool) -> int:
     profile = under_test.profile()
     claims = [claim for claim in profile.claims if claim.promise in catalog.promises_of(profile.election)]
     for host in hosts:
-        under_test.log_parser(host)
-    for program in (*programs_of(under_test, hosts[0]), *programs_of(under_test, hosts[-1])):
-        if program.upload:
-            uploads.require(Path(program.upload))
+        server = under_test.server(host)
+        server.parser()
+        server.read_files()
+        for program in server.needed_programs:
+            if program.upload:
+                uploads.require(Path(program.upload))
     judged = [claim for claim in claims if claim.kind != "reported"]
     if as_json:
         click.echo(json.dumps({"claims": [claim.promise for claim in judged], "findings": [], "exit_code": 0}))
@@ -248,11 +250,11 @@ def _check_logs(
     under_test = system_check.system_on(plan, nodes)
     logs = dict(system_check.logs_of_run(run, under_test, nodes)) if run else {}
     if run and not host and not logs:
-        raise UsageError(f"it has no log {under_test.log_parser(hosts[0]).path} of any server", where=str(run))
+        raise UsageError(f"it has no log {under_test.server(hosts[0]).parser().path} of any server", where=str(run))
     given = {own: path for own, path in zip(hosts, paths, strict=False) if path != run}
     logs |= {own: partial(system_check.read_lines, path) for own, path in given.items()}
     if poll:
-        answers = explain.poll_lines(under_test.log_parser(hosts[0]), "\n".join(system_check.read_lines(poll)))
+        answers = explain.poll_lines(under_test.server(hosts[0]).parser(), "\n".join(system_check.read_lines(poll)))
         read_log = logs.get(hosts[0], tuple)
         logs[hosts[0]] = lambda: itertools.chain(read_log(), answers)
     result = system_check.on_logs(under_test, nodes, logs)

@@ -133,7 +133,7 @@ def prepare(plan: Plan, *, cold_start: bool) -> PreparedRun:
     run = run_op_value(plan, system, ensemble)
     left_out = {} if cold_start else {COLD_START: "not asked for: --cold-start"}
     for name, (_, fault) in FAULTS.items():
-        reasons = [reason for host in names if (reason := system.unsupported_faults(host).get(fault.kind))]
+        reasons = [reason for host in names if (reason := system.server(host).unsupported_faults.get(fault.kind))]
         if reasons or (kinds and fault.kind not in kinds):
             left_out[name] = reasons[0] if reasons else "not among the plan's kinds"
     faults = [fault for name, (_, fault) in FAULTS.items() if name not in left_out]
@@ -163,7 +163,7 @@ def _prepare_for_lease(plan: Plan, system: System, lease: LeaseTerms) -> Prepare
         hosts = stores if fault.targets == STORE else candidates
         reasons = [
             "" if hosts else "there is no store",
-            *(system.unsupported_faults(host).get(fault.kind, "") for host in hosts),
+            *(system.server(host).unsupported_faults.get(fault.kind, "") for host in hosts),
             "not among the plan's kinds" if plan.nemesis.kinds and fault.kind not in plan.nemesis.kinds else "",
             refused.get(fault.id, ""),
         ]

@@ -20,9 +20,9 @@ from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import attach, custom
 from onethrone.harness.plan.hosts import address_problems
 from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
-from onethrone.harness.systems import extra_options, registry
+from onethrone.harness.systems import conformance, extra_options, registry
 from onethrone.harness.systems.attached import SupportsAttach
-from onethrone.harness.systems.interface import SupportsValidation, System
+from onethrone.harness.systems.interface import System
 from onethrone.nemesis.faults import KINDS, conflicts
 from onethrone.nemesis.storm import HOST_CLOCK
 
@@ -77,7 +77,9 @@ def problems(plan: Plan) -> list[Problem]:
     except UsageError as error:
         table, key = ("hosts", "systems") if plan.hosts.systems else ("", "system")
         return [*result, Problem(table, key, str(error))]
-    return [*result, *_settings_problems(plan), *_system_problems(system, plan)]
+    conformance.check_profile(system)
+    # Servers cannot be described with invalid settings.
+    return [*result, *(_settings_problems(plan) or _server_problems(system, plan)), *_system_problems(system, plan)]
 
 
 def _encoding_problems(plan: Plan) -> Iterator[Problem]:
@@ -187,10 +189,7 @@ def _settings_problems(plan: Plan) -> list[Problem]:
     if settings is None:
         return []
     result = out_of_range(settings, at)
-    return result + [
-        Problem(at, "", message)
-        for message in (settings.problems() if isinstance(settings, SupportsValidation) else ())
-    ]
+    return result + [Problem(at, "", message) for message in settings.problems()]
 
 
 def in_every_role(system: System, impossible: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
@@ -206,6 +205,13 @@ def in_every_role(system: System, impossible: Mapping[str, Mapping[str, str]]) -
     return {kind: why for role in roles for kind, why in role.items() if all(kind in other for other in roles)}
 
 
+def _server_problems(system: System, plan: Plan) -> list[Problem]:
+    """The plan's kinds of fault that the servers cannot have.  Raises UsageError for a broken plug-in."""
+    conformance.check_servers(system, host_names(plan))
+    refused = in_every_role(system, {host: system.server(host).unsupported_faults for host in host_names(plan)})
+    return [Problem("nemesis", "kinds", f"{kind}: {refused[kind]}") for kind in plan.nemesis.kinds if kind in refused]
+
+
 def _system_problems(system: System, plan: Plan) -> list[Problem]:
     """What this system cannot be or do."""
     result, profile, bug = [], system.profile(), plan.ensemble.bug
@@ -213,10 +219,6 @@ def _system_problems(system: System, plan: Plan) -> list[Problem]:
         result.append(Problem("ensemble", "observers", f"{profile.name} has none"))
     if plan.ensemble.groups and not profile.features.groups:
         result.append(Problem("ensemble", "groups", f"{profile.name} counts majorities only"))
-    refused = in_every_role(system, {host: system.unsupported_faults(host) for host in host_names(plan)})
-    result += [
-        Problem("nemesis", "kinds", f"{kind}: {refused[kind]}") for kind in plan.nemesis.kinds if kind in refused
-    ]
     if bug and not profile.features.bugs:
         result.append(Problem("ensemble", "bug", f"no bug can be planted in {profile.name}, so not {bug} either"))
     elif bug and bug not in profile.features.bugs:

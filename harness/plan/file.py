@@ -13,6 +13,7 @@ from onethrone.harness.plan import checks, toml_document, trust
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import NO_TRUST, Trust, UnsafeValue
 from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.interface import SystemSettings
 from onethrone.harness.systems.lease import file as system_file
 
 _VOTERS = ("observers", "groups", "weights")
@@ -87,7 +88,7 @@ def save(plan: Plan, path: Path) -> None:
     trust.write(path, plan.to_toml())
 
 
-def own_copy(system: str, settings: msgspec.Struct | None, folder: Path) -> str:
+def own_copy(system: str, settings: SystemSettings | None, folder: Path) -> str:
     """Copy the file of an election through a lease into a folder, and return the copy.  Any other system stays.
 
     The file of `--candidate` is gone when the command ends, and you may edit a candidate while it is being tested.

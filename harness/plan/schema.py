@@ -37,7 +37,7 @@ from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
 from onethrone.harness.plan.hosts import names_of
 from onethrone.harness.systems import mixed, registry
-from onethrone.harness.systems.interface import Ensemble, Node, System
+from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import SEED_MAX
 
@@ -136,7 +136,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The folder of its runs under the results folder; empty is the system's name."""
     seed: Seed = 0
     system: str = registry.DEFAULT
-    system_settings: msgspec.Struct | None = None
+    system_settings: SystemSettings | None = None
     """The system's own settings; None where all of them are its defaults."""
     promises: tuple[str, ...] | None = None
     """Custom promises, as references (`harness.plan.custom`)."""
@@ -183,7 +183,12 @@ def system_of(plan: Plan, ensemble: Ensemble | None = None) -> System:
     return mixed.create(plan.system, plan.hosts.systems, plan.system_settings, ensemble or ensemble_of(plan))
 
 
-def usual_hosts(system: str, settings: msgspec.Struct | None) -> int:
+def events_of(plan: Plan, system: System) -> Mapping[str, EventLines]:
+    """The events that can trigger a fault, with their lines on the first host.  All hosts have the same names."""
+    return system.server(host_names(plan)[0]).events
+
+
+def usual_hosts(system: str, settings: SystemSettings | None) -> int:
     """The number of hosts for a store and its candidates; 0 for a system without a lease.  Raises UsageError."""
     return registry.create(system, settings, Ensemble({})).profile().usual_hosts if registry.is_lease(system) else 0
 

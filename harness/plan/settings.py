@@ -11,11 +11,12 @@ from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.interface import SystemSettings
 
 
 def with_settings(plan: Plan, changes: Iterable[str], option: str = "--set") -> Plan:
     """The plan with these settings of its system, each KEY=VALUE; a value is TOML, or a text without its quotes."""
-    settings: type[msgspec.Struct] = registry.load(plan.system).Settings
+    settings: type[SystemSettings] = registry.load(plan.system).Settings
     try:
         table = notation.settings_table(changes, toml.string_keys(settings))
     except UsageError as error:

@@ -48,7 +48,7 @@ def run_value(
     profile, overrides = profile or system.profile(), dict(bounds or {})
     bounded = _claims_by_bound(profile)
     reported = {claim.promise: claim.why for claim in profile.claims if claim.kind == "reported"}
-    if system.clients() is None:
+    if (clients := profile.clients) is None:
         for promise in client_promises():
             reported.setdefault(promise, f"{profile.name} has no client that could write and read")
     claimed = [c.promise for c in profile.claims if catalog.is_opt_in(c.promise) and c.promise not in reported]
@@ -68,8 +68,8 @@ def run_value(
         "complete_reports": profile.complete_reports,
         **({"reports_from": profile.reports_from} if profile.reports_from else {}),
         **({} if profile.words == ZAB else {"vocabulary": _vocabulary(profile)}),
-        **({"read_mode": profile.read_mode} if profile.read_mode and system.clients() and not simulated else {}),
-        **({"leader_reads": True} if profile.leader_reads else {}),
+        **({"read_mode": clients.read_mode} if clients and clients.read_mode and not simulated else {}),
+        **({"leader_reads": True} if clients and clients.leader_reads else {}),
         **({} if profile.features.standing_leader else {"standing_leader": False}),
         **({"lease": msgspec.to_builtins(profile.lease)} if profile.lease else {}),
         **({"libraries": dict(profile.libraries)} if profile.libraries else {}),

@@ -28,7 +28,7 @@ from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.attached import WHERE, AttachedSystem, RunningServer, SupportsAttach
-from onethrone.harness.systems.interface import Command, Ensemble, Node
+from onethrone.harness.systems.interface import Ensemble, Node, ServerSpec
 from onethrone.nemesis.formatting import join_names
 
 LOG_STREAMER, POLLER = "log", "asker"
@@ -47,8 +47,7 @@ def attach(plan: Plan, cluster: Cluster, directory: str) -> tuple[AttachedSystem
     }
     ensemble = Ensemble(nodes, config.observers, config.groups, config.weights)
     system = registry.create(plan.system, config.settings, ensemble)
-    attached = AttachedSystem(system, ensemble, servers, config.states, config.leader_groups, config.client_ports)
-    return attached, ensemble
+    return AttachedSystem(system, ensemble, servers, config), ensemble
 
 
 def _address(host: str, configured: str, cluster: Cluster) -> str:
@@ -99,16 +98,14 @@ class AttachedDeployment(Deployment):
         """
         self._on_each_host(self._upload_files)
         self._request_all(
-            {name: {"do": "start", "server": self._server_spec(name)} for name in self._injectors}, deadline_s
+            {name: {"do": "start", "server": self._start_definition(name)} for name in self._injectors}, deadline_s
         )
-        pollers = {
-            name: command for name in self._injectors if (command := self._attached.poller_command(name)) is not None
-        }
+        pollers = {name: server.poller for name, server in self._servers.items() if server.poller}
         self._request_all(
             {
                 name: {
                     "do": "start",
-                    "server": _helper_spec(POLLER, pollers[name], self._release_on[name].environment(name)),
+                    "server": _helper_definition(POLLER, pollers[name], self._release_on[name].environment(name)),
                 }
                 for name in pollers
             },
@@ -128,8 +125,8 @@ class AttachedDeployment(Deployment):
         self._stream_logs()
         self._status_poller.start()
 
-    def _server_spec(self, name: str) -> dict[str, Any]:
-        return _helper_spec(LOG_STREAMER, self._attached.command(name), {})
+    def _start_definition(self, name: str) -> dict[str, Any]:
+        return _helper_definition(LOG_STREAMER, self._servers[name], {})
 
     def _last_lines(self, host: str) -> list[str]:
         return [*self._attached.backlog(host), *super()._last_lines(host)]
@@ -151,11 +148,12 @@ class AttachedDeployment(Deployment):
             self.intake.fail(host, f"the program that follows its server ended ({event['how']} {event['code']})")
 
 
-def _helper_spec(name: str, command: Command, environment: dict[str, str]) -> dict[str, Any]:
+def _helper_definition(name: str, helper: ServerSpec, environment: dict[str, str]) -> dict[str, Any]:
     """A helper, as the injector starts it."""
+    command = helper.command
     return {
         "name": name,
-        "argv": list(command.argv),
+        "argv": helper.argv,
         "cwd": command.cwd,
         "env": environment | command.env,
         "stdout": command.output,

@@ -11,13 +11,13 @@ from onethrone.harness.plan.schema import Plan, host_names
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.endpoints import Endpoints
-from onethrone.harness.systems.interface import Profile
+from onethrone.harness.systems.interface import System
 from onethrone.harness.workloads.custom import CustomOperations
 
 
 @contextlib.contextmanager
 def running(
-    plan: Plan, cluster: Cluster, profile: Profile, recorder: Recorder, progress: Progress
+    plan: Plan, cluster: Cluster, system: System, recorder: Recorder, progress: Progress
 ) -> Iterator[list[str]]:
     """The plan's custom workload, if any, runs during the block.  Its final operations follow, unless that raises.
 
@@ -31,9 +31,9 @@ def running(
         yield []
         return
     client = custom.load(plan.workload.custom_client, "workload")
-    hosts = [host for host in host_names(plan) if host not in profile.candidates] or host_names(plan)
+    hosts = [host for host in host_names(plan) if host not in system.profile().candidates] or host_names(plan)
     operations = CustomOperations(recorder.append_custom)
-    with Endpoints(cluster, profile) as endpoints:
+    with Endpoints(cluster, system) as endpoints:
         workload = custom.workload_of(plan, {host: endpoints.endpoint(host, client.port) for host in hosts}, operations)
         try:
             workload.start()

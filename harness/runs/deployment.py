@@ -19,7 +19,7 @@ import logging
 import shlex
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -41,18 +41,11 @@ from onethrone.harness.runs.probation import Probations
 from onethrone.harness.runs.releases import Release
 from onethrone.harness.runs.status_poller import StatusPoller
 from onethrone.harness.systems.interface import (
-    SupportsDataDir,
-    SupportsInit,
-    SupportsInspection,
-    SupportsLiveStoredState,
-    SupportsPrepare,
-    SupportsStepDown,
-    SupportsStoredState,
+    Inspection,
     System,
-    events_of,
 )
 from onethrone.harness.systems.log_parsing import exit_reason, sample_line
-from onethrone.harness.systems.reports import SupportsPulses, SupportsUnwrap
+from onethrone.harness.systems.reports import ReportedError
 from onethrone.nemesis.faults import Request, When
 from onethrone.nemesis.kinds.interface import POWER_COMMAND
 
@@ -64,7 +57,7 @@ ANSWER_S = 10.0
 """Seconds that a host has for a fault that waited for an event, beyond the time that it waited."""
 
 INIT_GRACE_S = 10.0
-"""Seconds that a command of `SupportsInit` has to say why it failed, beyond the time that it may retry."""
+"""Seconds that a command of `ServerSpec.init` has to say why it failed, beyond the time that it may retry."""
 
 SAMPLED_BYTES = 64 << 10
 """How much of a log's end is searched for a sample line."""
@@ -101,7 +94,7 @@ class Deployment:
         self._candidates = run.candidates
         self._unstarted = set(self._candidates)
         """The candidates, until the store serves.  They have no logs yet."""
-        self._lifecycle = system.lifecycle()
+        self._servers = {host: system.server(host) for host in cluster.remotes}
         self._installed: dict[str, list[str]] = {}
         """By host, the files that are not its server's data, wherever they lie."""
         self._releases = {"": Release(system, cluster.programs)}
@@ -119,14 +112,14 @@ class Deployment:
             on_lines=self._on_lines,
             on_event=self._on_event,
         )
-        self.intake = Intake(system, run, directory, self._injectors, monitor)
+        self.intake = Intake(self._servers, run, directory, self._injectors, monitor)
         self._power_faults = PowerFaults(
             cluster, self._injectors, plan.nemesis.heal_after_s, self._on_power_loss, self._reboot, self._log_tails
         )
         self._seed = plan.seed
         self._probations = Probations(system.profile(), monitor, self._injectors.send_all, self.intake.fail)
         self._status_poller = StatusPoller(
-            system,
+            {host: server.status for host, server in self._servers.items() if server.status},
             cluster.addresses,
             self.intake.sid_by_identity,
             lambda host, *target: cluster.remotes[host].forward(*target),
@@ -208,10 +201,9 @@ class Deployment:
     def mount_data(self, deadline_s: float, *, mapped: bool) -> None:
         """Give the data of each server a small file system of its own, which may be filled or, if `mapped`, whose disk
         may be slow or fail.  Raises HostError."""
-        assert isinstance(self._lifecycle, SupportsDataDir)
-        directory, data = self._directory, self._lifecycle.data_dir
         requests = {
-            host: Request(do="mount", path=f"{directory}/{data(host)}", mapped=mapped) for host in self._injectors
+            host: Request(do="mount", path=f"{self._directory}/{server.data_dir}", mapped=mapped)
+            for host, server in self._servers.items()
         }
         self._request_all(requests, deadline_s)
 
@@ -234,13 +226,15 @@ class Deployment:
 
     def _start(self, hosts: Sequence[str], deadline_s: float) -> None:
         if hosts:
-            self._request_all({host: {"do": "start", "server": self._server_spec(host)} for host in hosts}, deadline_s)
+            self._request_all(
+                {host: {"do": "start", "server": self._start_definition(host)} for host in hosts}, deadline_s
+            )
 
     def _stream_logs(self) -> None:
         for host, injector in self._injectors.items():
             injector.tail(EVENTS, self._log_path(host))
-            if isinstance(parser := self.intake.parsers[host], SupportsPulses):
-                injector.tail(PULSES, f"{self._directory}/{parser.pulses_path}")
+            if heartbeat := self._servers[host].heartbeat:
+                injector.tail(PULSES, f"{self._directory}/{heartbeat.path}")
 
     def _log_path(self, host: str) -> str:
         return f"{self._directory}/{self.intake.parsers[host].path}"
@@ -251,8 +245,8 @@ class Deployment:
 
     def _upload_files(self, host: str) -> None:
         release = self._release_on[host]
-        files = release.system.lifecycle().files(host)
-        self._installed[host] = [*files, *self._lifecycle.logs(host)]
+        files = release.system.server(host).read_files()
+        self._installed[host] = [*files, *self._servers[host].logs]
         for path, content in files.items():
             self._put(host, content, f"{self._directory}/{path}")
         if host in release.programs:
@@ -268,17 +262,15 @@ class Deployment:
             self._releases = {**self._releases, release.version: release}
 
     def _stage_on(self, host: str, release: Release) -> None:
-        for path, content in release.system.lifecycle().files(host).items():
+        for path, content in release.system.server(host).read_files().items():
             self._put(host, content, releases.staged_path(self._directory, release, path))
         if names := release.programs[host].tree_names:
             release.programs[host].store.link(names, {})
 
     def init(self, within_s: float) -> None:
-        """Make a cluster of servers that need that (`SupportsInit`).  Raises HarnessError."""
-        if not isinstance(self._lifecycle, SupportsInit):
-            return
-        remotes, output = self._cluster.remotes, b""
-        commands = {host: self._lifecycle.init_commands(host, within_s) for host in remotes}
+        """Make a cluster of servers that need that (`ServerSpec.init`).  Raises HarnessError."""
+        commands = {host: server.init(within_s) for host, server in self._servers.items() if server.init}
+        output = b""
         if any(commands.values()):
             self._monitor.log("initializing the cluster")
         for round_ in itertools.zip_longest(*commands.values()):
@@ -304,47 +296,48 @@ class Deployment:
     def prepare(self, deadline_s: float) -> bool:
         """Give the servers what they need before the run begins; False if they need nothing.  Raises HostError."""
         host, remote = next(iter(self._cluster.remotes.items()))
-        command = self._lifecycle.prepare(host) if isinstance(self._lifecycle, SupportsPrepare) else ()
+        command = self._servers[host].prepare
         if command:
             remote.run(shlex.join(self._release_on[host].with_programs(host, command)), deadline_s=deadline_s)
         return bool(command)
 
-    def _server_spec(self, host: str) -> dict[str, Any]:
+    def _start_definition(self, host: str) -> dict[str, Any]:
         return self._definition(host, self._release_on[host])
 
     def _definition(self, host: str, release: Release) -> dict[str, Any]:
-        lifecycle = release.system.lifecycle()
-        command = lifecycle.command(host)
+        """The server of a release, as the injector starts it."""
+        spec = release.system.server(host)
+        command = spec.command
         has_faketime = not self._cluster.capabilities[host].get("faketime", "unknown")
         server: dict[str, Any] = {
-            "argv": list(command.argv),
+            "argv": spec.argv,
             "cwd": command.cwd,
             "env": release.environment(host) | command.env,
             "stdout": command.output,
             "stderr": command.output,
             "clock": command.clock if has_faketime else None,
         }
-        if isinstance(lifecycle, SupportsStoredState):
-            server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in lifecycle.state_files(host)]
-            server["watch"] = isinstance(lifecycle, SupportsLiveStoredState)
-        if isinstance(lifecycle, SupportsDataDir) and (path := lifecycle.data_dir(host)):
-            server["data"] = {"path": path, "installed": self._installed[host], "seed": self._seed}
+        if spec.state_files:
+            server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in spec.state_files.paths]
+            server["watch"] = spec.state_files.parse_changed is not None
+        if spec.data_dir:
+            server["data"] = {"path": spec.data_dir, "installed": self._installed[host], "seed": self._seed}
         if command.restart_s is not None:
             server["restart_s"] = command.restart_s
         if command.reader:
             server["reader"] = list(command.reader)
         if command.clck is not None:
             server["clck"] = list(command.clck)
-        if isinstance(lifecycle, SupportsStepDown):
-            server["step_down"] = release.with_programs(host, lifecycle.step_down(host) or ()) or None
+        if spec.step_down:
+            server["step_down"] = release.with_programs(host, spec.step_down)
         return server
 
     def catch_up(self, deadline_s: float) -> dict[str, dict[str, int | None]]:
         """Like `Intake.drain`, while the servers run.  Candidates first record the acts that they hold back."""
 
         def catch_up(host: str) -> None:
-            if isinstance(parser := self.intake.parsers[host], SupportsPulses):
-                self._folders[host].run(_FLUSH.format(path=shlex.quote(parser.flush_path)))
+            if heartbeat := self._servers[host].heartbeat:
+                self._folders[host].run(_FLUSH.format(path=shlex.quote(heartbeat.flush_path)))
             self._injectors[host].request("drain", deadline_s).expect()
 
         failed = self._on_each_host(catch_up, raises=False)
@@ -390,12 +383,12 @@ class Deployment:
 
     def _client_access(self, host: str) -> dict[str, Any]:
         """How clients reach a server.  The other servers are spared, because they may use the same ports."""
-        profile = self._system.profile()
+        profile, server = self._system.profile(), self._servers[host]
         ports = {port.number for port in profile.ports if port.protocol == "tcp" and not port.peers}
-        ports = ports.union([profile.client_ports.get(host, profile.default_port)]) - {0}
+        ports = ports.union([server.client_port or profile.default_port]) - {0}
         peers = [name for name in self._cluster.addresses if name not in self._candidates]
         spared = [address for name in peers for address in self._cluster.addresses[name]]
-        return {"ports": sorted(ports), "spared": spared, "user": profile.own_user}
+        return {"ports": sorted(ports), "spared": spared, "user": server.user}
 
     def arm(self, requests: Mapping[str, Request], when: When, cancelled: threading.Event) -> dict[str, Answer]:
         """Have each host apply its request when its server reports the event; see `Injectors.send_armed`."""
@@ -403,7 +396,7 @@ class Deployment:
         bounds = {"nth": when.nth, "after_ms": when.after_ms, "within_s": when.within_s}
         armed = {}
         for host, request in requests.items():
-            path, lines = self._log_path(host), events_of(self._release_on[host].system, host)[when.event]
+            path, lines = self._log_path(host), self._release_on[host].system.server(host).events[when.event]
             armed[host] = {**self._completed(host, request), "when": {"path": path, "lines": lines, **bounds}}
         return self._injectors.send_armed(armed, when.within_s + when.after_ms / 1000 + ANSWER_S, cancelled)
 
@@ -412,20 +405,22 @@ class Deployment:
         self._monitor.report(host, "stopped", {"how": "power"}, controller_ns=time.monotonic_ns())
 
     def _log_tails(self, host: str) -> str:
-        return reboots.save_log_tails(self._folders[host], self._lifecycle.logs(host))
+        return reboots.save_log_tails(self._folders[host], self._servers[host].logs)
 
     def _reboot(self, host: str, log_tails: str) -> None:
         """The host has power again: wait for it to boot, and restart its injector and server.  Raises HostError."""
         path = self._log_path(host)
         offsets = {EVENTS: reboots.await_boot(self._cluster.remotes[host], self._folders[host], path, log_tails)}
-        if isinstance(parser := self.intake.parsers[host], SupportsPulses):
-            self._folders[host].run(f'rm -f "$1"/{shlex.quote(parser.pulses_path)}')
+        if heartbeat := self._servers[host].heartbeat:
+            self._folders[host].run(f'rm -f "$1"/{shlex.quote(heartbeat.path)}')
             offsets[PULSES] = (0, 0)
         self._upload_files(host)
         for release in list(self._releases.values())[1:]:
             self._stage_on(host, release)
         self._injectors.restart(host, offsets)
-        self._injectors[host].request("start", reboots.DEADLINE_S, server=self._server_spec(host), booted=True).expect()
+        self._injectors[host].request(
+            "start", reboots.DEADLINE_S, server=self._start_definition(host), booted=True
+        ).expect()
 
     def _on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
         if stream == PULSES:
@@ -436,7 +431,7 @@ class Deployment:
     def _on_event(self, host: str, event: dict[str, Any]) -> None:
         if event["event"] == "upgraded":  # after the last line of the old release, and before the first of the new one
             release = self._release_on[host] = self._releases[event["version"]]
-            self.intake.parsers[host] = release.system.log_parser(host)
+            self.intake.parsers[host] = release.system.server(host).parser()
         else:
             self.intake.on_event(host, event)
 
@@ -448,8 +443,7 @@ class Deployment:
 
     def output(self, host: str) -> list[str]:
         """The last lines that the host's program printed itself.  Raises HostError."""
-        parser, lines = self.intake.parsers[host], self._last_lines(host)
-        return list(filter(str.strip, map(parser.unwrap, lines) if isinstance(parser, SupportsUnwrap) else lines))
+        return list(filter(str.strip, map(self._servers[host].unwrap, self._last_lines(host))))
 
     def exec_error(self, host: str) -> str:
         """The last line in a server's log about a program that cannot be run; empty if none is.  Raises HostError."""
@@ -465,25 +459,26 @@ class Deployment:
 
     def inspect(self, folders: Mapping[str, Path], deadline_s: float) -> None:
         """Fetch the servers' data if their system inspects it, and record the errors that it finds."""
-        lifecycle = self._lifecycle
-        if not isinstance(lifecycle, SupportsInspection):
+        inspections = {host: server.inspection for host, server in self._servers.items() if server.inspection}
+        if not inspections:
             return
         data_dirs = {host: folder / "data" for host, folder in folders.items()}
 
         def fetch(host: str) -> None:
             self._folders[host].chown_to_login()
-            if folder := lifecycle.inspection_dir(host):
+            if host in inspections:
                 data_folder.fetch(
-                    self._cluster.remotes[host], f"{self._directory}/{folder}", data_dirs[host], deadline_s
+                    self._cluster.remotes[host],
+                    f"{self._directory}/{inspections[host].directory}",
+                    data_dirs[host],
+                    deadline_s,
                 )
 
         missing = self._on_each_host(fetch, raises=False)
         for host, problem in missing.items():
             self._monitor.log(f"{host}: the data of its server is not inspected: {problem}")
         try:
-            for host, reported in lifecycle.inspect(
-                {host: folder for host, folder in data_dirs.items() if folder.is_dir()}
-            ):
+            for host, reported in _find_errors(inspections, data_dirs):
                 value = {"signature": reported.signature, "line": reported.line, "count": reported.count}
                 self._monitor.report(host, "complaint", value, controller_ns=time.monotonic_ns())
         except HarnessError:
@@ -498,7 +493,7 @@ class Deployment:
 
         def fetch(host: str) -> None:
             self._folders[host].chown_to_login()
-            for log in () if host in self._unstarted else self._lifecycle.logs(host):
+            for log in () if host in self._unstarted else self._servers[host].logs:
                 remaining_s = max(1.0, deadline_s - (time.monotonic() - started) / self._injectors[host].slowness)
                 try:
                     self._cluster.remotes[host].get(
@@ -509,6 +504,17 @@ class Deployment:
 
         failures = self._on_each_host(fetch, raises=False)
         return problems + [f"no log of {host} could be fetched: {reason}" for host, reason in failures.items()]
+
+
+def _find_errors(
+    inspections: Mapping[str, Inspection], copies: Mapping[str, Path]
+) -> Iterator[tuple[str, ReportedError]]:
+    """Run the inspections on the local copies that have arrived.  Both are by host."""
+    hosts_by_directory: dict[str, list[str]] = {}
+    for host, inspection in inspections.items():
+        hosts_by_directory.setdefault(inspection.directory, []).append(host)
+    for hosts in hosts_by_directory.values():
+        yield from inspections[hosts[0]].find_errors({host: copies[host] for host in hosts if copies[host].is_dir()})
 
 
 _HEAL = f'python3 "$1/injector/{ARCHIVE}" heal --dir "$1/injector" --slowness "$ONETHRONE_SLOWNESS"'

@@ -16,20 +16,15 @@ from onethrone.checker.plural import plural
 from onethrone.harness.hosts import reachability
 from onethrone.harness.plan import generator, trust
 from onethrone.harness.plan.hosts import host_spec
-from onethrone.harness.plan.schema import NemesisPlan, Plan, ensemble_of, system_of
+from onethrone.harness.plan.schema import NemesisPlan, Plan, ensemble_of, events_of, system_of
 from onethrone.harness.runs import programs, run_schedule
 from onethrone.harness.runs.attach import attach
 from onethrone.harness.runs.cluster import Cluster, connected
-from onethrone.harness.systems import explain
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import (
     Ensemble,
     Node,
-    SupportsPrepare,
-    SupportsStepDown,
     System,
-    events_of,
-    programs_of,
 )
 from onethrone.nemesis import grudges, storm
 from onethrone.nemesis.faults import KINDS, Fault
@@ -60,7 +55,9 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
     directory = f"{plan.hosts.directory}/{RUN}"
     system, ensemble = locate_system(plan, directory, connect=not foreign)
     if fixed_schedule is not None:
-        generator.check_events(fixed_schedule, events_of(system), plan.nemesis.schedule)
+        generator.check_events(fixed_schedule, events_of(plan, system), plan.nemesis.schedule)
+    if isinstance(system, AttachedSystem) or not plan.attach.enabled:
+        programs.require_files(system, ensemble.nodes)
     kinds = plan.nemesis.kinds if fixed_schedule is None else [fault.kind for fault in fixed_schedule.faults]
     assumed = dict.fromkeys([*COMMON_CAPABILITIES, *(KINDS[kind].needs for kind in kinds)], "")
     capabilities = run_schedule.usable_capabilities(dict.fromkeys(ensemble.nodes, assumed), system)
@@ -113,7 +110,7 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: s
         silence_s = plan.nemesis.heal_after_s
         yield f"  runs an injector as root, which undoes all faults after {silence_s:g} s without contact"
         if isinstance(system, AttachedSystem) or not plan.attach.enabled:
-            yield from (f"  {programs.describe(program)}" for program in programs_of(system, name))
+            yield from (f"  {programs.describe(program)}" for program in system.server(name).needed_programs)
         if isinstance(system, AttachedSystem):
             yield from _describe_attached(system, name)
         elif plan.attach.enabled:
@@ -125,21 +122,20 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: s
 
 
 def _describe_server(system: System, name: str, *, first: bool) -> Iterator[str]:
-    lifecycle, ports = system.lifecycle(), [str(port.number) for port in system.profile().ports]
+    server, ports = system.server(name), [str(port.number) for port in system.profile().ports]
     listens = f", which listens on {join_names(ports)}" if ports else ""
-    if described := explain.shell_commands(system, name):
-        user, commands = described
-        what = f"a server as {user}{listens}"
+    if commands := server.shell_commands:
+        what = f"a server as {server.user}{listens}"
         if name in system.profile().candidates:
-            what = f"a candidate as {user}, and again whenever it exits"
+            what = f"a candidate as {server.user}, and again whenever it exits"
         yield f"  starts {what}, with these commands of its file:"
         yield from (f"    {key}: " + command.replace("\n", "\n        ") for key, command in commands.items())
         return
-    yield f"  starts a server as root{listens}: {_one_line(lifecycle.command(name).argv)}"
-    if first and isinstance(lifecycle, SupportsPrepare) and (argv := lifecycle.prepare(name)):
-        yield f"  prepares the servers with: {_one_line(argv)}"
-    if isinstance(lifecycle, SupportsStepDown) and (step_down := lifecycle.step_down(name)):
-        yield f"  for the fault step-down, runs: {_one_line(step_down)}"
+    yield f"  starts a server as root{listens}: {_one_line(server.argv)}"
+    if first and server.prepare:
+        yield f"  prepares the servers with: {_one_line(server.prepare)}"
+    if server.step_down:
+        yield f"  for the fault step-down, runs: {_one_line(server.step_down)}"
 
 
 def _one_line(argv: Sequence[str]) -> str:
@@ -147,8 +143,9 @@ def _one_line(argv: Sequence[str]) -> str:
 
 
 def _describe_attached(system: AttachedSystem, name: str) -> Iterator[str]:
-    server = system.injector_spec(name)
-    yield f"  follows the log of {server['what']}: {' '.join(system.command(name).argv[3:])}"
+    server, spec = system.injector_spec(name), system.server(name)
+    known_as = f", which its peers know as {spec.hostname}" if spec.hostname else ""
+    yield f"  follows the log of {server['what']}{known_as}: {' '.join(spec.command.argv)}"
     if server["hold"]:
         yield f"  when a fault ends the server: SIGKILL to its processes, and {_as_typed(server['hold'])}"
     if server["start"]:
@@ -163,7 +160,7 @@ def _as_typed(command: Sequence[str]) -> str:
 
 
 def _unsupported_faults(system: System, name: str) -> Iterator[tuple[list[str], str]]:
-    unsupported = system.unsupported_faults(name)
+    unsupported = system.server(name).unsupported_faults
     for why in dict.fromkeys(unsupported.values()):
         yield [kind for kind, reason in unsupported.items() if reason == why], why
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from onethrone.harness import ConnectionRefused, UsageError
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.runs.cluster import Cluster
-from onethrone.harness.systems.interface import Profile
+from onethrone.harness.systems.interface import System
 from onethrone.harness.workloads.endpoints import LOOPBACK, Endpoint, Forwarder
 from onethrone.harness.workloads.interface import SocketLike
 
@@ -16,8 +16,9 @@ from onethrone.harness.workloads.interface import SocketLike
 class Endpoints:
     """A context manager that closes all endpoints at its end.  Safe to use from any thread."""
 
-    def __init__(self, cluster: Cluster, profile: Profile) -> None:
-        self._profile = profile
+    def __init__(self, cluster: Cluster, system: System) -> None:
+        self._system = system
+        self._profile = system.profile()
         self._addresses = cluster.addresses
         self._remotes = {name: Remote(name, own.ssh_config, ssh=own.ssh) for name, own in cluster.remotes.items()}
         self._forwarder = Forwarder(self._connect)
@@ -43,7 +44,7 @@ class Endpoints:
             raise UsageError(
                 f"{host} runs a candidate, not the store", remedy="Name a host of the store, or give port=."
             )
-        if not (port := self._profile.client_ports.get(host, self._profile.default_port)):
+        if not (port := self._system.server(host).client_port or self._profile.default_port):
             raise UsageError(f"{self._profile.name} does not say which port its clients use", remedy="Give port=.")
         return port
 

@@ -33,7 +33,9 @@ from onethrone.harness.hosts.injector_client import STALLED, Injector, Line
 from onethrone.harness.results.log_index import Batch
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import LEVELS_MAX, nests_too_deep
-from onethrone.harness.systems.interface import SupportsLiveStoredState, SupportsStoredState, System, reject_old_methods
+from onethrone.harness.systems.interface import (
+    ServerSpec,
+)
 from onethrone.harness.systems.reports import (
     CandidateReport,
     GroupCreated,
@@ -51,7 +53,7 @@ LOG = logging.getLogger(__name__)
 EVENTS = "events"
 """The name of the stream that carries a server's log."""
 PULSES = "pulses"
-"""The name of the stream that shows that a candidate still acts (`SupportsPulses`)."""
+"""The name of the stream that shows that a candidate still acts (`ServerSpec.heartbeat`)."""
 
 UNREADABLE_MAX = 1000
 """Maximum number of a host's unreadable lines that go into the history; all of them are counted."""
@@ -80,20 +82,22 @@ class Intake:
     """Receives the lines and events of all hosts of a run, each host's from its own thread."""
 
     def __init__(
-        self, system: System, run: RunOp, directory: str, injectors: Mapping[str, Injector], monitor: ClusterMonitor
+        self,
+        servers: Mapping[str, ServerSpec],
+        run: RunOp,
+        directory: str,
+        injectors: Mapping[str, Injector],
+        monitor: ClusterMonitor,
     ) -> None:
         """`directory` is the run's folder on the hosts."""
-        self._system = system
-        self._lifecycle = system.lifecycle()
+        self._servers = servers
         self._run = run
         self._directory = directory
         self._injectors = injectors
         self._monitor = monitor
-        self.parsers = {host: system.log_parser(host) for host in injectors}
-        for parser in self.parsers.values():
-            reject_old_methods(type(parser), parser=True)
+        self.parsers = {host: servers[host].parser() for host in injectors}
         self.sids = {host: run.ensemble[host].sid for host in injectors}
-        self.sid_by_identity = {system.identity(host): sid for host, sid in self.sids.items()}
+        self.sid_by_identity = {servers[host].identity: sid for host, sid in self.sids.items()}
         self.skewed: set[str] = set()
         """Hosts whose clock, or whose server's clock, has been wrong.  Their lines are dated by when they appeared."""
         self.changed_data: set[str] = set()
@@ -212,7 +216,7 @@ class Intake:
 
     def record_group(self, report: GroupCreated) -> str:
         """Record the op `group`, if the group is new.  Returns why it cannot be recorded."""
-        members = [host for host in self.sids if self._system.identity(host) in report.members]
+        members = [host for host in self.sids if self._servers[host].identity in report.members]
         with self._adding_group:
             if report.group not in (self._run.groups or {}):
                 value = {"group": report.group, "members": members}
@@ -264,17 +268,15 @@ class Intake:
 
     def _record_stored_state(self, host: str, event: dict[str, Any]) -> None:
         """The event has a server's files, as they were at `host_time` or later, and before any restart."""
-        lifecycle, running = self._lifecycle, event.get("running", False)
-        assert isinstance(lifecycle, SupportsStoredState)
+        state_files, running = self._servers[host].state_files, event.get("running", False)
+        assert state_files is not None
+        parse = (running and state_files.parse_changed) or state_files.parse
         try:
             files = {
                 path.removeprefix(f"{self._directory}/"): base64.b64decode(content)
                 for path, content in event["files"].items()
             }
-            if running and isinstance(lifecycle, SupportsLiveStoredState):
-                states = list(lifecycle.parse_changed_files(host, files))
-            else:
-                states = list(lifecycle.parse_state_files(host, files))
+            states = list(parse(files))
         except Exception as error:  # noqa: BLE001 - a plug-in's parser
             if host not in self.changed_data:
                 self.fail(host, f"the parser of {self._run.system}'s state files failed: {describe_unexpected(error)}")

@@ -162,7 +162,7 @@ class LiveFaults:
     def _refusal(self, kind: str, host: str) -> str:
         needs = KINDS[kind].needs
         lacking = self.capabilities[host].get(needs, f"its injector knows nothing of {needs}") if needs else ""
-        return self._system.unsupported_faults(host).get(kind) or lacking
+        return self._system.server(host).unsupported_faults.get(kind) or lacking
 
     def check_kinds(self, kinds: Collection[str], earlier_kinds: Collection[str] = ()) -> None:
         """Raises UsageError unless some host can do each of these kinds, after faults of those kinds."""

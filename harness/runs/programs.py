@@ -17,7 +17,7 @@ import contextlib
 import itertools
 import os
 import shutil
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated
@@ -32,7 +32,7 @@ from onethrone.harness.common.user_dirs import PROGRAM_LINKS
 from onethrone.harness.hosts.program_store import ProgramStore
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
 from onethrone.harness.systems import program_cache
-from onethrone.harness.systems.interface import Program, System, programs_of
+from onethrone.harness.systems.interface import Program, System
 from onethrone.harness.systems.program_cache import Tree, UnavailableProgram
 from onethrone.harness.systems.programs import fetched
 from onethrone.nemesis.formatting import join_names
@@ -101,6 +101,12 @@ class HostPrograms:
         return {f"{run_folder}/programs/{program.name}": _root(program, tree) for program, tree in self.trees.items()}
 
 
+def require_files(system: System, hosts: Iterable[str]) -> None:
+    """Fetch or build the servers' files, so that a missing one is refused before a run begins.  Raises UsageError."""
+    for host in hosts:
+        system.server(host).read_files()
+
+
 @contextlib.contextmanager
 def installed(
     remotes: Mapping[str, Remote], privilege: Mapping[str, str], system: System, directory: str, progress: Progress
@@ -109,8 +115,9 @@ def installed(
 
     `directory` holds the folders of runs on each host.  Raises UnavailableProgram and HostError.
     """
+    require_files(system, remotes)
     hosts = {
-        host: HostPrograms(ProgramStore(remote, privilege[host], directory), programs_of(system, host))
+        host: HostPrograms(ProgramStore(remote, privilege[host], directory), system.server(host).needed_programs)
         for host, remote in remotes.items()
     }
     with contextlib.ExitStack() as stack:

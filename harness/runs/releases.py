@@ -45,7 +45,7 @@ class Release:
     def digests(self, host: str) -> dict[str, bytes]:
         """The SHA-256 of each of the host's files, by path."""
         if host not in self._digests:
-            files = self.system.lifecycle().files(host)
+            files = self.system.server(host).read_files()
             self._digests[host] = {path: hashlib.sha256(content).digest() for path, content in files.items()}
         return self._digests[host]
 

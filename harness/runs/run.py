@@ -57,7 +57,7 @@ from onethrone.harness.plan import generator
 from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.hosts import host_spec
-from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
+from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, host_names, system_of
 from onethrone.harness.report.changes import incident_file
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.best_effort import report_in
@@ -77,7 +77,7 @@ from onethrone.harness.runs.live_nemesis import LiveNemesis
 from onethrone.harness.runs.nemesis_driver import NemesisDriver
 from onethrone.harness.runs.releases import Release, Releases, check_claims
 from onethrone.harness.systems.attached import AttachedSystem
-from onethrone.harness.systems.interface import Ensemble, Node, System, events_of
+from onethrone.harness.systems.interface import Ensemble, Node, System
 from onethrone.harness.systems.log_parsing import UnreadableLog
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.registers import UnusableClients, Workload
@@ -221,7 +221,7 @@ def _check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
         progress.log(f"left out of the schedule, as only {', '.join(plan.nemesis.kinds)} are asked for: {left_out}")
     if schedule is not None:
         system = system_of(plan)
-        generator.check_events(schedule, events_of(system), plan.nemesis.schedule)
+        generator.check_events(schedule, events_of(plan, system), plan.nemesis.schedule)
         run_schedule.check_roles(plan, system, schedule)
     elif not plan.attach.enabled:  # its times are the same whatever the hosts can do
         run_schedule.draw(plan, system_of(plan), {kind.needs for kind in KINDS.values()})
@@ -448,8 +448,9 @@ class Phases:
                 workload.start()
             self.copy_data(faults)
             if isinstance(faults, Schedule):
-                profile = self.system.profile()
-                with custom_workload.running(self.plan, self.cluster, profile, self.recorder, self.progress) as errors:
+                with custom_workload.running(
+                    self.plan, self.cluster, self.system, self.recorder, self.progress
+                ) as errors:
                     driver = self.run_schedule(faults, watch)
                 self.own_errors += errors
             else:
@@ -672,20 +673,18 @@ class Phases:
         ):
             return {}
         silent = self.monitor.silent(self.servers)
-        if profile.features.groups_prepared and not self.monitor.all_running(
-            self.servers
-        ):  # there is no group to report on yet
+        if profile.features.groups_prepared and not self.monitor.all_running(self.servers):  # no group exists yet
             silent = [name for name in silent if not self.monitor.all_running([name])]
         return {name: self.deployment.sample_log_line(name) for name in silent}
 
     def create_workload(self) -> Workload | None:
         """The run's clients; None for a system that has none."""
-        clients = self.system.clients()
+        clients = self.system.profile().clients
         if clients is None or not self.plan.workload.is_default:
             return None
         return Workload(
             self.names,
-            clients,
+            clients.sessions,
             lambda host, port: self.cluster.remotes[host].forward("127.0.0.1", port),
             self.recorder,
             self.recorder.now,
@@ -738,7 +737,8 @@ class Phases:
         if not reason:
             self.progress.log("reading everything back from every server")
             ruined = [host for host in self.deployment.intake.changed_data if self.monitor.all_exited([host])]
-            leader_reads = self.system.profile().leader_reads
+            clients = self.system.profile().clients
+            leader_reads = clients is not None and clients.leader_reads
             unread = workload.read_all(self.plan.time.collect_s / 2, leader_reads=leader_reads, without=ruined)
             for host, problem in unread.items():
                 self.progress.log(f"no final read of {host}: {problem}")

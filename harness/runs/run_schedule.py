@@ -23,11 +23,8 @@ from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.systems import mixed
 from onethrone.harness.systems.interface import (
     Ensemble,
-    SupportsDataDir,
-    SupportsStepDown,
     System,
     Versioned,
-    reject_old_methods,
 )
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, conflicts
@@ -116,20 +113,19 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
     Some capabilities are the system's as well: its leader can be asked to step down, its data is in a folder of its
     own.
     """
-    lifecycle, system_name = system.lifecycle(), system.profile().name
-    reject_old_methods(type(lifecycle))
+    system_name = system.profile().name
     capabilities = {}
     for name, of_host in of_hosts.items():
-        unsupported = system.unsupported_faults(name)
+        server = system.server(name)
+        unsupported = server.unsupported_faults
         needed = {kind.needs for kind_name, kind in KINDS.items() if kind_name not in unsupported}
         reasons = {KINDS[kind].needs: why for kind, why in unsupported.items() if kind in KINDS}
         refused = {needs: why for needs, why in reasons.items() if needs and needs not in needed}
         own = dict.fromkeys((storm.DATA_DIR, storm.DATA_COPY), "")
-        if not (isinstance(lifecycle, SupportsDataDir) and lifecycle.data_dir(name)):
+        if not server.data_dir:
             why = f"{system_name} does not say where its data is (`data_dir` in a system file or a plug-in)"
             own = dict.fromkeys((*own, storm.MOUNT, storm.DEVICE_MAPPER), why)
-        can_step_down = isinstance(lifecycle, SupportsStepDown) and lifecycle.step_down(name)
-        own[storm.STEP_DOWN] = "" if can_step_down else f"{system_name} has no way to ask its leader to step down"
+        own[storm.STEP_DOWN] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
         own[storm.RELEASES] = mixed.why_no_upgrade(system, name)
         capabilities[name] = {**of_host, **own, **refused}
     return capabilities
@@ -151,7 +147,7 @@ def choose(
     inapplicable = {
         kind: why
         for name in capabilities
-        for kind, why in system.unsupported_faults(name).items()
+        for kind, why in system.server(name).unsupported_faults.items()
         if name in schedule.hosts_exposed(kind, view)
     }
     refusals = [f"{kind}: {why}" for kind, why in inapplicable.items()] or schedule.refusals(

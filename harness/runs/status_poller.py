@@ -18,16 +18,15 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import Any
 
 from onethrone.harness import ConnectionRefused
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.systems.interface import SupportsStatus, System, status_of
 from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.workloads.connections import disconnect
-from onethrone.harness.workloads.interface import SocketLike
+from onethrone.harness.workloads.interface import Connect, SocketLike
 
 LOG = logging.getLogger(__name__)
 
@@ -38,6 +37,8 @@ DEADLINE_S = 2.0
 
 Forward = Callable[[str, str, int, float], SocketLike]
 """Opens a connection from a host to an address and a port, within a deadline in seconds.  Raises HostError."""
+Query = Callable[[Connect, float], Iterable[StateReport]]
+"""See `ServerSpec.status`."""
 Reports = Mapping[str | None, Mapping[str, Any] | None]
 """A server's last report by group; None where it has made none since it started."""
 
@@ -47,14 +48,14 @@ class StatusPoller:
 
     def __init__(
         self,
-        system: System,
+        queries: Mapping[str, Query],
         addresses: Mapping[str, Sequence[str]],
         sid_by_identity: Mapping[str, int],
         forward: Forward,
         monitor: ClusterMonitor,
     ) -> None:
-        """`addresses` are each host's own, and `sid_by_identity` gives the sid of each identity."""
-        self._system = system
+        """`queries` has the hosts whose servers have a status.  `addresses` are each host's own."""
+        self._queries = queries
         self._addresses = addresses
         self._sid_by_identity = sid_by_identity
         self._forward = forward
@@ -63,8 +64,8 @@ class StatusPoller:
         self._threads: list[threading.Thread] = []
 
     def start(self) -> None:
-        """Start polling, if the system has a status."""
-        for host in self._addresses if isinstance(self._system, SupportsStatus) else ():
+        """Start polling."""
+        for host in self._queries:
             thread = threading.Thread(target=self._watch, args=(host,), name=f"status {host}", daemon=True)
             thread.start()
             self._threads.append(thread)
@@ -101,7 +102,7 @@ class StatusPoller:
                 connections.callback(disconnect, connection)
                 return connection
 
-            answers = list(status_of(self._system, host, connect, DEADLINE_S))
+            answers = list(self._queries[host](connect, DEADLINE_S))
             error_ns = (time.monotonic_ns() - sent_ns + 1) // 2
         for value in self._values(answers, stale):
             self._monitor.report(host, "status", value, controller_ns=sent_ns + error_ns, error_ns=error_ns)

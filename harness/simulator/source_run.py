@@ -25,7 +25,7 @@ from onethrone.harness.results import run_op
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatorSettings
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import Ensemble, events_of
+from onethrone.harness.systems.onethrone import EVENT_LINES
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
@@ -115,7 +115,7 @@ def load_source_run(path: Path, repeat: str | None = None) -> SourceRun:
     for mistake in schedule.missing_roles(schedule.servers, 0):
         message = f"{mistake.fault}: {mistake.message}"
         raise UsageError(message, where=str(file), remedy="Run it on hosts, with `onethrone run --schedule`.")
-    check_events(schedule, events_of(registry.create(registry.DEFAULT, None, Ensemble({}))), str(file))
+    check_events(schedule, EVENT_LINES, str(file))
     return msgspec.structs.replace(source, broken=broken_promises(file.with_name("results.json")) or ())
 
 

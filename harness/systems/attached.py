@@ -15,6 +15,7 @@ The rules:
 from __future__ import annotations
 
 import dataclasses
+import ipaddress
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar, runtime_checkable
@@ -26,18 +27,12 @@ from onethrone.harness.systems import queries
 from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
-    EventLines,
-    Lifecycle,
     Profile,
-    Program,
     PromiseClaim,
-    SupportsPrograms,
+    ServerSpec,
     System,
-    events_of,
-    status_of,
 )
 from onethrone.harness.systems.reports import GroupCreated, HostTime, LogParser, StateReport
-from onethrone.harness.workloads.interface import Connect
 from onethrone.nemesis.faults import KINDS
 
 WHERE = "[attach]"
@@ -169,43 +164,29 @@ class SupportsAttach(Protocol):
         """
 
 
-@runtime_checkable
-class SupportsPolling(Protocol):
-    """A `System` whose attached servers must be polled, because their logs do not show their state or readiness."""
-
-    def poller(self) -> Lifecycle | None:
-        """Describe the program that runs beside each attached server and polls it.
-
-        Returns:
-            Its files and its command, or None if the log is enough.
-        """
-
-
 class AttachedSystem:
-    """Implements `System` and `Lifecycle` for running servers, by wrapping the plug-in of their system."""
+    """A system whose servers are already running.  What we start on each host only follows the server's log.
+
+    Args:
+        system: The servers' own system, with the settings of `configured`.
+        ensemble: Who they are.
+        running: Their processes, by host.
+        configured: What their configuration says.
+    """
 
     Settings: Any = None
 
     def __init__(
-        self,
-        system: System,
-        ensemble: Ensemble,
-        servers: Mapping[str, RunningServer],
-        states: Mapping[str, StateReport | Sequence[StateReport]],
-        leader_groups: Sequence[GroupCreated] = (),
-        client_ports: Mapping[str, int] | None = None,
+        self, system: System, ensemble: Ensemble, running: Mapping[str, RunningServer], configured: ConfiguredServers
     ) -> None:
-        """For the last three, see `ConfiguredServers`."""
-        self._client_ports = client_ports or {}
-        self.leader_groups = leader_groups
         self._system = system
-        self._states = states
         self._ensemble = ensemble
-        self._servers = servers
-        self._poller = system.poller() if isinstance(system, SupportsPolling) else None
+        self._running = running
+        self._configured = configured
+        self.leader_groups = configured.leader_groups
 
     def profile(self) -> Profile:
-        """It lists no ports, because they are not expected to be free."""
+        """It has no clients, and lists no ports, because they are not expected to be free."""
         profile = self._system.profile()
         claims = {claim.promise: claim for claim in profile.claims}
         reason = "a server that is attached does not report enough for it"
@@ -217,28 +198,38 @@ class AttachedSystem:
             claims=tuple(claims.values()),
             ports=(),
             client_port=profile.default_port,
-            client_ports=self._client_ports,
+            clients=None,
         )
 
-    def identity(self, host: str) -> str:
-        return self._system.identity(host)
-
-    def log_parser(self, host: str) -> LogParser:
-        return self._system.log_parser(host)
-
-    def clients(self) -> None:
-        """Nothing is written into somebody else's cluster."""
-
-    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterable[StateReport]:
-        return status_of(self._system, host, connect, deadline_s)
+    def server(self, host: str) -> ServerSpec:
+        """Takes from the server's own system only what changes nothing on its host."""
+        server, node = self._system.server(host), self._ensemble.nodes[host]
+        name = self._configured.addresses.get(host, "")
+        return ServerSpec(
+            identity=server.identity,
+            command=Command(tuple(self._running[host].log), node.directory, f"{node.directory}/{LOG}"),
+            parser=server.parser,
+            files=server.poller.files if server.poller else {},
+            programs=server.poller.needed_programs if server.poller else (),
+            wrappers=[("prlimit", f"--fsize={LOG_MAX}", "--")],
+            logs=(LOG,),
+            hostname="" if _is_address(name) else name,
+            client_port=self._configured.client_ports.get(host, 0),
+            user=server.user,
+            unsupported_faults={**server.unsupported_faults, **self._unsupported_faults(host)},
+            events=server.events,
+            status=server.status,
+            unwrap=server.unwrap,
+            poller=server.poller,
+        )
 
     def backlog(self, host: str) -> Sequence[str]:
         """The last lines of the server's own log."""
-        return self._servers[host].backlog()
+        return self._running[host].backlog()
 
-    def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        reasons = {**self._system.unsupported_faults(host), **_UNSUPPORTED}
-        irreversible = self._servers[host].irreversible
+    def _unsupported_faults(self, host: str) -> Mapping[str, str]:
+        reasons = dict(_UNSUPPORTED)
+        irreversible = self._running[host].irreversible
         for name, kind in KINDS.items():
             if kind.effect == "down" and "start" in irreversible:
                 reasons[name] = irreversible["start"]
@@ -246,44 +237,28 @@ class AttachedSystem:
                 reasons[name] = irreversible["network"]
         return reasons
 
-    def events(self) -> Mapping[str, EventLines]:
-        return events_of(self._system)
-
-    def lifecycle(self) -> AttachedSystem:
-        return self
-
-    def logs(self, host: str) -> tuple[str, ...]:
-        return (LOG,)
-
-    def files(self, host: str) -> dict[str, bytes]:
-        return {} if self._poller is None else self._poller.files(host)
-
-    def programs(self, host: str) -> Sequence[Program]:
-        return self._poller.programs(host) if isinstance(self._poller, SupportsPrograms) else ()
-
-    def command(self, host: str) -> Command:
-        """The command that follows the server's log."""
-        directory = self._ensemble.nodes[host].directory
-        argv = ("prlimit", f"--fsize={LOG_MAX}", "--", *self._servers[host].log)
-        return Command(argv, directory, f"{directory}/{LOG}")
-
-    def poller_command(self, host: str) -> Command | None:
-        """The command that polls the server's state or readiness, if the system has one."""
-        return None if self._poller is None else self._poller.command(host)
-
     def current_states(self, parsers: Mapping[str, LogParser]) -> dict[str, Sequence[StateReport]]:
         """By host, the server's state in each group: from its response, or from the end of its log.  Maybe none."""
-        backlogs = {host: self.backlog(host) for host in parsers if host not in self._states}
+        backlogs = {host: self.backlog(host) for host in parsers if host not in self._configured.states}
         for host, lines in backlogs.items():  # a server may name a peer by a name that only the peer's log has
-            _last_states(self.log_parser(host), lines)
+            _last_states(self.server(host).parser(), lines)
         answers = {
-            host: [states] if isinstance(states, StateReport) else states for host, states in self._states.items()
+            host: [states] if isinstance(states, StateReport) else states
+            for host, states in self._configured.states.items()
         }
         return answers | {host: _last_states(parsers[host], lines) for host, lines in backlogs.items()}
 
     def injector_spec(self, host: str) -> dict[str, Any]:
         """What the host's injector needs to know about the server."""
-        return {**self._servers[host].attach, "log": f"{self._ensemble.nodes[host].directory}/{LOG}"}
+        return {**self._running[host].attach, "log": f"{self._ensemble.nodes[host].directory}/{LOG}"}
+
+
+def _is_address(text: str) -> bool:
+    try:
+        ipaddress.ip_address(text)
+    except ValueError:
+        return False
+    return True
 
 
 def _last_states(parser: LogParser, lines: Iterable[str]) -> Sequence[StateReport]:

@@ -1,4 +1,4 @@
-"""What `system check` and `run --dry-run` can learn of a TOML system, beyond the interface of all systems.
+"""What `system check` can learn of a TOML system, beyond the interface of all systems.
 
 Each function takes any system or parser.  For one that is not from a file, it has nothing to add.
 """
@@ -16,8 +16,6 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
 from onethrone.harness.systems.interface import System
-from onethrone.harness.systems.lease.system import LeaseSystem
-from onethrone.harness.systems.mixed import MixedSystem
 from onethrone.harness.systems.reports import LogParser
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.log import PatternLogParser
@@ -148,8 +146,8 @@ def pattern_uses(parser: LogParser) -> Iterator[PatternUse]:
 
 def names(system: System, host: str) -> list[str]:
     """A server's id, its aliases, and the names that its parsers have found so far."""
-    parser = system.log_parser(host)
-    return parser.names.of(host) if isinstance(parser, PatternLogParser) else [system.identity(host)]
+    server = system.server(host)
+    return parser.names.of(host) if isinstance(parser := server.parser(), PatternLogParser) else [server.identity]
 
 
 def unknown_names(parser: LogParser, host: str, matches: Iterable[Match]) -> list[str]:
@@ -158,14 +156,6 @@ def unknown_names(parser: LogParser, host: str, matches: Iterable[Match]) -> lis
         return []
     used = [str(match.values["leader"]) for match in matches if "leader" in match.values]
     return [name for name in used if parser.names.resolve(name, host) is None]
-
-
-def shell_commands(system: System, host: str) -> tuple[str, dict[str, str]] | None:
-    """See `TomlSystem.shell_commands`.  None if the host runs any other system."""
-    own: System | None = system.on(host) if isinstance(system, MixedSystem) else system
-    if isinstance(system, LeaseSystem) and (own := system.store_on(host)) is None:
-        return system.file.user, system.candidate_commands(host)
-    return own.shell_commands(host) if isinstance(own, TomlSystem) else None
 
 
 def claim_needs(system: System) -> dict[str, str] | None:

@@ -1,24 +1,21 @@
 """The interface between the harness and a system under test.  Plug-ins import it as `onethrone.systems`.
 
 The model.  A *plug-in* is a class that the harness instantiates for one ensemble: `System(settings, ensemble)`.  It
-runs nothing itself.  It only describes the system:
+runs nothing itself.  It describes the system with two methods:
 
-    profile()                  the promises that the system claims, their bounds, and the features that it supports
-    identity(host)             the id that the system itself uses for the server on a host
-    log_parser(host)           the file in which that server reports its state, and how to parse it
-    lifecycle()                a server's files, the command that starts it, and the logs to fetch after the run
-    clients()                  how to write and read values; with None, durability is not judged
-    unsupported_faults(host)   the kinds of fault that do not apply to this system, each with a reason
+    profile()       a `Profile`: what the system promises, within which bounds, and how clients write to it
+    server(host)    a `ServerSpec`: how the server on that host starts, and how to parse what it reports
 
-Everything else is optional.  To add a capability, implement one of the `Supports...` protocols, or `Versioned`.
-Systems that speak the same protocol can share an ensemble, which is a system itself: `harness.systems.mixed`.
+Both return plain values, so systems compose.  A mixed ensemble takes each host's value from another system (`mixed`).
+A lease takes it from the store or from a candidate (`lease.system`).  Attaching swaps its command (`attached`).
+
+Three protocols are optional: `SupportsAttach`, `SupportsImport` and `Versioned`.
 
 The rules:
 
 1.  To check a plan or generate a schedule, the harness creates the system before any host exists.  Its nodes then have
-    no address.  `profile`, `identity`, `clients` and `unsupported_faults` must still work.
-2.  A `ServerReport` describes one instant.  A field that the server did not report is None.  It is never filled in
-    from another report.
+    no address and no directory.  Both methods must still work.
+2.  The harness calls `server` often, so it must be cheap.  Give a function for a file that has to be fetched or built.
 3.  Bounds are in seconds and come from the plug-in.  They go into the history's `run` op: checkers know no formula.
 4.  A promise that the system does not claim is measured and shown, but does not affect the verdict.
 5.  Nothing outside `harness/systems/` treats a system specially by its name.
@@ -29,7 +26,7 @@ Example: `tests/toys/claimant.py` is a complete plug-in in one file.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from pathlib import Path
 from typing import Annotated, Any, Literal, Protocol, runtime_checkable
@@ -39,12 +36,27 @@ import msgspec
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness import UsageError
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
 from onethrone.harness.workloads.interface import Clients, Connect
 
 Port = Annotated[int, msgspec.Meta(gt=0, le=65_535)]
-"""The type of a port number in `Settings`.  A plan with a value outside 1 to 65535 is rejected."""
+"""The type of a port number in `SystemSettings`.  A plan with a value outside 1 to 65535 is rejected."""
+
+
+class SystemSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The base class of a system's settings.  Every field needs a default.
+
+    The fields are the keys of `[system.NAME]` in a plan.  A field whose name ends in `_s` is in seconds, and also
+    accepts "10m".  For the range of a single field, use `msgspec.Meta`.
+    """
+
+    def problems(self) -> Sequence[str]:
+        """Check the fields together.  Override this if they can contradict each other.
+
+        Returns:
+            One sentence for each problem, starting with the name of the key.  Empty if the settings are valid.
+        """
+        return ()
 
 
 @dataclass(frozen=True)
@@ -235,6 +247,23 @@ class Features:
 
 
 @dataclass(frozen=True)
+class ClientSpec:
+    """How clients write and read values.  The promises `durability` and `linearizable-reads` rest on that.
+
+    Attributes:
+        sessions: Opens a session with a server.
+        read_mode: What the system calls the way in which they read, such as "serializable".  Reports show it.
+        leader_reads: Whether followers may refuse `read_all` with `OperationFailed`.  If they all do, the leader's
+            final read is enough for `durability`.
+    """
+
+    sessions: Clients
+    _: KW_ONLY
+    read_mode: str = ""
+    leader_reads: bool = False
+
+
+@dataclass(frozen=True)
 class Profile:
     """What a system promises, and what else holds for all its servers.  It depends on the ensemble and the settings.
 
@@ -247,14 +276,12 @@ class Profile:
         features: What is unusual about its elections.
         settings: Settings to record in the `run` op.
         ports: Before a run, the harness checks that they are free on every host, and that peers can reach them.
+        clients: How to write and read values.  With None there is no workload, and `durability` is not judged.
         client_port: The port to which endpoints lead.  Default: the first TCP port of `ports` that peers do not use.
         complete_reports: Whether a server reports every change of its state.  Logs and polls do not, so their silence
             is not evidence.
         reports_from: What the user should check when reports are missing or contradicted, as a noun phrase such as
             "the level of the log".
-        read_mode: What it calls the way in which clients read, such as "serializable".  Reports show it.
-        leader_reads: Whether followers may refuse `read_all` with `OperationFailed`.  If they all do, the
-            leader's final read is enough for `durability`.
         systems: In a mixed ensemble, the title of each host's system.
         lease: The lease for which `candidates` compete.  None if the servers elect a leader among themselves.
         candidates: By the host of each candidate, the hosts of the store whose addresses it has.
@@ -262,8 +289,6 @@ class Profile:
         prints_acts: Whether they print the word ACT.  If not, a pattern or a probe finds their acts.
         libraries: The candidates' programs and packages, each with its release or "".
         usual_hosts: The number of hosts for the store and the candidates, if the user names none.
-        client_ports: By host, a port that takes the place of `client_port`.
-        own_user: The user that runs the server and the commands that poll it.  `cut-clients` spares its connections.
     """
 
     name: str
@@ -275,11 +300,10 @@ class Profile:
     features: Features = field(default_factory=Features)
     settings: Mapping[str, Any] = field(default_factory=dict)
     ports: Sequence[ServerPort] = ()
+    clients: ClientSpec | None = None
     client_port: int | None = None
     complete_reports: bool = False
     reports_from: str = ""
-    read_mode: str = ""
-    leader_reads: bool = False
     systems: Mapping[str, str] = field(default_factory=dict)
     lease: LeaseTerms | None = None
     candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
@@ -287,8 +311,6 @@ class Profile:
     prints_acts: bool = True
     libraries: Mapping[str, str] = field(default_factory=dict)
     usual_hosts: int = 0
-    client_ports: Mapping[str, int] = field(default_factory=dict)
-    own_user: str = ""
 
     @property
     def election(self) -> ElectionKind:
@@ -337,40 +359,6 @@ class Command:
     clock: Literal["monotonic", "wall"] = "monotonic"
 
 
-class Lifecycle(Protocol):
-    """How to install and start a server, and which logs to fetch.  Paths are relative to `Node.directory`."""
-
-    def files(self, host: str) -> dict[str, bytes]:
-        """List the files to install before the server first starts.
-
-        Args:
-            host: The server's host.
-
-        Returns:
-            The content of each file, by path.  ELF programs are made executable.
-        """
-
-    def command(self, host: str) -> Command:
-        """Describe how to start the server.  The same command restarts it after a fault.
-
-        Args:
-            host: The server's host.
-
-        Returns:
-            The command to run there.
-        """
-
-    def logs(self, host: str) -> tuple[str, ...]:
-        """List the files to copy into the run's folder when the run finishes.
-
-        Args:
-            host: The server's host.
-
-        Returns:
-            Their paths.
-        """
-
-
 @dataclass(frozen=True)
 class Program:
     """A command or a library that a server needs.  Give at most one source.  With none, the hosts must have it.
@@ -400,180 +388,168 @@ class Program:
         return bool(self.conda or self.pypi or self.upload)
 
 
-@runtime_checkable
-class SupportsPrograms(Protocol):
-    """A `Lifecycle` that names its programs.  Before a run, the harness fetches them and checks them on the hosts.
+@dataclass(frozen=True)
+class StateFiles:
+    """The files in which a server stores its epochs and votes.
 
-    Fetched programs come first on the `PATH` and `PYTHONPATH` of the lifecycle's commands.  `programs/NAME` in
-    `Node.directory` is a link to the uploaded file or folder, or to the package's files.  The history records their
-    versions and hashes.
-    """
-
-    def programs(self, host: str) -> Sequence[Program]:
-        """List the programs.  This must not fetch anything.
-
-        Args:
-            host: The server's host.
-
-        Returns:
-            Everything that the server and the lifecycle's other commands need there.
-        """
-
-
-@runtime_checkable
-class SupportsDataDir(Protocol):
-    """A `Lifecycle` whose servers store everything in one directory.  Faults of disks and data require this."""
-
-    def data_dir(self, host: str) -> str:
-        """Name the data directory.
-
-        Args:
-            host: The server's host.
-
-        Returns:
-            Its path relative to `Node.directory`, or "" if this server has none.
-        """
-
-
-@runtime_checkable
-class SupportsInspection(Protocol):
-    """A `Lifecycle` that searches the servers' files for damage after all servers have stopped."""
-
-    def inspection_dir(self, host: str) -> str:
-        """Name the directory to fetch for `inspect`.
-
-        Args:
-            host: The server's host.
-
-        Returns:
-            Its path relative to `Node.directory`, or "" if there is nothing to inspect.
-        """
-
-    def inspect(self, folders: Mapping[str, Path]) -> Iterable[tuple[str, ReportedError]]:
-        """Inspect the files of all servers together.
-
-        Args:
-            folders: The local copy of each `inspection_dir`, by host.  Hosts are not trusted, so limit what you read.
-
-        Returns:
-            Each error, with the host that it belongs to.
-        """
-
-
-@runtime_checkable
-class SupportsInit(Protocol):
-    """A `Lifecycle` whose servers elect no leader until commands have made a cluster of them."""
-
-    def init_commands(self, host: str, within_s: float) -> Sequence[Sequence[str]]:
-        """Describe the commands.  They run once, as root, as soon as the servers' processes have been started.
-
-        The hosts take turns: each runs its first command, then each runs its second, and so on.  A command's standard
-        input is the output of the one before it, so a token can travel from one host to the next.  If a command fails,
-        the run ends with its standard error as the reason.
-
-        Args:
-            host: The host on which they run.
-            within_s: Seconds for which each command may wait for the servers, or retry.
-
-        Returns:
-            The program and the arguments of each command.  Empty if this system needs none.
-        """
-
-
-@runtime_checkable
-class SupportsPrepare(Protocol):
-    """A `Lifecycle` whose cluster needs setup before faults can start, such as tables or streams."""
-
-    def prepare(self, host: str) -> Sequence[str]:
-        """Describe the setup command.  It runs once, as soon as all servers follow one leader.
-
-        With `Features.groups_prepared` it runs as soon as all servers have started, and must wait until they are ready.
-
-        Args:
-            host: The first host, on which the command runs.
-
-        Returns:
-            The program and its arguments.
-        """
-
-
-@runtime_checkable
-class SupportsStepDown(Protocol):
-    """A `Lifecycle` whose leader can be asked to step down.  The `step-down` fault requires this."""
-
-    def step_down(self, host: str) -> Sequence[str] | None:
-        """Describe the command that asks a server to step down.
-
-        The command must print the server's response, and exit with 0 if the server received the request, whether it
-        leads or not.
-
-        Args:
-            host: The server's host, on which the command runs.
-
-        Returns:
-            The program and its arguments, or None if this server does not support it.
-        """
-
-
-@runtime_checkable
-class SupportsStoredState(Protocol):
-    """A `Lifecycle` whose servers store their epochs and votes in files that the plug-in can parse.
-
-    Whenever a server's process exits, the host's injector reads the files before it starts another one.  So the process
-    that `command` starts must be the one that writes them.  The `stored` promise compares them with what the server had
+    Whenever the server's process exits, the host's injector reads them before it starts another one.  So the process
+    that `Command` starts must be the one that writes them.  The `stored` promise compares them with what the server had
     reported: Raft requires term and vote on disk before a server responds (Ongaro and Ousterhout 2014, figure 2).
+
+    Attributes:
+        paths: Relative to `Node.directory`.  `*` matches any name, as in `js/*/tav.idx`.
+        parse: Takes the content of each file that exists, by path.  Returns the state on disk, one for each group.
+        parse_changed: The same for files that the running server has just written, to catch a vote that is briefly
+            lost.  It must leave out what may be a write in progress.  Of two writes within about a millisecond, only
+            the second is seen.  Only the `votes` promise uses the result.
     """
 
-    def state_files(self, host: str) -> tuple[str, ...]:
-        """List the files.
-
-        Args:
-            host: The server's host.
-
-        Returns:
-            Paths relative to `Node.directory`.  `*` matches any name, as in `js/*/tav.idx`.
-        """
-
-    def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterable[StoredState]:
-        """Parse the files of a server that has stopped.
-
-        Args:
-            host: The server's host.
-            files: The content of each file that exists, by path.
-
-        Returns:
-            The state on disk, one for each group.
-        """
+    paths: Sequence[str]
+    parse: Callable[[Mapping[str, bytes]], Iterable[StoredState]]
+    parse_changed: Callable[[Mapping[str, bytes]], Iterable[StoredState]] | None = None
 
 
-@runtime_checkable
-class SupportsLiveStoredState(SupportsStoredState, Protocol):
-    """A `Lifecycle` whose state files are also read while the server runs, to catch a vote that is briefly lost.
+@dataclass(frozen=True)
+class Inspection:
+    """A search for damage in the servers' files, after all servers have stopped.
 
-    Each file is read as soon as it is written.  Of two writes within about a millisecond, only the second is seen.
+    Servers that name the same directory are inspected together, by the function of the first.
+
+    Attributes:
+        directory: The directory to fetch, relative to `Node.directory`.
+        find_errors: Takes the local copy of each server's directory, by host.  Returns each error with the host that
+            it belongs to.  Hosts are not trusted, so limit what you read.
     """
 
-    def parse_changed_files(self, host: str, files: Mapping[str, bytes]) -> Iterable[StoredState]:
-        """Parse files that a running server has just written.  Only the `votes` promise uses the result.
+    directory: str
+    find_errors: Callable[[Mapping[str, Path]], Iterable[tuple[str, ReportedError]]]
 
-        Args:
-            host: The server's host.
-            files: The content of each changed file, by path.
+
+@dataclass(frozen=True)
+class Heartbeat:
+    """How the controller sees that a candidate for a lease still acts.  The candidate's log has only some of its acts.
+
+    Attributes:
+        path: A file that grows by a line several times a second while it acts, relative to `Node.directory`.
+        flush_path: A file that the controller creates there.  The host then logs the latest act, and removes the file.
+    """
+
+    path: str
+    flush_path: str
+
+
+EventLines = Sequence[Sequence[str]]
+"""How an event appears in a log: a sequence of lines, each given as the substrings that it must contain.
+
+Other lines may come between them, and the event happens at the last one.  They are not regular expressions, because the
+hosts search for them.  `(("became leader", "term"),)` is one line that contains both texts.
+"""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ServerSpec:
+    """How the server on one host runs.  Paths are relative to `Node.directory`, and commands run on that host.
+
+    Attributes:
+        identity: The system's own id for the server, exactly as it appears in `StateReport.leader`.
+        command: How to start it.  The same command restarts it after a fault.
+        parser: Creates a parser for its log, such as `ThingLog` or `partial(ThingLog, host)`.
+        files: The files to install before it first starts: by path, the content, or a function that returns the
+            content or raises `UsageError`.  ELF programs are made executable.
+        programs: What it and its other commands need.  Before a run, the harness fetches these and checks them on the
+            host.  Fetched programs come first on `PATH` and `PYTHONPATH`, and `programs/NAME` is a link to each.  The
+            history records their versions and hashes.  Default: the program of `command`.
+        wrappers: Commands that set something up and then `exec` their remaining arguments, outermost first, such as
+            `("prlimit", "--nofile=256", "--")`.  The server starts through them.
+        logs: The files to copy into the run's folder when the run finishes.
+        data_dir: The directory in which it stores everything.  Faults of disks and data need this.
+        hostname: The DNS name by which its peers know it.  Empty if they use `Node.address`.
+        client_port: Its port for clients, if that is not `Profile.client_port`.
+        user: The user that runs it and the commands that poll it, if not root.  `cut-clients` spares that user.
+        unsupported_faults: The kinds of fault that do not apply, each with its reason.  Storms avoid them, and
+            schedules must not use them.
+        events: The events that can trigger a fault, by a name such as `elected`.  All servers need the same names.
+        init: For servers that elect no leader until commands have made a cluster of them.  Takes the seconds for which
+            a command may wait or retry, and returns the commands.  They run once, as root, as soon as the servers have
+            been started.  The hosts take turns: each runs its first command, then each runs its second, and so on.  A
+            command's standard input is the output of the one before it, so a token can travel from host to host.  If a
+            command fails, the run ends with its standard error as the reason.
+        prepare: A command that creates what faults need, such as tables or streams.  Only the first host runs it, as
+            soon as all servers follow one leader.  With `Features.groups_prepared` it runs as soon as all servers have
+            started, and must wait until they are ready.
+        step_down: A command that asks the server to step down, for the fault of that name.  It must print the server's
+            response, and exit with 0 if the server received the request, whether it leads or not.
+        status: Queries the server's state, as a second witness beside its log.  If the two contradict each other, the
+            verdict is unknown rather than invalid.  Takes a function that connects to a port of the host, and a
+            deadline in seconds.  Returns one report for each group, of which only `role`, `leader`, `epoch` and `group`
+            are used.  A server that is not serving is `LOOKING`.  Any exception counts as no response.
+        state_files: Where it stores its epochs and votes.
+        inspection: How to search its files for damage after the run.
+        unwrap: For a log that wraps the server's own text, as in JSON: returns that text of a line, or "" if there is
+            none.  The harness quotes it when nothing in a log could be parsed.
+        heartbeat: For a candidate for a lease, how it shows that it still acts.
+        poller: For an attached server whose log does not show its state, the program that runs beside it and polls it.
+        shell_commands: For a server that a file describes, its commands by their keys.  `--dry-run` shows them.
+    """
+
+    identity: str
+    command: Command
+    parser: Callable[[], LogParser]
+    files: Mapping[str, bytes | Callable[[], bytes]] = field(default_factory=dict)
+    programs: Sequence[Program] | None = None
+    wrappers: Sequence[Sequence[str]] = ()
+    logs: Sequence[str] = ()
+    data_dir: str = ""
+    hostname: str = ""
+    client_port: int = 0
+    user: str = ""
+    unsupported_faults: Mapping[str, str] = field(default_factory=dict)
+    events: Mapping[str, EventLines] = field(default_factory=dict)
+    init: Callable[[float], Sequence[Sequence[str]]] | None = None
+    prepare: Sequence[str] = ()
+    step_down: Sequence[str] = ()
+    status: Callable[[Connect, float], Iterable[StateReport]] | None = None
+    state_files: StateFiles | None = None
+    inspection: Inspection | None = None
+    unwrap: Callable[[str], str] = str
+    heartbeat: Heartbeat | None = None
+    poller: ServerSpec | None = None
+    shell_commands: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def argv(self) -> list[str]:
+        """What the host executes: the wrappers, and then the command."""
+        return [word for command in (*self.wrappers, self.command.argv) for word in command]
+
+    @property
+    def needed_programs(self) -> Sequence[Program]:
+        """`programs`, or else the program of `command`, unless that is one of `files` or every host has it."""
+        if self.programs is not None:
+            return self.programs
+        name = self.command.argv[0] if self.command.argv else "sh"
+        is_installed = "/" in name and (not name.startswith("/") or name.endswith(tuple(self.files)))
+        return () if is_installed or name in ("sh", "python3") or "PATH" in self.command.env else (Program(name),)
+
+    def read_files(self) -> dict[str, bytes]:
+        """Fetch or build what `files` names.
 
         Returns:
-            Only what is certain.  Leave out anything that may be a write in progress.
+            The content of each file, by path.
+
+        Raises:
+            UsageError: A file is not available, such as the program of a release.
         """
+        return {path: content() if callable(content) else content for path, content in self.files.items()}
 
 
-# ---- the system, and its optional capabilities -----------------------------------------------------------------------
+# ---- the system ------------------------------------------------------------------------------------------------------
 
 
 class System(Protocol):
     """A system under test, for one ensemble.  Your plug-in implements this, and does not need to inherit from it.
 
     Attributes:
-        Settings: A subclass of `msgspec.Struct` in which every field has a default.  Its fields are the keys of
-            `[system.NAME]` in a plan.  A field whose name ends in `_s` is in seconds, and also accepts "10m".
+        Settings: A subclass of `SystemSettings`, or that class itself if the system has no settings.
     """
 
     Settings: Any
@@ -590,79 +566,20 @@ class System(Protocol):
         """
 
     def profile(self) -> Profile:
-        """Describe the system.
+        """Describe the system as a whole.
 
         Returns:
-            Its claims, timing, ports and features.
+            Its claims, timing, ports and clients.
         """
 
-    def identity(self, host: str) -> str:
-        """Give the id by which the system itself refers to a server.
+    def server(self, host: str) -> ServerSpec:
+        """Describe one server.
 
         Args:
-            host: The server's host.
+            host: A host of the ensemble.
 
         Returns:
-            The id, exactly as it appears in `StateReport.leader`.
-        """
-
-    def log_parser(self, host: str) -> LogParser:
-        """Create a parser for one server's log.
-
-        Args:
-            host: The server's host.
-
-        Returns:
-            A new parser.
-        """
-
-    def lifecycle(self) -> Lifecycle:
-        """Describe how servers are installed and started.
-
-        Returns:
-            The lifecycle.  Most plug-ins implement it in the same class, and return `self`.
-
-        Raises:
-            UsageError: The server's program is not available.
-        """
-
-    def clients(self) -> Clients | None:
-        """Describe how clients write and read values.
-
-        Returns:
-            A factory for sessions.  With None there is no workload, and `durability` is not judged.
-        """
-
-    def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        """List the kinds of fault that do not apply to a server.  Storms avoid them, and schedules must not use them.
-
-        Args:
-            host: The server's host.
-
-        Returns:
-            The reason for each kind, such as `{"clock": "Go does not read the clock through the C library"}`.
-        """
-
-
-@runtime_checkable
-class SupportsStatus(Protocol):
-    """A `System` whose servers answer status requests.
-
-    A log can drop a line, so the harness uses the status as a second witness.  If the two contradict each other, the
-    verdict is unknown rather than invalid.
-    """
-
-    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterable[StateReport]:
-        """Query a server's state.  Any exception counts as no response.
-
-        Args:
-            host: The server's host.
-            connect: Opens a connection to a port of that host.  The harness closes it.
-            deadline_s: Maximum seconds to wait.
-
-        Returns:
-            One report for each group, or none if the response has no state.  Only `role`, `leader`, `epoch` and `group`
-            are used.  A server that is not serving is `LOOKING`.
+            How the server there runs.
         """
 
 
@@ -679,143 +596,3 @@ class Versioned(Protocol):
         Raises:
             UsageError: The list is not available, for example without a network.
         """
-
-
-@runtime_checkable
-class SupportsValidation(Protocol):
-    """`Settings` whose fields can contradict each other.  For the range of a single field, use `msgspec.Meta`."""
-
-    def problems(self) -> Sequence[str]:
-        """Check the fields together.
-
-        Returns:
-            One sentence for each problem, starting with the name of the key.  Empty if the settings are valid.
-        """
-
-
-EventLines = Sequence[Sequence[str]]
-"""How an event appears in a log: a sequence of lines, each given as the substrings that it must contain.
-
-Other lines may come between them, and the event happens at the last one.  They are not regular expressions, because the
-hosts search for them.  `(("became leader", "term"),)` is one line that contains both texts.
-"""
-
-
-@runtime_checkable
-class SupportsTriggers(Protocol):
-    """A `System` whose logs show events that can trigger a fault (docs/schedules.md)."""
-
-    def events(self) -> Mapping[str, EventLines]:
-        """List the events.
-
-        Returns:
-            The lines of each event, by a name such as `elected`.
-        """
-
-
-@runtime_checkable
-class SupportsPerHostTriggers(SupportsTriggers, Protocol):
-    """A `System` whose servers log the same events in different words, as in a mixed ensemble."""
-
-    def events_on(self, host: str) -> Mapping[str, EventLines]:
-        """List the events of one server.
-
-        Args:
-            host: The server's host.
-
-        Returns:
-            The lines of each event, by name.
-        """
-
-
-# ---- for the harness -------------------------------------------------------------------------------------------------
-
-
-def status_of(system: object, host: str, connect: Connect, deadline_s: float) -> Iterable[StateReport]:
-    """Query a server's state, if its system supports that.
-
-    Args:
-        system: Any system.
-        host: The server's host.
-        connect: Opens a connection to a port of that host.
-        deadline_s: Maximum seconds to wait.
-
-    Returns:
-        The result of `SupportsStatus.status`, or nothing.
-    """
-    return system.status(host, connect, deadline_s) if isinstance(system, SupportsStatus) else ()
-
-
-def programs_of(system: System, host: str) -> Sequence[Program]:
-    """List the programs that a server needs.
-
-    Args:
-        system: Any system.
-        host: The server's host.
-
-    Returns:
-        The result of `SupportsPrograms.programs`.  Without that, the program of its command, unless it is one of the
-        server's own files or something that every host has.
-    """
-    lifecycle = system.lifecycle()
-    if isinstance(lifecycle, SupportsPrograms):
-        return lifecycle.programs(host)
-    command = lifecycle.command(host)
-    name = command.argv[0] if command.argv else "sh"
-    is_own_file = "/" in name and (not name.startswith("/") or name.endswith(tuple(lifecycle.files(host))))
-    return () if is_own_file or name in ("sh", "python3") or "PATH" in command.env else (Program(name),)
-
-
-def events_of(system: object, host: str | None = None) -> Mapping[str, EventLines]:
-    """List the events that can trigger a fault, if the system has any.
-
-    Args:
-        system: Any system.
-        host: The server's host.  Leave it out if you only need the names.
-
-    Returns:
-        The lines of each event, by name.
-    """
-    if host is not None and isinstance(system, SupportsPerHostTriggers):
-        return system.events_on(host)
-    return system.events() if isinstance(system, SupportsTriggers) else {}
-
-
-_RENAMED_METHODS = {
-    "follow": "log_parser",
-    "life": "lifecycle",
-    "cannot": "unsupported_faults",
-    "configured": "read_configuration",
-    "beside": "poller",
-    "data": "data_dir",
-    "remains": "inspection_dir",
-    "disk": "state_files",
-    "stored": "parse_state_files",
-    "changed": "parse_changed_files",
-}
-
-
-def reject_old_methods(cls: type, *, parser: bool = False) -> None:
-    """Reject a plug-in that uses the method names of 0.2.  It would otherwise lose capabilities silently.
-
-    Args:
-        cls: The class of a system, of its lifecycle, or of its log parser.
-        parser: Whether it is the class of a log parser.
-
-    Raises:
-        UsageError: It has a method under an old name, and does not override the new one.
-    """
-
-    def depth(name: str) -> int:
-        """How far up the class hierarchy a method is defined."""
-        return next((level for level, base in enumerate(cls.__mro__) if name in vars(base)), len(cls.__mro__))
-
-    renamed = {"read": "parse"} if parser else _RENAMED_METHODS
-    problems = [
-        f"{cls.__module__}:{cls.__qualname__}: {old}() was renamed to {new}() in Onethrone 0.3"
-        for old, new in renamed.items()
-        if callable(getattr(cls, old, None)) and depth(old) < depth(new)
-    ]
-    if problems:
-        remedy = "Rename these methods. If one is only a helper of yours, start its name with an underscore."
-        raise UsageError("\n".join(problems), remedy=remedy)

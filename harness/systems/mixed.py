@@ -7,7 +7,7 @@ The rules:
 
 1.  Systems can share an ensemble if their profiles have the same protocol, ports and settings.  Releases of one
     plug-in always can.
-2.  Each host's own plug-in provides its server's files, command, log parser, id and unsupported faults.
+2.  Each host's own plug-in says how its server runs.
 3.  For each promise the weakest claim counts: `reported` over `within`, `within` over `always`, and the longest bound.
 4.  The ensemble supports observers or hierarchical quorums if every system does.
 5.  A bug is planted in the servers whose system has that bug.
@@ -18,38 +18,21 @@ The rules:
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property
 from typing import Any
-
-import msgspec
 
 from onethrone.checker import catalog
 from onethrone.harness import UsageError
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import (
-    Command,
     Ensemble,
-    EventLines,
     Profile,
-    Program,
     PromiseClaim,
-    SupportsDataDir,
-    SupportsInit,
-    SupportsInspection,
-    SupportsLiveStoredState,
-    SupportsPrepare,
-    SupportsStepDown,
-    SupportsStoredState,
-    SupportsValidation,
+    ServerSpec,
     System,
-    events_of,
-    programs_of,
-    reject_old_methods,
-    status_of,
+    SystemSettings,
 )
-from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
-from onethrone.harness.workloads.interface import Clients, Connect
 
 _STRENGTH = ("always", "within", "reported")
 
@@ -59,7 +42,7 @@ def name(systems: Iterable[str]) -> str:
     return "-".join(sorted(set(map(notation.name_in, systems))))
 
 
-def create(default: str, by_host: Mapping[str, str], settings: msgspec.Struct | None, ensemble: Ensemble) -> System:
+def create(default: str, by_host: Mapping[str, str], settings: SystemSettings | None, ensemble: Ensemble) -> System:
     """Create the system for an ensemble.  Hosts that are not in `by_host` run `default`.
 
     `settings` belong to `default`, and other systems take the fields that they share.  Raises UsageError if a system
@@ -77,12 +60,12 @@ def create(default: str, by_host: Mapping[str, str], settings: msgspec.Struct | 
     return MixedSystem({host: instances[system] for host, system in systems.items()})
 
 
-def _create_one(text: str, settings: msgspec.Struct | None, ensemble: Ensemble) -> System:
+def _create_one(text: str, settings: SystemSettings | None, ensemble: Ensemble) -> System:
     name, version, _ = notation.parse_for_host(text)
     settings = registry.convert_settings(settings, name)
     if version:
         settings = registry.with_version(settings, name, version)
-        for problem in settings.problems() if isinstance(settings, SupportsValidation) else ():
+        for problem in settings.problems():
             raise UsageError(problem, where=text)
     system = registry.create(name, settings, ensemble)
     if ensemble.bug and ensemble.bug not in system.profile().features.bugs:
@@ -91,9 +74,9 @@ def _create_one(text: str, settings: msgspec.Struct | None, ensemble: Ensemble) 
 
 
 class MixedSystem:
-    """Implements `System`, `Lifecycle` and their optional protocols by delegating to each host's system."""
+    """The system of an ensemble whose hosts run different systems, or different releases of one."""
 
-    Settings = msgspec.Struct
+    Settings = SystemSettings
 
     def __init__(self, systems: Mapping[str, System]) -> None:
         """`systems`: by host.  Raises UsageError if they cannot share an ensemble."""
@@ -125,101 +108,23 @@ class MixedSystem:
                 groups=all(one.groups for one in features),
                 bugs=tuple(dict.fromkeys(bug for one in features for bug in one.bugs)),
             ),
+            clients=weakest.clients if all(profile.clients for profile in profiles) else None,
             reports_from=" and ".join(dict.fromkeys(filter(None, (profile.reports_from for profile in profiles)))),
             systems={host: _title(system.profile()) for host, system in self._systems.items()},
         )
 
-    def identity(self, host: str) -> str:
-        return self._systems[host].identity(host)
+    def server(self, host: str) -> ServerSpec:
+        server = self._systems[host].server(host)
+        events = {name: lines for name, lines in server.events.items() if name in self._shared_events}
+        return dataclasses.replace(server, events=events)
 
-    def log_parser(self, host: str) -> LogParser:
-        return self._systems[host].log_parser(host)
-
-    def clients(self) -> Clients | None:
-        clients = [system.clients() for system in self._systems.values()]
-        return None if None in clients else clients[0]
-
-    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterable[StateReport]:
-        return status_of(self._systems[host], host, connect, deadline_s)
-
-    def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        return self._systems[host].unsupported_faults(host)
-
-    def events(self) -> Mapping[str, EventLines]:
-        return self.events_on(next(iter(self._systems)))
-
-    def events_on(self, host: str) -> Mapping[str, EventLines]:
-        return {
-            event: lines
-            for event, lines in events_of(self._systems[host]).items()
-            if all(event in events_of(system) for system in self._systems.values())
-        }
+    @cached_property
+    def _shared_events(self) -> set[str]:
+        return set.intersection(*(set(system.server(host).events) for host, system in self._systems.items()))
 
     def on(self, host: str) -> System:
         """The system that a host runs."""
         return self._systems[host]
-
-    def lifecycle(self) -> MixedSystem:
-        for system in self._systems.values():
-            reject_old_methods(type(system.lifecycle()))
-        watched = all(isinstance(system.lifecycle(), SupportsLiveStoredState) for system in self._systems.values())
-        return _WatchedMixed(self._systems) if watched else self
-
-    def init_commands(self, host: str, within_s: float) -> Sequence[Sequence[str]]:
-        lifecycle = self._systems[host].lifecycle()
-        return lifecycle.init_commands(host, within_s) if isinstance(lifecycle, SupportsInit) else ()
-
-    def prepare(self, host: str) -> Sequence[str]:
-        lifecycle = self._systems[host].lifecycle()
-        return lifecycle.prepare(host) if isinstance(lifecycle, SupportsPrepare) else ()
-
-    def logs(self, host: str) -> tuple[str, ...]:
-        return self._systems[host].lifecycle().logs(host)
-
-    def files(self, host: str) -> dict[str, bytes]:
-        return self._systems[host].lifecycle().files(host)
-
-    def programs(self, host: str) -> Sequence[Program]:
-        return programs_of(self._systems[host], host)
-
-    def command(self, host: str) -> Command:
-        return self._systems[host].lifecycle().command(host)
-
-    def data_dir(self, host: str) -> str:
-        lifecycle = self._systems[host].lifecycle()
-        return lifecycle.data_dir(host) if isinstance(lifecycle, SupportsDataDir) else ""
-
-    def step_down(self, host: str) -> Sequence[str] | None:
-        lifecycle = self._systems[host].lifecycle()
-        return lifecycle.step_down(host) if isinstance(lifecycle, SupportsStepDown) else None
-
-    def state_files(self, host: str) -> tuple[str, ...]:
-        lifecycle = self._systems[host].lifecycle()
-        return lifecycle.state_files(host) if isinstance(lifecycle, SupportsStoredState) else ()
-
-    def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterable[StoredState]:
-        lifecycle = self._systems[host].lifecycle()
-        return lifecycle.parse_state_files(host, files) if isinstance(lifecycle, SupportsStoredState) else ()
-
-    def inspection_dir(self, host: str) -> str:
-        lifecycle = self._systems[host].lifecycle()
-        return lifecycle.inspection_dir(host) if isinstance(lifecycle, SupportsInspection) else ""
-
-    def inspect(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, ReportedError]]:
-        for plug_in, system in {type(system): system for system in self._systems.values()}.items():
-            lifecycle = system.lifecycle()
-            if isinstance(lifecycle, SupportsInspection):
-                yield from lifecycle.inspect(
-                    {host: path for host, path in folders.items() if type(self._systems[host]) is plug_in}
-                )
-
-
-class _WatchedMixed(MixedSystem):
-    """A mixed ensemble in which every system's files can be read while its server runs."""
-
-    def parse_changed_files(self, host: str, files: Mapping[str, bytes]) -> Iterable[StoredState]:
-        lifecycle = self._systems[host].lifecycle()
-        return lifecycle.parse_changed_files(host, files) if isinstance(lifecycle, SupportsLiveStoredState) else ()
 
 
 def weakest_of(profiles: Sequence[Profile]) -> Profile:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
+from functools import cache, partial
 from typing import Any
 
 import msgspec
@@ -10,7 +11,15 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.vocabulary import ZAB
 from onethrone.harness.common import pyz
-from onethrone.harness.systems.interface import Command, Ensemble, EventLines, Features, Profile, Timing
+from onethrone.harness.systems.interface import (
+    Command,
+    Ensemble,
+    EventLines,
+    Features,
+    Profile,
+    ServerSpec,
+    Timing,
+)
 from onethrone.harness.systems.log_parsing import LINE_MAX
 from onethrone.harness.systems.reports import (
     HostTime,
@@ -19,12 +28,10 @@ from onethrone.harness.systems.reports import (
     Role,
     ServerReport,
     StateReport,
-    StoredState,
     UnreadableLine,
 )
 from onethrone.harness.systems.zookeeper import epoch_files
 from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
-from onethrone.harness.workloads.zookeeper import ZooKeeperClients
 from onethrone.node import bugs
 
 ARCHIVE = "onethrone-node.pyz"
@@ -40,6 +47,7 @@ EVENT_LINES: dict[str, EventLines] = {
     "NEWLEADER acknowledged": (('"reason":"synchronised with server ',),),
     "serving": (('"phase":"broadcast"',),),
 }
+"""The server reports only transitions, so no event matches twice."""
 _BUGS = tuple(bugs.names())
 _CEDE = """\
 import socket, sys
@@ -53,10 +61,7 @@ except OSError as error:
 
 
 class Onethrone:
-    """Onethrone's own election server, which speaks ZooKeeper's protocol.
-
-    Implements `System` and `Lifecycle`.
-    """
+    """Onethrone's own election server, which speaks ZooKeeper's protocol."""
 
     Settings = ZooKeeperSettings
 
@@ -73,53 +78,30 @@ class Onethrone:
             features=Features(observers=True, groups=True, protocol=PROTOCOL, bugs=_BUGS, simulated=True),
             settings=self._settings.timing,
             ports=self._settings.ports,
-            read_mode=self._settings.reads,
+            clients=self._settings.clients,
             title="Onethrone",
             complete_reports=True,
         )
 
-    def identity(self, host: str) -> str:
-        return str(self._ensemble.nodes[host].sid)
+    def server(self, host: str) -> ServerSpec:
+        sid = self._ensemble.nodes[host].sid
+        return ServerSpec(
+            identity=str(sid),
+            command=self._command(host),
+            parser=OnethroneEvents,
+            files={
+                ARCHIVE: _archive,
+                "zoo.cfg": partial(zoo_cfg, self._settings, self._ensemble, host, {"maxClientCnxns": "256"}),
+                "data/myid": b"%d\n" % sid,
+            },
+            logs=("zoo.cfg", OUTPUT, EVENTS, JOURNAL),
+            data_dir="data",
+            events=EVENT_LINES,
+            step_down=("python3", "-c", _CEDE, str(self._settings.client_port)),
+            state_files=epoch_files.FILES,
+        )
 
-    def log_parser(self, host: str) -> OnethroneEvents:
-        return OnethroneEvents()
-
-    def clients(self) -> ZooKeeperClients:
-        return ZooKeeperClients(self._settings.client_port, sync=self._settings.reads == "sync")
-
-    def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        return {}
-
-    def events(self) -> Mapping[str, EventLines]:
-        """Implements `SupportsTriggers`.  The server reports only transitions, so no event matches twice."""
-        return EVENT_LINES
-
-    def lifecycle(self) -> Onethrone:
-        return self
-
-    def logs(self, host: str) -> tuple[str, ...]:
-        return ("zoo.cfg", OUTPUT, EVENTS, JOURNAL)
-
-    def data_dir(self, host: str) -> str:
-        return "data"
-
-    def files(self, host: str) -> dict[str, bytes]:
-        return {
-            ARCHIVE: pyz.build("onethrone.node", compiled=True),
-            "zoo.cfg": zoo_cfg(self._settings, self._ensemble, host, {"maxClientCnxns": "256"}),
-            "data/myid": b"%d\n" % self._ensemble.nodes[host].sid,
-        }
-
-    def step_down(self, host: str) -> list[str]:
-        return ["python3", "-c", _CEDE, str(self._settings.client_port)]
-
-    def state_files(self, host: str) -> tuple[str, ...]:
-        return epoch_files.ACCEPTED, epoch_files.CURRENT
-
-    def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterator[StoredState]:
-        return epoch_files.read(files)
-
-    def command(self, host: str) -> Command:
+    def _command(self, host: str) -> Command:
         directory = self._ensemble.nodes[host].directory
         argv = ["python3", f"{directory}/{ARCHIVE}", "serve", "--config", f"{directory}/zoo.cfg"]
         argv += ["--events", f"{directory}/{EVENTS}", "--journal", f"{directory}/{JOURNAL}"]
@@ -127,6 +109,11 @@ class Onethrone:
             argv += ["--bug", self._ensemble.bug]
         clck = ("127.0.0.1", self._settings.client_port)
         return Command(tuple(argv), directory, f"{directory}/{OUTPUT}", clck=clck)
+
+
+@cache
+def _archive() -> bytes:
+    return pyz.build("onethrone.node", compiled=True)
 
 
 class OnethroneEvents:

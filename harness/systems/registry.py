@@ -16,7 +16,6 @@ import importlib.machinery
 import importlib.metadata
 import importlib.util
 import os
-import re
 import sys
 import tomllib
 from collections.abc import Callable
@@ -27,7 +26,8 @@ import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import provenance, toml
-from onethrone.harness.systems.interface import Ensemble, System, Versioned, reject_old_methods
+from onethrone.harness.systems import conformance
+from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
 from onethrone.harness.systems.log_formats import LogFormat, SupportsImport
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
 
@@ -37,8 +37,6 @@ CATALOG = Path(__file__).with_name("catalog")
 _LEASE = "onethrone.harness.systems.lease.system"
 """Imported by name, like any plug-in, because it looks up its store here."""
 _PACKAGE = Path(__file__).parents[1]
-_INTERNAL_MODULE = re.compile(r"harness|(onethrone\.)?harness\.(systems|workloads).*")
-_MOVED = "; since 0.3, plug-ins import onethrone.systems and onethrone.errors, and CHANGELOG.md lists the new names"
 
 
 @cache
@@ -80,12 +78,6 @@ def is_lease(name: str) -> bool:
         return False
 
 
-def clear_cache() -> None:
-    """Search for plug-ins again, after one has been installed."""
-    for function in (_entry_points, _catalog, load, is_simulated, log_formats):
-        function.cache_clear()
-
-
 def absolute(name: str, folder: Path) -> str:
     """A name that works from any directory.  The path of a TOML system is resolved against `folder`."""
     return str(folder.resolve() / name) if name.endswith(FILE) else name
@@ -123,7 +115,7 @@ allow_imports = _WorkingDirectory().allow
 
 @cache
 def load(name: str) -> type[System]:
-    """Import a plug-in.  Raises UsageError if it does not exist, cannot be imported, or was written for 0.2."""
+    """Import a plug-in.  Raises UsageError if it does not exist, cannot be imported, or is no system."""
     if is_lease(name):
         loader: Callable[[Path], type[System]] = importlib.import_module(_LEASE).load_class
         return loader(Path(name))
@@ -143,29 +135,33 @@ def load(name: str) -> type[System]:
         raise UsageError(f"{name!r} cannot be imported: a plug-in of yours is MODULE:CLASS")
     if ":" in name:
         allow_imports(module, Path.cwd())
-    try:
-        plug_in: type[System] | None = getattr(importlib.import_module(module), attribute, None)
-    except ImportError as error:
-        hint = _MOVED if _INTERNAL_MODULE.fullmatch(error.name or "") else ""
-        raise UsageError(f"{name!r} cannot be imported: {error}{hint}") from None
-    if not isinstance(plug_in, type) or not hasattr(plug_in, "Settings"):
-        raise UsageError(f"{name!r} is not a system: {module} has no class {attribute!r} with Settings")
-    reject_old_methods(plug_in)
+    with conformance.user_code(f"importing {name!r}", module):
+        try:
+            plug_in: type[System] | None = getattr(importlib.import_module(module), attribute, None)
+        except ImportError as error:
+            raise UsageError(f"{name!r} cannot be imported: {error}") from None
+    if not isinstance(plug_in, type):
+        raise UsageError(f"{name!r} is not a system: {module} has no class {attribute!r}")
+    conformance.check_class(name, plug_in)
     return plug_in
 
 
-def create(name: str, settings: msgspec.Struct | None, ensemble: Ensemble) -> System:
+def create(name: str, settings: SystemSettings | None, ensemble: Ensemble) -> System:
     """Instantiate a system for an ensemble.  With `settings` None it has its defaults.  Raises UsageError."""
     plug_in = load(name)
-    return plug_in(plug_in.Settings() if settings is None else settings, ensemble)
+    with conformance.user_code(f"creating {name!r}", plug_in.__module__):
+        system = plug_in(plug_in.Settings() if settings is None else settings, ensemble)
+    if not plug_in.__module__.startswith(f"{__package__}."):  # commands read a profile before they check their plan
+        conformance.check_profile(system)
+    return system
 
 
-def convert_settings(settings: msgspec.Struct | None, name: str) -> msgspec.Struct | None:
+def convert_settings(settings: SystemSettings | None, name: str) -> SystemSettings | None:
     """Convert another system's settings.  Shared fields carry over if one class of settings extends the other.
 
     Between two files of one TOML system, such as a run's copy and your corrected one, the changed settings carry over.
     """
-    target_type: type[msgspec.Struct] = load(name).Settings
+    target_type: type[SystemSettings] = load(name).Settings
     if settings is None or type(settings) is target_type:
         return settings
     if getattr(settings, "SYSTEM", None) == getattr(target_type, "SYSTEM", ""):
@@ -176,14 +172,14 @@ def convert_settings(settings: msgspec.Struct | None, name: str) -> msgspec.Stru
     return target_type(**{key: getattr(settings, key) for key in shared})
 
 
-def _with_changes(defaults: msgspec.Struct, other: msgspec.Struct) -> msgspec.Struct:
+def _with_changes(defaults: SystemSettings, other: SystemSettings) -> SystemSettings:
     """`defaults` with each setting that `other` has changed, if it has the same type here."""
     changes = msgspec.structs.asdict(other).items() - msgspec.structs.asdict(type(other)()).items()
     fitting = {key: value for key, value in changes if type(value) is type(getattr(defaults, key, None))}
     return msgspec.structs.replace(defaults, **fitting)
 
 
-def with_version(settings: msgspec.Struct | None, name: str, version: str) -> msgspec.Struct:
+def with_version(settings: SystemSettings | None, name: str, version: str) -> SystemSettings:
     """The settings, or the system's defaults, with this release.  Raises UsageError if it has no releases."""
     settings = settings or load(name).Settings()
     if "version" not in settings.__struct_fields__:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Literal, Protocol, runtime_checkable
+from typing import Any, Literal, Protocol
 
 Role = Literal["LOOKING", "FOLLOWING", "LEADING", "OBSERVING"]
 """A server's role, under ZooKeeper's names.  `LOOKING` means that it has no leader, like a candidate in Raft."""
@@ -289,31 +289,3 @@ class LogParser(Protocol):
         Returns:
             The reports that this line completes.  Most lines have none.
         """
-
-
-@runtime_checkable
-class SupportsUnwrap(Protocol):
-    """A `LogParser` whose file wraps the server's own text, for example in JSON."""
-
-    def unwrap(self, line: str) -> str:
-        """Extract the server's own text.  The harness quotes it when nothing in a log could be parsed.
-
-        Args:
-            line: One line of the file.
-
-        Returns:
-            The text in which the parser searches for a state, or "" if the line has none.
-        """
-
-
-@runtime_checkable
-class SupportsPulses(Protocol):
-    """The `LogParser` of a candidate for a lease.  Its log has only some of its acts."""
-
-    @property
-    def pulses_path(self) -> str:
-        """A file that grows by a line several times a second while it acts, relative to `Node.directory`."""
-
-    @property
-    def flush_path(self) -> str:
-        """A file that the controller creates there.  The host then logs the latest act, and removes the file."""

@@ -27,7 +27,7 @@ The rules:
 
 Example:
 
-    workload = Workload(["n1", "n2", "n3"], system.clients(), connect, history, now=run_clock)
+    workload = Workload(["n1", "n2", "n3"], sessions, connect, history, now=run_clock)
     workload.start()
     ...
     workload.stop(deadline_s=5)

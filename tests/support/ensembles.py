@@ -23,7 +23,7 @@ from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.etcd.settings import EtcdSettings
-from onethrone.harness.systems.interface import Command, Ensemble, Node, System
+from onethrone.harness.systems.interface import Ensemble, Node, ServerSpec, System
 from onethrone.harness.systems.reports import ProcessStarted, ProcessStopped, StateReport
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.workloads.interface import ClientError, SocketLike
@@ -71,7 +71,7 @@ class Servers:
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         for host in self.hosts:
             self.directories[host].mkdir(parents=True, exist_ok=True)
-            for path, content in self.systems[host].lifecycle().files(host).items():
+            for path, content in self.systems[host].server(host).read_files().items():
                 file = self.directories[host] / path
                 file.parent.mkdir(parents=True, exist_ok=True)
                 file.write_bytes(content + b"4lw.commands.whitelist=*\n" if path == "zoo.cfg" else content)  # for mntr
@@ -79,10 +79,11 @@ class Servers:
     def start(self, *hosts: str) -> None:
         """Start these servers, or all of them; does not wait for anything."""
         for host in hosts or self.hosts:
-            command = self.systems[host].lifecycle().command(host)
+            server = self.systems[host].server(host)
+            command = server.command
             with open(self.directories[host] / Path(command.output).name, "ab") as output:
                 self.processes[host] = subprocess.Popen(
-                    self.argv(host, command),
+                    self.argv(host, server),
                     cwd=self.directories[host],
                     env={**os.environ, **command.env},
                     stdin=subprocess.DEVNULL,
@@ -92,8 +93,8 @@ class Servers:
                     preexec_fn=_die_with_parent,  # noqa: PLW1509 (one system call, no locks)
                 )
 
-    def argv(self, host: str, command: Command) -> Sequence[str]:
-        return command.argv
+    def argv(self, host: str, server: ServerSpec) -> Sequence[str]:
+        return server.argv
 
     def pid(self, host: str) -> int:
         """The process id of the server, on this machine."""
@@ -169,13 +170,13 @@ class Servers:
 
     def log(self, host: str) -> str:
         """Everything the server wrote to its stdout and stderr."""
-        path = self.directories[host] / Path(self.systems[host].lifecycle().command(host).output).name
+        path = self.directories[host] / Path(self.systems[host].server(host).command.output).name
         return path.read_text(errors="replace") if path.exists() else ""
 
     def events(self, host: str) -> list[dict[str, Any]]:
         """What the server has logged so far, as ops with their times by the host's clock."""
         system = self.systems[host]
-        parser = system.log_parser(host)
+        parser = system.server(host).parser()
         path = self.directories[host] / parser.path
         lines = path.read_text(errors="replace").splitlines() if path.exists() else []
         reports = [statement for line in lines for statement in parser.parse(line)]
@@ -186,7 +187,7 @@ class Servers:
         ]
 
     def _event(self, host: str, report: StateReport | ProcessStarted | ProcessStopped) -> dict[str, Any]:
-        sid_of = {self.systems[name].identity(name): node.sid for name, node in self.nodes.items()}
+        sid_of = {self.systems[name].server(name).identity: node.sid for name, node in self.nodes.items()}
         value = report.value(self.nodes[host].sid, sid_of) if isinstance(report, StateReport) else report.extra
         f = {StateReport: "state", ProcessStarted: "started", ProcessStopped: "stopped"}[type(report)]
         at = {"host_time": report.at.host_ns, "wall_ns": report.at.wall_ns}
@@ -225,10 +226,10 @@ class LabServers(Servers):
         self.directories = {host: lab.directory / "hosts" / host / "state" / name for host in systems_by_host}
         self._set_up(systems_by_host, settings, lambda host, _: (lab.hosts[host], f"/var/lib/onethrone/{name}"))
 
-    def argv(self, host: str, command: Command) -> Sequence[str]:
+    def argv(self, host: str, server: ServerSpec) -> Sequence[str]:
         user = () if os.geteuid() == 0 else ("-U",)
         enter = ("nsenter", *user, "-t", str(self._lab.pids[host]), "-m", "-u", "-i", "-n", "-p", "--")
-        return (*enter, "sh", "-c", 'cd "$0" && exec "$@"', command.cwd, *command.argv)
+        return (*enter, "sh", "-c", 'cd "$0" && exec "$@"', server.command.cwd, *server.argv)
 
     def pid(self, host: str) -> int:
         """The one child of `nsenter`, which enters a process namespace by forking; itself while there is none."""

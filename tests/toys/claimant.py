@@ -5,7 +5,7 @@ Its servers elect a leader and do nothing else, so it has no clients.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -22,7 +22,9 @@ from onethrone.systems import (
     PromiseClaim,
     ServerPort,
     ServerReport,
+    ServerSpec,
     StateReport,
+    SystemSettings,
     Timing,
     UnreadableLine,
 )
@@ -30,7 +32,7 @@ from onethrone.systems import (
 SERVER = Path(__file__).with_name("claimant_server.py")
 
 
-class ClaimantSettings(msgspec.Struct, frozen=True):
+class ClaimantSettings(SystemSettings, frozen=True):
     port: Annotated[int, Meta(gt=0, le=65_535)] = 7000
     votes: Annotated[int, Meta(ge=0, le=50)] = 0
     """The number of votes that make a leader.  0 means a majority."""
@@ -58,33 +60,19 @@ class Claimant:
             ports=(ServerPort(self._settings.port, "udp"),),
         )
 
-    def identity(self, host: str) -> str:
-        return f"claimant-of-{host}"
-
-    def log_parser(self, host: str) -> ClaimantEvents:
-        return ClaimantEvents()
-
-    def clients(self) -> None:
-        return None
-
-    def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        return {"clock": "its events are dated by the clock that would be skewed"}
-
-    def lifecycle(self) -> Claimant:
-        return self
-
-    def logs(self, host: str) -> tuple[str, ...]:
-        return ("events.jsonl", "server.log", "vote.json")
-
-    def files(self, host: str) -> dict[str, bytes]:
-        return {SERVER.name: SERVER.read_bytes()}
-
-    def command(self, host: str) -> Command:
-        directory = self._nodes[host].directory
-        peers = [f"{self.identity(name)}={node.address}" for name, node in self._nodes.items()]
+    def server(self, host: str) -> ServerSpec:
+        directory, identity = self._nodes[host].directory, f"claimant-of-{host}"
+        peers = [f"claimant-of-{name}={node.address}" for name, node in self._nodes.items()]
         votes = self._settings.votes or len(peers) // 2 + 1
-        arguments = (self.identity(host), str(self._settings.port), str(votes), *peers)
-        return Command(("python3", f"{directory}/{SERVER.name}", *arguments), directory, f"{directory}/server.log")
+        argv = ("python3", f"{directory}/{SERVER.name}", identity, str(self._settings.port), str(votes), *peers)
+        return ServerSpec(
+            identity=identity,
+            command=Command(argv, directory, f"{directory}/server.log"),
+            parser=ClaimantEvents,
+            files={SERVER.name: SERVER.read_bytes},
+            logs=("events.jsonl", "server.log", "vote.json"),
+            unsupported_faults={"clock": "its events are dated by the clock that would be skewed"},
+        )
 
 
 class Event(msgspec.Struct):

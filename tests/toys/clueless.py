@@ -1,15 +1,14 @@
-"""A plug-in with a mistake that shows only when its servers are to be started."""
+"""A plug-in with a mistake that shows only when its servers have been started."""
 
 from __future__ import annotations
 
-from onethrone.systems import Command, Program
+from dataclasses import replace
+
+from onethrone.systems import ServerSpec
 from tests.toys.claimant import Claimant
 
 
 class Clueless(Claimant):
-    def programs(self, host: str) -> list[Program]:
-        return []  # or the harness would look for them in the command, before the run begins
-
-    def command(self, host: str) -> Command:
-        commands: dict[str, Command] = {}
-        return commands[host]
+    def server(self, host: str) -> ServerSpec:
+        commands: dict[str, list[list[str]]] = {}
+        return replace(super().server(host), init=lambda within_s: commands[host])

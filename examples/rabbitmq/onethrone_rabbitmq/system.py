@@ -15,10 +15,10 @@ What must not count as a violation:
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
+from functools import partial
 from typing import Annotated
 
-import msgspec
 from msgspec import Meta
 
 from onethrone.systems import (
@@ -29,6 +29,8 @@ from onethrone.systems import (
     Profile,
     PromiseClaim,
     ServerPort,
+    ServerSpec,
+    SystemSettings,
     Timing,
     Vocabulary,
 )
@@ -36,6 +38,7 @@ from onethrone_rabbitmq.log import LOG, RabbitLog
 
 PROGRAMS = "/usr/lib/rabbitmq/bin"
 """Those that Debian has in /usr/sbin change the user, and have the server as their child."""
+CONFIG, DATA = "rabbitmq.conf", "data"
 EPMD_PORT = 4369
 PEER_PORT = 25672
 CLIENT_PORT = 5672
@@ -74,7 +77,7 @@ exec {programs}/rabbitmqctl --longnames --node {node} --timeout 600 eval '
 """A server counts as running while it still joins the others.  A queue created then may leave it out permanently."""
 
 
-class RabbitSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class RabbitSettings(SystemSettings, frozen=True):
     """The settings of every server."""
 
     queues: Annotated[int, Meta(gt=0, le=500)] = 8
@@ -83,10 +86,7 @@ class RabbitSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RabbitMQ:
-    """RabbitMQ's quorum queues, as installed on the hosts (Debian: rabbitmq-server).
-
-    Implements `System` and `Lifecycle`.
-    """
+    """RabbitMQ's quorum queues, as installed on the hosts (Debian: rabbitmq-server)."""
 
     Settings = RabbitSettings
 
@@ -118,34 +118,24 @@ class RabbitMQ:
             title="RabbitMQ",
         )
 
-    def identity(self, host: str) -> str:
+    def server(self, host: str) -> ServerSpec:
+        return ServerSpec(
+            identity=self._identity(host),
+            command=self._command(host),
+            parser=partial(RabbitLog, self._identity(host), [self._identity(name) for name in self._nodes]),
+            files={CONFIG: self._config()},
+            logs=(CONFIG, LOG),
+            data_dir=DATA,
+            events=EVENT_LINES,
+            prepare=self._create_queues(host),
+        )
+
+    def _identity(self, host: str) -> str:
         return f"rabbit@{self._nodes[host].address}"
 
-    def log_parser(self, host: str) -> RabbitLog:
-        return RabbitLog(self.identity(host), [self.identity(name) for name in self._nodes])
-
-    def clients(self) -> None:
-        return None
-
-    def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        return {}
-
-    def events(self) -> Mapping[str, EventLines]:
-        """Implements `SupportsTriggers`."""
-        return EVENT_LINES
-
-    def lifecycle(self) -> RabbitMQ:
-        return self
-
-    def logs(self, host: str) -> tuple[str, ...]:
-        return ("rabbitmq.conf", LOG)
-
-    def data_dir(self, host: str) -> str:
-        return "data"
-
-    def files(self, host: str) -> dict[str, bytes]:
+    def _config(self) -> bytes:
         nodes = [
-            f"cluster_formation.classic_config.nodes.{node.sid} = {self.identity(name)}\n"
+            f"cluster_formation.classic_config.nodes.{node.sid} = {self._identity(name)}\n"
             for name, node in self._nodes.items()
         ]
         conf = f"""\
@@ -157,20 +147,19 @@ log.file = false
 cluster_formation.peer_discovery_backend = classic_config
 cluster_formation.discovery_retry_interval = 100
 {"".join(nodes)}"""
-        return {"rabbitmq.conf": conf.encode()}
+        return conf.encode()
 
-    def command(self, host: str) -> Command:
+    def _command(self, host: str) -> Command:
         directory = self._nodes[host].directory
         argv = ("sh", "-c", _START, f"{PROGRAMS}/rabbitmq-server")
         unicode = "-eval io:setopts(user,[{encoding,unicode}])"  # by default the log is Latin-1, which nobody reads
         return Command(argv, directory, f"{directory}/{LOG}", self._environment(host) | {"ERL_AFLAGS": unicode})
 
-    def prepare(self, host: str) -> Sequence[str]:
-        """Implements `SupportsPrepare`."""
+    def _create_queues(self, host: str) -> Sequence[str]:
         script = _CREATE_QUEUES.format(
             log=f"{self._nodes[host].directory}/{LOG}",
             programs=PROGRAMS,
-            node=self.identity(host),
+            node=self._identity(host),
             servers=len(self._nodes),
             queues=self._settings.queues,
         )
@@ -183,12 +172,12 @@ cluster_formation.discovery_retry_interval = 100
         return {
             "HOME": directory,
             "RABBITMQ_ERLANG_COOKIE": "onethrone",
-            "RABBITMQ_NODENAME": self.identity(host),
+            "RABBITMQ_NODENAME": self._identity(host),
             "RABBITMQ_USE_LONGNAME": "true",
             "RABBITMQ_CONF_ENV_FILE": f"{directory}/none",
-            "RABBITMQ_CONFIG_FILE": f"{directory}/rabbitmq.conf",
+            "RABBITMQ_CONFIG_FILE": f"{directory}/{CONFIG}",
             "RABBITMQ_ENABLED_PLUGINS_FILE": f"{directory}/none",
-            "RABBITMQ_MNESIA_BASE": f"{directory}/{self.data_dir(host)}",
+            "RABBITMQ_MNESIA_BASE": f"{directory}/{DATA}",
             "RABBITMQ_LOG_BASE": directory,
             "RABBITMQ_LOGS": "-",
             "RUNNING_UNDER_SYSTEMD": "true",  # else a shell would stay between us and the server

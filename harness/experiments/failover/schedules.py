@@ -68,7 +68,7 @@ def check_faults(plan: Plan, names: Sequence[str]) -> None:
         if name not in faults():
             raise UsageError(f"there is no {name!r}{did_you_mean(name, faults())}", where="--faults")
         for host in profile.candidates or host_names(plan):
-            if reason := system_of(plan).unsupported_faults(host).get(faults()[name].kind):
+            if reason := system_of(plan).server(host).unsupported_faults.get(faults()[name].kind):
                 raise UsageError(f"{name}: {reason}", where="--faults")
         servers, candidates = len(host_names(plan)), len(profile.candidates)
         schedule = _schedule([name], 0, servers, for_s=1.0)

@@ -115,7 +115,7 @@ def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck
         findings.append(Finding("Start", "problem", "ended-early", "the run", outcome.failure.partition("\n")[0]))
     else:
         rounds = [round_ for of_fault in read_rounds(folder).by_fault.values() for round_ in of_fault]
-        findings += trial.check_clients(ops, list(nodes)) if system.clients() else ()
+        findings += trial.check_clients(ops, list(nodes)) if system.profile().clients else ()
         findings += trial.check_commands(ops, system)
         findings += trial.check_times(ops, rounds, outcome.verdict, system.profile())
         findings += trial.check_promises(ops, outcome.verdict, explain.claim_needs(system))
@@ -189,7 +189,7 @@ def system_on(plan: Plan, nodes: Nodes) -> System:
 
 def logs_of_run(folder: Path, system: System, nodes: Nodes) -> Logs:
     """The logs that a run's folder has."""
-    names = {host: f"{host}/{system.log_parser(host).path}" for host in nodes}
+    names = {host: f"{host}/{system.server(host).parser().path}" for host in nodes}
     paths = {host: folder / name for host, name in names.items()}
     return {host: partial(read_lines, path, folder) for host, path in paths.items() if os.path.isfile(path)}
 

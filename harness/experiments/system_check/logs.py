@@ -18,14 +18,13 @@ from onethrone.checker.plural import plural
 from onethrone.harness import describe_unexpected
 from onethrone.harness.experiments.system_check.findings import QUOTE_MAX, Finding, Level, shorten
 from onethrone.harness.systems import explain
-from onethrone.harness.systems.interface import System, events_of
+from onethrone.harness.systems.interface import System
 from onethrone.harness.systems.reports import (
     GrantedEpoch,
     ReportedError,
     ServerReport,
     StateReport,
     StoredState,
-    SupportsUnwrap,
     UnreadableLine,
 )
 from onethrone.nemesis.formatting import join_names
@@ -83,7 +82,9 @@ class ServerLog:
 
     def __init__(self, system: System, host: str, lines: Iterable[str]) -> None:
         self.host = host
-        self.parser = system.log_parser(host)
+        server = system.server(host)
+        self.parser = server.parser()
+        self._unwrap = server.unwrap
         explain.assume_ready(self.parser)
         self.count = 0
         self.lines: list[ParsedLine] = []
@@ -93,7 +94,7 @@ class ServerLog:
         self.samples: dict[str, dict[str, str]] = {"patterns": {}, "poll": {}, "stored": {}}
         """For the patterns of each table, one text of each form, by that text without numbers and ids."""
         self.events: Counter[str] = Counter()
-        self._event_lines = events_of(system, host)
+        self._event_lines = server.events
         self._event_progress = dict.fromkeys(self._event_lines, 0)
         self._poll_matches: list[explain.Match] = []
         for line in lines:
@@ -128,7 +129,7 @@ class ServerLog:
         if explain.has_patterns(self.parser):
             output, poll = explain.split_line(line)
             return output, explain.election_fields(poll) or poll if poll and len(poll) > QUOTE_MAX else poll
-        return (self.parser.unwrap(line) if isinstance(self.parser, SupportsUnwrap) else line), None
+        return self._unwrap(line), None
 
     def _sample(self, output: str, poll: str | None, stored: str | None) -> None:
         if output.strip():
@@ -157,14 +158,15 @@ class LogCheck:
 
     def __init__(self, system: System, hosts: Sequence[str], logs: Logs) -> None:
         self._system = system
+        self._events = system.server(hosts[-1]).events
         self._profile = system.profile()
         self._readers = logs
         self._complete = set(logs) == set(hosts)
-        self._from_file = explain.has_patterns(system.log_parser(hosts[0]))
+        self._from_file = explain.has_patterns(system.server(hosts[0]).parser())
         for _ in range(2 if self._from_file else 1):  # the first pass learns the names that servers report
             self.logs = {host: ServerLog(system, host, read()) for host, read in logs.items()}
         self.names = {host: explain.names(system, host) for host in hosts}
-        self._hosts = {system.identity(host): host for host in hosts}
+        self._hosts = {system.server(host).identity: host for host in hosts}
 
     # ---- line by line ------------------------------------------------------------------------------------------------
 
@@ -339,7 +341,7 @@ class LogCheck:
             yield Finding("Patterns", "note", "epoch-inferred", "leads", message, remedy)
 
     def _check_events(self) -> Iterator[Finding]:
-        for name, lines in events_of(self._system).items():
+        for name, lines in self._events.items():
             if count := sum(log.events[name] for log in self.logs.values()):
                 yield Finding("Events", "ok", "event-seen", name, f"seen {plural(count, 'time')}")
             else:

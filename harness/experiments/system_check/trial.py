@@ -26,7 +26,7 @@ from onethrone.harness.experiments.system_check.findings import Finding, Level
 from onethrone.harness.plan.schema import NemesisPlan, Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.run import RunOutcome, execute
 from onethrone.harness.runs.run_schedule import draw, run_op_value, usable_capabilities
-from onethrone.harness.systems.interface import Profile, SupportsStoredState, System
+from onethrone.harness.systems.interface import Profile, System
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
 from onethrone.nemesis.formatting import join_names
@@ -68,23 +68,16 @@ def start_limit_s(plan: Plan) -> float:
 
 def schedule_for(system: System, hosts: Sequence[str]) -> Schedule:
     """The faults that apply to this system, each aimed at the leader."""
+    detect_s = system.profile().timing.detect_s
     faults = [
         Fault(KILL, "kill", 0, for_s=1.0, targets="leader", until=CONVERGED),
-        Fault(
-            CUT,
-            "partition",
-            0,
-            for_s=system.profile().timing.detect_s,
-            targets="leader",
-            shape="isolate",
-            until=CONVERGED,
-        ),
+        Fault(CUT, "partition", 0, for_s=detect_s, targets="leader", shape="isolate", until=CONVERGED),
     ]
     if system.profile().lease:  # a cut is the test itself, and no part of a description
         del faults[1:]
     elif not any(own[storm.STEP_DOWN] for own in usable_capabilities({host: {} for host in hosts}, system).values()):
         faults.append(Fault(STEP_DOWN, "step-down", 0, for_s=1.0, targets="leader"))
-    unsupported = {kind for host in hosts for kind in system.unsupported_faults(host)}
+    unsupported = {kind for host in hosts for kind in system.server(host).unsupported_faults}
     lease = system.profile().lease
     return Schedule.in_sequence(
         (msgspec.structs.replace(fault, after=CONVERGED) for fault in faults if fault.kind not in unsupported),
@@ -217,10 +210,7 @@ def check_commands(ops: Sequence[Op], system: System) -> Iterator[Finding]:
             yield Finding("Commands", "ok", "restarts", "restart", f"{host} came back after it was killed")
     if request := fault_op(ops, STEP_DOWN, "start"):
         yield _check_step_down(ops, request)
-    lifecycle = system.lifecycle()
-    if any(op.f == "stored" for op in ops) or (
-        isinstance(lifecycle, SupportsStoredState) and any(map(lifecycle.state_files, ops[0].value["ensemble"]))
-    ):
+    if any(op.f == "stored" for op in ops) or any(system.server(host).state_files for host in ops[0].value["ensemble"]):
         yield _check_stored(ops, system.profile().words.epoch)
 
 
@@ -373,11 +363,13 @@ def _check_claim(result: Result, *, explicit: bool) -> Finding:
 
 
 def _check_unclaimed(result: Result, lacks: str) -> Finding:
-    obstacles = [f"it {lacks}"] if lacks else [*(violation.message for violation in result.violations), *result.reasons]
+    objections = (
+        [f"it {lacks}"] if lacks else [*(violation.message for violation in result.violations), *result.reasons]
+    )
     if stale := result.stats.get("stale"):  # without the claim, stale reads are only counted
-        obstacles.append(f"this run had {plural(stale, 'stale read')}")
-    if obstacles:
-        return Finding("Promises", "note", "not-claimed", result.name, f"not claimed; {obstacles[0]}")
+        objections.append(f"this run had {plural(stale, 'stale read')}")
+    if objections:
+        return Finding("Promises", "note", "not-claimed", result.name, f"not claimed; {objections[0]}")
     took_s = _measured_s(result)
     claim = "always" if took_s is None else f"{max(5, math.ceil(2 * MARGIN * took_s))}s"
     remedy = f'If your system promises it, add {result.name} = "{claim}" to [claims].'

@@ -11,13 +11,13 @@ import msgspec
 from onethrone.checker.convergence_watch import PAST_BOUND, longest_clock_ns
 from onethrone.checker.history import Op
 from onethrone.checker.schema import LeaseTerms, RunOp
-from onethrone.harness.plan.schema import Plan, time_limit_s
+from onethrone.harness.plan.schema import Plan, events_of, time_limit_s
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections.first_act import await_first_act
 from onethrone.harness.runs.elections.lease_watch import LeaseWatch
-from onethrone.harness.systems.interface import System, events_of
+from onethrone.harness.systems.interface import System
 from onethrone.nemesis import lease_storm, storm
 from onethrone.nemesis.faults import KINDS, default_kinds
 from onethrone.nemesis.limits import Limits
@@ -41,7 +41,7 @@ class LeaseRules:
         storm.check_kinds(wanted, [kind.needs for kind in KINDS.values()])
 
         def can_do(host: str, kind: str) -> bool:
-            return KINDS[kind].needs in ("", *capabilities[host]) and kind not in system.unsupported_faults(host)
+            return KINDS[kind].needs in ("", *capabilities[host]) and kind not in system.server(host).unsupported_faults
 
         def kinds_of(role: Collection[str]) -> list[str]:
             """A fault of links has ends on hosts of both roles."""
@@ -56,7 +56,7 @@ class LeaseRules:
             self._lease.duration_s,
             time_limit_s(plan, system),
             triggers=plan.nemesis.triggers,
-            events=tuple(events_of(system)),
+            events=tuple(events_of(plan, system)),
             limits=limits,
         )
 

@@ -14,11 +14,11 @@ from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import RunOp
 from onethrone.harness.plan import generator
-from onethrone.harness.plan.schema import Plan, time_limit_s
+from onethrone.harness.plan.schema import Plan, events_of, time_limit_s
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.systems.interface import Profile, System, events_of
+from onethrone.harness.systems.interface import Profile, System
 from onethrone.nemesis.faults import KINDS, resolve
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule
@@ -49,11 +49,11 @@ class ServerRules:
             profile.timing.detect_s,
             capabilities=set.intersection(*map(set, capabilities.values())),
             kinds=plan.nemesis.kinds,
-            cannot={kind for host in capabilities for kind in system.unsupported_faults(host)},
+            cannot={kind for host in capabilities for kind in system.server(host).unsupported_faults},
             typical_boot_s=profile.timing.typical_boot_s,
             restart_s=profile.timing.restart_s,
             triggers=plan.nemesis.triggers,
-            events=events_of(system),
+            events=events_of(plan, system),
             isolate_leader=False if limits.never else None,  # isolating a server takes rules on every host
         )
 

@@ -104,7 +104,7 @@ class Controller:
     def _serve(self, phases: run.Phases, nemesis: LiveNemesis, workload: Workload | None) -> None:
         """Take requests until the test closes the cluster, or the run cannot go on."""
         try:
-            with Endpoints(phases.cluster, phases.system.profile()) as endpoints:
+            with Endpoints(phases.cluster, phases.system) as endpoints:
                 session = self._session = Session(phases, nemesis, workload, endpoints)
                 try:
                     self._channel.send({"id": self._start_id, "value": session.facts()})

@@ -7,7 +7,6 @@ import re
 from collections.abc import Sequence
 from typing import Annotated, Literal
 
-import msgspec
 from msgspec import Meta
 
 from onethrone.harness.systems.extra_options import (
@@ -18,7 +17,7 @@ from onethrone.harness.systems.extra_options import (
     option_problems,
     use,
 )
-from onethrone.harness.systems.interface import Port
+from onethrone.harness.systems.interface import Port, SystemSettings
 
 _RESERVED = {
     "heartbeat-interval": use("heartbeat_ms"),
@@ -37,7 +36,7 @@ _COMMENT = re.compile(r"(?:^|[ \t])#.*", re.MULTILINE)
 _SCALAR = re.compile(r"""(?:^|[{,])[ \t]*["']?([\w-]+)["']?[ \t]*:[ \t]*["']?([\w.-]*)""", re.MULTILINE)
 
 
-class EtcdSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class EtcdSettings(SystemSettings, frozen=True):
     """The settings of every server, with etcd's meanings and defaults."""
 
     heartbeat_ms: Annotated[int, Meta(gt=0, le=10_000)] = 100
@@ -58,7 +57,6 @@ class EtcdSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """More lines for etcd's configuration file, in YAML."""
 
     def problems(self) -> Sequence[str]:
-        """Implements `SupportsValidation`."""
         problems = [
             *flag_problems(self.flags, _RESERVED),
             *option_problems("config", yaml_scalars(self.config), _RESERVED),

@@ -15,6 +15,7 @@ import hashlib
 import json
 import shlex
 from collections.abc import Mapping
+from functools import partial
 
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.systems import extra_options, queries
@@ -24,6 +25,7 @@ from onethrone.harness.systems.etcd.log import LOG, EtcdLog
 from onethrone.harness.systems.etcd.log_format import EtcdFormat
 from onethrone.harness.systems.etcd.settings import EtcdSettings, is_supported
 from onethrone.harness.systems.interface import (
+    ClientSpec,
     Command,
     Ensemble,
     EventLines,
@@ -33,6 +35,7 @@ from onethrone.harness.systems.interface import (
     Program,
     PromiseClaim,
     ServerPort,
+    ServerSpec,
     Timing,
     run_length_s,
 )
@@ -54,6 +57,7 @@ EVENT_LINES: dict[str, EventLines] = {
     "elected": ((" became leader at term ",),),
 }
 
+_NO_CLOCK = "a Go program reads the clock without the C library, so it cannot be skewed for etcd alone"
 _TRANSFER = """\
 import http.client, json, sys
 server = http.client.HTTPConnection(sys.argv[1], timeout=30)
@@ -70,10 +74,7 @@ print(text)
 
 
 class Etcd:
-    """etcd 3.4 or later, as installed on the hosts; etcd@VERSION fetches a release from conda-forge.
-
-    Implements `System` and `Lifecycle`.
-    """
+    """etcd 3.4 or later, as installed on the hosts; etcd@VERSION fetches a release from conda-forge."""
 
     Settings = EtcdSettings
 
@@ -100,6 +101,7 @@ class Etcd:
             PromiseClaim("leader-history", "reported", why=not_logged),
         )
         version = settings.version or " and ".join(sorted({member.version for member in self._members.values()}))
+        sessions = EtcdClients(settings.client_port, serializable=settings.reads == "serializable")
         return Profile(
             "etcd",
             claims,
@@ -110,7 +112,7 @@ class Etcd:
                 run_s=run_length_s(claims, 2 * election_s),
             ),
             words=RAFT,
-            read_mode=settings.reads,
+            clients=ClientSpec(sessions, read_mode=settings.reads),
             settings={
                 "heartbeat_ms": settings.heartbeat_ms,
                 "election_ms": settings.election_ms,
@@ -123,71 +125,56 @@ class Etcd:
             reports_from="etcd's log, which has to be at level info",
         )
 
-    def identity(self, host: str) -> str:
-        """The member's id: a hash of its URL and the cluster's token, as etcd computes it for the initial members."""
-        if host in self._members:
-            return self._members[host].raft.id
-        seed = f"{self._peer_url(self._nodes[host])}{TOKEN}".encode()
-        return f"{int.from_bytes(hashlib.sha1(seed).digest()[:8]):x}"
+    def server(self, host: str) -> ServerSpec:
+        settings, member = self._settings, self._members.get(host)
+        return ServerSpec(
+            identity=self._identity(host),
+            command=self._command(host),
+            parser=partial(EtcdLog, member.raft.report() if member else None),
+            files={CONFIG: self._config(host)} if settings.config else {},
+            programs=[self._program()],
+            logs=(CONFIG, LOG) if settings.config else (LOG,),
+            data_dir="data",
+            unsupported_faults={"clock": _NO_CLOCK},
+            events=EVENT_LINES,
+            step_down=self._step_down(host),
+            status=partial(_status, member.port if member else settings.client_port),
+        )
 
     @staticmethod
     def log_format() -> EtcdFormat:
         """Implements `SupportsImport`."""
         return EtcdFormat()
 
-    def log_parser(self, host: str) -> EtcdLog:
-        return EtcdLog(self._members[host].raft.report() if host in self._members else None)
-
-    def clients(self) -> EtcdClients:
-        return EtcdClients(self._settings.client_port, serializable=self._settings.reads == "serializable")
-
-    def status(self, host: str, connect: Connect, deadline_s: float) -> list[StateReport]:
-        """Implements `SupportsStatus`.  `/v3/maintenance/status` may name a leader with its predecessor's term."""
-        port = self._members[host].port if host in self._members else self._settings.client_port
-        variables = queries.json_body(queries.request(connect(port), attach.VARIABLES, deadline_s), attach.Variables)
-        return [] if variables is None else [variables.raft.report()]
-
-    def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        return {"clock": "a Go program reads the clock without the C library, so it cannot be skewed for etcd alone"}
-
-    def events(self) -> Mapping[str, EventLines]:
-        """Implements `SupportsTriggers`."""
-        return EVENT_LINES
-
     def releases(self) -> list[str]:
         """Implements `Versioned`."""
         return list(filter(is_supported, releases_of(Program("etcd", conda="etcd"))))
 
-    def lifecycle(self) -> Etcd:
-        return self
+    def _identity(self, host: str) -> str:
+        """The member's id: a hash of its URL and the cluster's token, as etcd computes it for the initial members."""
+        if host in self._members:
+            return self._members[host].raft.id
+        seed = f"{self._peer_url(self._nodes[host])}{TOKEN}".encode()
+        return f"{int.from_bytes(hashlib.sha1(seed).digest()[:8]):x}"
 
-    def logs(self, host: str) -> tuple[str, ...]:
-        return (CONFIG, LOG) if self._settings.config else (LOG,)
-
-    def data_dir(self, host: str) -> str:
-        return "data"
-
-    def programs(self, host: str) -> list[Program]:
-        """Implements `SupportsPrograms`."""
+    def _program(self) -> Program:
         version, path = self._settings.version, self._settings.program
         if version:
-            return [Program("etcd", conda="etcd", version=version)]
-        return [Program("etcd", upload=path) if path else Program("etcd", debian="etcd-server")]
+            return Program("etcd", conda="etcd", version=version)
+        return Program("etcd", upload=path) if path else Program("etcd", debian="etcd-server")
 
-    def files(self, host: str) -> dict[str, bytes]:
-        if not self._settings.config:
-            return {}
+    def _config(self, host: str) -> bytes:
         options = self._options(host) | {"log-outputs": ["stderr"], "enable-grpc-gateway": True}  # off in 3.4's files
         lines = [*(f"{name}: {json.dumps(value)}" for name, value in options.items()), self._settings.config, ""]
-        return {CONFIG: "\n".join(lines).encode()}
+        return "\n".join(lines).encode()
 
-    def step_down(self, host: str) -> list[str]:
+    def _step_down(self, host: str) -> list[str]:
         """etcd needs a successor, so we name the next server.  A leader that cannot reach it keeps the lead."""
         hosts = list(self._nodes)
-        successor = self.identity(hosts[(hosts.index(host) + 1) % len(hosts)])
+        successor = self._identity(hosts[(hosts.index(host) + 1) % len(hosts)])
         return ["python3", "-c", _TRANSFER, self._client_address(self._nodes[host]), str(int(successor, 16))]
 
-    def command(self, host: str) -> Command:
+    def _command(self, host: str) -> Command:
         directory = self._nodes[host].directory
         options = {"config-file": f"{directory}/{CONFIG}"} if self._settings.config else self._options(host)
         flags = (f"--{name}={json.dumps(value) if type(value) is bool else value}" for name, value in options.items())
@@ -218,3 +205,9 @@ class Etcd:
 
     def _peer_url(self, node: Node) -> str:
         return f"http://{node.peer_address}:{self._settings.peer_port}"
+
+
+def _status(port: int, connect: Connect, deadline_s: float) -> list[StateReport]:
+    """Reads the server's variables, because `/v3/maintenance/status` may name a leader with its predecessor's term."""
+    variables = queries.json_body(queries.request(connect(port), attach.VARIABLES, deadline_s), attach.Variables)
+    return [] if variables is None else [variables.raft.report()]

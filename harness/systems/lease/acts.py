@@ -20,7 +20,6 @@ import re2  # type: ignore[import-untyped]
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.systems.lease.acts_on_host import NOT_ALONE, plain
-from onethrone.harness.systems.lease.candidate_on_host import FLUSH, PULSES
 from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, signature_of
 from onethrone.harness.systems.reports import CandidateReport, HostTime, ProcessStarted, ServerReport, UnreadableLine
 from onethrone.harness.systems.toml_system import patterns
@@ -120,8 +119,13 @@ class _Record(msgspec.Struct):
     line: str = ""
 
 
+def unwrap(line: str) -> str:
+    """What the candidate itself printed in a line of its log."""
+    return "" if line.startswith(PREFIX) else plain(line)
+
+
 class CandidateLogParser:
-    """Parses a candidate's log, across its restarts.  Implements `LogParser`, `SupportsUnwrap` and `SupportsPulses`.
+    """Parses a candidate's log, across its restarts.  Implements `LogParser`.
 
     Args:
         errors: The patterns of `error`.
@@ -129,8 +133,6 @@ class CandidateLogParser:
     """
 
     path = LOG
-    pulses_path = PULSES
-    flush_path = FLUSH
 
     def __init__(self, errors: Sequence[patterns.Source] = (), *, probed: bool = False) -> None:
         self._patterns = patterns.PatternSet("patterns", {"error": errors})
@@ -160,9 +162,6 @@ class CandidateLogParser:
             self._process_ns = None
         else:
             yield from self._problems(record)
-
-    def unwrap(self, line: str) -> str:
-        return "" if line.startswith(PREFIX) else plain(line)
 
     def _report(self, f: Literal["act", "lead", "want"], record: _Record) -> CandidateReport:
         fields: dict[str, int] = {} if f == "lead" else {"window_ns": max(0, record.until_ns - record.since_ns)}

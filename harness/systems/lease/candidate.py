@@ -8,9 +8,10 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
-from onethrone.harness.systems.interface import Command, Node
+from onethrone.harness.systems.interface import Command, Heartbeat, Node, ServerSpec
 from onethrone.harness.systems.lease import acts, acts_on_host, candidate_on_host, clocks_on_host
 from onethrone.harness.systems.toml_system import commands_on_host
 from onethrone.harness.systems.toml_system.log import LOG
@@ -18,6 +19,7 @@ from onethrone.nemesis.injector.processes import DEFAULT_STOP_S
 
 CONFIGURATION = "commands.json"
 _PROGRAMS = (candidate_on_host, acts_on_host, clocks_on_host, commands_on_host)
+_NO_CLIENTS = "a candidate has no clients; aim at store or store-leader, whose clients are the candidates"
 
 
 @dataclass(frozen=True)
@@ -56,51 +58,52 @@ class CandidateSpec:
     restart_s: float = 1.0
 
 
-class Candidate:
-    """The parts of `System` and `Lifecycle` for the host of one candidate."""
-
-    def __init__(self, spec: CandidateSpec, node: Node) -> None:
-        self.spec = spec
-        self._directory = node.directory
-
-    def files(self) -> dict[str, bytes]:
-        spec = self.spec
-        configuration = {
-            **{key: getattr(spec, key) for key in ("start", "user", "lease_s", "ready", "cleanup")},
-            **{key: getattr(spec, key) for key in ("probe", "probe_every_s", "probe_deadline_s")},
-            "env": dict(spec.env),
-            "files": {name: _text(content) for name, content in spec.files.items()},
-            "log_files": list(spec.log_files),
-            "patterns": self._host_patterns(),
-            "stop_s": DEFAULT_STOP_S,
-        }
-        programs = [Path(str(module.__file__)) for module in _PROGRAMS]
-        return {path.name: path.read_bytes() for path in programs} | {CONFIGURATION: json.dumps(configuration).encode()}
-
-    def _host_patterns(self) -> dict[str, list[str]]:
-        patterns = {} if self.spec.probe else dict(acts_on_host.WORDS)
-        for kind in ("want", "lead") if self.spec.probe else acts_on_host.KINDS:
-            if self.spec.patterns.get(kind):
-                patterns[kind] = [acts.for_host(pattern.strip("\n")) for pattern in self.spec.patterns[kind]]
-        return patterns
-
-    def command(self) -> Command:
-        directory = self._directory
-        program = ("python3", "-B", f"{directory}/candidate_on_host.py", f"{directory}/{CONFIGURATION}")
-        return Command(
+def server(spec: CandidateSpec, node: Node) -> ServerSpec:
+    """How the candidate runs on its host."""
+    directory = node.directory
+    program = ("python3", "-B", f"{directory}/candidate_on_host.py", f"{directory}/{CONFIGURATION}")
+    modules = [Path(str(module.__file__)) for module in _PROGRAMS]
+    return ServerSpec(
+        identity=f"candidate {node.host}",
+        command=Command(
             (*program, "run"),
             directory,
             f"{directory}/{LOG}",
-            restart_s=self.spec.restart_s,
+            restart_s=spec.restart_s,
             reader=(*program, "read"),
             clock="wall",
-        )
+        ),
+        parser=partial(acts.CandidateLogParser, spec.patterns.get("error", ()), probed=bool(spec.probe)),
+        files={**{path.name: path.read_bytes for path in modules}, CONFIGURATION: partial(_configuration, spec)},
+        logs=(LOG,),
+        user=spec.user,
+        # Whether its clock can be skewed shows only once it runs (`clocks_on_host`).
+        unsupported_faults={"cut-clients": _NO_CLIENTS},
+        unwrap=acts.unwrap,
+        heartbeat=Heartbeat(candidate_on_host.PULSES, candidate_on_host.FLUSH),
+    )
 
-    def logs(self) -> tuple[str, ...]:
-        return (LOG,)
 
-    def log_parser(self) -> acts.CandidateLogParser:
-        return acts.CandidateLogParser(self.spec.patterns.get("error", ()), probed=bool(self.spec.probe))
+def _configuration(spec: CandidateSpec) -> bytes:
+    """What `candidate_on_host` needs to know."""
+    configuration = {
+        **{key: getattr(spec, key) for key in ("start", "user", "lease_s", "ready", "cleanup")},
+        **{key: getattr(spec, key) for key in ("probe", "probe_every_s", "probe_deadline_s")},
+        "env": dict(spec.env),
+        "files": {name: _text(content) for name, content in spec.files.items()},
+        "log_files": list(spec.log_files),
+        "patterns": _host_patterns(spec),
+        "stop_s": DEFAULT_STOP_S,
+    }
+    return json.dumps(configuration).encode()
+
+
+def _host_patterns(spec: CandidateSpec) -> dict[str, list[str]]:
+    patterns = {} if spec.probe else dict(acts_on_host.WORDS)
+    for kind in ("want", "lead") if spec.probe else acts_on_host.KINDS:
+        if spec.patterns.get(kind):
+            patterns[kind] = [acts.for_host(pattern.strip("\n")) for pattern in spec.patterns[kind]]
+    return patterns
 
 
 def _text(content: str | bytes) -> str:

@@ -35,7 +35,7 @@ import msgspec
 from onethrone.harness import UsageError
 from onethrone.harness.common import toml
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.interface import Ensemble, Node, ServerPort, SupportsValidation, System
+from onethrone.harness.systems.interface import Ensemble, Node, ServerPort, System, SystemSettings
 from onethrone.harness.systems.toml_system import schema
 from onethrone.harness.systems.toml_system.commands_on_host import WORKING_DIRECTORY
 from onethrone.harness.systems.toml_system.placeholders import fill
@@ -181,9 +181,9 @@ def _system_name(store: str) -> str:
     )
 
 
-def _settings(name: str, spec: notation.SystemSpec, defaults: Mapping[str, Any]) -> msgspec.Struct:
+def _settings(name: str, spec: notation.SystemSpec, defaults: Mapping[str, Any]) -> SystemSettings:
     """The settings of a store's system: the user's, and else those for stores.  Raises UsageError."""
-    kind: type[msgspec.Struct] = registry.load(name).Settings
+    kind: type[SystemSettings] = registry.load(name).Settings
     chosen = notation.settings_table(spec.settings, toml.string_keys(kind))
     if "program" in chosen:  # a release would take precedence over the user's build
         defaults = {key: value for key, value in defaults.items() if key != "version"}
@@ -192,8 +192,6 @@ def _settings(name: str, spec: notation.SystemSpec, defaults: Mapping[str, Any])
     if spec.version:
         settings = registry.with_version(settings, spec.name, spec.version)
     messages = [str(problem) for problem in problems or toml.out_of_range(settings)]
-    if not messages and isinstance(settings, SupportsValidation):
-        messages = list(settings.problems())
-    if messages:
+    if messages := messages or list(settings.problems()):
         raise UsageError("\n".join(messages), where=f"the store {spec}")
     return settings

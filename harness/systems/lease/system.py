@@ -1,7 +1,7 @@
 """The plug-in behind an election through a lease: `onethrone run --store etcd --candidate ./my-operator`.
 
 The model.  The first hosts run the store, which is a system of its own.  Each other host runs a candidate.  This system
-passes every question about a host to one of the two, and adds the terms of the lease to the store's profile.
+takes each host's `ServerSpec` from one of the two, and adds the terms of the lease to the store's profile.
 
 The rules:
 
@@ -13,7 +13,8 @@ The rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -28,38 +29,34 @@ from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
 from onethrone.harness.systems.interface import (
     BOOT_BOUND_S,
-    Command,
     Ensemble,
-    EventLines,
     Features,
     Profile,
-    Program,
     PromiseClaim,
     ServerPort,
-    SupportsDataDir,
-    SupportsInit,
-    SupportsPrepare,
-    SupportsStepDown,
+    ServerSpec,
     System,
+    SystemSettings,
     Timing,
-    programs_of,
-    status_of,
 )
-from onethrone.harness.systems.lease import stores
-from onethrone.harness.systems.lease.candidate import Candidate, CandidateSpec
+from onethrone.harness.systems.lease import candidate, stores
+from onethrone.harness.systems.lease.candidate import CandidateSpec
 from onethrone.harness.systems.lease.file import CANDIDATES, CANDIDATES_MIN, LeaseFile, parse
 from onethrone.harness.systems.programs import releases_of
-from onethrone.harness.systems.reports import LogParser, StateReport
 from onethrone.harness.systems.toml_system import patterns, programs
 from onethrone.harness.systems.toml_system.placeholders import fill
 from onethrone.harness.systems.toml_system.schema import read_document
-from onethrone.harness.systems.toml_system.system import file_content, first_comment, settings_class, with_settings
-from onethrone.harness.workloads.interface import Connect
+from onethrone.harness.systems.toml_system.system import (
+    file_content,
+    filled_events,
+    first_comment,
+    settings_class,
+    with_settings,
+)
 from onethrone.nemesis import lease_storm
 
 FIRST_ACT_S, FIRST_PROBED_ACT_S = 30.0, 90.0
 """The defaults of `boot_s`.  What needs a probe is usually a database, which initializes its data first."""
-_NO_CLIENTS = "a candidate has no clients; aim at store or store-leader, whose clients are the candidates"
 
 
 def load_class(path: Path) -> type[System]:
@@ -72,7 +69,7 @@ def load_class(path: Path) -> type[System]:
         __doc__ = description
         Settings = settings_class(file.name, file.settings)
 
-        def __init__(self, settings: msgspec.Struct, ensemble: Ensemble) -> None:
+        def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
             values = msgspec.structs.asdict(settings)
             super().__init__(with_settings(file, partial(parse, document, path), values), ensemble)
 
@@ -88,7 +85,7 @@ def load_class(path: Path) -> type[System]:
 
 
 class LeaseSystem:
-    """Implements `System`, `Lifecycle` and their optional protocols, for a store and its candidates."""
+    """A store and its candidates."""
 
     Settings: Any = None
 
@@ -106,9 +103,7 @@ class LeaseSystem:
         self.store = stores.create(file.store, of_store)
         self._nodes = {node.host: node for node in nodes[count:]}
         self._lease_s = file.lease.duration_s or self.store.default_lease_s
-        self._candidates = {
-            host: Candidate(self._spec(host, index), node) for index, (host, node) in enumerate(self._nodes.items())
-        }
+        self._candidates = {host: self._spec(host, index) for index, host in enumerate(self._nodes)}
 
     # ---- the profile -------------------------------------------------------------------------------------------------
 
@@ -133,7 +128,6 @@ class LeaseSystem:
             settings=file.settings,
             ports=tuple(dict.fromkeys([*self.store.ports, *map(ServerPort, file.ports)])),
             client_port=self.store.table.port or 0,
-            own_user=store.own_user,
             title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
             lease=terms,
             libraries={
@@ -177,7 +171,19 @@ class LeaseSystem:
             else:
                 yield PromiseClaim(promise)
 
-    # ---- candidates --------------------------------------------------------------------------------------------------
+    # ---- the servers -------------------------------------------------------------------------------------------------
+
+    def server(self, host: str) -> ServerSpec:
+        """The store is not under test, so its files are neither judged nor inspected.  Events are the candidates'."""
+        file = self.file
+        if self.store.system and host not in self._candidates:
+            return replace(self.store.system.server(host), events=file.events, state_files=None, inspection=None)
+        return replace(
+            candidate.server(self._candidates[host], self._nodes[host]),
+            programs=programs.needed(file.programs.values(), file.start, file.user),
+            events=filled_events(file.events, self._values(host)),
+            shell_commands=self._shell_commands(host),
+        )
 
     def _spec(self, host: str, index: int) -> CandidateSpec:
         file, node, values = self.file, self._nodes[host], self._values(host)
@@ -227,87 +233,12 @@ class LeaseSystem:
             "count": str(len(self._nodes)),
         }
 
-    def candidate_commands(self, host: str) -> dict[str, str]:
+    def _shell_commands(self, host: str) -> dict[str, str]:
         """The shell commands of a candidate, by their keys."""
         file = self.file
         commands = {key: getattr(file, key) for key in ("start", "ready", "cleanup")}
         commands["[probe] command"] = file.probe.command
         return {key: fill(command, self._values(host)).strip() for key, command in commands.items() if command}
-
-    def events(self) -> Mapping[str, EventLines]:
-        return self.file.events
-
-    def events_on(self, host: str) -> Mapping[str, EventLines]:
-        values = self._values(host) if host in self._nodes else {}
-        return {
-            name: [[fill(text, values) for text in line] for line in lines] for name, lines in self.file.events.items()
-        }
-
-    # ---- the store, or a candidate -----------------------------------------------------------------------------------
-
-    def store_on(self, host: str) -> System | None:
-        """The store's system if the host runs it.  None on a candidate's host."""
-        return None if host in self._candidates else self.store.system
-
-    def _lifecycle_of_store(self, host: str) -> object:
-        store = self.store_on(host)
-        return store and store.lifecycle()
-
-    def identity(self, host: str) -> str:
-        store = self.store_on(host)
-        return store.identity(host) if store else f"candidate {host}"
-
-    def log_parser(self, host: str) -> LogParser:
-        store = self.store_on(host)
-        return store.log_parser(host) if store else self._candidates[host].log_parser()
-
-    def clients(self) -> None:
-        return None
-
-    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterable[StateReport]:
-        return status_of(self.store_on(host), host, connect, deadline_s)
-
-    def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        """Whether a candidate's clock can be skewed shows only once it runs (`clocks_on_host`)."""
-        store = self.store_on(host)
-        return store.unsupported_faults(host) if store else {"cut-clients": _NO_CLIENTS}
-
-    def lifecycle(self) -> LeaseSystem:
-        if self.store.system:
-            self.store.system.lifecycle()  # raises UsageError if its program is not available
-        return self
-
-    def files(self, host: str) -> dict[str, bytes]:
-        store = self.store_on(host)
-        return store.lifecycle().files(host) if store else self._candidates[host].files()
-
-    def command(self, host: str) -> Command:
-        store = self.store_on(host)
-        return store.lifecycle().command(host) if store else self._candidates[host].command()
-
-    def logs(self, host: str) -> tuple[str, ...]:
-        store = self.store_on(host)
-        return store.lifecycle().logs(host) if store else self._candidates[host].logs()
-
-    def programs(self, host: str) -> Sequence[Program]:
-        store, file = self.store_on(host), self.file
-        return programs_of(store, host) if store else programs.needed(file.programs.values(), file.start, file.user)
-
-    def init_commands(self, host: str, within_s: float) -> Sequence[Sequence[str]]:
-        store = self._lifecycle_of_store(host)
-        return store.init_commands(host, within_s) if isinstance(store, SupportsInit) else ()
-
-    def prepare(self, host: str) -> Sequence[str]:
-        store = self._lifecycle_of_store(host)
-        return store.prepare(host) if isinstance(store, SupportsPrepare) else ()
-
-    def data_dir(self, host: str) -> str:
-        store = self._lifecycle_of_store(host)
-        return store.data_dir(host) if isinstance(store, SupportsDataDir) else ""
-
-    def step_down(self, host: str) -> Sequence[str] | None:
-        store = self._lifecycle_of_store(host)
-        return store.step_down(host) if isinstance(store, SupportsStepDown) else None
 
 
 def _store_bounds(store: Profile, default_s: float, boot_s: float) -> Iterable[PromiseClaim]:

@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated
 
-import msgspec
 from msgspec import Meta
 
 from onethrone.harness.systems.extra_options import (
@@ -18,7 +17,7 @@ from onethrone.harness.systems.extra_options import (
     option_problems,
     use,
 )
-from onethrone.harness.systems.interface import Node, Port
+from onethrone.harness.systems.interface import Node, Port, SystemSettings
 from onethrone.harness.systems.nats import release
 from onethrone.harness.workloads.nats_session import SYSTEM_USER, USER
 
@@ -53,7 +52,7 @@ _RESERVED_KEYS = {
 _TOKEN = re.compile(r""""(?:\\.|[^"\\])*"|'[^']*'|(?:#|//).*|[{}\[\],;\n]|[^\s{}\[\],;:="'](?:://|[^\s{}\[\],;:=])*""")
 
 
-class NatsSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class NatsSettings(SystemSettings, frozen=True):
     """The settings of every server."""
 
     version: str = release.DEFAULT
@@ -71,7 +70,6 @@ class NatsSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """More lines for its configuration file.  The blocks `jetstream` and `cluster` add to ours."""
 
     def problems(self) -> Sequence[str]:
-        """Implements `SupportsValidation`."""
         return [
             *(["client_port is the same as peer_port"] if self.peer_port == self.client_port else []),
             *flag_problems(self.flags, _RESERVED_FLAGS),

@@ -26,6 +26,7 @@ from __future__ import annotations
 import inspect
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
+from functools import cache, partial
 from pathlib import Path
 from types import ModuleType
 
@@ -34,13 +35,17 @@ from onethrone.harness import UsageError
 from onethrone.harness.systems import extra_options, pypi, queries
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import (
+    ClientSpec,
     Command,
     Ensemble,
     EventLines,
     Features,
+    Inspection,
     Profile,
     PromiseClaim,
     ServerPort,
+    ServerSpec,
+    StateFiles,
     Timing,
     run_length_s,
 )
@@ -48,7 +53,7 @@ from onethrone.harness.systems.nats import attach, on_host, release, tap, vote_f
 from onethrone.harness.systems.nats.log import LOG, META, NatsLog, node_id
 from onethrone.harness.systems.nats.log_format import NatsFormat
 from onethrone.harness.systems.nats.settings import DATA, NatsSettings, nats_conf
-from onethrone.harness.systems.reports import HostTime, ReportedError, Role, StateReport, StoredState
+from onethrone.harness.systems.reports import HostTime, ReportedError, Role, StateReport
 from onethrone.harness.workloads import nats_session
 from onethrone.harness.workloads.interface import Connect
 from onethrone.harness.workloads.nats import NatsClients
@@ -74,13 +79,11 @@ SECOND_LEADER = "second leader in a term on the wire"
 """The error signature of a term in which several servers sent messages as leaders."""
 _START = '{tap} & exec "$@"'
 """Starts the server with the tap as its child: signals reach both, so neither is left behind."""
+_NO_CLOCK = "a Go program reads the clock without the C library, so it cannot be skewed for NATS alone"
 
 
 class Nats:
-    """NATS JetStream, with a leader for each stream; nats@VERSION fetches a release from PyPI.
-
-    Implements `System` and `Lifecycle`.
-    """
+    """NATS JetStream, with a leader for each stream; nats@VERSION fetches a release from PyPI."""
 
     Settings = NatsSettings
 
@@ -91,7 +94,7 @@ class Nats:
         if 0 < len(ensemble.nodes) < settings.replicas:
             raise UsageError(f"{settings.replicas} replicas of a stream need as many hosts, not {len(ensemble.nodes)}")
         self._sha256 = "" if self._members else release.sha256(settings.version)
-        self._vote_files = {host: vote_files.VoteFiles(self.identity(host)) for host in ensemble.nodes}
+        self._vote_files = {host: vote_files.VoteFiles(self._identity(host)) for host in ensemble.nodes}
 
     def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         """Implements `SupportsAttach`."""
@@ -126,7 +129,7 @@ class Nats:
             ),
             words=RAFT,
             features=Features(many_leaders=True, one_group={"streams": 1}),
-            read_mode="leader",
+            clients=ClientSpec(NatsClients(settings.client_port, settings.streams), read_mode="leader"),
             settings={
                 "streams": settings.streams,
                 "version": settings.version,
@@ -138,26 +141,51 @@ class Nats:
             reports_from="the debug log of NATS, whose wording may differ in this release",
         )
 
-    def identity(self, host: str) -> str:
-        """The id of a server in its cluster: a hash of its name."""
-        if host in self._members:
-            return self._members[host].identity
-        return node_id(host)
+    def server(self, host: str) -> ServerSpec:
+        settings, directory, votes = self._settings, self._nodes[host].directory, self._vote_files[host]
+        argv = (f"{directory}/nats-server", "-D", "-c", f"{directory}/nats.conf", *shlex.split(settings.flags))
+        with_tap = _START.format(tap=shlex.join([*self._module(host, tap), tap.FOLDER]))
+        sids = {self._identity(name): node.sid for name, node in self._nodes.items()}
+        return ServerSpec(
+            identity=self._identity(host),
+            command=Command(argv, directory, f"{directory}/{LOG}", {"TZ": "UTC"}),
+            parser=partial(NatsLog, sids, self._members[host].states if host in self._members else None),
+            files={
+                "nats-server": partial(release.program, settings.version),
+                "nats.conf": partial(nats_conf, settings, self._nodes, host),
+                **host_modules(),
+            },
+            wrappers=[("sh", "-c", with_tap, "sh")],
+            logs=("nats.conf", LOG),
+            data_dir=DATA,
+            unsupported_faults={"clock": _NO_CLOCK},
+            events=EVENT_LINES,
+            prepare=(*self._module(host, on_host), "streams", str(settings.streams), str(settings.replicas)),
+            step_down=(*self._module(host, on_host), "step-down"),
+            status=partial(self._status, host),
+            state_files=StateFiles(
+                [f"{DATA}/{vote_files.FOLDER}/*/{vote_files.NAME}"], votes.after_exit, votes.changed
+            ),
+            inspection=Inspection(tap.FOLDER, self._second_leaders),
+        )
 
     @staticmethod
     def log_format() -> NatsFormat:
         """Implements `SupportsImport`."""
         return NatsFormat()
 
-    def log_parser(self, host: str) -> NatsLog:
-        sids = {self.identity(name): node.sid for name, node in self._nodes.items()}
-        return NatsLog(sids, self._members[host].states if host in self._members else None)
+    def releases(self) -> tuple[str, ...]:
+        """Implements `Versioned`."""
+        return (release.DEBIAN_VERSION, *pypi.list_releases(release.PROJECT))
 
-    def clients(self) -> NatsClients:
-        return NatsClients(self._settings.client_port, self._settings.streams)
+    def _identity(self, host: str) -> str:
+        """The id of a server in its cluster: a hash of its name."""
+        if host in self._members:
+            return self._members[host].identity
+        return node_id(host)
 
-    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterator[StateReport]:
-        """Implements `SupportsStatus`.  Releases that do not name a stream's group answer only for `META`."""
+    def _status(self, host: str, connect: Connect, deadline_s: float) -> Iterator[StateReport]:
+        """Releases that do not name a stream's group answer only for `META`."""
         if member := self._members.get(host):
             yield from member.status(lambda request: queries.request(connect(member.port), request, deadline_s))
             return
@@ -170,72 +198,16 @@ class Nats:
             if group and cluster is not None:
                 leader = cluster.get("leader")
                 role: Role = "LOOKING" if not leader else "LEADING" if leader == host else "FOLLOWING"
-                yield StateReport(HostTime(), role, self.identity(leader) if leader else None, group=group)
+                yield StateReport(HostTime(), role, self._identity(leader) if leader else None, group=group)
 
-    def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        return {"clock": "a Go program reads the clock without the C library, so it cannot be skewed for NATS alone"}
-
-    def releases(self) -> tuple[str, ...]:
-        """Implements `Versioned`."""
-        return (release.DEBIAN_VERSION, *pypi.list_releases(release.PROJECT))
-
-    def events(self) -> Mapping[str, EventLines]:
-        """Implements `SupportsTriggers`."""
-        return EVENT_LINES
-
-    def lifecycle(self) -> Nats:
-        release.program(self._settings.version)
-        return self
-
-    def logs(self, host: str) -> tuple[str, ...]:
-        return ("nats.conf", LOG)
-
-    def data_dir(self, host: str) -> str:
-        return DATA
-
-    def files(self, host: str) -> dict[str, bytes]:
-        program = release.program(self._settings.version)
-        return {"nats-server": program, "nats.conf": nats_conf(self._settings, self._nodes, host), **host_modules()}
-
-    def command(self, host: str) -> Command:
-        directory = self._nodes[host].directory
-        start = _START.format(tap=shlex.join([*self._module(host, tap), tap.FOLDER]))
-        server = (f"{directory}/nats-server", "-D", "-c", f"{directory}/nats.conf", *shlex.split(self._settings.flags))
-        return Command(("sh", "-c", start, "sh", *server), directory, f"{directory}/{LOG}", {"TZ": "UTC"})
-
-    def inspection_dir(self, host: str) -> str:
-        """Implements `SupportsInspection`."""
-        return tap.FOLDER
-
-    def inspect(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, ReportedError]]:
+    def _second_leaders(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, ReportedError]]:
         """Terms in which several servers sent messages as leaders.  Each counts for the first of them."""
-        host_of = {self.identity(host): host for host in self._nodes}
+        host_of = {self._identity(host): host for host in self._nodes}
         for group, term, leaders in tap.second_leaders(folders.values()):
             names = [host_of.get(leader, leader) for leader in leaders]
             line = f"{' and '.join(names)} sent messages as leaders of {group} in term {term}"
             if names[0] in folders:
                 yield names[0], ReportedError(None, SECOND_LEADER, line)
-
-    def prepare(self, host: str) -> Sequence[str]:
-        """Implements `SupportsPrepare`."""
-        return self._on_host(host, "streams", str(self._settings.streams), str(self._settings.replicas))
-
-    def step_down(self, host: str) -> Sequence[str]:
-        """Implements `SupportsStepDown`."""
-        return self._on_host(host, "step-down")
-
-    def state_files(self, host: str) -> tuple[str, ...]:
-        return (f"{self.data_dir(host)}/{vote_files.FOLDER}/*/{vote_files.NAME}",)
-
-    def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterator[StoredState]:
-        return self._vote_files[host].after_exit(files)
-
-    def parse_changed_files(self, host: str, files: Mapping[str, bytes]) -> Iterator[StoredState]:
-        """Implements `SupportsLiveStoredState`."""
-        return self._vote_files[host].changed(files)
-
-    def _on_host(self, host: str, *arguments: str) -> Sequence[str]:
-        return (*self._module(host, on_host), *arguments)
 
     def _module(self, host: str, module: ModuleType) -> Sequence[str]:
         """The command that runs a module of ours on the host, with the address of the server there."""
@@ -244,6 +216,7 @@ class Nats:
         return ("env", f"PYTHONPATH={node.directory}", "python3", "-B", "-m", module.__name__, client)
 
 
+@cache
 def host_modules() -> dict[str, bytes]:
     """By path, what hosts need to run `harness.systems.nats.on_host` and `tap`."""
     modules = (on_host, tap, nats_session)

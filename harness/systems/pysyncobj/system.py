@@ -12,10 +12,10 @@ from __future__ import annotations
 
 import json
 import tomllib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
+from functools import partial
 from typing import Annotated, Any
 
-import msgspec
 from msgspec import Meta
 
 from onethrone.checker.vocabulary import RAFT
@@ -23,20 +23,22 @@ from onethrone.harness import UsageError
 from onethrone.harness.systems import extra_options, pypi
 from onethrone.harness.systems.extra_options import NOT_IN_BOUNDS, SET_BY_RUN, use
 from onethrone.harness.systems.interface import (
+    ClientSpec,
     Command,
     Ensemble,
     EventLines,
-    Node,
     Port,
     Profile,
     PromiseClaim,
     ServerPort,
+    ServerSpec,
+    StateFiles,
+    SystemSettings,
     Timing,
     run_length_s,
 )
 from onethrone.harness.systems.pysyncobj import journal_meta, release
 from onethrone.harness.systems.pysyncobj.events import EVENTS, PySyncObjEvents
-from onethrone.harness.systems.reports import StoredState
 from onethrone.harness.workloads.json_lines import JsonLinesClients
 
 SERVER, CONFIG, OUTPUT = "server.pyz", "server.json", "server.log"
@@ -63,7 +65,7 @@ _RESERVED = {
 Seconds = Annotated[float, Meta(gt=0, le=600)]
 
 
-class PySyncObjSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class PySyncObjSettings(SystemSettings, frozen=True):
     """The release, and the settings of every server, with the library's meanings and defaults."""
 
     version: str = "0.3.17"
@@ -83,7 +85,6 @@ class PySyncObjSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
         return options
 
     def problems(self) -> Sequence[str]:
-        """Implements `SupportsValidation`."""
         try:
             problems = extra_options.option_problems("config", self.options, _RESERVED)
         except (ValueError, TypeError, RecursionError):
@@ -96,10 +97,7 @@ class PySyncObjSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
 
 
 class PySyncObj:
-    """pysyncobj, a Raft library for Python; pysyncobj@VERSION fetches a release from PyPI.
-
-    Implements `System` and `Lifecycle`.
-    """
+    """pysyncobj, a Raft library for Python; pysyncobj@VERSION fetches a release from PyPI."""
 
     Settings = PySyncObjSettings
 
@@ -133,67 +131,43 @@ class PySyncObj:
                 run_s=run_length_s(claims, timeout_s),
             ),
             words=RAFT,
-            read_mode="local",
+            clients=ClientSpec(JsonLinesClients(settings.client_port), read_mode="local"),
             settings={"version": settings.version, "sha256": release.sha256(settings.version), **timing},
             ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),
             title=f"pysyncobj {settings.version}",
         )
 
-    def identity(self, host: str) -> str:
-        """The library's id of a node is its address."""
-        return self._name(self._nodes[host])
-
-    def log_parser(self, host: str) -> PySyncObjEvents:
-        return PySyncObjEvents()
-
-    def clients(self) -> JsonLinesClients:
-        return JsonLinesClients(self._settings.client_port)
-
-    def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        return {"clock": "the server's reports are dated by the clock that would be skewed"}
+    def server(self, host: str) -> ServerSpec:
+        directory = self._nodes[host].directory
+        return ServerSpec(
+            identity=self._identity(host),
+            command=Command(("python3", SERVER, CONFIG), directory, f"{directory}/{OUTPUT}"),
+            parser=PySyncObjEvents,
+            files={SERVER: partial(release.server, self._settings.version), CONFIG: partial(self._config, host)},
+            logs=(CONFIG, OUTPUT, EVENTS),
+            data_dir="data",
+            unsupported_faults={"clock": "the server's reports are dated by the clock that would be skewed"},
+            events=EVENT_LINES,
+            state_files=StateFiles([journal_meta.PATH], journal_meta.read),
+        )
 
     def releases(self) -> tuple[str, ...]:
         """Implements `Versioned`."""
         return pypi.list_releases(release.PROJECT)
 
-    def events(self) -> Mapping[str, EventLines]:
-        """Implements `SupportsTriggers`."""
-        return EVENT_LINES
+    def _identity(self, host: str) -> str:
+        """The library's id of a node is its address."""
+        return f"{self._nodes[host].address or host}:{self._settings.peer_port}"
 
-    def lifecycle(self) -> PySyncObj:
-        """The library ignores options that it does not know, so we refuse them."""
-        version = self._settings.version
-        if unknown := [option for option in self._settings.options if option not in release.option_names(version)]:
-            raise UsageError(f"pysyncobj {version} has no option {unknown[0]}", where="config")
-        return self
-
-    def logs(self, host: str) -> tuple[str, ...]:
-        return (CONFIG, OUTPUT, EVENTS)
-
-    def files(self, host: str) -> dict[str, bytes]:
+    def _config(self, host: str) -> bytes:
+        """The library ignores options that it does not know, so we refuse them with UsageError."""
         settings = self._settings
+        if unknown := [option for option in settings.options if option not in release.option_names(settings.version)]:
+            raise UsageError(f"pysyncobj {settings.version} has no option {unknown[0]}", where="config")
         config = {
-            "name": self.identity(host),
-            "peers": [self.identity(peer) for peer in self._nodes if peer != host],
+            "name": self._identity(host),
+            "peers": [self._identity(peer) for peer in self._nodes if peer != host],
             "client_port": settings.client_port,
             "options": {option: getattr(settings, name) for option, name in _TIMEOUTS.items()} | settings.options,
         }
-        return {SERVER: release.server(settings.version), CONFIG: json.dumps(config, indent=1).encode()}
-
-    def command(self, host: str) -> Command:
-        directory = self._nodes[host].directory
-        return Command(("python3", SERVER, CONFIG), directory, f"{directory}/{OUTPUT}")
-
-    def data_dir(self, host: str) -> str:
-        """Implements `SupportsDataDir`."""
-        return "data"
-
-    def state_files(self, host: str) -> tuple[str, ...]:
-        return (journal_meta.PATH,)
-
-    def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterator[StoredState]:
-        """Implements `SupportsStoredState`."""
-        return journal_meta.read(files)
-
-    def _name(self, node: Node) -> str:
-        return f"{node.address or node.host}:{self._settings.peer_port}"
+        return json.dumps(config, indent=1).encode()

@@ -71,8 +71,19 @@ class _OwnLine(TypedDict, total=False):
     took_s: Annotated[float, msgspec.Meta(ge=0, le=1e9)]
 
 
+def unwrap(line: str, *, with_output: bool) -> str:
+    """The text in a line of the log in which patterns look for a state: an answer, or the server's own output."""
+    output, prefix, own_line = line.partition(PREFIX)
+    if not prefix:
+        return output if with_output else ""
+    try:
+        return msgspec.json.decode(own_line, type=_OwnLine).get("answer") or ""
+    except JSON_ERRORS:
+        return ""
+
+
 class PatternLogParser:
-    """Parses one server's log, across its restarts.  Implements `LogParser` and `SupportsUnwrap`.
+    """Parses one server's log, across its restarts.  Implements `LogParser`.
 
     Args:
         host: The server's host.
@@ -163,15 +174,6 @@ class PatternLogParser:
             yield from self._event(msgspec.json.decode(own_line, type=_OwnLine))
         except (*JSON_ERRORS, KeyError):
             yield UnreadableLine(line[:LINE_MAX], "the server's own output is mixed into it")
-
-    def unwrap(self, line: str) -> str:
-        output, prefix, own_line = line.partition(PREFIX)
-        if not prefix:
-            return output if self.log.has(*ROLE_KEYS) else ""
-        try:
-            return msgspec.json.decode(own_line, type=_OwnLine).get("answer") or ""
-        except JSON_ERRORS:
-            return ""
 
     def read_answer(self, text: str) -> Update:
         """What the answer to a poll says.  Raises ValueError if its epoch is not a whole number."""

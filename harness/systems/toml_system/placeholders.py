@@ -38,7 +38,7 @@ _PLACEHOLDER = re.compile(r"(?<!\$)\{([a-z][a-z0-9_]*)\}")
 _OPERAND = r"(?:[a-z][a-z0-9_]*|[0-9]{1,9}(?:\.[0-9]+)?)"
 _FORMULA = re.compile(rf"(?<!\$)\{{({_OPERAND}(?: [+*] {_OPERAND})+)\}}")
 _NAME = re.compile(r"[a-z][a-z0-9_]{0,39}")
-_RESERVED = (*BUILT_IN, "problems")  # the second is a method of `SupportsValidation`
+_RESERVED = (*BUILT_IN, "problems")  # the second is a method of `SystemSettings`
 _NUMBERS = ("ports", "port", "stores")
 """Keys that take whole numbers, which a file writes in quotes if they come from a setting."""
 _DEPTH_MAX = 8

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path, PurePosixPath
 from typing import Any, Protocol, TypeVar
 
@@ -17,24 +17,28 @@ from onethrone.harness.common import files
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import (
     RUN_S,
+    ClientSpec,
     Command,
     Ensemble,
     EventLines,
     Features,
+    Node,
     Profile,
-    Program,
     ServerPort,
+    ServerSpec,
     System,
+    SystemSettings,
     Timing,
 )
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.toml_system import claims, clients_on_host, commands_on_host, programs, steps_on_host
 from onethrone.harness.systems.toml_system.clients import CommandClients
-from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser
+from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser, unwrap
 from onethrone.harness.systems.toml_system.names import ServerNames
 from onethrone.harness.systems.toml_system.patterns import PatternSet
 from onethrone.harness.systems.toml_system.placeholders import fill
 from onethrone.harness.systems.toml_system.schema import parse, read_document
+from onethrone.harness.systems.toml_system.state import ROLE_KEYS
 from onethrone.harness.systems.toml_system.tables import SERVER_COMMANDS, Patterns, StoredTable, SystemFile
 
 PROGRAM, COMMANDS = "commands_on_host.py", "commands.json"
@@ -56,7 +60,7 @@ def load_class(path: Path) -> type[System]:
         __doc__ = description
         Settings = settings_type
 
-        def __init__(self, settings: msgspec.Struct, ensemble: Ensemble) -> None:
+        def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
             values = self._settings = msgspec.structs.asdict(settings)
             configured = with_settings(file, partial(parse, document, path), values)
             super().__init__(configured, ensemble, attached=isinstance(settings, already_running))
@@ -89,7 +93,7 @@ def load_class(path: Path) -> type[System]:
 def settings_class(system: str, defaults: Mapping[str, Any]) -> type[msgspec.Struct]:
     """The `Settings` of a file with this name and this table `[settings]`."""
     fields = [(name, type(default), default) for name, default in defaults.items()]
-    return msgspec.defstruct("Settings", fields, frozen=True, forbid_unknown_fields=True, namespace={"SYSTEM": system})
+    return msgspec.defstruct("Settings", fields, bases=(SystemSettings,), namespace={"SYSTEM": system})
 
 
 class _HasSettings(Protocol):
@@ -117,7 +121,7 @@ def first_comment(path: Path) -> str:
 
 
 class TomlSystem:
-    """Implements `System`, `Lifecycle` and their optional protocols.  Those that the file has no key for are empty."""
+    """The system that a file describes.  With `attached`, its servers are already running."""
 
     Settings: Any = None
 
@@ -126,7 +130,7 @@ class TomlSystem:
         self._file = file
         self._nodes = ensemble.nodes
         configured = {
-            host: [self.identity(host), *(fill(alias, self._values(host)) for alias in file.aliases)]
+            host: [_identity(file, self._nodes, host), *(fill(alias, self._values(host)) for alias in file.aliases)]
             for host in self._nodes
         }
         self.names = ServerNames(self._nodes, configured, ensemble.found_names)
@@ -156,19 +160,52 @@ class TomlSystem:
             words=Vocabulary.of(epoch=file.epoch_word, leader=file.leader_word, follower=file.follower_word),
             settings=settings,
             ports=tuple(ports),
-            own_user=file.user,
             client_port=file.as_store.port or next(iter(file.ports), 0),
             title=f"{file.title or file.name} {settings.get('version', '')}".strip(),
-            read_mode=file.clients.read_mode if file.clients else "",
-            leader_reads=file.clients is not None,
+            clients=self._clients(),
             features=Features(standing_leader=file.standing_leader),
             reports_from=f"{'the command under [poll] and ' if self.polls else ''}the patterns under [patterns]",
         )
 
-    def identity(self, host: str) -> str:
-        return fill(self._file.id, self._node_values(host))
+    def _clients(self) -> ClientSpec | None:
+        clients = self._file.clients
+        if clients is None:
+            return None
+        sessions = CommandClients(clients.port, clients.not_written, driver=bool(clients.command))
+        return ClientSpec(sessions, read_mode=clients.read_mode, leader_reads=True)
 
-    def log_parser(self, host: str) -> PatternLogParser:
+    def server(self, host: str) -> ServerSpec:
+        server = self._server(host)
+        is_polled = self._attached and (self.polls or self._file.ready)
+        return replace(server, poller=self._poller._server(host)) if is_polled else server
+
+    def _server(self, host: str) -> ServerSpec:
+        file, values, directory = self._file, self._values(host), self._nodes[host].directory
+        argv = ("python3", f"{directory}/{PROGRAM}", f"{directory}/{COMMANDS}")
+        data_dir = fill(file.data_dir, values)
+        return ServerSpec(
+            identity=values["id"],
+            command=Command(argv, directory, f"{directory}/{LOG}"),
+            parser=partial(self._parser, host),
+            files={
+                PROGRAM: Path(commands_on_host.__file__).read_bytes,
+                commands_on_host.CLIENTS_PROGRAM: Path(clients_on_host.__file__).read_bytes,
+                STEPS_PROGRAM: Path(steps_on_host.__file__).read_bytes,
+                COMMANDS: lambda: json.dumps(self._configuration(host)).encode(),
+            },
+            programs=programs.needed(file.programs.values(), "" if self._attached else file.start, file.user),
+            logs=(LOG, commands_on_host.CLIENTS_LOG) if file.clients else (LOG,),
+            data_dir=data_dir and str(PurePosixPath(commands_on_host.WORKING_DIRECTORY, data_dir)),
+            user=file.user,
+            unsupported_faults=self._unsupported_faults(),
+            events=filled_events(file.events, values),
+            init=partial(self._init_commands, host) if file.init else None,
+            step_down=self._step(host, "step_down", STEP_DOWN_S) if file.step_down else (),
+            unwrap=partial(unwrap, with_output=any(map(file.log_patterns.get, ROLE_KEYS))),
+            shell_commands=self._shell_commands(host),
+        )
+
+    def _parser(self, host: str) -> PatternLogParser:
         file = self._file
         return PatternLogParser(
             host,
@@ -185,15 +222,9 @@ class TomlSystem:
         values = self._values(host)
         return PatternSet(table, sources, lambda text, quote: fill(text, values, quote))
 
-    def clients(self) -> CommandClients | None:
-        clients = self._file.clients
-        if clients is None:
-            return None
-        return CommandClients(clients.port, clients.not_written, driver=bool(clients.command))
-
-    def poller(self) -> TomlSystem | None:
-        if not (self.polls or self._file.ready):
-            return None
+    @cached_property
+    def _poller(self) -> TomlSystem:
+        """The same system with a server that does nothing, so that only the polls run."""
         file = self._file
         only_polls = msgspec.structs.replace(
             file,
@@ -207,34 +238,11 @@ class TomlSystem:
         )
         return TomlSystem(only_polls, Ensemble(self._nodes), attached=True)
 
-    def unsupported_faults(self, host: str) -> Mapping[str, str]:
+    def _unsupported_faults(self) -> Mapping[str, str]:
         reasons = {"clock": "the clock cannot be skewed for a system that a TOML file describes"}
         if self._file.user == "root":
             reasons["cut-clients"] = "its commands run as root, so their connections look like those of its clients"
         return reasons
-
-    def events(self) -> Mapping[str, EventLines]:
-        return self._file.events
-
-    def events_on(self, host: str) -> Mapping[str, EventLines]:
-        values = self._values(host)
-        return {
-            name: [[fill(text, values) for text in line] for line in lines] for name, lines in self._file.events.items()
-        }
-
-    def lifecycle(self) -> TomlSystem:
-        return self
-
-    def logs(self, host: str) -> tuple[str, ...]:
-        return (LOG, commands_on_host.CLIENTS_LOG) if self._file.clients else (LOG,)
-
-    def files(self, host: str) -> dict[str, bytes]:
-        return {
-            PROGRAM: Path(commands_on_host.__file__).read_bytes(),
-            commands_on_host.CLIENTS_PROGRAM: Path(clients_on_host.__file__).read_bytes(),
-            STEPS_PROGRAM: Path(steps_on_host.__file__).read_bytes(),
-            COMMANDS: json.dumps(self._configuration(host)).encode(),
-        }
 
     def _configuration(self, host: str) -> dict[str, Any]:
         """What our programs on a host need to know."""
@@ -262,68 +270,60 @@ class TomlSystem:
             },
         }
 
-    def shell_commands(self, host: str) -> tuple[str, dict[str, str]]:
-        """The user that runs the file's commands on a host, and each by its key.  An unknown address is `<n1>`."""
+    def _shell_commands(self, host: str) -> dict[str, str]:
+        """The file's commands for a host, by their keys.  An unknown address is `<n1>`."""
         nodes = {name: replace(node, address=node.address or f"<{name}>") for name, node in self._nodes.items()}
-        file, values = self._file, TomlSystem(self._file, Ensemble(nodes))._values(host)
+        file, values = self._file, _placeholders(self._file, nodes, host)
         commands = {key: getattr(file, key) for key in SERVER_COMMANDS}
         del commands["join" if host == next(iter(nodes)) else "init"]
         commands |= {"[poll] command": file.poll.command, "[stored] command": file.stored.command}
         for key in ("command", *clients_on_host.OPERATIONS) if file.clients else ():
             commands[f"[clients] {key}"] = getattr(file.clients, key)
-        return file.user, {key: fill(command, values).strip() for key, command in commands.items() if command}
+        return {key: fill(command, values).strip() for key, command in commands.items() if command}
 
-    def programs(self, host: str) -> list[Program]:
-        """Implements `SupportsPrograms`."""
-        file = self._file
-        return programs.needed(file.programs.values(), "" if self._attached else file.start, file.user)
-
-    def command(self, host: str) -> Command:
-        directory = self._nodes[host].directory
-        return Command(
-            ("python3", f"{directory}/{PROGRAM}", f"{directory}/{COMMANDS}"), directory, f"{directory}/{LOG}"
-        )
-
-    def init_commands(self, host: str, within_s: float) -> Sequence[Sequence[str]]:
+    def _init_commands(self, host: str, within_s: float) -> Sequence[Sequence[str]]:
         steps = ("ready", "init" if host == next(iter(self._nodes)) else "join", "initialized")
-        return [self._step(host, step, within_s) for step in steps] if self._file.init else []
-
-    def step_down(self, host: str) -> Sequence[str] | None:
-        return self._step(host, "step_down", STEP_DOWN_S) if self._file.step_down else None
-
-    def data_dir(self, host: str) -> str:
-        name = fill(self._file.data_dir, self._values(host))
-        return name and str(PurePosixPath(commands_on_host.WORKING_DIRECTORY, name))
+        return [self._step(host, step, within_s) for step in steps]
 
     def _step(self, host: str, step: str, within_s: float) -> list[str]:
         directory = self._nodes[host].directory
         return ["python3", "-B", f"{directory}/{STEPS_PROGRAM}", f"{directory}/{COMMANDS}", step, f"{within_s:g}"]
 
     def _values(self, host: str) -> dict[str, str]:
-        """The values of the placeholders on this host."""
-        peers = {
-            name: fill(self._file.peers.format, self._node_values(name) | {"id": self.identity(name)})
-            for name in self._nodes
-        }
-        separator = self._file.peers.separator
-        return self._node_values(host) | {
-            "id": self.identity(host),
-            "peers": separator.join(peers.values()),
-            "others": separator.join(peer for name, peer in peers.items() if name != host),
-        }
+        return _placeholders(self._file, self._nodes, host)
 
-    def _node_values(self, host: str) -> dict[str, str]:
-        """The values of the placeholders that `id` may use."""
-        node = self._nodes[host]
-        return {
-            "host": host,
-            "sid": str(node.sid),
-            "index": str(node.sid - 1),
-            "address": node.address,
-            "first": next(iter(self._nodes.values())).address,
-            "programs": f"{node.directory}/programs",
-            "count": str(len(self._nodes)),
-        }
+
+def _placeholders(file: SystemFile, nodes: Mapping[str, Node], host: str) -> dict[str, str]:
+    """The values of the placeholders on this host."""
+    values = {name: _node_values(nodes, name) | {"id": _identity(file, nodes, name)} for name in nodes}
+    peers = {name: fill(file.peers.format, values[name]) for name in nodes}
+    return values[host] | {
+        "peers": file.peers.separator.join(peers.values()),
+        "others": file.peers.separator.join(peer for name, peer in peers.items() if name != host),
+    }
+
+
+def _identity(file: SystemFile, nodes: Mapping[str, Node], host: str) -> str:
+    return fill(file.id, _node_values(nodes, host))
+
+
+def _node_values(nodes: Mapping[str, Node], host: str) -> dict[str, str]:
+    """The values of the placeholders that `id` may use."""
+    node = nodes[host]
+    return {
+        "host": host,
+        "sid": str(node.sid),
+        "index": str(node.sid - 1),
+        "address": node.address,
+        "first": next(iter(nodes.values())).address,
+        "programs": f"{node.directory}/programs",
+        "count": str(len(nodes)),
+    }
+
+
+def filled_events(events: Mapping[str, EventLines], values: Mapping[str, str]) -> dict[str, EventLines]:
+    """The table `[events]`, with these values for its placeholders."""
+    return {name: [[fill(text, values) for text in line] for line in lines] for name, lines in events.items()}
 
 
 def file_content(entry: str | Path, values: Mapping[str, str]) -> str:

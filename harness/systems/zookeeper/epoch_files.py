@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from onethrone.harness.systems.interface import StateFiles
 from onethrone.harness.systems.reports import StoredState
 
 ACCEPTED, CURRENT = "data/version-2/acceptedEpoch", "data/version-2/currentEpoch"
@@ -20,3 +21,6 @@ def read(files: Mapping[str, bytes]) -> Iterator[StoredState]:
 def _epoch(content: bytes | None) -> int | None:
     line = (content or b"").partition(b"\n")[0].strip()
     return int(line) if line.isdigit() and len(line) < 20 else None
+
+
+FILES = StateFiles((ACCEPTED, CURRENT), read)

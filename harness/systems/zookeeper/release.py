@@ -108,7 +108,6 @@ class ReleaseSettings(ZooKeeperSettings, frozen=True, forbid_unknown_fields=True
         return self.jars.replace(_PLACEHOLDER, self.version)
 
     def problems(self) -> Sequence[str]:
-        """Implements `SupportsValidation`."""
         problems = [*super().problems(), *flag_problems(self.flags, _RESERVED_FLAGS)]
         try:
             keys = [entry.key.strip() for entry in properties.parse(self.config.encode(errors="replace"), "config")]

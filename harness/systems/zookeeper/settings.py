@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Literal
 
-import msgspec
 from msgspec import Meta
 
-from onethrone.harness.systems.interface import Ensemble, Port, PromiseClaim, ServerPort
+from onethrone.harness.systems.interface import ClientSpec, Ensemble, Port, PromiseClaim, ServerPort, SystemSettings
+from onethrone.harness.workloads.zookeeper import ZooKeeperClients
 from onethrone.node.properties import escaped
 
 PROTOCOL = "ZooKeeper's"
 """The wire protocol.  Releases 3.4 to 3.9 can share an ensemble, as they do during a rolling upgrade."""
 
 
-class ZooKeeperSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class ZooKeeperSettings(SystemSettings, frozen=True):
     """The settings of every server, with ZooKeeper's meanings: limits are in ticks."""
 
     tick_ms: Annotated[int, Meta(gt=0, le=60_000)] = 500
@@ -29,7 +29,6 @@ class ZooKeeperSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
     client_port: Port = 2181
 
     def problems(self) -> Sequence[str]:
-        """Implements `SupportsValidation`."""
         if len({self.quorum_port, self.election_port, self.client_port}) != 3:
             return ["quorum_port, election_port and client_port are not three different ports"]
         return []
@@ -39,6 +38,11 @@ class ZooKeeperSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
         """The settings that are recorded in a run's history."""
         names = ("tick_ms", "init_limit", "sync_limit", "max_notification_interval_ms")
         return {name: getattr(self, name) for name in names}
+
+    @property
+    def clients(self) -> ClientSpec:
+        """How clients write to the servers, and read from them."""
+        return ClientSpec(ZooKeeperClients(self.client_port, sync=self.reads == "sync"), read_mode=self.reads)
 
     @property
     def ports(self) -> tuple[ServerPort, ...]:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -17,13 +18,15 @@ from onethrone.harness.systems.interface import (
     Ensemble,
     EventLines,
     Features,
+    Inspection,
     Profile,
     Program,
     PromiseClaim,
+    ServerSpec,
     Timing,
     run_length_s,
 )
-from onethrone.harness.systems.reports import ReportedError, StateReport, StoredState
+from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.systems.zookeeper import attach, epoch_files, srvr, txn_log
 from onethrone.harness.systems.zookeeper.log import LOG, ZooKeeperLog
 from onethrone.harness.systems.zookeeper.log_format import ZooKeeperFormat
@@ -39,7 +42,6 @@ from onethrone.harness.systems.zookeeper.release import (
 )
 from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
 from onethrone.harness.workloads.interface import Connect
-from onethrone.harness.workloads.zookeeper import ZooKeeperClients
 
 BOOT_BOUND_S = 60.0
 """A JVM boots for up to ten seconds, and several times as long where the servers share a busy machine."""
@@ -75,10 +77,7 @@ _WITHOUT_PHASES = re.compile(r"3\.4\.|3\.5\.\d\b")
 
 
 class ZooKeeper:
-    """Apache ZooKeeper, as installed on the hosts (Debian: zookeeper), or from jars that you name.
-
-    Implements `System` and `Lifecycle`.
-    """
+    """Apache ZooKeeper, as installed on the hosts (Debian: zookeeper), or from jars that you name."""
 
     Settings = ReleaseSettings
 
@@ -113,7 +112,7 @@ class ZooKeeper:
             features=Features(observers=True, groups=True, protocol=PROTOCOL),
             settings=self._settings.timing | self._version | self._options,
             ports=self._settings.ports,
-            read_mode=self._settings.reads,
+            clients=self._settings.clients,
             title=f"ZooKeeper {self._version.get('version', DEBIAN_VERSION)}",
             reports_from="the layout and the level of ZooKeeper's log",
         )
@@ -126,42 +125,46 @@ class ZooKeeper:
         except InvalidRelease:
             return {}
 
-    def identity(self, host: str) -> str:
-        return str(self._ensemble.nodes[host].sid)
+    def server(self, host: str) -> ServerSpec:
+        sid, jars = self._ensemble.nodes[host].sid, release(self._jars).jars if self._jars else ()
+        debian = [] if jars else [Program(DEBIAN[0], debian="zookeeper")]
+        return ServerSpec(
+            identity=str(sid),
+            command=self._command(host, jars),
+            parser=partial(ZooKeeperLog, self._settings, self._ensemble, host),
+            files={
+                "zoo.cfg": partial(self._config, host),
+                "log4j.properties": LOG4J.encode(),
+                "logback.xml": LOGBACK.encode(),
+                "data/myid": b"%d\n" % sid,
+                **{f"jars/{jar.name}": jar.read_bytes for jar in jars},
+            },
+            programs=[Program("java", debian="default-jre-headless"), *debian],
+            logs=("zoo.cfg", LOG),
+            data_dir="data",
+            unsupported_faults={"step-down": "ZooKeeper has no way to ask its leader to step down"},
+            events=self._events(),
+            status=partial(self._status, str(sid)),
+            state_files=epoch_files.FILES,
+            inspection=Inspection(txn_log.FOLDER, lambda folders: txn_log.DataFolders().errors(folders)),
+        )
 
     @staticmethod
     def log_format() -> ZooKeeperFormat:
         """Implements `SupportsImport`."""
         return ZooKeeperFormat()
 
-    def log_parser(self, host: str) -> ZooKeeperLog:
-        return ZooKeeperLog(self._settings, self._ensemble, host)
-
-    def clients(self) -> ZooKeeperClients:
-        return ZooKeeperClients(self._settings.client_port, sync=self._settings.reads == "sync")
-
-    def status(self, host: str, connect: Connect, deadline_s: float) -> list[StateReport]:
-        """Implements `SupportsStatus`."""
+    def _status(self, identity: str, connect: Connect, deadline_s: float) -> list[StateReport]:
         response = queries.request(connect(self._settings.client_port), srvr.WORD, deadline_s)
-        state = srvr.parse(response, self.identity(host))
+        state = srvr.parse(response, identity)
         return [] if state is None else [state]
 
-    def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        return {"step-down": "ZooKeeper has no way to ask its leader to step down"}
-
-    def events(self) -> Mapping[str, EventLines]:
-        """Implements `SupportsTriggers`."""
+    def _events(self) -> Mapping[str, EventLines]:
         if _WITHOUT_PHASES.match(self._version.get("version", "")):
             return {event: _EVENTS[event] for event in ("looking", "elected")}
         return _EVENTS
 
-    def lifecycle(self) -> ZooKeeper:
-        return self
-
-    def logs(self, host: str) -> tuple[str, ...]:
-        return ("zoo.cfg", LOG)
-
-    def files(self, host: str) -> dict[str, bytes]:
+    def _config(self, host: str) -> bytes:
         extra = {
             "admin.enableServer": "false",
             "preAllocSize": "1024",  # KiB; by default each log file takes 64 MiB at once
@@ -169,43 +172,12 @@ class ZooKeeper:
             **(_AS_STORE if self._ensemble.is_store else {}),
         }
         config = f"{self._options['config']}\n".encode() if "config" in self._options else b""
-        return {
-            "zoo.cfg": zoo_cfg(self._settings, self._ensemble, host, extra) + config,  # the last value of a key counts
-            "log4j.properties": LOG4J.encode(),
-            "logback.xml": LOGBACK.encode(),
-            "data/myid": b"%d\n" % self._ensemble.nodes[host].sid,
-            **{f"jars/{jar.name}": jar.read_bytes() for jar in self._jars_to_copy},
-        }
+        return zoo_cfg(self._settings, self._ensemble, host, extra) + config  # the last value of a key counts
 
-    @property
-    def _jars_to_copy(self) -> tuple[Path, ...]:
-        return release(self._jars).jars if self._jars else ()
-
-    def programs(self, host: str) -> list[Program]:
-        """Implements `SupportsPrograms`."""
-        server = [] if self._jars else [Program(DEBIAN[0], debian="zookeeper")]
-        return [Program("java", debian="default-jre-headless"), *server]
-
-    def data_dir(self, host: str) -> str:
-        return "data"
-
-    def inspection_dir(self, host: str) -> str:
-        return txn_log.FOLDER
-
-    def inspect(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, ReportedError]]:
-        """Implements `SupportsInspection`."""
-        return txn_log.DataFolders().errors(folders)
-
-    def state_files(self, host: str) -> tuple[str, ...]:
-        return epoch_files.ACCEPTED, epoch_files.CURRENT
-
-    def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterator[StoredState]:
-        return epoch_files.read(files)
-
-    def command(self, host: str) -> Command:
+    def _command(self, host: str, jars: Sequence[Path]) -> Command:
         directory = self._ensemble.nodes[host].directory
-        jars = [f"{directory}/jars/{jar.name}" for jar in self._jars_to_copy] or DEBIAN
-        classpath = ":".join([directory, *jars])
+        paths = [f"{directory}/jars/{jar.name}" for jar in jars] or DEBIAN
+        classpath = ":".join([directory, *paths])
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
         flags = self._options.get("flags", "")
         collector = () if _COLLECTOR.search(flags) else ("-XX:+UseSerialGC",)  # a JVM refuses to start with two

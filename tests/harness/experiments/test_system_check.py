@@ -49,7 +49,7 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def check(file: str, *logs: str, options: Iterable[str] = ()) -> CommandResult:
     Path("thing.toml").write_text(file)
-    registry.clear_cache()
+    registry.load.cache_clear()
     for number, log in enumerate(logs):
         Path(f"{number}.log").write_text(log)
     return onethrone("system", "check", "thing.toml", *(f"--log={n}.log" for n in range(len(logs))), *options)
@@ -187,7 +187,7 @@ def test_wrong_options_are_refused(options: list[str]) -> None:
 
 def thing(text: str = THING) -> System:
     Path("thing.toml").write_text(text)
-    registry.clear_cache()
+    registry.load.cache_clear()
     return registry.create("thing.toml", None, Ensemble({host: Node(host, n) for n, host in enumerate(HOSTS, 1)}))
 
 
@@ -301,7 +301,7 @@ def test_the_template_is_valid_with_and_without_its_comments_and_never_overwrite
     assert "exists already" in onethrone("system", "init").expect(254).stderr
     Path("build").mkdir()
     Path("build/my-server").touch()
-    registry.clear_cache()
+    registry.load.cache_clear()
     assert "durability (always)" in onethrone("system", "check", path).expect(0).stdout
 
 

@@ -139,9 +139,10 @@ def test_a_log_that_never_ends_takes_no_more_disk_than_it_may(host: Ensemble, mo
     paths = Servers({"n1": Node("n1", 1, "10.42.0.1", DIRECTORY)})
     argv = ["sh", "-c", "until [ -e /run/now ]; do sleep 0.1; done; exec yes"]
     endless = RunningServer("n1", "theirs", 2, ("yes",), frozenset(), str.encode, lambda *_: "", argv, list, {})
-    system = attached.AttachedSystem(registry.create("zookeeper", None, paths), paths, {"n1": endless}, {})
-    command = system.command("n1")
-    host.ask("n1", "start", server={"name": "log", "argv": list(command.argv), "stdout": command.output})
+    configured = attached.ConfiguredServers(None, {"n1": 1}, {})
+    system = attached.AttachedSystem(registry.create("zookeeper", None, paths), paths, {"n1": endless}, configured)
+    command = system.server("n1").command
+    host.ask("n1", "start", server={"name": "log", "argv": system.server("n1").argv, "stdout": command.output})
     host.sh("n1", "touch /run/now")
     result = wait_for(lambda: [e for e in host.seen.named("n1", "stopped") if e["server"] == "log"], "it is ended")
     assert result[0]["how"] == "signal"

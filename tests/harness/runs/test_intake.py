@@ -430,11 +430,11 @@ def test_groups_are_written_down_once_and_judged_each_by_itself(tmp_path: Path) 
         hosts.listen()
 
     def leads(host: str, group: str) -> None:
-        of = f"RAFT [{hosts.deployment._system.identity(host)} - {group}]"
+        of = f"RAFT [{hosts.deployment._system.server(host).identity} - {group}]"
         request = "Sending out voteRequest {term:1 lastTerm:0 lastIndex:0 candidate:x reply:}"
         logs(host, f"{of} {request}", f"{of} Switching to leader")
 
-    peers = " ".join(hosts.deployment._system.identity(host) for host in HOSTS)
+    peers = " ".join(hosts.deployment._system.server(host).identity for host in HOSTS)
     for host in HOSTS:
         logs(host, *(f"JetStream cluster creating raft group:&{{Name:{name} Peers:[{peers}]}}" for name in ("a", "b")))
     time.sleep(0.1)  # a line may not come before its time

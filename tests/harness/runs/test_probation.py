@@ -19,7 +19,7 @@ from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.probation import Probations
 from onethrone.harness.runs.run_schedule import usable_capabilities
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.attached import AttachedSystem, RunningServer
+from onethrone.harness.systems.attached import AttachedSystem, ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import Ensemble, Node, Profile, Timing
 from onethrone.nemesis.faults import KINDS, Request
 from tests.support.injectors import wait_for
@@ -55,7 +55,10 @@ def test_the_data_of_attached_servers_is_out_of_reach() -> None:
     nodes = Ensemble({"n1": Node("n1", 1, "10.42.0.1", "/run/onethrone")})
     theirs = RunningServer("n1", "theirs", 2, ("java",), frozenset(), str.encode, lambda *_: "", ["cat"], list, {})
     ours = registry.create("zookeeper", None, nodes)
-    for system, is_refused in ((ours, False), (AttachedSystem(ours, nodes, {"n1": theirs}, {}), True)):
+    for system, is_refused in (
+        (ours, False),
+        (AttachedSystem(ours, nodes, {"n1": theirs}, ConfiguredServers(None, {"n1": 1}, {})), True),
+    ):
         reasons = usable_capabilities({"n1": {}}, system)["n1"]
         assert {bool(reasons[kind.needs]) for kind in KINDS.values() if kind.alone} == {is_refused}
 

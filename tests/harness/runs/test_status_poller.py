@@ -35,7 +35,8 @@ class Watched:
         self.monitor = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
         addresses = {host: (f"10.0.0.{sid}",) for sid, host in enumerate(HOSTS, 1)}
         system = mixed.create("zookeeper", systems, None, ensemble)
-        self.witness = StatusPoller(system, addresses, {"1": 1, "2": 2, "3": 3}, self.forward, self.monitor)
+        queries = {host: status for host in HOSTS if (status := system.server(host).status)}
+        self.witness = StatusPoller(queries, addresses, {"1": 1, "2": 2, "3": 3}, self.forward, self.monitor)
         self.answers: dict[str, str | None] = {"n1": FOLLOWER, "n2": LEADER, "n3": FOLLOWER}
         """By host; None: the server is paused."""
         self.asked: queue.SimpleQueue[str] = queue.SimpleQueue()

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import Ensemble, Node, SupportsTriggers, System
+from onethrone.harness.systems.interface import Ensemble, Node, System
 from onethrone.harness.systems.reports import StateReport, UnreadableLine
 from onethrone.harness.systems.toml_system import schema
 
@@ -24,7 +24,7 @@ def create(name: str, count: int = 3) -> System:
 
 
 def reports(name: str, *, polls: bool = True) -> list[StateReport]:
-    parser = create(name).log_parser("n2")
+    parser = create(name).server("n2").parser()
     lines = [line for line in (LOGS / f"{name}.log").read_text().splitlines() if polls or '{"answer"' not in line]
     parsed = [report for line in lines for report in parser.parse(line)]
     assert not [report for report in parsed if isinstance(report, UnreadableLine)]
@@ -33,7 +33,7 @@ def reports(name: str, *, polls: bool = True) -> list[StateReport]:
 
 def story(name: str, *, polls: bool = True) -> list[str]:
     """The states that the excerpt shows, apart from votes."""
-    hosts = {create(name).identity(host): host for host in HOSTS}
+    hosts = {create(name).server(host).identity: host for host in HOSTS}
     return [
         f"{report.role} {hosts[report.leader]} {report.epoch}" if report.leader else report.role
         for report in reports(name, polls=polls)
@@ -49,7 +49,7 @@ def test_a_file_is_a_short_and_valid_example(file: Path) -> None:
     assert lines[0].startswith("# ")
     assert "unique-leader" in schema.read(file).claims
     for count in (3, 5):
-        assert create(file.stem, count).lifecycle().files(f"n{count}")
+        assert create(file.stem, count).server(f"n{count}").read_files()
 
 
 @pytest.mark.parametrize("script", sorted(registry.CATALOG.glob("*.py")), ids=lambda script: script.name)
@@ -88,5 +88,5 @@ def test_a_dry_run_of_mongodb_is_no_vote() -> None:
 @pytest.mark.parametrize("name", ["mongodb", "nomad", "consul"])
 def test_each_event_is_in_the_real_log(name: str) -> None:
     system, log = create(name), (LOGS / f"{name}.log").read_text()
-    assert isinstance(system, SupportsTriggers)
-    assert [text for lines in system.events().values() for line in lines for text in line if text not in log] == []
+    events = system.server("n2").events
+    assert [text for lines in events.values() for line in lines for text in line if text not in log] == []

@@ -10,11 +10,12 @@ import pytest
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import Ensemble, EventLines, events_of
+from onethrone.harness.systems.interface import Ensemble, EventLines, Node
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.support.paths import ROOT
 
+ONE = Ensemble({"n1": Node("n1", 1)})
 NAMES = (
     "looking", "elected", "epoch accepted", "vote granted", "established", "synchronizing", "NEWLEADER acknowledged",
     "serving",
@@ -59,7 +60,7 @@ def matches(event: EventLines, lines: Iterable[str]) -> list[int]:
 
 
 def test_each_event_of_a_follower_and_a_leader_is_in_the_log_of_zookeeper() -> None:
-    events = events_of(registry.create("zookeeper", None, Ensemble({})))
+    events = registry.create("zookeeper", None, ONE).server("n1").events
     assert {name: matches(event, LOGGED) for name, event in events.items()} == {
         "looking": [0, 15],
         "elected": [17],
@@ -83,7 +84,7 @@ def test_each_event_is_in_what_our_own_server_reports() -> None:
     )
     reports = [op.value for op in run.ops if op.f == "state"]
     lines = [json.dumps({"f": "state", "value": value}, separators=(",", ":")) for value in reports]
-    events = events_of(registry.create("onethrone", None, Ensemble({})))
+    events = registry.create("onethrone", None, ONE).server("n1").events
 
     def reasons(name: str) -> set[str]:
         return {reports[number]["reason"].split(" ")[0] for number in matches(events[name], lines)}
@@ -98,5 +99,5 @@ def test_each_event_is_in_what_our_own_server_reports() -> None:
 @pytest.mark.parametrize("system", ["onethrone", "zookeeper"])
 def test_the_page_on_triggers_lists_the_events_of_every_system(system: str) -> None:
     page = (ROOT / "docs" / "schedules.md").read_text()
-    assert tuple(events_of(registry.create(system, None, Ensemble({})))) == NAMES
+    assert tuple(registry.create(system, None, ONE).server("n1").events) == NAMES
     assert all(f"`{name}`" in page for name in NAMES)

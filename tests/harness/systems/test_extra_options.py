@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from typing import Any
 
 import msgspec
@@ -15,7 +16,7 @@ from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.systems import mixed, registry
-from onethrone.harness.systems.interface import Ensemble, Node, Program, System, programs_of
+from onethrone.harness.systems.interface import Ensemble, Node, Program, System
 
 THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run") for sid in (1, 2, 3)})
 
@@ -73,8 +74,9 @@ def test_an_option_that_could_falsify_the_verdict_is_refused(name: str, change: 
 def test_other_options_reach_the_server_and_the_history(name: str, change: str, file: str, text: str) -> None:
     assert settings(name, change).problems() == []
     configured = system(name, change)
-    lifecycle: Any = configured  # `lifecycle()` would fetch the release
-    assert text in (lifecycle.files("n1")[file].decode() if file else "|".join(lifecycle.command("n1").argv))
+    server = configured.server("n1")
+    only_this = replace(server, files={file: server.files[file]} if file else {})  # the others would fetch the release
+    assert text in (only_this.read_files()[file].decode() if file else "|".join(server.argv))
     key, _, value = change.partition("=")
     assert configured.profile().settings[key] == value
 
@@ -91,10 +93,10 @@ def test_etcd_takes_flags_or_a_file_but_not_both() -> None:
 
 @pytest.mark.pypi
 def test_pysyncobj_gets_the_options_that_its_release_knows() -> None:
-    files = system("pysyncobj", "config=useFork = false").lifecycle().files("n1")
+    files = system("pysyncobj", "config=useFork = false").server("n1").read_files()
     assert json.loads(files["server.json"])["options"]["useFork"] is False
     with pytest.raises(UsageError, match="has no option usefork"):
-        system("pysyncobj", "config=usefork = false").lifecycle()
+        system("pysyncobj", "config=usefork = false").server("n1").read_files()
 
 
 @pytest.mark.parametrize(
@@ -117,7 +119,11 @@ def test_bounds_and_the_length_of_a_run_follow_from_the_timeouts(
 
 def test_each_host_runs_its_own_release_of_etcd() -> None:
     ensemble = mixed.create("etcd", {"n3": "etcd@3.4.16"}, settings("etcd", "program=/opt/etcd"), THREE)
-    assert [*programs_of(ensemble, "n1"), *programs_of(ensemble, "n3"), *programs_of(system("etcd"), "n1")] == [
+    assert [
+        *ensemble.server("n1").needed_programs,
+        *ensemble.server("n3").needed_programs,
+        *system("etcd").server("n1").needed_programs,
+    ] == [
         Program("etcd", upload="/opt/etcd"),
         Program("etcd", conda="etcd", version="3.4.16"),
         Program("etcd", debian="etcd-server"),

@@ -28,7 +28,6 @@ from onethrone.harness.systems.interface import (
     PromiseClaim,
     ServerPort,
     Timing,
-    events_of,
 )
 from onethrone.harness.systems.onethrone import Onethrone
 from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings
@@ -56,26 +55,27 @@ def test_each_host_is_answered_for_by_its_own_system() -> None:
     alone = {name: registry.create(name, settings, THREE) for name in ("zookeeper", "onethrone")}
     for host, name in (("n1", "zookeeper"), ("n2", "onethrone"), ("n3", "zookeeper")):
         own = alone[name]
-        assert system.lifecycle().files(host) == own.lifecycle().files(host)
-        assert system.lifecycle().command(host) == own.lifecycle().command(host)
-        assert system.lifecycle().logs(host) == own.lifecycle().logs(host)
-        assert system.unsupported_faults(host) == own.unsupported_faults(host)
-        assert type(system.log_parser(host)) is type(own.log_parser(host))
-        assert system.identity(host) == own.identity(host)
+        assert system.server(host).read_files() == own.server(host).read_files()
+        assert system.server(host).command == own.server(host).command
+        assert system.server(host).logs == own.server(host).logs
+        assert system.server(host).unsupported_faults == own.server(host).unsupported_faults
+        assert type(system.server(host).parser()) is type(own.server(host).parser())
+        assert system.server(host).identity == own.server(host).identity
     profile = system.profile()
     assert profile.name == "onethrone-zookeeper"
     assert not profile.features.simulated
     assert profile.systems == {"n1": "ZooKeeper 3.8.0", "n2": "Onethrone", "n3": "ZooKeeper 3.8.0"}
     assert profile.settings["tick_ms"] == 300
-    assert system.clients() is not None
+    assert system.profile().clients is not None
 
 
 def test_a_mix_has_the_events_that_all_have_and_each_host_its_own_lines(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Other, "events", lambda self: {"elected": (("I won",),), "bored": (("yawn",),)})
+    events = {"elected": (("I won",),), "bored": (("yawn",),)}
+    monkeypatch.setattr(Other, "server", lambda self, host: replace(Onethrone.server(self, host), events=events))
     system = mixed.create("zookeeper", {"n2": OTHER}, None, THREE)
-    assert list(events_of(system)) == ["elected"]
-    assert events_of(system, "n1") == {"elected": (("QuorumPeer] - LEADING",),)}
-    assert events_of(system, "n2") == {"elected": (("I won",),)}
+    assert list(system.server("n3").events) == ["elected"]
+    assert system.server("n1").events == {"elected": (("QuorumPeer] - LEADING",),)}
+    assert system.server("n2").events == {"elected": (("I won",),)}
 
 
 def test_where_one_system_is_left_it_is_that_system_itself() -> None:
@@ -138,8 +138,8 @@ def test_a_planted_bug_is_in_the_servers_that_can_have_it_alone(monkeypatch: pyt
     planted = replace(THREE, bug="half-quorum")
     system = mixed.create("onethrone", {"n1": OTHER}, None, planted)
     assert "half-quorum" in system.profile().features.bugs
-    assert "half-quorum" in system.lifecycle().command("n2").argv
-    assert "half-quorum" not in system.lifecycle().command("n1").argv
+    assert "half-quorum" in system.server("n2").command.argv
+    assert "half-quorum" not in system.server("n1").command.argv
 
 
 def test_the_first_op_names_the_system_of_each_host_only_where_there_are_several() -> None:

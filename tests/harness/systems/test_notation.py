@@ -15,7 +15,6 @@ from onethrone.harness.plan import checks, system_option
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan, system_name, system_of
 from onethrone.harness.systems import notation
-from onethrone.harness.systems.interface import SupportsLiveStoredState, SupportsPrepare
 from onethrone.harness.systems.nats import release
 from onethrone.harness.systems.notation import SystemSpec
 
@@ -101,14 +100,16 @@ def test_releases_of_one_system_share_an_ensemble(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(release, "sha256", str)
     plan = from_option("nats@2.12.4,n3=nats@2.15.1")
     system = system_of(plan)
-    profile, lifecycle = system.profile(), system.lifecycle()
+    profile, server = system.profile(), system.server("n1")
     assert (system_name(plan), profile.features.many_leaders) == ("nats", True)
     assert profile.systems == {"n1": "NATS 2.12.4", "n2": "NATS 2.12.4", "n3": "NATS 2.15.1"}
-    assert [lifecycle.files(host)["nats-server"] for host in ("n1", "n3")] == [b"2.12.4", b"2.15.1"]
-    assert isinstance(lifecycle, SupportsLiveStoredState)
-    assert isinstance(lifecycle, SupportsPrepare)
-    assert "streams" in lifecycle.prepare("n1")
-    assert not isinstance(system_of(from_option("zookeeper,n3=onethrone")).lifecycle(), SupportsLiveStoredState)
+    assert [system.server(host).read_files()["nats-server"] for host in ("n1", "n3")] == [b"2.12.4", b"2.15.1"]
+    assert server.state_files is not None
+    assert server.state_files.parse_changed is not None
+    assert "streams" in server.prepare
+    unwatched = system_of(from_option("zookeeper,n3=onethrone")).server("n3").state_files
+    assert unwatched is not None
+    assert unwatched.parse_changed is None
 
 
 def test_a_log_is_tried_with_an_installed_system(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

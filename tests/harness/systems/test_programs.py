@@ -19,7 +19,7 @@ from onethrone.harness.common import signals, user_dirs
 from onethrone.harness.hosts import programs_on_host
 from onethrone.harness.plan import trust
 from onethrone.harness.systems import conda, program_cache, registry
-from onethrone.harness.systems.interface import Ensemble, Node, Program, Versioned, programs_of
+from onethrone.harness.systems.interface import Ensemble, Node, Program, Versioned
 from onethrone.harness.systems.program_cache import Contents, Platform, UnavailableProgram, cached
 from onethrone.harness.systems.programs import fetched, releases_of
 from onethrone.harness.systems.toml_system import programs, schema
@@ -257,7 +257,9 @@ def test_a_copy_of_a_copy_finds_the_upload_and_trust_lists_what_it_really_is(tmp
         (tmp_path / run).mkdir()
         schema.copy(path, path := tmp_path / run / "toy.toml")
     system = registry.create(str(path), None, ENSEMBLE)
-    assert programs_of(system, "n1") == [Program("thingd", upload=f"{tmp_path}/builds/1.1/thingd", user="nobody")]
+    assert system.server("n1").needed_programs == [
+        Program("thingd", upload=f"{tmp_path}/builds/1.1/thingd", user="nobody")
+    ]
     for text in (str(path), f"etcd,n1={path}@1.1"):
         listing = "\n".join(trust.listing([trust.UnsafeValue("system", text)], path.parent))
         assert f"{tmp_path}/.ssh is uploaded to each host" in listing

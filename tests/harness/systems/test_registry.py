@@ -5,15 +5,12 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from importlib import metadata
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.runs import run_schedule
-from onethrone.harness.systems import registry
+from onethrone.harness.systems import conformance, registry
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.onethrone import Onethrone, OnethroneEvents
 from onethrone.harness.systems.reports import HostTime, ProcessStarted, ProcessStopped, StateReport, UnreadableLine
@@ -35,9 +32,10 @@ def test_every_system_that_is_named_answers_before_there_are_hosts() -> None:
     for name in registry.names():
         system = registry.create(name, None, THREE)
         assert system.profile().name == name
-        assert len({system.identity(host) for host in THREE.nodes}) == 3
-        assert all(system.unsupported_faults(host) is not None for host in THREE.nodes)
-        system.clients()
+        assert len({system.server(host).identity for host in THREE.nodes}) == 3
+        assert all(system.server(host).unsupported_faults is not None for host in THREE.nodes)
+        conformance.check_profile(system)
+        conformance.check_servers(system, list(THREE.nodes))
 
 
 @pytest.mark.parametrize(
@@ -56,31 +54,25 @@ def test_what_is_no_system_is_refused_with_what_there_is(name: str, message: str
     assert message in str(caught.value)
 
 
+def loaded(name: str, folder: Path, *, python_path: str) -> str:
+    """The class that a new process in this folder loads for a name."""
+    code = "import sys; sys.path.remove(''); from onethrone.harness.systems import registry; "
+    command = [sys.executable, "-c", code + f"print(registry.load({name!r}))"]
+    environment = {**os.environ, "PYTHONPATH": python_path}
+    return subprocess.check_output(command, cwd=folder, env=environment, text=True, timeout=60)
+
+
 def test_a_plug_in_of_the_working_directory_is_found_by_the_installed_command(tmp_path: Path) -> None:
     (tmp_path / "mine.py").write_text("from tests.toys.claimant import Claimant as Mine\n")
-    code = "import sys; sys.path.remove(''); from onethrone.harness.systems import registry; "
-    code += "print(registry.load('mine:Mine'))"
-    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
-    command = [sys.executable, "-c", code]
-    process = subprocess.run(
-        command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=60, check=False
-    )
-    assert "tests.toys.claimant.Claimant" in process.stdout, process.stderr
+    assert "tests.toys.claimant.Claimant" in loaded("mine:Mine", tmp_path, python_path=str(ROOT))
 
 
-def test_an_installed_plug_in_is_found_by_its_entry_point(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_installed_plug_in_is_found_by_its_entry_point(tmp_path: Path) -> None:
     about = tmp_path / "plugin-1.0.dist-info"
     about.mkdir()
     (about / "METADATA").write_text("Metadata-Version: 2.1\nName: plugin\nVersion: 1.0\n")
     (about / "entry_points.txt").write_text(f"[{registry.GROUP}]\nclaimant = tests.toys.claimant:Claimant\n")
-    monkeypatch.syspath_prepend(tmp_path)
-    assert metadata.version("plugin") == "1.0"
-    try:
-        registry.clear_cache()
-        assert registry.load("claimant") is Claimant
-    finally:
-        monkeypatch.undo()
-        registry.clear_cache()
+    assert "tests.toys.claimant.Claimant" in loaded("claimant", tmp_path, python_path=f"{ROOT}:{tmp_path}")
 
 
 def test_only_a_system_whose_core_the_simulator_runs_is_simulated() -> None:
@@ -117,38 +109,3 @@ def test_the_events_of_our_server_are_told_apart_from_lines_that_are_damaged() -
         (bad,) = log.parse(line)
         assert isinstance(bad, UnreadableLine)
         assert len(bad.line) <= 500
-
-
-class WrittenForVersion2(Claimant):
-    """It would inherit `unsupported_faults`, and lose its own."""
-
-    def cannot(self, host: str) -> dict[str, str]:
-        return {"kill": "it never starts again"}
-
-    def data(self, host: str) -> str:
-        return "data"
-
-
-def test_a_plug_in_with_methods_of_0_2_is_rejected_with_their_new_names() -> None:
-    with pytest.raises(UsageError, match=r"cannot\(\) was renamed to unsupported_faults\(\).*\n.*data_dir\(\)"):
-        registry.load(f"{__name__}:WrittenForVersion2")
-
-
-def test_so_is_a_lifecycle_in_a_class_of_its_own() -> None:
-    class Disks:
-        def disk(self, host: str) -> tuple[str, ...]:
-            return ("vote.json",)
-
-    class WithDisks(Claimant):
-        def lifecycle(self) -> Any:
-            return Disks()
-
-    with pytest.raises(UsageError, match=r"Disks: disk\(\) was renamed to state_files\(\)"):
-        run_schedule.usable_capabilities({}, WithDisks(Claimant.Settings(), THREE))
-
-
-def test_a_plug_in_with_imports_of_0_2_learns_what_to_import(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "old_imports.py").write_text("from harness.systems.interface import Said\n")
-    monkeypatch.syspath_prepend(tmp_path)
-    with pytest.raises(UsageError, match=r"plug-ins import onethrone\.systems"):
-        registry.load("old_imports:Mine")

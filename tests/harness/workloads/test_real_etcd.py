@@ -11,7 +11,6 @@ from functools import partial
 import pytest
 
 from onethrone.harness.systems.etcd.settings import EtcdSettings
-from onethrone.harness.systems.interface import SupportsStepDown
 from onethrone.harness.workloads.etcd import EtcdClients, EtcdRegisters
 from onethrone.harness.workloads.interface import OutcomeUnknown
 from tests.support.ensembles import Servers
@@ -66,9 +65,7 @@ def test_what_one_server_acknowledged_every_server_has(etcd: Servers) -> None:
 
 
 def ask_to_step_down(servers: Servers, host: str) -> str:
-    lifecycle = servers.systems[host].lifecycle()
-    assert isinstance(lifecycle, SupportsStepDown)
-    return subprocess.check_output(lifecycle.step_down(host) or (), text=True, timeout=DEADLINE_S)
+    return subprocess.check_output(servers.systems[host].server(host).step_down, text=True, timeout=DEADLINE_S)
 
 
 def test_a_leader_steps_down_when_it_is_asked_and_then_answers_that_it_does_not_lead(etcd: Servers) -> None:

@@ -56,9 +56,9 @@ def test_a_file_overrides_flags_and_flags_override_variables() -> None:
 def test_a_follower_keeps_its_leader_in_a_new_term_although_the_log_never_named_it() -> None:
     nodes = {host: Node(host, sid) for sid, host in enumerate(IDS, 1)}
     system = Etcd(configured(cluster()).settings, Ensemble(nodes))
-    (report,) = system.log_parser("n2").parse("raft2026/12/26 23:32:30 INFO: b2 became follower at term 8")
+    (report,) = system.server("n2").parser().parse("raft2026/12/26 23:32:30 INFO: b2 became follower at term 8")
     assert isinstance(report, StateReport)
-    assert (system.identity("n2"), report.role, report.epoch) == ("b2", "FOLLOWING", 8)
+    assert (system.server("n2").identity, report.role, report.epoch) == ("b2", "FOLLOWING", 8)
 
 
 @pytest.mark.parametrize(

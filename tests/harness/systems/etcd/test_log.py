@@ -148,7 +148,7 @@ def test_a_follower_whose_leader_wins_the_next_term_goes_on_following() -> None:
 )
 def test_pre_vote_is_left_to_the_release_unless_the_plan_sets_it(pre_vote: bool | None, options: list[str]) -> None:
     settings = EtcdSettings() if pre_vote is None else EtcdSettings(pre_vote=pre_vote)
-    command = Etcd(settings, Ensemble({"n1": Node("n1", 1)})).command("n1")
+    command = Etcd(settings, Ensemble({"n1": Node("n1", 1)})).server("n1").command
     assert [word for word in command.argv if "pre-vote" in word] == options
 
 

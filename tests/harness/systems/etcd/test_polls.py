@@ -31,19 +31,22 @@ def polled() -> Iterator[tuple[str, StateReport]]:
         host, answer = poll["host"], poll["answer"]
         if answer.get("leader") == answer["header"]["member_id"]:
             at = HostTime(wall_ns=poll["wall_ns"])
-            yield host, StateReport(at, "LEADING", ETCD.identity(host), int(answer["raftTerm"]), established=True)
+            yield (
+                host,
+                StateReport(at, "LEADING", ETCD.server(host).identity, int(answer["raftTerm"]), established=True),
+            )
 
 
 def logged() -> Iterator[tuple[str, StateReport]]:
     for host in THREE.nodes:
-        log = ETCD.log_parser(host)
+        log = ETCD.server(host).parser()
         for line in (RECORDED / f"{host}.log").read_text().splitlines():
             yield from ((host, report) for report in log.parse(line) if isinstance(report, StateReport))
 
 
 def broken(reports: Iterable[tuple[str, StateReport]], folder: Path) -> list[str]:
     """The promises that a history of these reports breaks."""
-    sid_of = {ETCD.identity(host): node.sid for host, node in THREE.nodes.items()}
+    sid_of = {ETCD.server(host).identity: node.sid for host, node in THREE.nodes.items()}
     dated = sorted(((report.at.wall_ns or 0, host, report) for host, report in reports), key=lambda item: item[0])
     ops = [Op(0, 0, "controller", "info", "run", run_value("etcd", 1, ETCD, THREE))]
     for wall_ns, host, report in dated:

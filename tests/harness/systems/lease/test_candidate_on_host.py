@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from onethrone.harness.systems.interface import Node
-from onethrone.harness.systems.lease.candidate import Candidate, CandidateSpec
+from onethrone.harness.systems.lease import candidate
+from onethrone.harness.systems.lease.candidate import CandidateSpec
 from onethrone.harness.systems.reports import CandidateReport, ProcessStarted, ServerReport, UnreadableLine
 from tests.support.injectors import DIRECTORY, Ensemble, ensemble, wait_for
 
@@ -31,11 +32,11 @@ class Running:
     ) -> None:
         self.hosts = hosts
         self.directory = f"/var/tmp/candidate{next(_NUMBERS)}"
-        self.candidate = Candidate(CandidateSpec(start, lease_s=1, **fields), Node("n1", 1, "", self.directory))
+        self.candidate = candidate.server(CandidateSpec(start, lease_s=1, **fields), Node("n1", 1, "", self.directory))
         hosts.sh("n1", f"mkdir -m 755 {self.directory}")
-        for path, content in self.candidate.files().items():
+        for path, content in self.candidate.read_files().items():
             hosts.remotes["n1"].put(content, f"{self.directory}/{path}", 0o644)
-        command = self.candidate.command()
+        command = self.candidate.command
         hosts.seen.lines.clear()
         hosts.seen.events.clear()
         hosts.injectors["n1"].tail(self.directory, command.output)
@@ -50,7 +51,7 @@ class Running:
         return [str(line) for line in self.hosts.seen.lines.get("n1", ())]
 
     def reports(self) -> list[ServerReport]:
-        parser = self.candidate.log_parser()
+        parser = self.candidate.parser()
         return [report for line in self.lines for report in parser.parse(line)]
 
     def ops(self, f: str = "act") -> list[CandidateReport]:

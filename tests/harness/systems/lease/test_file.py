@@ -102,7 +102,7 @@ def test_a_stated_takeover_does_not_depend_on_an_assumed_lease(tmp_path: Path) -
 
 def test_a_candidate_gets_the_store_and_placeholders_that_count_only_candidates(tmp_path: Path) -> None:
     system = load_system(tmp_path, 'store = "zookeeper"\nstart = "x {index} {count} {others}"\nlease.duration_s = 3')
-    configuration = json.loads(system.lifecycle().files("n2")["commands.json"])
+    configuration = json.loads(system.server("n2").read_files()["commands.json"])
     assert configuration["start"] == "x 0 2 10.0.0.3"
     assert configuration["env"] == {
         "ONETHRONE_STORE": "10.0.0.1:2181",
@@ -139,10 +139,10 @@ def test_the_file_of_a_store_travels_with_a_run_and_is_sealed_with_it(tmp_path: 
     plan_file.save(plan_of(source, 'store = "db.toml/flag=b"\nstart = "x"'), run / "plan.toml")
     (run / "history.jsonl").touch()
     shutil.rmtree(source)
-    registry.clear_cache()
+    registry.load.cache_clear()
 
     system = system_of(plan_file.load(run / "plan.toml", of_run=True))
-    configuration = json.loads(system.lifecycle().files("n1")["commands.json"])
+    configuration = json.loads(system.server("n1").read_files()["commands.json"])
     assert (configuration["start"], configuration["files"]) == ("exec stored b", {"stored.conf": "original"})
     assert registry.create(str(run / "app.toml"), None, Ensemble({})).profile().lease
 

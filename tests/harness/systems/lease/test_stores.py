@@ -33,8 +33,8 @@ def thing(folder: Path, more: str = "") -> str:
 def installed(store: stores.Store) -> str:
     """The command and the files of the store's first server."""
     assert store.system is not None
-    lifecycle = store.system.lifecycle()
-    return " ".join([*lifecycle.command("n1").argv, *map(bytes.decode, lifecycle.files("n1").values())])
+    server = store.system.server("n1")
+    return " ".join([*server.argv, *map(bytes.decode, server.read_files().values())])
 
 
 @pytest.mark.parametrize("name", stores.names())
@@ -49,12 +49,12 @@ def test_etcd_listens_on_its_address_only_as_a_store() -> None:
     assert "listen-client-urls=http://127.0.0.1:2379,http://10.0.0.1:2379" in installed(
         stores.create("etcd", ensemble(1))
     )
-    assert "10.0.0.1:2379" not in " ".join(registry.create("etcd", None, ensemble(3)).lifecycle().command("n1").argv)
+    assert "10.0.0.1:2379" not in " ".join(registry.create("etcd", None, ensemble(3)).server("n1").command.argv)
 
 
 def test_zookeeper_grants_long_sessions_only_as_a_store() -> None:
     assert "maxSessionTimeout" in installed(stores.create("zookeeper", ensemble(1)))
-    assert b"maxSession" not in registry.create("zookeeper", None, ensemble(3)).lifecycle().files("n1")["zoo.cfg"]
+    assert b"maxSession" not in registry.create("zookeeper", None, ensemble(3)).server("n1").read_files()["zoo.cfg"]
 
 
 def test_candidates_get_all_servers_unless_they_are_spread() -> None:
@@ -129,5 +129,5 @@ def test_an_impossible_store_of_three_is_refused(text: str, message: str) -> Non
 
 @pytest.mark.parametrize("file", sorted((ROOT / "examples/leases").glob("*.toml")), ids=lambda file: file.stem)
 def test_an_example_is_valid_and_listed(file: Path) -> None:
-    assert registry.create(str(file), None, ensemble(4)).lifecycle().files("n4")
+    assert registry.create(str(file), None, ensemble(4)).server("n4").read_files()
     assert f"]({file.name})" in (file.parent / "README.md").read_text()

@@ -49,7 +49,7 @@ def test_the_meta_group_and_replicated_streams_are_judged_by_the_slowest_pings()
 
 def test_the_log_continues_from_the_state_that_was_found_and_ignores_consumers() -> None:
     nodes = {host: Node(host, sid) for sid, host in enumerate(IDS, 1)}
-    log = Nats(configured(cluster()).settings, Ensemble(nodes)).log_parser("n1")
+    log = Nats(configured(cluster()).settings, Ensemble(nodes)).server("n1").parser()
     assert not list(log.parse(f"{DEBUG}RAFT [k2My6qdB - {CONSUMER}] Switching to follower"))
     (report,) = log.parse(f"[15501] [DBG] RAFT [k2My6qdB - {STREAM}] Switching to follower")
     assert isinstance(report, StateReport)

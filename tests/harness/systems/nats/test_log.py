@@ -16,7 +16,7 @@ import pytest
 from onethrone.checker.reported_errors import describe_count
 from onethrone.harness import UsageError
 from onethrone.harness.systems import pypi, registry
-from onethrone.harness.systems.interface import Ensemble, Node, SupportsInspection
+from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.nats import release, tap
 from onethrone.harness.systems.nats.log import NatsLog
 from onethrone.harness.systems.nats.settings import NatsSettings
@@ -221,7 +221,7 @@ def test_a_file_that_is_just_written_reports_nothing_and_one_that_stays_empty_ha
 
 def test_a_server_is_known_in_its_cluster_by_the_hash_of_its_name() -> None:
     system = registry.create("nats", None, Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)}))
-    assert [system.identity(host) for host in ("n1", "n2", "n3")] == [N1, N2, N3]
+    assert [system.server(host).identity for host in ("n1", "n2", "n3")] == [N1, N2, N3]
 
 
 # ---- what goes over the wire ----
@@ -237,9 +237,9 @@ def test_two_servers_that_send_messages_as_leaders_of_one_term_are_named(tmp_pat
         (tmp_path / host).mkdir()
         (tmp_path / host / "411.jsonl").write_text("\n".join(lines))
     nodes = {f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)}
-    lifecycle = registry.create("nats", None, Ensemble(nodes)).lifecycle()
-    assert isinstance(lifecycle, SupportsInspection)
-    [(host, error)] = lifecycle.inspect({host: tmp_path / host for host in messages})
+    inspection = registry.create("nats", None, Ensemble(nodes)).server("n1").inspection
+    assert inspection is not None
+    [(host, error)] = inspection.find_errors({host: tmp_path / host for host in messages})
     assert (host, error.line) == ("n2", "n2 and n3 sent messages as leaders of S1 in term 2")
     assert describe_count(2, error.signature) == "2 second leaders in a term on the wire"
     assert tap.leader_of("$NRG.AE.S1", b"short") is None

@@ -16,7 +16,7 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.runs import run_schedule
-from onethrone.harness.systems.interface import Ensemble, Node, events_of
+from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.reports import (
     GrantedEpoch,
     ProcessStarted,
@@ -51,12 +51,12 @@ class Servers:
         self.system = TomlSystem(read(root / "thing.toml"), Ensemble(nodes))
         for host in HOSTS:
             (root / host).mkdir(0o755)
-            for name, content in self.system.files(host).items():
+            for name, content in self.system.server(host).read_files().items():
                 (root / host / name).write_bytes(content)
 
     def start(self, host: str = "n1") -> subprocess.Popen[bytes]:
         with (self.root / host / "server.log").open("ab") as log:
-            argv = [self._python, *self.system.command(host).argv[1:]]
+            argv = [self._python, *self.system.server(host).argv[1:]]
             self._processes[host] = subprocess.Popen(argv, stdout=log, stderr=log, start_new_session=True, umask=0o077)
         return self._processes[host]
 
@@ -73,7 +73,9 @@ class Servers:
 
     def step(self, host: str, number: int, stdin: bytes = b"", within_s: float = PATIENT_S) -> tuple[bytes, str]:
         """The output of a step of the initialization, and its error."""
-        result = self.run(self.system.init_commands(host, within_s)[number], stdin)
+        init = self.system.server(host).init
+        assert init is not None
+        result = self.run(init(within_s)[number], stdin)
         assert bool(result.returncode) == bool(result.stderr)
         return result.stdout, result.stderr.decode().strip()
 
@@ -81,7 +83,7 @@ class Servers:
         return (self.root / host / "server.log").read_text()
 
     def reports(self, kind: type, host: str = "n1") -> list[ServerReport]:
-        parser, lines = self.system.log_parser(host), self.log(host).split("\n")[:-1]
+        parser, lines = self.system.server(host).parser(), self.log(host).split("\n")[:-1]
         return [report for line in lines for report in parser.parse(line) if isinstance(report, kind)]
 
     def wait_for(self, kind: type, count: int = 1, host: str = "n1") -> list[ServerReport]:
@@ -191,7 +193,7 @@ def test_a_refusal_to_step_down_is_an_answer_and_a_missing_program_is_not(create
     for host in HOSTS:
         servers.start(host)
         servers.wait_for(ProcessStarted, host=host)
-    refused, missing = (servers.run(servers.system.step_down(host)) for host in HOSTS)
+    refused, missing = (servers.run(servers.system.server(host).step_down) for host in HOSTS)
     assert (refused.returncode, refused.stdout) == (0, b"exit code 2: not leader\n")
     assert missing.returncode == 1
     assert b"nowhere" in missing.stderr
@@ -200,7 +202,7 @@ def test_a_refusal_to_step_down_is_an_answer_and_a_missing_program_is_not(create
 @pytest.mark.parametrize("data_dir", ["var/{host}/db", "."])
 def test_the_user_gets_a_data_folder_that_was_mounted_for_root(create: Create, data_dir: str) -> None:
     servers = create(f"start = 'cat a.conf > {data_dir}/copy'\ndata_dir = '{data_dir}'\nfiles.'a.conf' = 'a'")
-    mounted = servers.root / "n1" / servers.system.data_dir("n1")
+    mounted = servers.root / "n1" / servers.system.server("n1").data_dir
     mounted.mkdir(0o700, parents=True)
     assert servers.start().wait(PATIENT_S) == 0
     assert (mounted / "copy").read_text() == "a"
@@ -250,7 +252,7 @@ def test_a_file_has_only_the_capabilities_that_it_has_keys_for(create: Create, h
     system = create(LEADS + keys * has_keys).system
     reasons = run_schedule.usable_capabilities({"n1": {storm.MOUNT: ""}}, system)["n1"]
     assert (not reasons[storm.MOUNT], not reasons[storm.STEP_DOWN]) == (has_keys, has_keys)
-    assert not system.init_commands("n1", 1)
+    assert system.server("n1").init is None
     plan = Plan(seed=1, hosts=HostsPlan(names=ALL))
     plan = plan.replace(nemesis=type(plan.nemesis)(triggers=1.0))
     faults = run_schedule.draw(plan, system, set()).schedule.faults
@@ -259,7 +261,7 @@ def test_a_file_has_only_the_capabilities_that_it_has_keys_for(create: Create, h
 
 def test_an_event_is_a_text_a_line_or_several_lines(create: Create) -> None:
     system = create(LEADS + "[events]\na = 'I am {host}'\nb = ['x', 'y']\n'c d' = [['x'], ['y']]").system
-    assert events_of(system, "n2") == {"a": [["I am n2"]], "b": [["x", "y"]], "c d": [["x"], ["y"]]}
+    assert system.server("n2").events == {"a": [["I am n2"]], "b": [["x", "y"]], "c d": [["x"], ["y"]]}
 
 
 @pytest.mark.parametrize(

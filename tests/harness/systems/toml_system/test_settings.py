@@ -55,7 +55,7 @@ def thing(tmp_path: Path) -> Path:
 
 
 def commands(plan: Plan) -> Any:
-    return json.loads(system_of(plan).lifecycle().files("n2")["commands.json"])
+    return json.loads(system_of(plan).server("n2").read_files()["commands.json"])
 
 
 def saved(plan: Plan, folder: Path) -> Path:
@@ -192,10 +192,10 @@ def test_a_foreign_run_cannot_make_the_listing_print_your_files(thing: Path, tmp
 
 @pytest.fixture
 def catalog(thing: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setattr(registry, "CATALOG", thing.parent)
-    registry.clear_cache()
+    monkeypatch.setitem(registry._catalog(), "thing", thing)
+    registry.load.cache_clear()
     yield
-    registry.clear_cache()
+    registry.load.cache_clear()
 
 
 @pytest.mark.usefixtures("catalog")

@@ -97,7 +97,7 @@ def told(parser: LogParser, *lines: str) -> list[str]:
     ],
 )
 def test_a_line_sets_some_fields_and_leaves_the_others(tmp_path: Path, lines: str, last: str) -> None:
-    assert told(system(tmp_path, LOG).log_parser("n2"), *lines.split(", "))[-1] == last
+    assert told(system(tmp_path, LOG).server("n2").parser(), *lines.split(", "))[-1] == last
 
 
 def test_mongodb_learns_its_primary_before_it_is_a_secondary(tmp_path: Path) -> None:
@@ -113,7 +113,7 @@ steps_down = { when = "id == `21358` && attr.newState != 'PRIMARY'" }
         '{"s":"I",  "c":"REPL",     "id":21358,   "ctx":"ReplCoord-0","msg":"Replica set state transition",'
         '"attr":{"newState":"SECONDARY","oldState":"RECOVERING"}}',
     )
-    assert told(system(tmp_path, patterns).log_parser("n1"), *lines) == ["FOLLOWING 10.0.0.3:27017"]
+    assert told(system(tmp_path, patterns).server("n1").parser(), *lines) == ["FOLLOWING 10.0.0.3:27017"]
 
 
 def test_ovsdb_keeps_following_when_it_repeats_its_vote(tmp_path: Path) -> None:
@@ -127,7 +127,7 @@ votes = '-->\w+ vote_reply.* term=(?P<epoch>\d+) vote=(?P<leader>\w+)'
         "2026-12-26T12:28:00Z|03666|raft|INFO|server 0003 is leader for term 20",
         "2026-12-26T12:28:00Z|03671|raft|DBG|raft.c:1670 -->0003 vote_reply: term=20 vote=0003",
     )
-    assert told(system(tmp_path, patterns).log_parser("n1"), *lines)[-1] == "FOLLOWING 0003 20 (0003 20)"
+    assert told(system(tmp_path, patterns).server("n1").parser(), *lines)[-1] == "FOLLOWING 0003 20 (0003 20)"
 
 
 CONSUL = r"""
@@ -144,25 +144,28 @@ ELECTED = "agent.server: New leader elected: payload="
 
 
 def test_consul_names_itself_without_a_term(tmp_path: Path) -> None:
-    assert told(system(tmp_path, CONSUL).log_parser("n1"), CANDIDATE, WON, ELECTED + "n1") == ["LOOKING", "LEADING 2"]
+    assert told(system(tmp_path, CONSUL).server("n1").parser(), CANDIDATE, WON, ELECTED + "n1") == [
+        "LOOKING",
+        "LEADING 2",
+    ]
 
 
 def test_a_pattern_of_two_lines_does_not_reach_across_another_leader(tmp_path: Path) -> None:
     """The line with the term that it won was dropped."""
-    assert told(system(tmp_path, CONSUL).log_parser("n1"), CANDIDATE, ELECTED + "n3", WON)[-1] == "LEADING~ 2"
+    assert told(system(tmp_path, CONSUL).server("n1").parser(), CANDIDATE, ELECTED + "n3", WON)[-1] == "LEADING~ 2"
 
 
 def test_a_line_that_a_poll_splits_is_put_together(tmp_path: Path) -> None:
-    parser = system(tmp_path, LOG, POLL).log_parser("n2")
+    parser = system(tmp_path, LOG, POLL).server("n2").parser()
     assert told(parser, "leads 1" + answer(None), "2") == ["LEADING 12"]
 
 
 def test_where_no_pattern_shows_followers_any_other_server_may_follow(tmp_path: Path) -> None:
     leads = "[patterns]\nleads = 'leads (?P<epoch>.)'\n"
-    parser = system(tmp_path, leads, "no_leader = 'candidate'").log_parser("n2")
+    parser = system(tmp_path, leads, "no_leader = 'candidate'").server("n2").parser()
     assert told(parser, STARTED) == []
     assert told(parser, "candidate", "leads 2", "candidate") == ["FOLLOWING", "LEADING 2", "FOLLOWING"]
-    assert told(system(tmp_path, leads).log_parser("n2"), STARTED) == ["FOLLOWING"]
+    assert told(system(tmp_path, leads).server("n2").parser(), STARTED) == ["FOLLOWING"]
 
 
 # ---- log and poll together -------------------------------------------------------------------------------------------
@@ -194,17 +197,17 @@ LEADS_5, NO_LEADER = status("leads", 5), status("candidate", 5)
     ],
 )
 def test_log_and_poll_update_one_state(tmp_path: Path, lines: list[str], expected: list[str]) -> None:
-    assert told(system(tmp_path, LOG, POLL).log_parser("n2"), *lines) == expected
+    assert told(system(tmp_path, LOG, POLL).server("n2").parser(), *lines) == expected
 
 
 def test_a_log_that_lags_forgets_no_vote(tmp_path: Path) -> None:
     voted = status("candidate", 6, vote="n1")
-    parser = system(tmp_path, LOG, POLL).log_parser("n2")
+    parser = system(tmp_path, LOG, POLL).server("n2").parser()
     assert told(parser, voted, voted, "votes n3 5") == ["LOOKING", "LOOKING (n1 6)"]
 
 
 def test_a_pause_is_no_time_in_which_polls_failed(tmp_path: Path) -> None:
-    parser = system(tmp_path, POLL).log_parser("n2")
+    parser = system(tmp_path, POLL).server("n2").parser()
     reports = parse(parser, LEADS_5, answer(None, 2), answer(None, 62, took_s=59.9), answer(None, 63))
     assert not any(isinstance(report, UnreadableLine) for report in reports)
     assert isinstance(parse(parser, answer(None, 68, took_s=5))[-1], UnreadableLine)
@@ -215,7 +218,7 @@ def test_a_pause_is_no_time_in_which_polls_failed(tmp_path: Path) -> None:
 
 def test_a_restarted_server_that_leads_is_up_whatever_ready_says(tmp_path: Path) -> None:
     """Otherwise its followers would be accused of having no leader.  But `init` may still run at the first start."""
-    parser = system(tmp_path, 'ready = "false"', LOG).log_parser("n2")
+    parser = system(tmp_path, 'ready = "false"', LOG).server("n2").parser()
     assert told(parser, STARTED, "leads 1") == []
     assert told(parser, PREFIX + '{"ready": true}', STARTED, "candidate") == ["LEADING 1"]
     assert told(parser, "leads 2") == ["LOOKING", "LEADING 2"]
@@ -226,7 +229,9 @@ def test_a_restarted_server_that_leads_is_up_whatever_ready_says(tmp_path: Path)
     ("disk", "epoch"), [("term 11\nterm 1", 11), ("term 11\nterm 12", 12), ("term 11\nterm 1\n", 1), ("term 1", 1)]
 )
 def test_a_record_that_is_cut_off_lowers_no_stored_epoch(tmp_path: Path, disk: str, epoch: int) -> None:
-    parser = system(tmp_path, LOG, "[stored]\ncommand = 'cat wal'\nepoch = 'term (?P<epoch>[0-9]+)'").log_parser("n2")
+    parser = (
+        system(tmp_path, LOG, "[stored]\ncommand = 'cat wal'\nepoch = 'term (?P<epoch>[0-9]+)'").server("n2").parser()
+    )
     assert parse(parser, PREFIX + json.dumps({"stored": disk})) == [StoredState(accepted_epoch=epoch)]
 
 
@@ -270,12 +275,12 @@ def test_an_index_reaches_the_documents_of_several_commands() -> None:
 
 def test_a_negative_epoch_is_none(tmp_path: Path) -> None:
     follows = status("follows", -1, leader="n1", vote="n1")
-    assert told(system(tmp_path, POLL).log_parser("n2"), follows, follows) == ["FOLLOWING n1"]
+    assert told(system(tmp_path, POLL).server("n2").parser(), follows, follows) == ["FOLLOWING n1"]
 
 
 def test_a_leader_that_is_empty_or_nobody_leaves_the_server_without_one(tmp_path: Path) -> None:
     poll = "[poll]\ncommand = 'x'\nleads = 'I lead'\nfollows = {leader = 'leader'}\nno_leader = 'leader'\n"
-    parser = system(tmp_path, poll).log_parser("n2")
+    parser = system(tmp_path, poll).server("n2").parser()
     answers = [answer(json.dumps({"leader": name})) for name in ("n1", "", "n1", "unknown")]
     assert told(parser, *answers) == ["FOLLOWING n1", "LOOKING"] * 2
 
@@ -310,7 +315,7 @@ def test_errors_that_differ_in_ids_and_keys_are_one_kind(tmp_path: Path) -> None
     )
     assert signature_of(one) == signature_of(two) != signature_of("eval timed out")
     assert len(signature_of("word " * 200)) == 100
-    parser = system(tmp_path, LOG, """error = { when = "s == 'E'", message = "msg" }""").log_parser("n1")
+    parser = system(tmp_path, LOG, """error = { when = "s == 'E'", message = "msg" }""").server("n1").parser()
     (error,) = parse(parser, '{"t": "12:00", "s": "E", "msg": "lost k7"}')
     assert isinstance(error, ReportedError)
     assert error.signature == "lost kN"
@@ -350,7 +355,7 @@ def test_an_alias_must_not_be_the_id_of_another_server(tmp_path: Path) -> None:
 
 def test_a_name_may_be_used_before_its_server_has_reported_it(tmp_path: Path) -> None:
     thing = system(tmp_path, LOG)
-    n1, n2 = thing.log_parser("n1"), thing.log_parser("n2")
+    n1, n2 = thing.server("n1").parser(), thing.server("n2").parser()
     assert told(n2, "votes 5f3a 4", "follows 5f3a in 4", "votes n3 4", TICK) == ["LOOKING", "FOLLOWING 5f3a 4"]
     parse(n1, f"I am {UUID}", STARTED)
     assert told(n2, TICK) == ["FOLLOWING n1 4 (n1 4)", "FOLLOWING n1 4 (n3 4)"]
@@ -360,7 +365,7 @@ def test_a_name_may_be_used_before_its_server_has_reported_it(tmp_path: Path) ->
 @pytest.mark.parametrize("ending", [STARTED, PREFIX + '{"tick_s": 16}'])
 @pytest.mark.parametrize("claims", [CLAIMS, ""], ids=["judged", "not judged"])
 def test_votes_for_nobody_that_we_know_cannot_be_judged(tmp_path: Path, claims: str, ending: str) -> None:
-    reports = parse(system(tmp_path, LOG, claims).log_parser("n2"), "votes beef 4", ending)
+    reports = parse(system(tmp_path, LOG, claims).server("n2").parser(), "votes beef 4", ending)
     assert any(isinstance(report, UnreadableLine) for report in reports) is bool(claims)
 
 
@@ -409,7 +414,7 @@ def verdict(folder: Path, way: str, *events: Event) -> Verdict:
     story.drop("state", at=0.15)
     sids = {host: node.sid for host, node in NODES.items()}
     for host in NODES:
-        parser = thing.log_parser(host)
+        parser = thing.server(host).parser()
         for at, line in lines_of([event for event in (*FIRST, *events) if event[1] == host], way):
             for report in parser.parse(line):
                 assert not isinstance(report, UnreadableLine)
@@ -496,7 +501,7 @@ def test_an_epoch_from_an_earlier_line_convicts_only_with_a_witness(tmp_path: Pa
 def test_whatever_lines_are_lost_or_late_a_server_is_convicted_only_of_epochs_that_it_led(tmp_path: Path) -> None:
     """Nor is it ever seen to take one up twice.  The status is torn now and then: its role is read before its term."""
     thing, rng = system(tmp_path, LOG, POLL), random.Random(1)
-    parser, convictions = thing.log_parser("n2"), 0
+    parser, convictions = thing.server("n2").parser(), 0
     for _ in range(100):
         lines, late, led, role = [STARTED], [], set(), "candidate"
         for term in range(1, 8):

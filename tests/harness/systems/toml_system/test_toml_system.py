@@ -57,7 +57,7 @@ def states(log: LogParser, *lines: str) -> list[tuple[str, str | None, int | Non
 
 @pytest.fixture
 def log(tmp_path: Path) -> LogParser:
-    return load_system(tmp_path, THING).log_parser("n2")
+    return load_system(tmp_path, THING).server("n2").parser()
 
 
 def test_lines_show_who_leads_whom_in_which_epoch(log: LogParser) -> None:
@@ -78,9 +78,9 @@ def test_a_server_that_names_itself_as_the_leader_leads(log: LogParser) -> None:
 def test_a_line_without_an_epoch_establishes_a_leader_only_in_a_system_without_epochs(tmp_path: Path) -> None:
     text = THING.replace("'somebody leads'", "'(?P<leader>n.) is the boss'")
     lines = ("n2 is the boss", "I lead term 5", "n2 is the boss")
-    log = load_system(tmp_path, text).log_parser("n2")
+    log = load_system(tmp_path, text).server("n2").parser()
     assert states(log, *lines) == [("LEADING", "n2", None, None), ("LEADING", "n2", 5, True)]
-    log = load_system(tmp_path, text.replace(r"I lead term (?P<epoch>\d+)", "I lead")).log_parser("n2")
+    log = load_system(tmp_path, text.replace(r"I lead term (?P<epoch>\d+)", "I lead")).server("n2").parser()
     assert states(log, *lines) == [("LEADING", "n2", None, True)]
 
 
@@ -94,7 +94,7 @@ def test_a_server_counts_as_started_from_its_first_state(log: LogParser) -> None
 
 
 def test_with_ready_it_counts_as_started_when_that_succeeds_and_nothing_is_lost(tmp_path: Path) -> None:
-    log = load_system(tmp_path, f'ready = "true"\n{THING}').log_parser("n2")
+    log = load_system(tmp_path, f'ready = "true"\n{THING}').server("n2").parser()
     assert parse(log, "I lead term 4", "election begins") == []
     reports = parse(log, f'{PREFIX}{{"ready": true}}', "I lead term 5")
     assert [type(item) for item in reports] == [ProcessStarted, StateReport, StateReport, StateReport]
@@ -115,7 +115,7 @@ def test_a_reported_error_has_a_signature_without_times_and_numbers(log: LogPars
 
 def test_an_epoch_with_the_prefix_0x_is_hexadecimal(tmp_path: Path) -> None:
     hexadecimal = THING.replace(r"I lead term (?P<epoch>\d+)", "zxid (?P<epoch>0x[0-9a-f]+)00000000")
-    assert states(load_system(tmp_path, hexadecimal).log_parser("n2"), "zxid 0x1f00000000") == [
+    assert states(load_system(tmp_path, hexadecimal).server("n2").parser(), "zxid 0x1f00000000") == [
         ("LEADING", "n2", 31, True)
     ]
 
@@ -143,7 +143,7 @@ def test_no_pattern_takes_longer_than_its_text_allows() -> None:
 
 
 def test_the_state_of_a_server_that_does_not_answer_is_marked_as_assumed(tmp_path: Path) -> None:
-    log = load_system(tmp_path, POLLED).log_parser("n2")
+    log = load_system(tmp_path, POLLED).server("n2").parser()
     follows = answer('"leader": "n1", "term": 4')
     reports = [report for report in parse(log, follows, answer(None), follows) if isinstance(report, StateReport)]
     assert [report.value(2, {}).get("assumed") for report in reports] == [None, True, None]
@@ -154,7 +154,7 @@ LEADER, FOLLOWER = '{"term": 5, "role": "leader"}', '{"leader": "n1", "term": 5}
 
 @pytest.fixture
 def polled(tmp_path: Path) -> LogParser:
-    return load_system(tmp_path, POLLED).log_parser("n2")
+    return load_system(tmp_path, POLLED).server("n2").parser()
 
 
 def test_all_of_an_answer_is_of_one_instant_and_two_answers_are_never_combined(polled: LogParser) -> None:
@@ -197,7 +197,7 @@ def test_lines_of_the_log_report_no_state_where_polls_do(polled: LogParser) -> N
 
 
 def test_placeholders_have_the_values_of_each_host(tmp_path: Path) -> None:
-    commands = json.loads(load_system(tmp_path, THING).lifecycle().files("n2")["commands.json"])
+    commands = json.loads(load_system(tmp_path, THING).server("n2").read_files()["commands.json"])
     assert commands["start"] == (
         "thingd --me n2 --peers n1=10.0.0.1:7000,n2=10.0.0.2:7000,n3=10.0.0.3:7000 "
         "--friends n1=10.0.0.1:7000,n3=10.0.0.3:7000 --join 10.0.0.1 ${HOME}"

@@ -23,7 +23,7 @@ def files_of_the_page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("my-etcd.toml").write_text(FILE)
     Path("client.py").write_text(CLIENT)
-    registry.clear_cache()
+    registry.load.cache_clear()
 
 
 def shown(*words: str) -> list[str]:

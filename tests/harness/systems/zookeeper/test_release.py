@@ -40,9 +40,9 @@ def test_a_release_is_copied_to_the_hosts_and_its_version_is_known(tmp_path: Pat
     jar(tmp_path / "lib" / "slf4j-log4j12-1.7.25.jar")
     system = ZooKeeper(ReleaseSettings(jars=str(tmp_path)), ENSEMBLE)
     assert system.profile().settings["version"] == "3.4.14"
-    copied = [name for name in system.files("n1") if name.startswith("jars/")]
+    copied = [name for name in system.server("n1").read_files() if name.startswith("jars/")]
     assert copied == ["jars/slf4j-log4j12-1.7.25.jar", "jars/zookeeper-3.4.14.jar"]
-    classpath = system.command("n1").argv[system.command("n1").argv.index("-cp") + 1]
+    classpath = system.server("n1").argv[system.server("n1").argv.index("-cp") + 1]
     assert classpath.split(":") == ["/run", *(f"/run/{name}" for name in copied)]
 
 
@@ -50,7 +50,7 @@ def test_a_release_is_copied_to_the_hosts_and_its_version_is_known(tmp_path: Pat
 def test_a_fault_can_wait_for_a_phase_only_if_the_release_logs_phases(version: str, tmp_path: Path) -> None:
     server(tmp_path / "zookeeper.jar", version)
     jar(tmp_path / "slf4j-log4j12-1.7.25.jar")
-    events = ZooKeeper(ReleaseSettings(jars=str(tmp_path)), ENSEMBLE).events()
+    events = ZooKeeper(ReleaseSettings(jars=str(tmp_path)), ENSEMBLE).server("n1").events
     recording = Path(__file__).parent / "logs" / "recorded" / f"{version}-log4j.log"
     assert ("vote granted" in events) is ("Peer state changed" in recording.read_text())
     assert {"looking", "elected"} <= set(events)
@@ -70,8 +70,8 @@ def test_a_version_chooses_among_unpacked_releases(tmp_path: Path) -> None:
 
 def test_without_jars_it_is_debians_on_the_hosts() -> None:
     system = ZooKeeper(ReleaseSettings(), ENSEMBLE)
-    assert not any(name.startswith("jars/") for name in system.files("n1"))
-    assert ":".join(DEBIAN) in " ".join(system.command("n1").argv)
+    assert not any(name.startswith("jars/") for name in system.server("n1").read_files())
+    assert ":".join(DEBIAN) in " ".join(system.server("n1").argv)
     assert "version" not in system.profile().settings
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.harness.systems.interface import Ensemble, Node, status_of
+from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.systems.zookeeper.log import ZooKeeperLog
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
@@ -94,13 +94,15 @@ def test_the_status_of_each_server_names_its_role(zookeeper: Servers) -> None:
     leader = zookeeper.wait_until_all_serve()
     for host, system in zookeeper.systems.items():
         with closing(zookeeper.connect(host)) as connection:
-            (answer,) = status_of(system, host, lambda _: connection, 60.0)
+            status = system.server(host).status
+            assert status is not None
+            (answer,) = status(lambda _: connection, 60.0)
         assert answer.role == ("LEADING" if host == leader else "FOLLOWING")
 
 
 def test_every_file_of_a_member_names_the_whole_ensemble() -> None:
     ensemble = Ensemble(NODES, observers=("n5",), groups=(("n1", "n2"), ("n3", "n4")), weights={"n1": 2})
-    files = ZooKeeper(ZooKeeperSettings(tick_ms=250), ensemble).files("n5")
+    files = ZooKeeper(ZooKeeperSettings(tick_ms=250), ensemble).server("n5").read_files()
     lines = files["zoo.cfg"].decode().splitlines()
     assert "tickTime=250" in lines
     assert "server.1=10.0.0.1:2888:3888:participant" in lines

@@ -1,0 +1,131 @@
+"""Checks that a plug-in fits `harness.systems.interface`, so that a mistake in one is a sentence and not a traceback.
+
+The rules:
+
+1.  A class is checked when it is loaded: its settings, and the signatures of its methods.
+2.  What its methods return is checked against the annotations of `Profile` and `ServerSpec`, before any host exists.
+3.  Every error is a UsageError.  For an exception in the plug-in's code, it names the line that raised it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import inspect
+import traceback
+import types
+import typing
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from functools import cache, partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+from onethrone.harness import HarnessError, UsageError, describe_unexpected
+from onethrone.harness.systems.interface import Profile, ServerSpec, System, SystemSettings
+
+_METHODS = {"__init__": ("settings", "ensemble"), "profile": (), "server": ("host",)}
+_REMEDY = "docs/plug-ins.md describes the class that a system needs."
+_NOUNS: dict[Any, str] = {
+    Callable: "a class or a function",
+    Collection: "a list",
+    Sequence: "a list",
+    tuple: "a list",
+    Mapping: "a dict",
+    dict: "a dict",
+    float: "a number",
+    types.NoneType: "None",
+}
+"""What an error calls the types that it does not call by their names."""
+
+Value = TypeVar("Value")
+
+_hints: Callable[[type], dict[str, Any]] = cache(typing.get_type_hints)
+
+
+@contextlib.contextmanager
+def user_code(what: str, module: str) -> Iterator[None]:
+    """Turn an unexpected exception into a UsageError that says `what` failed, and at which line of the module."""
+    try:
+        yield
+    except (UsageError, HarnessError):
+        raise
+    except Exception as error:  # noqa: BLE001 - a plug-in's code
+        frames = traceback.walk_tb(error.__traceback__)
+        own = [(frame, line) for frame, line in frames if frame.f_globals.get("__name__") == module]
+        place = f" in line {own[-1][1]} of {Path(own[-1][0].f_code.co_filename).name}" if own else ""
+        raise UsageError(f"{what} failed{place}: {describe_unexpected(error)}") from None
+
+
+def check_class(name: str, plug_in: type) -> None:
+    """Raises UsageError, with one line for each thing that the class lacks.  `name` is what the user calls it."""
+    problems = [problem for method in _METHODS if (problem := _method_problem(plug_in, method))]
+    settings = getattr(plug_in, "Settings", None)
+    if not (isinstance(settings, type) and issubclass(settings, SystemSettings)):
+        problems.append("its attribute Settings has to be SystemSettings, or a subclass of it")
+    elif required := settings.__struct_fields__[: len(settings.__struct_fields__) - len(settings.__struct_defaults__)]:
+        problems.append(f"its setting {required[0]} needs a default")
+    if problems:
+        raise UsageError("\n".join(f"{name!r} is not a system: {problem}" for problem in problems), remedy=_REMEDY)
+
+
+def _method_problem(plug_in: type, method: str) -> str:
+    parameters = ("self", *_METHODS[method])
+    wanted, function = f"{method}({', '.join(parameters)})", getattr(plug_in, method, None)
+    if not inspect.isfunction(function):
+        return f"it has no method {wanted}"
+    try:
+        inspect.signature(function).bind(*parameters)
+    except TypeError:
+        return f"its method {method} has to be {wanted}"
+    return ""
+
+
+def check_profile(system: System) -> None:
+    """Raises UsageError if `profile` fails, or returns something else than it should."""
+    _check_result(system, "profile()", system.profile, Profile)
+
+
+def check_servers(system: System, hosts: Sequence[str]) -> None:
+    """The same for `server` on these hosts, and for the first one's log parser."""
+    servers = [_check_result(system, f"server({host!r})", partial(system.server, host), ServerSpec) for host in hosts]
+    name = type(system).__name__
+    for server in servers[:1]:
+        with user_code(f"creating the log parser of {name}", type(system).__module__):
+            parser = server.parser()
+        if not (isinstance(getattr(parser, "path", None), str) and callable(getattr(parser, "parse", None))):
+            message = f"the log parser of {name} needs an attribute path and a method parse(self, line)"
+            raise UsageError(message, remedy=_REMEDY)
+
+
+def _check_result(system: System, call: str, method: Callable[[], Value], kind: type[Value]) -> Value:
+    what = f"{type(system).__name__}.{call}"
+    with user_code(what, type(system).__module__):
+        value = method()
+    if not isinstance(value, kind):
+        raise UsageError(f"{what} has to return a {kind.__name__}, not {_type_name(value)}", remedy=_REMEDY)
+    if problems := [f"{what}: {problem}" for problem in _field_problems(value)]:
+        raise UsageError("\n".join(problems), remedy=_REMEDY)
+    return value
+
+
+def _field_problems(value: Any) -> Iterator[str]:
+    """Each field of a dataclass that does not have its type.  The items of lists and dicts are not checked."""
+    for field in dataclasses.fields(value):
+        content, hint = getattr(value, field.name), _hints(type(value))[field.name]
+        choices = typing.get_args(hint) if typing.get_origin(hint) in (typing.Union, types.UnionType) else (hint,)
+        kinds = [typing.get_origin(choice) or choice for choice in choices]
+        if not any(_has_type(content, kind) for kind in kinds):
+            wanted = " or ".join(_NOUNS.get(kind) or f"of type {kind.__name__}" for kind in kinds)
+            yield f"{type(value).__name__}.{field.name} has to be {wanted}, not {_type_name(content)}"
+        elif type(content) is hint and dataclasses.is_dataclass(content):
+            yield from _field_problems(content)
+
+
+def _has_type(value: object, kind: Any) -> bool:
+    if kind in (Collection, Sequence, tuple):  # a str is a sequence, too, but never what is meant
+        return isinstance(value, Collection) and not isinstance(value, str | bytes)
+    return kind is typing.Literal or isinstance(value, (int, float) if kind is float else kind)
+
+
+def _type_name(value: object) -> str:
+    return "None" if value is None else type(value).__name__
