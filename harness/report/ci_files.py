@@ -40,11 +40,12 @@ class CiFiles(NamedTuple):
 
     def write_verdict(self, valid: Valid, text: str) -> None:
         """Report on many runs.  The first line of `text` is the verdict."""
-        self.write(verdict_junit(self.name, valid, text), verdict_summary(text))
+        word = "valid" if valid is True else "invalid" if valid is False else "unknown"
+        self.write(verdict_junit(self.name, valid, text), verdict_summary(f"{self.name}: {word}", text))
 
     def write_error(self, error: str) -> None:
         """Report that there is no verdict, and why."""
-        self.write(verdict_junit(self.name, "unknown", error, error), verdict_summary(f"No verdict\n{error}"))
+        self.write(verdict_junit(self.name, "unknown", error, error), verdict_summary("No verdict", error))
 
     def write(self, junit: bytes, summary: str) -> None:
         """Write finished contents."""

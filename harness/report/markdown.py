@@ -90,10 +90,9 @@ def run_summary(path: Path, verdict: Verdict, failure: str = "") -> str:
     return "\n\n".join(filter(None, parts)) + "\n"
 
 
-def verdict_summary(output: str) -> str:
-    """The same for a terminal's output, whose first sentence is the verdict."""
-    headline, *lines = re.sub(r"\A(.*?\.) ", "\\1\n", truncate(output, SUMMARY_MAX)).splitlines()
-    return f"## {text(headline)}\n" + (f"\n{fenced(lines, 'text')}\n" if lines else "")
+def verdict_summary(headline: str, output: str) -> str:
+    """The same for a terminal's output."""
+    return f"## {text(headline)}\n\n{fenced(truncate(output, SUMMARY_MAX).splitlines(), 'text')}\n"
 
 
 def status_of(result: Result) -> str:

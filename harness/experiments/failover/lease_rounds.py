@@ -8,7 +8,7 @@ A round lasts from the start of one fault on the acting candidate to the start o
                    |<- takeover ->|<--->| overlap
 
 *   *Takeover* is the time from the fault to the first act of another candidate.  A round in which the old candidate
-    kept the lease has none.
+    kept the lease has none.  That act may be a stale holder's, so the round need not have a change of leader.
 *   *Overlap* is the longest time for which two candidates surely acted at once, as the checker found it, whether it is
     a violation or a limit.  It is 0 in most rounds.
 
@@ -27,6 +27,8 @@ from onethrone.checker.results import Violation
 from onethrone.checker.verdict import check
 from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.experiments.failover.rounds import Outcome, Round, RunRounds, all_arrived, fault_name, to_ms
+from onethrone.harness.report.changes.record import LeaderChange
+from onethrone.harness.report.changes.takeovers import takeovers_of
 
 HARMLESS_LEASES = 0.1
 """A host that was late by less than this does not spoil a round: takeovers vary by more."""
@@ -51,6 +53,7 @@ class _LeaseRounds:
         self._starved: dict[int | str, int] = {}
         """By host that is starved now: since when."""
         self._stalls: list[tuple[int, int]] = []
+        self._changes: list[LeaderChange] = []
 
     def feed(self, op: Op) -> None:
         self._timeline.feed(op)
@@ -65,6 +68,7 @@ class _LeaseRounds:
     def finish(self) -> RunRounds:
         timeline = self._timeline
         self._stalls += [(since, timeline.now) for since in self._starved.values()]
+        self._changes = [takeover.plain() for takeover in takeovers_of(timeline)]
         faults = sorted(timeline.faults.values(), key=lambda fault: fault.since)
         times = [*(fault.took_effect for fault in faults), timeline.shutdown]
         by_fault: dict[str, list[Round]] = {}
@@ -90,6 +94,7 @@ class _LeaseRounds:
             fault=fault.id,
             takeover_ms=None if first_ns is None else to_ms(first_ns - start_ns),
             overlap_ms=1000.0 * max(overlaps_s, default=0),
+            change=next((change for change in self._changes if start_ns <= change.until < end_ns), None),
         )
 
     def _outcome(self, fault: InjectedFault, start_ns: int, end_ns: int, first_ns: int | None) -> Outcome:

@@ -13,6 +13,9 @@ A round lasts from the start of one fault to that of the next.  Two durations ar
 *   *Without writes* is the longest time between two acknowledged writes, of all clients together.  Some time passes
     between two writes even when nothing is wrong (`quiet_ms`).
 
+A round also has its change of leader, as the run's report finds it.  The two lengths can differ: a paused leader may
+come back without any change, and one time without a leader may hold several.
+
 Where a run has many groups, the one that was made last is measured.  With one group for clients, that is theirs.
 
 Silence proves the lack of a leader only if all reports arrived.  So the rounds of a run whose history is not
@@ -35,6 +38,8 @@ from onethrone.checker.parsing import parse_value
 from onethrone.checker.promises.convergence import bound_ns
 from onethrone.checker.schema import End, FaultOp, InvalidValue, Phase, RunOp, Started
 from onethrone.checker.time_account import TimeAccount
+from onethrone.harness.report.changes.record import LeaderChange
+from onethrone.harness.report.leader_changes import leader_changes
 from onethrone.harness.results.groups import of_measured_group
 
 QUIET_NS = 1_000_000_000
@@ -69,6 +74,8 @@ class Round(msgspec.Struct, frozen=True):
     takeover_ms: Milliseconds | None = None
     overlap_ms: Milliseconds | None = None
     """With a lease, these two take the place of the other durations (`lease_rounds`)."""
+    change: LeaderChange | None = None
+    """The first change of leader in a measured round; None if the leader stayed, or came back without an election."""
 
 
 class RunRounds(NamedTuple):
@@ -126,6 +133,9 @@ class _RoundsReader:
         self._account: TimeAccount
         self._writes: list[int] = []
         """When each was acknowledged."""
+        self._ops: list[Op] = []
+        """Copies of all other ops, since parsing changes them."""
+        self._changes: list[LeaderChange] = []
         self._current: _CurrentRound | None = None
         self._closed: list[tuple[_CurrentRound, int, int, int]] = []
         """Rounds, when they ended, their longest time without a leader, and how long one had lasted by their end."""
@@ -137,6 +147,7 @@ class _RoundsReader:
                 self._writes.append(op.time)
             return
         raw = op.value or {}
+        self._ops.append(msgspec.structs.replace(op))
         try:
             if not parse_value(op, self._run):
                 return
@@ -149,13 +160,13 @@ class _RoundsReader:
             self._run, self._cluster = value, ClusterState(value)
             self._account = TimeAccount(self._cluster, record=True)
             return
-        self._track(op, raw)
+        self._advance(op, raw)
         self._cluster.feed(op)
         self._account.feed(op)
         if self._current is not None:
             self._update_round(self._current, op, raw)
 
-    def _track(self, op: Op, raw: dict[str, Any]) -> None:
+    def _advance(self, op: Op, raw: dict[str, Any]) -> None:
         """Start and end rounds, and note the version and whether the history is complete."""
         value = op.value
         if type(value) is FaultOp and value.step == "start" and op.type == "invoke":
@@ -186,6 +197,7 @@ class _RoundsReader:
 
     def finish(self) -> RunRounds:
         self._writes.sort()
+        self._changes = [change for change in leader_changes(self._ops) if change.old_leader]
         by_fault: dict[str, list[Round]] = {}
         for round_, *times in self._closed:
             by_fault.setdefault(round_.fault, []).append(self._round(round_, *times))
@@ -206,6 +218,7 @@ class _RoundsReader:
             _longest_ms([before[-1], *during, end_ns]) if before else None,
             _longest_ms(before) if len(before) > 1 else None,
             round_.name,
+            change=next((change for change in self._changes if round_.invoked <= change.since < end_ns), None),
         )
 
     def _outcome(self, round_: _CurrentRound, longest_ns: int, open_ns: int) -> Outcome:

@@ -73,13 +73,16 @@ def test_a_round_lasts_from_the_fault_until_a_quorum_follows_a_leader() -> None:
     assert result.without_leader_ms == pytest.approx(1045)  # from when the host began until a quorum follows
     assert result.without_writes_ms == pytest.approx(16_700)
     assert result.quiet_ms == pytest.approx(100)
+    assert result.change
+    assert (result.change.old_leader, result.change.new_leader, result.change.cause) == ("n3", "n2", "killed")
+    assert msgspec.json.decode(msgspec.json.encode(result), type=Round) == result
 
 
 def test_a_leader_for_which_the_others_waited_returns_with_the_end_of_its_fault() -> None:
     story = storm()
     story.fault("f1", "pause", [{"paused": ["n3"]}], begin=2.0, end=3.0, targets=["n3"])
     result = only_round(story)
-    assert result.outcome == "led"
+    assert (result.outcome, result.change) == ("led", None)
     assert result.without_leader_ms == pytest.approx(1000)
 
 

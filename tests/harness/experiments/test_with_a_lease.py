@@ -93,6 +93,8 @@ def test_a_round_has_the_time_until_another_acts_and_the_overlap(
 ) -> None:
     (round_,) = taken_over(last_act).rounds(tmp_path)
     assert (round_.outcome, round_.takeover_ms, round_.overlap_ms) == ("led", 5000, 1000 * overlap_s)
+    assert round_.change
+    assert (round_.change.old_leader, round_.change.new_leader, round_.change.cause) == ("n2", "n3", "cut-off")
 
 
 def test_an_overlap_that_is_only_a_limit_is_measured_too(tmp_path: Path) -> None:
